@@ -175,7 +175,7 @@ def test_lock_of_a_cluster_that_is_gone_is_lost(one: BareNodes) -> None:
         lock.__enter__()
         one.runs["n1"].kill()
         assert lock.lost.wait(PATIENCE_S)
-        with pytest.raises(LockLost, match="somebody else may hold it"):
+        with pytest.raises(LockLost, match="somebody else may have it now"):
             lock.__exit__(None, None, None)
 
 
