@@ -1,6 +1,7 @@
 """One order of operations explains every answer, whatever happens between the hosts.
 
-The quick form does each kind of harm once. At length, each kind has ten minutes of its own.
+The quick form does each kind of harm once. At length, each kind has ten minutes of its own, and so
+has an outage of the name server, whose quick form is in `test_names.py`.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("namespac
 
 LASTS_MS = 600_000 if AT_LENGTH else 0
 HARM_MS = (300, 2_000)
+OUTAGE_MS = (2_000, 20_000)
 KEYS = 12
 CLIENTS = 6
 ENOUGH_PER_S = 5
@@ -79,16 +81,27 @@ def move(cluster: HostCluster, rng: random.Random) -> None:
     host.zraft(f"cluster up --host {host.address}")
 
 
+def silence_names(cluster: HostCluster, rng: random.Random) -> None:
+    """Let no name be looked up for a while, and kill a node, which must find the others anyway."""
+    for host in cluster.hosts:
+        host.know({})
+    kill(cluster, rng)
+    clock.pause(rng.uniform(*OUTAGE_MS))
+    cluster.tell_names()
+
+
 HARMS: list[Harm] = [kill, power_off, cut_one_way, delay, move]
+RUNS = {one.__name__: [one] for one in (*HARMS, silence_names)} if AT_LENGTH else {"all": HARMS}
 
 
-@pytest.mark.parametrize("harms", [[harm] for harm in HARMS] if AT_LENGTH else [HARMS])
+@pytest.mark.parametrize("harms", RUNS.values(), ids=list(RUNS))
 def test_every_answer_has_an_explanation(harms: list[Harm]) -> None:
     """Clients on a machine of their own ask all nodes while the hosts are harmed."""
     rng = random.Random(5)
     with hosts(4, PATIENT) as made:
         *members, laptop = made
-        cluster = HostCluster(members)
+        cluster = HostCluster(members, by_name=silence_names in harms)
+        laptop.know({host.full_name: host.address for host in members})
         give_access(cluster, laptop)
         begun_ms = clock.now_ms()
         with loaded(laptop) as history:
