@@ -61,8 +61,8 @@ def test_the_store_in_a_loop(nodes: BareNodes) -> None:
             assert [item.key for item in await kv.scan("a/")] == [b"a/1", b"a/2"]
             assert await kv.count("a/") == 2
             assert await kv.delete("a/2")
-            barrier = await client.barrier()
-            assert await kv.get("a/1", consistency="stale", at=barrier.node) == b"two"
+            noop = await client.noop()
+            assert await kv.get("a/1", consistency="stale", at=noop.node) == b"two"
 
     asyncio.run(use())
 
@@ -158,7 +158,7 @@ def test_a_killed_leader_costs_no_acknowledged_write(nodes: BareNodes) -> None:
             stop = asyncio.Event()
             tasks = [asyncio.create_task(write(client, who, stop)) for who in range(16)]
             await acknowledged.reaches(100)
-            leader = (await client.barrier()).node
+            leader = (await client.noop()).node
             nodes.runs[leader].kill()
             await acknowledged.reaches(len(acknowledged.keys) + 200)
             stop.set()

@@ -70,7 +70,7 @@ def test_a_bank_keeps_its_money_through_kills_and_a_restart(tmp_path: Path) -> N
             for number in range(60):
                 source, target = rng.sample(NAMES, 2)
                 if number == 30:
-                    place.cluster().act("kill", [client.barrier().node])
+                    place.cluster().act("kill", [client.noop().node])
                 transfer = encode(Transfer(source, target, rng.randrange(1, 20)))
                 with contextlib.suppress(InvalidCommand):  # not enough money
                     client.command(transfer)
@@ -85,7 +85,7 @@ def test_a_bank_keeps_its_money_through_kills_and_a_restart(tmp_path: Path) -> N
         place.up()
         with Client(NAME, environ=place.environ) as client:
             assert {name: client.query(name.encode()) for name in NAMES} == balances
-            client.barrier()
+            client.noop()
 
 
 def test_a_machine_that_breaks_its_contract_is_named_and_its_nodes_serve_on(tmp_path: Path) -> None:

@@ -120,7 +120,7 @@ def test_a_result_tells_where_it_came_from(nodes: FakeNodes) -> None:
         ]
         ids = [result.request_id for result in results]
         assert [number.partition("-")[2] for number in ids] == ["1", "2", "3", "4", "5"]
-        assert client.barrier(at="n1").index == 4
+        assert client.noop(at="n1").index == 4
 
 
 def test_scan_reads_page_by_page(nodes: FakeNodes) -> None:

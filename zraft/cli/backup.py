@@ -53,7 +53,7 @@ def save(run: Run, path: File) -> int:
     with run.out.working("saving"):
         timeout_s = run.timeout_ms(UP_TIMEOUT_MS) / 1000
         with Client(run.cluster, environ=run.environ, timeout=timeout_s) as client:
-            where = client.barrier()
+            where = client.noop()
         with disk_of(view, where.node, "everything") as directory:
             backup = save_backup(directory, path, note_of(cluster), index=where.index, writing=True)
     document = {

@@ -119,7 +119,7 @@ class AsyncRequests(ABC):
         )
         return answer.body
 
-    async def barrier(self, *, timeout: float | None = None, at: str | None = None) -> Answer:
+    async def noop(self, *, timeout: float | None = None, at: str | None = None) -> Answer:
         """Commit and apply an entry that changes nothing; return which node led, and its index."""
         return await self.call(
             b"",

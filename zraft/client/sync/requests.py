@@ -120,7 +120,7 @@ class Requests(ABC):
         )
         return answer.body
 
-    def barrier(self, *, timeout: float | None = None, at: str | None = None) -> Answer:
+    def noop(self, *, timeout: float | None = None, at: str | None = None) -> Answer:
         """Commit and apply an entry that changes nothing; return which node led, and its index."""
         return self.call(
             b"",

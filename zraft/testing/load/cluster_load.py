@@ -27,7 +27,7 @@ class ClusterLoad:
         self._client = Client(cluster, environ=environ, timeout=TIMEOUT_S)
 
     def __enter__(self) -> ClusterLoad:
-        self._client.barrier()
+        self._client.noop()
         return self
 
     def __exit__(
