@@ -23,7 +23,8 @@ REPLACEMENTS = [
     for pattern, replacement in (
         (r"\basync (def|for|with)\b", r"\1"),
         (r"\bawait ", ""),
-        (r"\b__a(enter|exit)__\b", r"__\1__"),
+        (r"\b__a(enter|exit|iter)__\b", r"__\1__"),
+        (r"\banext\b", "next"),
         (r"\bAsync([A-Z]\w*)", r"\1"),
         (r"\bAwaitable, ", ""),
         (r"\bAwaitable\[(\w+)\]", r"\1"),

@@ -18,6 +18,7 @@
     ├─ DivergedError                        this replica's state differs from the others: exit 70
     ├─ MachineError                         the state machine broke its contract: exit 70
     ├─ LockLost                             a lock or a leadership ended before its work: exit 7
+    ├─ TimedOut                             no job came, or a barrier stayed closed: exit 6
     └─ RequestError                         a client's request did not get "ok"
        ├─ Unavailable        not applied, safe to retry
        ├─ Unsupported        not applied: unknown to this cluster, or not allowed
@@ -248,6 +249,13 @@ class LockLost(ZraftError):
 
     code = "lock_lost"
     exit_code = 7
+
+
+class TimedOut(ZraftError):
+    """The cluster answered, but what you waited for did not happen in time: a job, a barrier."""
+
+    code = "timed_out"
+    exit_code = 6
 
 
 class RequestError(ZraftError):

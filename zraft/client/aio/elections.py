@@ -9,9 +9,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from functools import partial
 from typing import TypeVar
 
-from zraft import clock
 from zraft.client.aio.locks import AsyncLock
-from zraft.client.arguments import MAX_TIMEOUT_S
 from zraft.client.lines import Place
 from zraft.errors import LockLost
 
@@ -55,11 +53,8 @@ class AsyncElection(AsyncLock):
         """
         told: Place | None = None
         is_first = True
-        while True:
-            revision, line = await self._line()
+        async for line in self._lines():
             leader = line[0] if line else None
             if is_first or leader != told:
                 yield leader
             told, is_first = leader, False
-            prefix = self._prefix if leader is None else leader.key
-            await self._wait_for_change(prefix, revision, clock.now_ms() + 1000 * MAX_TIMEOUT_S)

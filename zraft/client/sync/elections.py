@@ -10,9 +10,7 @@ from collections.abc import Iterator, Callable
 from functools import partial
 from typing import TypeVar
 
-from zraft import clock
 from zraft.client.sync.locks import Lock
-from zraft.client.arguments import MAX_TIMEOUT_S
 from zraft.client.lines import Place
 from zraft.errors import LockLost
 
@@ -56,11 +54,8 @@ class Election(Lock):
         """
         told: Place | None = None
         is_first = True
-        while True:
-            revision, line = self._line()
+        for line in self._lines():
             leader = line[0] if line else None
             if is_first or leader != told:
                 yield leader
             told, is_first = leader, False
-            prefix = self._prefix if leader is None else leader.key
-            self._wait_for_change(prefix, revision, clock.now_ms() + 1000 * MAX_TIMEOUT_S)

@@ -1,29 +1,19 @@
 # Generated from zraft/client/aio/locks.py by scripts/unasync.py: edit that file.
 """`client.lock`: one client of the cluster at a time.
 
-Nothing of it is in the nodes. Whoever wants the lock puts a key with a lease, and has it as soon as
-no key of the others is older (`zraft.client.lines`). Everybody waits for the one just before, so
-the lock goes round in the order in which they came, and only one client wakes up each time.
-
-It does not matter whether a put was applied once or twice, or answered at all: the key has a name
-of its own, and it goes with its lease.
+Nothing of it is in the nodes. Whoever wants the lock gets in line (`places`), and holds it as soon
+as nobody is ahead. Each client waits for the one just before it, so clients get the lock in the
+order in which they came, and only one of them wakes up each time.
 """
 
 from __future__ import annotations
 
-import threading
-from contextlib import suppress
-from types import TracebackType
-
-from zraft import clock
-from zraft.client.sync.leases import Lease
-from zraft.client.sync.requests import Requests
-from zraft.client.arguments import MAX_TIMEOUT_S, to_timeout_ms
-from zraft.client.lines import Place, in_order, line_prefix, this_process
-from zraft.errors import Compacted, ControlError, InvalidCommand, LockBusy, LockLost
+from zraft.client.sync.places import InLine
+from zraft.client.lines import Place
+from zraft.errors import LockBusy, LockLost
 
 
-class Lock:
+class Lock(InLine):
     """A lock that one client of the cluster holds at a time.
 
         with client.lock("build", ttl=10) as lock:
@@ -48,56 +38,14 @@ class Lock:
 
     kind = "lock"
 
-    def __init__(
-        self,
-        client: Requests,
-        name: str,
-        *,
-        ttl: float,
-        timeout: float | None,
-        owner: str | None,
-    ) -> None:
-        """Describe a lock; nothing is sent yet.
-
-        Args:
-            name: any text.
-            ttl: how long the lock outlives a holder that is gone, in seconds. The holder has that
-                long to renew it, too: take several times as long as an election and any pause.
-            timeout: how long to wait while others hold it, in seconds, before LockBusy is raised;
-                None: for as long as it takes; 0: do not wait.
-            owner: what others are told about you; None: process and host.
-        """
-        self.name = name
-        self.owner = this_process() if owner is None else owner
-        self.token = 0
-        """Larger than that of every holder before."""
-        self.key = b""
-        """The key that exists for as long as you hold the lock."""
-        self._client = client
-        self._prefix = line_prefix(self.kind, name)
-        self._wait_ms = to_timeout_ms(MAX_TIMEOUT_S if timeout is None else timeout)
-        self.ttl = ttl
-        """How long the lock outlives its holder, in seconds."""
-        self._lease: Lease | None = None
-
-    @property
-    def lost(self) -> threading.Event:
-        """Set when the lock is lost. After this machine slept, `check` knows it a little sooner."""
-        return self._held().lost
-
-    @property
-    def left(self) -> float:
-        """For how many seconds you can count on the lock, if it is not renewed again."""
-        return self._held().left
-
     def check(self) -> None:
         """Raise LockLost unless you still hold the lock."""
-        if not self._held().left:
+        if not self.left:
             raise LockLost(
                 f'the {self.kind} "{self.name}" is lost; somebody else may have it now',
                 why=f"it was not renewed for {self.ttl:g} s: this process was paused, or no node"
                 " that has a leader could be reached",
-                try_="stop what it protects, then get it again; a longer ttl bears more",
+                try_="stop what it protects, then get it again; a longer ttl survives longer pauses",
             )
 
     def holder(self) -> Place | None:
@@ -105,94 +53,17 @@ class Lock:
         _, line = self._line()
         return line[0] if line else None
 
-    def __enter__(self) -> Lock:
-        if self._lease is not None:
-            raise ControlError(
-                f'this {self.kind} "{self.name}" is held already, or waited for',
-                why="it cannot be had twice, and each holder needs an object of its own",
-                try_=f'client.{self.kind}("{self.name}")',
-            )
-        self.token, ends_ms = 0, clock.now_ms() + self._wait_ms
-        try:
-            while not self._wait_in_line(ends_ms):
-                pass  # the lease ended while we waited: this machine slept
-        finally:
-            if not self.token:
-                self._leave()
-        return self
+    def _blocked_by(self, line: list[Place], position: int) -> bytes | None:
+        return line[position - 1].key if position else None
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
-        try:
-            if error is None:
-                self.check()
-        finally:
-            self._leave()
+    def _finish(self) -> None:
+        self.check()
 
-    def _held(self) -> Lease:
-        if self._lease is None:
-            what = f'the {self.kind} "{self.name}" is not held'
-            raise ControlError(what, try_=f"with client.{self.kind}(…):")
-        return self._lease
-
-    def _leave(self) -> None:
-        lease, self._lease = self._lease, None
-        if lease is not None:
-            lease.end()
-
-    def _wait_in_line(self, ends_ms: int) -> bool:
-        """Get in line, and wait until nobody is ahead; return False if we fell out of it."""
-        self._leave()
-        self._lease = lease = Lease(self._client, self.ttl)
-        lease.begin()
-        self.key = b"%s%016x" % (self._prefix, lease.id)
-        try:
-            self._client.idempotent().kv.put(self.key, self.owner, lease=lease.id)
-        except InvalidCommand:
-            if lease.left:
-                raise
-            return False
-        while True:
-            revision, line = self._line()
-            place = next((n for n, one in enumerate(line) if one.key == self.key), None)
-            if place is None or not lease.left:
-                return False
-            if place == 0:
-                self.token = line[0].token
-                return True
-            if clock.now_ms() >= ends_ms:
-                raise self._busy(line[0])
-            self._wait_for_change(line[place - 1].key, revision, ends_ms)
-
-    def _line(self) -> tuple[int, list[Place]]:
-        """Return a revision, and who is in line since then."""
-        revision, found = 0, []
-        for page in self._client.kv.pages(self._prefix):
-            revision = revision or page.revision
-            found += page.items
-        return revision, in_order(found)
-
-    def _wait_for_change(self, prefix: bytes, revision: int, ends_ms: int) -> None:
-        """Wait until something happens to such keys: somebody comes or goes."""
-        left_s = max(0, ends_ms - clock.now_ms()) / 1000
-        with suppress(Compacted):  # then look who is there
-            for changes in self._client.kv.changes(
-                prefix,
-                from_revision=revision + 1,
-                within=left_s,
-            ):
-                if changes.events:
-                    return
-
-    def _busy(self, holder: Place) -> LockBusy:
+    def _gave_up(self, line: list[Place]) -> LockBusy:
         error = LockBusy(
-            f'the {self.kind} "{self.name}" is taken by {holder.owner}',
-            why=f"waited for it for {self._wait_ms / 1000:g} s" if self._wait_ms else "",
+            f'the {self.kind} "{self.name}" is taken by {line[0].owner}',
+            why=f"waited for it for {self._timeout:g} s" if self._timeout else "",
             try_="wait longer, or ask its owner",
         )
-        error.owner = holder.owner
+        error.owner = line[0].owner
         return error
