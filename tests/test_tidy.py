@@ -37,6 +37,7 @@ BANNED_BUT_HERE = {
     ("zraft/client/sync/background.py", "threading"): "nothing else renews a lease between calls",
     ("zraft/client/sync/leases.py", "threading"): "the event that says that a lease is lost",
     ("zraft/client/sync/places.py", "threading"): "the same",
+    ("zraft/client/sync/queues.py", "threading"): "the same",
     ("zraft/client/sync/requests.py", "threading"): "the same",
     ("zraft/lookups.py", "threading"): "nothing else ends a lookup early; nodes never begin one",
     ("zraft/lookups.py", "queue"): "the same",

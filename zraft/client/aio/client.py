@@ -75,7 +75,11 @@ class AsyncClient(AsyncRequests):
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        await self.close()
+        try:
+            if error is None and not self._closed and self._process is Process.current:
+                await self._own_session.close()  # otherwise it expires by itself
+        finally:
+            await self.close()
 
     async def close(self) -> None:
         """Close all connections.

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from zraft.api import Answer, Consistency, Flag
 from zraft.client.aio.kv import AsyncKvClient
-from zraft.client.arguments import ReadConsistency, read_level
+from zraft.client.arguments import ReadConsistency, Text, as_bytes, read_level
 from zraft.client.results import CallResult, ResolveResult, resolve_result
 from zraft.client.sessions import ClientSession
 from zraft.errors import ProtocolError, RequestError
@@ -23,9 +23,15 @@ from zraft.machine.session_ops import SessionOp, encode_op
 from zraft.request_ids import UNNAMED, Name, parse_name
 
 if TYPE_CHECKING:
+    from zraft.client.aio.barriers import AsyncBarrier, AsyncDoubleBarrier
+    from zraft.client.aio.counters import AsyncCounter
     from zraft.client.aio.elections import AsyncElection
     from zraft.client.aio.leases import AsyncLease
     from zraft.client.aio.locks import AsyncLock
+    from zraft.client.aio.parties import AsyncParty
+    from zraft.client.aio.queues import AsyncQueue
+    from zraft.client.aio.shared_locks import AsyncReadWriteLock, AsyncSemaphore
+    from zraft.client.cache import Cache
     from zraft.client.keeping import Job, Work
 
 CLOSE_TIMEOUT_S = 1.0
@@ -37,6 +43,7 @@ class AsyncRequests(ABC):
 
     def __init__(self) -> None:
         self.kv = AsyncKvClient(self)
+        self._own_session = AsyncSession(self)
 
     @abstractmethod
     async def call(
@@ -137,6 +144,13 @@ class AsyncRequests(ABC):
         """
         return AsyncSession(self)
 
+    def once(self) -> AsyncRepeat:
+        """Return what applies each write exactly once, in a session that this client keeps."""
+        if self._own_session.has_unknown_outcome:
+            # That session keeps all results from then on, for `resolve`, until it expires.
+            self._own_session = AsyncSession(self)
+        return self._own_session
+
     def idempotent(self) -> AsyncRepeat:
         """Return what sends a write again until it is answered, which may apply it twice.
 
@@ -183,6 +197,78 @@ class AsyncRequests(ABC):
         from zraft.client.aio.elections import AsyncElection
 
         return AsyncElection(self, name, ttl=ttl, timeout=timeout, owner=owner)
+
+    async def cache(self, prefix: Text) -> Cache:
+        """Return the keys with a prefix as a mapping that follows the store; see `Cache`."""
+        from zraft.client.aio.prefixes import read_all
+        from zraft.client.cache import Cache
+
+        revision, items = await read_all(self.kv, as_bytes(prefix))
+        return Cache(as_bytes(prefix), revision, items, self.run_in_background)
+
+    def queue(self, name: str) -> AsyncQueue:
+        """Return a queue whose jobs stay until a worker has finished them; see `AsyncQueue`."""
+        from zraft.client.aio.queues import AsyncQueue
+
+        return AsyncQueue(self, name)
+
+    def semaphore(
+        self,
+        name: str,
+        limit: int,
+        *,
+        ttl: float = 10.0,
+        timeout: float | None = None,
+        owner: str | None = None,
+    ) -> AsyncSemaphore:
+        """Return a lock that up to `limit` clients hold at a time; see `AsyncSemaphore`."""
+        from zraft.client.aio.shared_locks import AsyncSemaphore
+
+        return AsyncSemaphore(self, name, limit, ttl=ttl, timeout=timeout, owner=owner)
+
+    def rwlock(
+        self,
+        name: str,
+        *,
+        ttl: float = 10.0,
+        owner: str | None = None,
+    ) -> AsyncReadWriteLock:
+        """Return a lock for many readers or one writer; see `AsyncReadWriteLock`."""
+        from zraft.client.aio.shared_locks import AsyncReadWriteLock
+
+        return AsyncReadWriteLock(self, name, ttl, owner)
+
+    def counter(self, name: str) -> AsyncCounter:
+        """Return a number that all clients share; see `AsyncCounter`."""
+        from zraft.client.aio.counters import AsyncCounter
+
+        return AsyncCounter(self, name)
+
+    def barrier(self, name: str) -> AsyncBarrier:
+        """Return a gate at which clients wait until one opens it; see `AsyncBarrier`."""
+        from zraft.client.aio.barriers import AsyncBarrier
+
+        return AsyncBarrier(self, name)
+
+    def double_barrier(
+        self,
+        name: str,
+        size: int,
+        *,
+        ttl: float = 10.0,
+        timeout: float | None = None,
+        owner: str | None = None,
+    ) -> AsyncDoubleBarrier:
+        """Return a block that `size` clients enter and leave together; see `AsyncDoubleBarrier`."""
+        from zraft.client.aio.barriers import AsyncDoubleBarrier
+
+        return AsyncDoubleBarrier(self, name, size, ttl=ttl, timeout=timeout, owner=owner)
+
+    def party(self, name: str, owner: str | None = None, *, ttl: float = 10.0) -> AsyncParty:
+        """Return a group that you can list, or join as `owner`; see `AsyncParty`."""
+        from zraft.client.aio.parties import AsyncParty
+
+        return AsyncParty(self, name, ttl=ttl, timeout=None, owner=owner)
 
     async def resolve(self, request_id: str, *, timeout: float | None = None) -> ResolveResult:
         """Find out what became of a write in a session. The answer is final.
@@ -297,6 +383,11 @@ class AsyncSession(AsyncRepeat):
     def session_id(self) -> int:
         """The session's id; 0 while it is not open."""
         return self._state.session_id
+
+    @property
+    def has_unknown_outcome(self) -> bool:
+        """Whether one of its writes ended without a definite answer, and was not resolved."""
+        return bool(self._state.unknown)
 
     async def close(self, *, timeout: float = CLOSE_TIMEOUT_S) -> None:
         """End the session, unless an outcome is unknown. If that fails, it expires by itself."""

@@ -90,7 +90,11 @@ class Client(Requests):
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        self.close()
+        try:
+            if error is None and not self._closed and self._process is Process.current:
+                self._own_session.close()  # otherwise it expires by itself
+        finally:
+            self.close()
 
     def close(self) -> None:
         """Close all connections. Requests that have not ended may still be applied."""

@@ -45,7 +45,7 @@ class Lock(InLine):
                 f'the {self.kind} "{self.name}" is lost; somebody else may have it now',
                 why=f"it was not renewed for {self.ttl:g} s: this process was paused, or no node"
                 " that has a leader could be reached",
-                try_="stop what it protects, then get it again; a longer ttl survives longer pauses",
+                try_="stop what it protects, then get it again, perhaps with a longer ttl",
             )
 
     def holder(self) -> Place | None:

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from zraft.api import Answer, Consistency, Flag
 from zraft.client.sync.kv import KvClient
-from zraft.client.arguments import ReadConsistency, read_level
+from zraft.client.arguments import ReadConsistency, Text, as_bytes, read_level
 from zraft.client.results import CallResult, ResolveResult, resolve_result
 from zraft.client.sessions import ClientSession
 from zraft.errors import ProtocolError, RequestError
@@ -24,9 +24,15 @@ from zraft.machine.session_ops import SessionOp, encode_op
 from zraft.request_ids import UNNAMED, Name, parse_name
 
 if TYPE_CHECKING:
+    from zraft.client.sync.barriers import Barrier, DoubleBarrier
+    from zraft.client.sync.counters import Counter
     from zraft.client.sync.elections import Election
     from zraft.client.sync.leases import Lease
     from zraft.client.sync.locks import Lock
+    from zraft.client.sync.parties import Party
+    from zraft.client.sync.queues import Queue
+    from zraft.client.sync.shared_locks import ReadWriteLock, Semaphore
+    from zraft.client.cache import Cache
     from zraft.client.keeping import Job, Work
 
 CLOSE_TIMEOUT_S = 1.0
@@ -38,6 +44,7 @@ class Requests(ABC):
 
     def __init__(self) -> None:
         self.kv = KvClient(self)
+        self._own_session = Session(self)
 
     @abstractmethod
     def call(
@@ -138,6 +145,13 @@ class Requests(ABC):
         """
         return Session(self)
 
+    def once(self) -> Repeat:
+        """Return what applies each write exactly once, in a session that this client keeps."""
+        if self._own_session.has_unknown_outcome:
+            # That session keeps all results from then on, for `resolve`, until it expires.
+            self._own_session = Session(self)
+        return self._own_session
+
     def idempotent(self) -> Repeat:
         """Return what sends a write again until it is answered, which may apply it twice.
 
@@ -184,6 +198,78 @@ class Requests(ABC):
         from zraft.client.sync.elections import Election
 
         return Election(self, name, ttl=ttl, timeout=timeout, owner=owner)
+
+    def cache(self, prefix: Text) -> Cache:
+        """Return the keys with a prefix as a mapping that follows the store; see `Cache`."""
+        from zraft.client.sync.prefixes import read_all
+        from zraft.client.cache import Cache
+
+        revision, items = read_all(self.kv, as_bytes(prefix))
+        return Cache(as_bytes(prefix), revision, items, self.run_in_background)
+
+    def queue(self, name: str) -> Queue:
+        """Return a queue whose jobs stay until a worker has finished them; see `Queue`."""
+        from zraft.client.sync.queues import Queue
+
+        return Queue(self, name)
+
+    def semaphore(
+        self,
+        name: str,
+        limit: int,
+        *,
+        ttl: float = 10.0,
+        timeout: float | None = None,
+        owner: str | None = None,
+    ) -> Semaphore:
+        """Return a lock that up to `limit` clients hold at a time; see `Semaphore`."""
+        from zraft.client.sync.shared_locks import Semaphore
+
+        return Semaphore(self, name, limit, ttl=ttl, timeout=timeout, owner=owner)
+
+    def rwlock(
+        self,
+        name: str,
+        *,
+        ttl: float = 10.0,
+        owner: str | None = None,
+    ) -> ReadWriteLock:
+        """Return a lock for many readers or one writer; see `ReadWriteLock`."""
+        from zraft.client.sync.shared_locks import ReadWriteLock
+
+        return ReadWriteLock(self, name, ttl, owner)
+
+    def counter(self, name: str) -> Counter:
+        """Return a number that all clients share; see `Counter`."""
+        from zraft.client.sync.counters import Counter
+
+        return Counter(self, name)
+
+    def barrier(self, name: str) -> Barrier:
+        """Return a gate at which clients wait until one opens it; see `Barrier`."""
+        from zraft.client.sync.barriers import Barrier
+
+        return Barrier(self, name)
+
+    def double_barrier(
+        self,
+        name: str,
+        size: int,
+        *,
+        ttl: float = 10.0,
+        timeout: float | None = None,
+        owner: str | None = None,
+    ) -> DoubleBarrier:
+        """Return a block that `size` clients enter and leave together; see `DoubleBarrier`."""
+        from zraft.client.sync.barriers import DoubleBarrier
+
+        return DoubleBarrier(self, name, size, ttl=ttl, timeout=timeout, owner=owner)
+
+    def party(self, name: str, owner: str | None = None, *, ttl: float = 10.0) -> Party:
+        """Return a group that you can list, or join as `owner`; see `Party`."""
+        from zraft.client.sync.parties import Party
+
+        return Party(self, name, ttl=ttl, timeout=None, owner=owner)
 
     def resolve(self, request_id: str, *, timeout: float | None = None) -> ResolveResult:
         """Find out what became of a write in a session. The answer is final.
@@ -298,6 +384,11 @@ class Session(Repeat):
     def session_id(self) -> int:
         """The session's id; 0 while it is not open."""
         return self._state.session_id
+
+    @property
+    def has_unknown_outcome(self) -> bool:
+        """Whether one of its writes ended without a definite answer, and was not resolved."""
+        return bool(self._state.unknown)
 
     def close(self, *, timeout: float = CLOSE_TIMEOUT_S) -> None:
         """End the session, unless an outcome is unknown. If that fails, it expires by itself."""

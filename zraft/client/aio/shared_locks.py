@@ -1,0 +1,80 @@
+"""`client.semaphore` and `client.rwlock`: locks that several clients can hold at once."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from zraft.client.aio.locks import AsyncLock
+from zraft.client.aio.requests import AsyncRequests
+from zraft.client.lines import Place
+from zraft.errors import ControlError
+
+
+class AsyncSemaphore(AsyncLock):
+    """A lock that up to `limit` clients hold at a time. All of them must name the same limit.
+
+    A holder that is killed, paused or cut off loses its slot after `ttl`, as with `AsyncLock`; a
+    clock that jumps changes nothing. Until a paused holder notices that, one client too many may be
+    at work. Tokens never come twice, but several are valid at once, so comparing them protects
+    nothing: only a transaction that checks `t.created(slot.key) == slot.token` does.
+    """
+
+    kind = "semaphore"
+
+    def __init__(
+        self,
+        client: AsyncRequests,
+        name: str,
+        limit: int,
+        *,
+        ttl: float,
+        timeout: float | None,
+        owner: str | None,
+    ) -> None:
+        if limit < 1:
+            raise ControlError(f"a semaphore needs a limit of at least 1, not {limit}")
+        super().__init__(client, name, ttl=ttl, timeout=timeout, owner=owner)
+        self.limit = limit
+
+    async def _blocked_by(self, line: list[Place], position: int) -> bytes | None:
+        return None if position < self.limit else self._prefix  # any holder may leave first
+
+
+class _WriteLock(AsyncLock):
+    kind = "rwlock"
+    key_suffix = b"-write"
+
+
+class _ReadLock(AsyncLock):
+    kind = "rwlock"
+    key_suffix = b"-read"
+
+    async def _blocked_by(self, line: list[Place], position: int) -> bytes | None:
+        ahead = (place.key for place in reversed(line[:position]))
+        return next((key for key in ahead if key.endswith(_WriteLock.key_suffix)), None)
+
+
+@dataclass(frozen=True)
+class AsyncReadWriteLock:
+    """A lock for many readers or one writer, served in order of arrival, so nobody starves.
+
+        async with client.rwlock("config").read(): ...
+
+    Holders that are killed, paused or cut off, or whose clocks jump, fare as with `AsyncLock`. Only
+    the token protects you from a holder that was paused: a writer's token is larger than that of
+    every holder before it, so let the receiver refuse one below that of the newest writer. A reader
+    cannot become a writer: it would wait for itself.
+    """
+
+    client: AsyncRequests
+    name: str
+    ttl: float
+    owner: str | None
+
+    def read(self, *, timeout: float | None = None) -> AsyncLock:
+        """Return a lock that keeps writers out."""
+        return _ReadLock(self.client, self.name, ttl=self.ttl, timeout=timeout, owner=self.owner)
+
+    def write(self, *, timeout: float | None = None) -> AsyncLock:
+        """Return a lock that keeps everybody else out."""
+        return _WriteLock(self.client, self.name, ttl=self.ttl, timeout=timeout, owner=self.owner)

@@ -1,0 +1,81 @@
+# Generated from zraft/client/aio/shared_locks.py by scripts/unasync.py: edit that file.
+"""`client.semaphore` and `client.rwlock`: locks that several clients can hold at once."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from zraft.client.sync.locks import Lock
+from zraft.client.sync.requests import Requests
+from zraft.client.lines import Place
+from zraft.errors import ControlError
+
+
+class Semaphore(Lock):
+    """A lock that up to `limit` clients hold at a time. All of them must name the same limit.
+
+    A holder that is killed, paused or cut off loses its slot after `ttl`, as with `Lock`; a
+    clock that jumps changes nothing. Until a paused holder notices that, one client too many may be
+    at work. Tokens never come twice, but several are valid at once, so comparing them protects
+    nothing: only a transaction that checks `t.created(slot.key) == slot.token` does.
+    """
+
+    kind = "semaphore"
+
+    def __init__(
+        self,
+        client: Requests,
+        name: str,
+        limit: int,
+        *,
+        ttl: float,
+        timeout: float | None,
+        owner: str | None,
+    ) -> None:
+        if limit < 1:
+            raise ControlError(f"a semaphore needs a limit of at least 1, not {limit}")
+        super().__init__(client, name, ttl=ttl, timeout=timeout, owner=owner)
+        self.limit = limit
+
+    def _blocked_by(self, line: list[Place], position: int) -> bytes | None:
+        return None if position < self.limit else self._prefix  # any holder may leave first
+
+
+class _WriteLock(Lock):
+    kind = "rwlock"
+    key_suffix = b"-write"
+
+
+class _ReadLock(Lock):
+    kind = "rwlock"
+    key_suffix = b"-read"
+
+    def _blocked_by(self, line: list[Place], position: int) -> bytes | None:
+        ahead = (place.key for place in reversed(line[:position]))
+        return next((key for key in ahead if key.endswith(_WriteLock.key_suffix)), None)
+
+
+@dataclass(frozen=True)
+class ReadWriteLock:
+    """A lock for many readers or one writer, served in order of arrival, so nobody starves.
+
+        with client.rwlock("config").read(): ...
+
+    Holders that are killed, paused or cut off, or whose clocks jump, fare as with `Lock`. Only
+    the token protects you from a holder that was paused: a writer's token is larger than that of
+    every holder before it, so let the receiver refuse one below that of the newest writer. A reader
+    cannot become a writer: it would wait for itself.
+    """
+
+    client: Requests
+    name: str
+    ttl: float
+    owner: str | None
+
+    def read(self, *, timeout: float | None = None) -> Lock:
+        """Return a lock that keeps writers out."""
+        return _ReadLock(self.client, self.name, ttl=self.ttl, timeout=timeout, owner=self.owner)
+
+    def write(self, *, timeout: float | None = None) -> Lock:
+        """Return a lock that keeps everybody else out."""
+        return _WriteLock(self.client, self.name, ttl=self.ttl, timeout=timeout, owner=self.owner)
