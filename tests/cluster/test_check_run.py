@@ -15,13 +15,21 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from tests.cluster.harness import wait_until
 from zraft.errors import ControlError
 from zraft.testing.judge.history import Operation, read_history
 from zraft.testing.judge.linearizability import check_history
 from zraft.testing.judge.store import check_store
-from zraft.testing.judge.store_history import Heard, Txn, read_store_history
+from zraft.testing.judge.store_history import (
+    Delivered,
+    Heard,
+    Line,
+    Locked,
+    Txn,
+    read_store_history,
+)
 from zraft.testing.live.nemesis import NEMESES, parse_nemeses
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
@@ -83,12 +91,10 @@ def test_a_run_gives_a_verdict_and_keeps_what_it_saw(place: Path) -> None:
     assert sorted(path.name for path in place.iterdir()) == ["runs"], "the cluster left files"
 
 
-@pytest.mark.parametrize("workload", ["txn", "watch"])
-def test_transactions_and_watches_hold(place: Path, workload: str) -> None:
-    """Nodes are killed, and the judge knows what changed at every revision."""
-    arguments, environ = command(
-        place, "--workload", workload, "--nemesis", "kill", "--time", "6s", "--nodes", "3", "--json"
-    )
+def test_transactions_watches_locks_and_queues_hold(place: Path) -> None:
+    """While nodes are killed and members change. Each judge finds an error planted afterwards."""
+    words = "--workload mixed --clients 12 --nemesis kill,membership --time 8s --seed 7 -n 3 --json"
+    arguments, environ = command(place, *words.split())
     done = subprocess.run(arguments, env=environ, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     document = json.loads(done.stdout)
@@ -96,12 +102,20 @@ def test_transactions_and_watches_hold(place: Path, workload: str) -> None:
     assert (found["verdict"], found["complaints"], found["unexplained"]) == ("consistent", [], [])
     assert min(found["revisions"], found["heard"]) > 50
     history = read_store_history(Path(document["directory"]) / "history.jsonl")
-    kinds = {type(line) for line in history}
-    assert kinds >= {Txn, Heard}
-    assert check_store(history).verdict == "consistent"
-    events = [line for line in history if isinstance(line, Heard) and line.events]
-    history.remove(events[len(events) // 2])
-    assert check_store(history).verdict == "inconsistent", "an answer of a watcher is missing"
+
+    def broken_by(line: Line, *instead: Line) -> set[str]:
+        changed = [*instead, *(other for other in history if other is not line)]
+        return {complaint.rule for complaint in check_store(changed).complaints}
+
+    txn = next(line for line in history if isinstance(line, Txn) and line.status == "ok")
+    heard = next(line for line in history if isinstance(line, Heard) and line.events)
+    held = next(line for line in history if isinstance(line, Locked))
+    job = next(line for line in history if isinstance(line, Delivered) and line.status == "ok")
+    assert broken_by(txn, txn) == set()
+    assert "answer" in broken_by(txn, replace(txn, answers=[7] * len(txn.answers)))
+    assert "missed" in broken_by(heard, replace(heard, events=[]))
+    assert "token" in broken_by(held, held, replace(held, process="twin"))
+    assert "lost" in broken_by(job, replace(job, status="fail"))
 
 
 def check_one_at_a_time(history: list[Operation]) -> None:

@@ -48,8 +48,8 @@ def file(
 ) -> int:
     """Check a recorded history.
 
-    It contains get, put, delete, cas, append and incr operations; or transactions, watches and
-    leases of the store, whose revisions say in which order they happened.
+    It contains get, put, delete, cas, append and incr operations; or transactions, watches,
+    leases, locks and queues of the store, whose revisions say in which order they happened.
 
     Exit 0: it is linearizable. Exit 8: it is not, and the operations that contradict each other are
     printed. Exit 9: undecided, because time (--timeout, default 60s) or memory ran out.
@@ -141,7 +141,8 @@ def run(
             "--workload",
             metavar="KIND",
             help="What clients do. register: get, put, cas, delete and incr of one key each; "
-            "txn: transactions over several keys; watch: most clients watch the others write.",
+            "txn: transactions over several keys; watch: most clients watch the others write; "
+            "lock: take locks; queue: put and take jobs; mixed: the last four together.",
         ),
     ] = "register",
     out: Annotated[

@@ -70,6 +70,8 @@ def _store_document(result: StoreResult) -> dict[str, Any]:
         "transactions": result.transactions,
         "heard": result.heard,
         "revisions": result.revisions,
+        "holds": result.holds,
+        "deliveries": result.deliveries,
         "elapsed_ms": result.elapsed_ms,
         "complaints": [complaint._asdict() for complaint in result.complaints],
         "unexplained": result.unexplained,
@@ -77,10 +79,15 @@ def _store_document(result: StoreResult) -> dict[str, Any]:
 
 
 def _write_store_verdict(out: Output, result: StoreResult) -> None:
-    amount = (
-        f"({plural(result.transactions, 'transaction')}, {plural(result.heard, 'watch answer')}, "
-        f"{plural(result.revisions, 'revision')}, checked in {format_ms(result.elapsed_ms)})"
-    )
+    counts = {
+        "transaction": result.transactions,
+        "watch answer": result.heard,
+        "revision": result.revisions,
+        "held lock": result.holds,
+        "delivered job": result.deliveries,
+    }
+    judged = "".join(f"{plural(count, what)}, " for what, count in counts.items() if count)
+    amount = f"({judged}checked in {format_ms(result.elapsed_ms)})"
     match result.verdict:
         case "consistent":
             out.line(f"consistent {out.paint('✓', 'green')}  {amount}")
@@ -89,7 +96,8 @@ def _write_store_verdict(out: Output, result: StoreResult) -> None:
             out.line(f"  nobody knows what changed at revision {result.unexplained[0]}")
         case "inconsistent":
             for rule, revision, _, why in result.complaints[:MAX_SHOWN]:
-                head = f"consistent {out.paint('✗', 'bold red')}  {rule}, revision {revision}: "
+                where = f", revision {revision}" if revision else ""
+                head = f"consistent {out.paint('✗', 'bold red')}  {rule}{where}: "
                 out.line(f"{head}{printable(why)}")
             more = len(result.complaints) - MAX_SHOWN
             if more > 0:

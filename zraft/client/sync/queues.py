@@ -50,9 +50,14 @@ class Delivery:
         """Set when the job may have gone to another worker."""
         self._lease = lease
 
+    @property
+    def left(self) -> float:
+        """For how many seconds you can count on the job, if its claim is not renewed again."""
+        return self._lease.left
+
     def check(self) -> None:
         """Raise LockLost unless the job is still yours."""
-        if not self._lease.left:
+        if not self.left:
             raise _lost(self.id)
 
 

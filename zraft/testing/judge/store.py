@@ -12,8 +12,8 @@ for: the revisions are the order. The judge replays the transactions in it, on a
     real time    an answer is older than one that somebody had before the question was asked
     lease        keys ended with a lease before its time
 
-Then it compares what watchers heard with the changes that it found (`watches`). All of that takes
-time in proportion to the history.
+Then it compares what watchers heard with the changes that it found (`watches`), and checks locks
+and queues (`recipes`). All of that takes time in proportion to the history.
 
 Others may use the store too, with keys of their own. If the outcome of a transaction is unknown,
 its revision is known only from those who heard of it. If nobody watched all keys of this history
@@ -31,7 +31,19 @@ from typing import Literal, NamedTuple
 
 from zraft import clock
 from zraft.testing.judge.complaint import Complaint, spell
-from zraft.testing.judge.store_history import Delete, Heard, Item, Lease, Line, Put, Txn
+from zraft.testing.judge.recipes import check_locks, check_queue
+from zraft.testing.judge.store_history import (
+    Delete,
+    Delivered,
+    Enqueued,
+    Heard,
+    Item,
+    Lease,
+    Line,
+    Locked,
+    Put,
+    Txn,
+)
 from zraft.testing.judge.store_model import Items, changes_store, run, take
 from zraft.testing.judge.watches import check_watches
 
@@ -55,6 +67,8 @@ class StoreResult:
     complaints: list[Complaint] = field(default_factory=list)
     unexplained: list[int] = field(default_factory=list)
     elapsed_ms: int = 0
+    holds: int = 0  # of locks
+    deliveries: int = 0  # of jobs
 
 
 def check_store(lines: Iterable[Line], *, clock_error: float = 0.0) -> StoreResult:
@@ -65,12 +79,17 @@ def check_store(lines: Iterable[Line], *, clock_error: float = 0.0) -> StoreResu
         clock_error: by what part the clock of a node may be too fast: leases end so much earlier.
     """
     began_ms = clock.monotonic_ms()
-    judge = _Judge([*lines], clock_error)
+    lines = [*lines]
+    judge = _Judge(lines, clock_error)
     judge.replay()
     judge.check_times()
     complaints = judge.complaints + check_watches(judge.heard, judge.changes)
     if judge.unexplained:
         complaints = [one for one in complaints if _is_certain(one, judge.unexplained[0])]
+    holds = [line for line in lines if isinstance(line, Locked)]
+    deliveries = [line for line in lines if isinstance(line, Delivered)]
+    complaints += check_locks(holds)
+    complaints += check_queue([line for line in lines if isinstance(line, Enqueued)], deliveries)
     verdict: Literal["consistent", "inconsistent", "undecided"] = "consistent"
     if complaints:
         verdict = "inconsistent"
@@ -84,6 +103,8 @@ def check_store(lines: Iterable[Line], *, clock_error: float = 0.0) -> StoreResu
         complaints[:MAX_COMPLAINTS],
         judge.unexplained,
         clock.monotonic_ms() - began_ms,
+        holds=len(holds),
+        deliveries=len(deliveries),
     )
 
 

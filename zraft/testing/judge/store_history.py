@@ -1,4 +1,4 @@
-"""Histories of the store: transactions over several keys, what watchers heard, and leases.
+"""Histories of the store: transactions over several keys, watches, leases, locks and queues.
 
 One JSON object per line, in any order:
 
@@ -19,6 +19,11 @@ A *watch* line is one answer that a watcher got: all changes of keys with the pr
 `after`, up to and including `through`. A deleted key has a null value, and version 0. `newest` is
 the store's revision at the node that answered. A *lease* line is a grant or a renewal.
 
+A *lock* line is one time that a client held the lock `name`: it got `token` at `return`, and could
+count on it `until` then. Its `status` is that of a write that checked the token, and `wrote` that
+write's revision. An *enqueue* line is the put of the job `name`, which no other job has. A
+*delivery* line is like a lock line, for a job; its `status` is that of the acknowledgement.
+
 `status`, `invoke` and `return` are those of `zraft.testing.judge.history`.
 """
 
@@ -26,7 +31,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from pathlib import Path
-from typing import Any, Literal
+from typing import Any, Literal, get_args
 
 import msgspec
 
@@ -129,7 +134,39 @@ class Lease(msgspec.Struct, frozen=True, kw_only=True, tag_field="op", tag="leas
     note: dict[str, Any] = {}
 
 
-Line = Txn | Heard | Lease
+class Held(msgspec.Struct, frozen=True, kw_only=True, tag_field="op"):
+    """A client had something to itself, from `return_ns` to `until_ns`."""
+
+    process: str
+    name: str
+    token: int
+    invoke_ns: int = msgspec.field(name="invoke")
+    return_ns: int = msgspec.field(name="return")
+    until_ns: int = msgspec.field(name="until")
+    status: Status
+
+
+class Locked(Held, frozen=True, kw_only=True, tag="lock"):
+    """A client held a lock. `wrote`: the revision of its write; 0 if none is known."""
+
+    wrote: int = 0
+
+
+class Delivered(Held, frozen=True, kw_only=True, tag="delivery"):
+    """A worker had a job."""
+
+
+class Enqueued(msgspec.Struct, frozen=True, kw_only=True, tag_field="op", tag="enqueue"):
+    """A client put a job into the queue."""
+
+    process: str
+    name: str
+    invoke_ns: int = msgspec.field(name="invoke")
+    status: Status
+
+
+Line = Txn | Heard | Lease | Locked | Delivered | Enqueued
+OPS = {kind.__struct_config__.tag for kind in get_args(Line)}
 
 _decoder = msgspec.json.Decoder(Line)
 _encoder = msgspec.json.Encoder()
@@ -137,6 +174,8 @@ _encoder = msgspec.json.Encoder()
 
 def find_fault(line: Line) -> str | None:
     """Return the rule of the format that a line breaks, or None."""
+    if isinstance(line, Held | Enqueued):
+        return None
     if isinstance(line, Heard):
         return None if line.after <= line.through else '"through" is before "after"'
     if (line.return_ns is None) != (line.status == "unknown"):
@@ -197,6 +236,6 @@ def is_about_store(path: Path) -> bool:
     with path.open("rb") as file:
         first = next((line for line in file if line.strip()), b"")
     try:
-        return msgspec.json.decode(first, type=_Kind).op in {"txn", "watch", "lease"}
+        return msgspec.json.decode(first, type=_Kind).op in OPS
     except (msgspec.DecodeError, UnicodeDecodeError):
         return False

@@ -65,7 +65,7 @@ CHANCE_COUNTER = 0.1  # that a get reads it
 class LoadSpec(msgspec.Struct, frozen=True, kw_only=True):
     """What one load process does. `clients` are the numbers of its clients in the run.
 
-    `watchers` are the numbers of those that only watch, in workloads that have some.
+    Some workloads have more clients: `watchers`, `holders` of locks, and `workers` of a queue.
     """
 
     cluster: str
@@ -77,6 +77,8 @@ class LoadSpec(msgspec.Struct, frozen=True, kw_only=True):
     timeout_ms: int
     path: str  # of the history
     watchers: list[int] = []
+    holders: list[int] = []
+    workers: list[int] = []
 
 
 class Counts(msgspec.Struct, kw_only=True):

@@ -239,22 +239,27 @@ class _Run:
 
     def _load_specs(self) -> list[LoadSpec]:
         spec = self._spec
-        watching = int(spec.clients * self._workload.watching)
-        return [
+        roles = self._workload.deal(spec.clients)
+        if roles.clients:  # each process with writers needs a witness: see `store_load`
+            missing = PROCESSES - len(roles.watchers)
+            roles.watchers.extend(range(spec.clients, spec.clients + missing))
+        specs = [
             LoadSpec(
                 cluster=NAME,
                 nodes=self._field.names,
-                clients=[*range(watching + number, spec.clients, PROCESSES)],
+                clients=roles.clients[number::PROCESSES],
+                watchers=roles.watchers[number::PROCESSES],
+                holders=roles.holders[number::PROCESSES],
+                workers=roles.workers[number::PROCESSES],
                 keys=spec.keys,
                 seed=spec.seed,
                 interval_ms=spec.interval_ms,
                 timeout_ms=OPERATION_MS,
                 path=str(self._directory / f"clients-{number}.jsonl"),
-                watchers=[*range(number, max(watching, PROCESSES), PROCESSES)],
             )
             for number in range(PROCESSES)
-            if watching + number < spec.clients
         ]
+        return [one for one in specs if one.clients or one.holders or one.workers]
 
     def _rage(self, drivers: Drivers) -> None:
         """Break things until the time is up."""
@@ -319,8 +324,9 @@ class _Run:
             Client(NAME, environ=self._variables, timeout=10) as client,
             (self._directory / "clients-last.jsonl").open("wb") as file,
         ):
-            for line in self._workload.read_last(client, self._field.names, self._spec.keys):
-                file.write(line + b"\n")
+            for read in self._workload.read_last:
+                lines = read(client, self._field.names, self._spec.keys)
+                file.writelines(line + b"\n" for line in lines)
 
     def _note_crashes(self) -> None:
         """Record every process that ended without being told to, and machines that differ."""

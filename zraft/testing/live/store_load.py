@@ -6,7 +6,7 @@ This is a program as users write them: each client is an `AsyncClient` in one ev
 run transactions over several keys, read keys as they are or as they were, hold leases, and now and
 then compact the store. Watchers hear what changes. Some leave, and go on later where they stand, or
 ask a single node. The first watcher hears of all keys from the beginning on, because only watchers
-can tell what became of a write whose outcome is unknown.
+can tell what became of a write whose outcome is unknown. `recipe_load` has more clients.
 
 When the load is told to stop, the writers end first. The watchers go on until they have heard of
 everything that was written here.
@@ -32,20 +32,19 @@ import zraft
 from zraft import clock
 from zraft.errors import Compacted, InvalidCommand, RequestError
 from zraft.machine.kv_results import ChangesResult
-from zraft.testing.judge.history import Status
 from zraft.testing.judge.store_history import Heard, Lease, Line, encode_line
 from zraft.testing.live.load import CHANCE_OWN_NODE, STDIN, STDOUT, TELL_EVERY_MS, Counts, LoadSpec
+from zraft.testing.live.recipe_load import Holder, PausingClient, Worker, outcome_of
 from zraft.testing.load.store_user import PREFIX, StoreUser, encode, item_of, with_answer
 from zraft.testing.sim.draws import Draws
 
 TTL_MS = (300, 1500)
 CHANCE_LEASE = 0.02  # of a writer without a lease, to take one before a request
 CHANCE_RENEW = 0.05
-COMPACT_EVERY_MS = 4_000  # what is as old as that is forgotten; nobody is away for so long
+COMPACT_EVERY_MS = 4_000
 CHANCE_LEAVE = 0.02  # of a watcher, after an answer
 AWAY_MS = 500
 PATIENCE_S = 1.0  # of a watcher with a single node
-EVERYTHING = ""
 
 
 class Recorder:
@@ -55,6 +54,8 @@ class Recorder:
         self.counts = Counts()
         self.written = 1
         """The newest revision that a writer here has seen."""
+        self.witnessed = 1
+        """The first watcher here has heard everything up to this revision."""
         self._file = file
 
     def write(self, line: Line) -> None:
@@ -68,11 +69,6 @@ class Recorder:
         self._file.flush()
         with contextlib.suppress(BrokenPipeError):  # the run was killed; our stdin says so, too
             os.write(STDOUT, msgspec.json.encode(self.counts) + b"\n")
-
-
-def outcome_of(error: RequestError) -> Status:
-    """Return how a write ended that raised."""
-    return "unknown" if error.maybe_applied else "fail"
 
 
 class Writer:
@@ -108,7 +104,7 @@ class Writer:
     async def _compact(self) -> None:
         with contextlib.suppress(RequestError):  # somebody else did it before, or nobody can now
             await self._kv.compact(self._old)
-        self._old = self._user.newest
+        self._old = self._recorder.witnessed
         self._compact_ms = clock.now_ms() + COMPACT_EVERY_MS
 
     async def _ask(self) -> None:
@@ -172,10 +168,13 @@ class Watcher:
         self._recorder = to
         self._draws = Draws(spec.seed, f"watcher {number}")
         self._lives = 0
-        self._prefix = f"{PREFIX}{self._draws.below(spec.keys)}" if self._draws.chance(0.5) else ""
+        self._prefix = PREFIX + (
+            str(self._draws.below(spec.keys)) if self._draws.chance(0.5) else ""
+        )
         self._through: int | None = None  # it begins with what comes
-        if number == min(spec.watchers):
-            self._prefix, self._through = EVERYTHING, 1
+        self._is_witness = number == min(spec.watchers)
+        if self._is_witness:
+            self._prefix, self._through = PREFIX, 1
 
     async def work(self, last: asyncio.Future[int]) -> None:
         """Watch until it has heard of everything up to a revision, once that is known."""
@@ -218,6 +217,8 @@ class Watcher:
                 )
             )
             self._through = told.through
+            if self._is_witness:
+                self._recorder.witnessed = told.through
             if self._draws.chance(CHANCE_LEAVE) or (last.done() and told.through >= last.result()):
                 return
 
@@ -229,9 +230,10 @@ async def run(spec: LoadSpec, recorder: Recorder) -> None:
     loop.add_reader(STDIN, stop.set)
     async with AsyncExitStack() as clients, asyncio.TaskGroup() as tasks:
 
-        async def client() -> zraft.AsyncClient:
-            one = zraft.AsyncClient(spec.cluster, timeout=spec.timeout_ms / 1000)
-            return await clients.enter_async_context(one)
+        async def client() -> PausingClient:
+            one = PausingClient(spec.cluster, timeout=spec.timeout_ms / 1000)
+            clients.push_async_callback(one.close)
+            return one
 
         telling = tasks.create_task(_tell(recorder))
         watching = [
@@ -242,6 +244,10 @@ async def run(spec: LoadSpec, recorder: Recorder) -> None:
             tasks.create_task(Writer(spec, number, await client(), recorder).work(stop))
             for number in spec.clients
         ]
+        for number in (*spec.holders, *spec.workers):
+            kind = Holder if number in spec.holders else Worker
+            user = kind(spec.seed, number, await client(), recorder.write)
+            writing.append(tasks.create_task(user.work(stop)))
         await stop.wait()
         loop.remove_reader(STDIN)
         await asyncio.gather(*writing)

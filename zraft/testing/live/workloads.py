@@ -3,32 +3,60 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from itertools import accumulate, pairwise
 from pathlib import Path
 from typing import NamedTuple
 
 from zraft import clock
 from zraft.client.sync.client import Client
-from zraft.errors import Compacted
+from zraft.errors import Compacted, TimedOut
 from zraft.testing.judge.history import Operation, encode_operation, read_history
 from zraft.testing.judge.linearizability import CheckResult, check_history
 from zraft.testing.judge.store import StoreResult, check_store
-from zraft.testing.judge.store_history import Heard, Scan, Txn, encode_line, read_store_history
+from zraft.testing.judge.store_history import (
+    Delivered,
+    Heard,
+    Scan,
+    Txn,
+    encode_line,
+    read_store_history,
+)
 from zraft.testing.live import load, store_load
-from zraft.testing.load.store_user import encode, item_of, with_answer
+from zraft.testing.live.recipe_load import QUEUE
+from zraft.testing.load.store_user import PREFIX, encode, item_of, with_answer
 
 JUDGE_MS = 300_000
+CLAIMS_END_S = 10.0
 
 Verdict = CheckResult | StoreResult
 
 
+class Roles(NamedTuple):
+    """The numbers of a run's clients, by what they do: see `LoadSpec`."""
+
+    watchers: list[int]
+    holders: list[int]
+    workers: list[int]
+    clients: list[int]
+
+
 class Workload(NamedTuple):
-    """See the module. `watching`: this part of the clients watch, and the others write."""
+    """See the module. Some percent of the clients watch, hold locks or work; the others write."""
 
     module: str  # the program of a load process
-    watching: float
-    read_last: Callable[[Client, Sequence[str], int], Iterator[bytes]]
-    """Returns lines of the history: what each node, and each of so many keys, is in the end."""
+    read_last: Sequence[Callable[[Client, Sequence[str], int], Iterator[bytes]]]
+    """Each returns lines of the history: what the nodes, or so many keys, hold in the end."""
     judge: Callable[[Path], Verdict]
+    watching: int = 0
+    holding: int = 0
+    working: int = 0
+
+    def deal(self, clients: int) -> Roles:
+        """Give each of so many clients its role."""
+        shares = accumulate((0, self.watching, self.holding, self.working))
+        borders = [clients * percent // 100 for percent in (*shares, 100)]
+        return Roles._make([*range(begin, end)] for begin, end in pairwise(borders))
 
 
 def _last_of_registers(client: Client, _: Sequence[str], keys: int) -> Iterator[bytes]:
@@ -53,7 +81,9 @@ def _last_of_registers(client: Client, _: Sequence[str], keys: int) -> Iterator[
 
 def _last_of_store(client: Client, nodes: Sequence[str], _: int) -> Iterator[bytes]:
     """Read all keys, and from each node everything that it still knows of the past."""
-    read = Txn(process="last", then=[Scan("")], invoke_ns=clock.monotonic_ns(), status="unknown")
+    read = Txn(
+        process="last", then=[Scan(PREFIX)], invoke_ns=clock.monotonic_ns(), status="unknown"
+    )
     answer = client.call(*encode(read))
     read = with_answer(read, answer.body, clock.monotonic_ns())
     yield encode_line(read)
@@ -62,14 +92,14 @@ def _last_of_store(client: Client, nodes: Sequence[str], _: int) -> Iterator[byt
         while through < read.revision:
             asked_ns = clock.monotonic_ns()
             try:
-                told = next(iter(client.kv.changes(from_revision=through + 1, at=node)))
+                told = next(client.kv.changes(PREFIX, from_revision=through + 1, within=0, at=node))
             except Compacted as error:
                 through = error.oldest - 1
                 continue
             yield encode_line(
                 Heard(
                     process=f"last of {node}",
-                    prefix="",
+                    prefix=PREFIX,
                     after=through,
                     through=told.through,
                     newest=told.revision,
@@ -81,6 +111,25 @@ def _last_of_store(client: Client, nodes: Sequence[str], _: int) -> Iterator[byt
             through = told.through
 
 
+def _last_of_queue(client: Client, *_: object) -> Iterator[bytes]:
+    """Empty the queue. A job that never becomes visible stays, and the judge calls it lost."""
+    queue = client.queue(QUEUE)
+    with suppress(TimedOut):
+        while queue.size():
+            invoke_ns = clock.monotonic_ns()
+            with queue.consume(timeout=CLAIMS_END_S) as job:
+                delivered = Delivered(
+                    process="last",
+                    name=job.value,
+                    token=job.token,
+                    invoke_ns=invoke_ns,
+                    return_ns=clock.monotonic_ns(),
+                    until_ns=clock.monotonic_ns(),
+                    status="ok",
+                )
+            yield encode_line(delivered)
+
+
 def _judge_registers(path: Path) -> CheckResult:
     return check_history(read_history(path), timeout_ms=JUDGE_MS)
 
@@ -90,7 +139,17 @@ def _judge_store(path: Path) -> StoreResult:
 
 
 WORKLOADS = {
-    "register": Workload(load.__name__, 0.0, _last_of_registers, _judge_registers),
-    "txn": Workload(store_load.__name__, 0.0, _last_of_store, _judge_store),
-    "watch": Workload(store_load.__name__, 0.75, _last_of_store, _judge_store),
+    "register": Workload(load.__name__, [_last_of_registers], _judge_registers),
+    "txn": Workload(store_load.__name__, [_last_of_store], _judge_store),
+    "watch": Workload(store_load.__name__, [_last_of_store], _judge_store, watching=75),
+    "lock": Workload(store_load.__name__, [], _judge_store, holding=100),
+    "queue": Workload(store_load.__name__, [_last_of_queue], _judge_store, working=100),
+    "mixed": Workload(
+        store_load.__name__,
+        [_last_of_store, _last_of_queue],
+        _judge_store,
+        watching=50,
+        holding=20,
+        working=10,
+    ),
 }

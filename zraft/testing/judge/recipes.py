@@ -1,0 +1,72 @@
+"""Do locks and queues keep their promises?
+
+    two holders   two clients could count on the same lock, or the same job, at one moment
+    token         a token was given twice, or a later holder has a smaller one
+    fence         the store accepted a holder's write after the lock had gone to the next one
+    lost          a job was accepted, and nobody acknowledged it
+    redone        a job was delivered again after its acknowledgement
+    invented      a job was delivered that nobody put, or whose put failed
+
+A history with a queue must go on until the queue is empty: a job that is left counts as lost.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import groupby, pairwise
+from operator import attrgetter
+
+from zraft.testing.judge.complaint import Complaint
+from zraft.testing.judge.store_history import Delivered, Enqueued, Held, Locked
+
+
+def check_locks(holds: Sequence[Locked]) -> Iterator[Complaint]:
+    """Yield the promises that locks broke."""
+    yield from _check_exclusion(holds)
+    for name, group in groupby(sorted(holds, key=attrgetter("name", "wrote")), attrgetter("name")):
+        for one, later in pairwise(hold for hold in group if hold.wrote):
+            if later.token < one.token:
+                why = f'{later.process} wrote with token {later.token} of "{name}"'
+                why += f" after {one.process} had written with {one.token}"
+                yield Complaint("fence", later.wrote, later.return_ns, why)
+
+
+def check_queue(puts: Sequence[Enqueued], deliveries: Sequence[Delivered]) -> Iterator[Complaint]:
+    """Yield the promises that a queue broke."""
+    yield from _check_exclusion(deliveries)
+    possible = {put.name for put in puts if put.status != "fail"}
+    done: dict[str, Delivered] = {}
+    for one in sorted(deliveries, key=attrgetter("token")):
+        got = f"{one.process} got job {one.name}"
+        if one.name not in possible:
+            yield Complaint("invented", one.token, one.return_ns, f"{got}, which was never put")
+        if one.name in done:
+            why = f"{got}, although {done[one.name].process} acknowledged it"
+            yield Complaint("redone", one.token, one.return_ns, why)
+        if one.status == "ok":
+            done[one.name] = one
+    newest = {one.name: one for one in sorted(deliveries, key=attrgetter("token"))}
+    for put in puts:
+        last = newest.get(put.name)
+        exists = put.status == "ok" or last is not None
+        if exists and put.name not in done and (last is None or last.status == "fail"):
+            why = f"job {put.name} of {put.process} is gone, and nobody acknowledged it"
+            yield Complaint("lost", last.token if last else 0, put.invoke_ns, why)
+
+
+def _check_exclusion(holds: Sequence[Held]) -> Iterator[Complaint]:
+    """In the order of their tokens, each holder must end before the next one begins."""
+    for name, group in groupby(sorted(holds, key=attrgetter("name", "token")), attrgetter("name")):
+        in_order = [*group]
+        for one, later in pairwise(in_order):
+            if one.token == later.token:
+                why = f'{one.process} and {later.process} both got token {one.token} of "{name}"'
+                yield Complaint("token", later.token, later.return_ns, why)
+        # A client that heard of its turn too late never counted on it.
+        for one, later in pairwise(hold for hold in in_order if hold.until_ns > hold.return_ns):
+            if later.until_ns <= one.return_ns:
+                why = f'{one.process} held "{name}" after {later.process}, with a smaller token'
+                yield Complaint("token", one.token, one.return_ns, why)
+            elif later.return_ns < one.until_ns:
+                why = f'{one.process} and {later.process} held "{name}" at the same time'
+                yield Complaint("two holders", later.token, later.return_ns, why)
