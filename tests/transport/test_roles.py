@@ -32,6 +32,7 @@ from zraft.node.rejects import Rejects
 from zraft.node.server import Server
 from zraft.transport.gate import Gate, Trust
 from zraft.transport.links import Links
+from zraft.transport.poller import Poller
 
 if TYPE_CHECKING:
     from tests.transport.conftest import Net
@@ -59,7 +60,7 @@ class Door:
         net.use_tcp()
         self.net = net
         self.context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
-        self.poller = zmq.Poller()
+        self.poller = Poller(sweep_ms=1 << 40)  # a sweep would hide a lost signal
         self.rejects = Rejects(lambda _event, **_fields: None)
         self.gate = Gate(self.context, net.keys, lambda reason: self.rejects.count("gate", reason))
         trust = Trust(net.keys.hosts[1], net.keys)

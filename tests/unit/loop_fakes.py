@@ -118,7 +118,7 @@ class Part:
 
 
 class Poller(Part):
-    """A zmq.Poller that finds ready what the world says, and lets time pass."""
+    """A poller that finds ready what the world says, and lets time pass."""
 
     def register(self, pollable: object, events: int) -> None:
         """Note what is polled."""
@@ -129,7 +129,11 @@ class Poller(Part):
         """Note what is not polled any more."""
         self.world.registered.remove(pollable)
 
-    def poll(self, timeout_ms: int) -> list[tuple[object, int]]:
+    def used(self, socket: object) -> None:
+        """Take any socket that is polled."""
+        assert socket in self.world.registered
+
+    def poll(self, timeout_ms: int) -> dict[object, int]:
         """Let the timeout pass, or the time that the test wants."""
         world = self.world
         world.timeouts.append(timeout_ms)
@@ -137,7 +141,7 @@ class Poller(Part):
         if takes_ms is None:
             takes_ms = 0 if world.ready else timeout_ms
         world.clock.advance(takes_ms)
-        return list(world.ready.items())
+        return dict(world.ready)
 
 
 class UrgentPoller(Part):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import select
 import shutil
 import tempfile
 from collections.abc import Callable, Iterator
@@ -23,6 +24,7 @@ from zraft.node.clients import (
 from zraft.node.ports import ForwardBatch, RequestBatch
 from zraft.node.rejects import REPORT_EVERY_MS, Rejects
 from zraft.transport.links import Cut, Links
+from zraft.transport.poller import Poller
 
 CLUSTER = b"cluster8"
 LEADER = 7
@@ -49,16 +51,16 @@ class Bench:
         self.reports: list[dict[str, object]] = []
         self.node_endpoint = f"ipc://{directory}/node"
         self.leader_endpoint = f"ipc://{directory}/leader"
-        self.pollers: dict[ClientSockets, zmq.Poller] = {}
+        self.pollers: dict[ClientSockets, Poller] = {}
         self.links = Links(random.Random(1))
         self.rejects = Rejects(lambda _event, **fields: self.reports.append(fields))
         self.node = self.sockets()
-        self.node.bind(self.node_endpoint)
+        self.router = self.node.bind(self.node_endpoint)
         self._dealers: list[zmq.Socket[bytes]] = []
 
     def sockets(self) -> ClientSockets:
         """Return unbound client sockets of one more node."""
-        poller = zmq.Poller()
+        poller = Poller(sweep_ms=1 << 40)  # a sweep would hide a lost signal
         found = ClientSockets(
             self.context,
             poller,
@@ -304,7 +306,7 @@ def test_an_answer_that_nobody_read_survives_the_end_of_its_connection(bench: Be
     leader.close(1000)
 
     def ended() -> bool:
-        sockets = [s for s, _ in poller.poll(10) if isinstance(s, zmq.Socket)]
+        sockets = [s for s in poller.poll(10) if isinstance(s, zmq.Socket)]
         return any(s.getsockopt(zmq.TYPE) == zmq.PAIR for s in sockets)
 
     bench.until(ended)
@@ -365,9 +367,9 @@ def test_a_lost_leader_is_reached_again_when_it_is_back(bench: Bench) -> None:
 def test_links_to_members_that_do_not_lead_are_given_up(bench: Bench) -> None:
     """A link that never got a connection is closed when another member is expected to lead."""
     bench.node.expect_leader(LEADER, clock.now_ms())
-    assert len(bench.pollers[bench.node].sockets) == 3
+    assert len(bench.pollers[bench.node]) == 3
     bench.node.expect_leader(0, clock.now_ms())
-    assert len(bench.pollers[bench.node].sockets) == 1
+    assert len(bench.pollers[bench.node]) == 1
 
 
 def test_drops_are_reported_once_a_second_and_reason() -> None:
@@ -383,3 +385,16 @@ def test_drops_are_reported_once_a_second_and_reason() -> None:
     assert [r["count"] for r in client] == [1, 100, 100, 99]
     assert [r["count"] for r in reports if r["socket"] == "ctl"] == [1]
     assert rejects.counters() == {"client.dropped.decode": 300, "ctl.dropped.decode": 1}
+
+
+def test_a_request_that_arrives_just_before_a_reply_leaves_is_seen(bench: Bench) -> None:
+    """Sending consumes the signal of the socket's descriptor."""
+    dealer = bench.dealer()
+    dealer.send(wire.encode_requests(CLUSTER, [request(1)]))
+    (batch,) = bench.receive(bench.node)
+    assert not bench.pollers[bench.node].poll(0)
+    dealer.send(wire.encode_requests(CLUSTER, [request(2)]))
+    select.select([int(bench.router.get(zmq.FD))], [], [])
+    bench.node.reply(batch.client, reply(1))
+    bench.node.flush_replies()
+    assert bench.receive(bench.node)[0].requests == [request(2)]

@@ -48,6 +48,7 @@ from zraft.node.rejects import Rejects
 from zraft.transport.bind import HANDSHAKE_MS, make_router
 from zraft.transport.gate import Trust
 from zraft.transport.links import Links
+from zraft.transport.poller import Poller, has_message
 from zraft.transport.tcp import connect, receive
 from zraft.wire import (
     MAX_CLIENT_FRAME_BYTES,
@@ -87,12 +88,12 @@ class _Connection:
 
 
 class ClientSockets:
-    """See the module. `poller` is told about every socket that is opened and closed here."""
+    """See the module. `poller` is told about every socket that is opened, used or closed here."""
 
     def __init__(
         self,
         context: zmq.Context[zmq.Socket[bytes]],
-        poller: zmq.Poller,
+        poller: Poller,
         *,
         cluster: bytes,
         endpoint_of: Callable[[MemberId], str | None],
@@ -160,14 +161,13 @@ class ClientSockets:
         requests = size_bytes = 0
         role: Role | None = Role.HOST
         for _ in range(MAX_FRAMES):
-            try:
-                if self._trust is None:
-                    parts = router.recv_multipart(zmq.NOBLOCK)
-                else:
-                    parts, key = receive(router)
-                    role = self._trust.access.role_of(key)
-            except zmq.Again:
+            if not has_message(router):
                 break
+            if self._trust is None:
+                parts = router.recv_multipart(zmq.NOBLOCK)
+            else:
+                parts, key = receive(router)
+                role = self._trust.access.role_of(key)
             batch = self._decode(parts, role)
             if batch is None:
                 continue
@@ -223,6 +223,7 @@ class ClientSockets:
                 if router is None:
                     self.replies_dropped += len(group)
                     continue
+                self._poller.used(router)
                 try:
                     router.send_multipart(
                         (client, encode_replies(self._cluster, group)), zmq.NOBLOCK
@@ -274,6 +275,7 @@ class ClientSockets:
         if any(len(request.body) > MAX_REQUEST_BYTES for request in requests):
             return False
         crashpoints.reach("forward.before-send")
+        self._poller.used(connection.socket)
         limit_bytes = MAX_CLIENT_FRAME_BYTES - _FRAME_HEAD_BYTES
         for position, group in enumerate(_groups(requests, limit_bytes)):
             try:

@@ -64,6 +64,7 @@ from zraft.node.server import Server
 from zraft.telemetry import TraceMode
 from zraft.transport.bind import make_router
 from zraft.transport.gate import Trust
+from zraft.transport.poller import Poller
 from zraft.transport.tcp import is_tcp, receive
 
 MAX_REQUESTS = 16  # per turn
@@ -117,14 +118,14 @@ class Control:
         self._watch = watch
         self._trust = trust
         self._routers: dict[zmq.Socket[bytes], bool] = {}  # whether others reach it, with keys
-        self._poller: zmq.Poller | None = None
+        self._poller: Poller | None = None
         self._decoder: msgspec.json.Decoder[NodeRequest] = msgspec.json.Decoder(NodeRequest)
         self._encoder = msgspec.json.Encoder()
 
     def bind(
         self,
         context: zmq.Context[zmq.Socket[bytes]],
-        poller: zmq.Poller,
+        poller: Poller,
         endpoint: str,
     ) -> zmq.Socket[bytes]:
         """Bind one more socket, register and return it; StorageError if that is not possible."""

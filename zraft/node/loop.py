@@ -34,6 +34,7 @@ from zraft.telemetry import Telemetry
 from zraft.transport.bulk import BulkSockets
 from zraft.transport.gate import Gate
 from zraft.transport.peers import PeerSockets
+from zraft.transport.poller import Poller
 
 GATHER_MS = 1
 LINES_SLACK_MS = 100  # diagnostics wait this long for a turn that runs anyway
@@ -48,7 +49,7 @@ class Loop:
         self,
         turn: Turn,
         *,
-        poller: zmq.Poller,
+        poller: Poller,
         urgent: zmq.Poller,
         server: Server,
         peers: PeerSockets,
@@ -152,7 +153,8 @@ class Loop:
         turn_ms = (start_ns - self._woke_ns) // 1_000_000
         goes_on = self._is_busy or self._clients.has_lost
         timeout_ms = 0 if goes_on else self._timeout_ms(start_ns // 1_000_000)
-        ready = dict(self._poller.poll(timeout_ms))
+        self._poller.used(self._peers.inbox)  # every turn reads it, ready or not
+        ready = self._poller.poll(timeout_ms)
         self._turn_lengths.add((start_ns - self._woke_ns) / 1e6)
         self._woke_ns = clock.now_ns()
         overshoot_ms = (self._woke_ns - start_ns) // 1_000_000 - timeout_ms
@@ -161,7 +163,10 @@ class Loop:
         if self._turn.notice_stall(late_ms):
             self._report_stall(late_ms, turn_ms)
         if self._housekeeping.idle and self._has_answers_only(ready):
-            ready.update(self._urgent.poll(GATHER_MS))
+            for pollable, events in self._urgent.poll(GATHER_MS):
+                ready[pollable] = events
+                if not isinstance(pollable, int):
+                    self._poller.used(pollable)
         return ready
 
     def _has_answers_only(self, ready: Polled) -> bool:

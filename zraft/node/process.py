@@ -71,6 +71,7 @@ from zraft.transport.bulk import BulkSockets
 from zraft.transport.gate import Gate, Trust
 from zraft.transport.links import Links
 from zraft.transport.peers import PeerSockets
+from zraft.transport.poller import Poller
 from zraft.wire_entry import EntryCodec
 
 LINGER_MS = 100  # how long the last replies may take to leave
@@ -237,7 +238,8 @@ class NodeProcess:
         context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
         self._stack.callback(context.destroy, linger=0)
         self._stack.callback(self._unlink_sockets)
-        poller, rejects = zmq.Poller(), Rejects(telemetry.emit)
+        poller = Poller(sweep_ms=config.timing.heartbeat_ms // 2)  # so with every heartbeat
+        rejects = Rejects(telemetry.emit)
         gate = self._make_gate(context, poller, rejects)
         links = Links(random.Random())
         clients = self._make_clients(context, poller, links, rejects)
@@ -348,7 +350,7 @@ class NodeProcess:
         self._access.attach(server.replica)
 
     def _make_gate(
-        self, context: zmq.Context[zmq.Socket[bytes]], poller: zmq.Poller, rejects: Rejects
+        self, context: zmq.Context[zmq.Socket[bytes]], poller: Poller, rejects: Rejects
     ) -> Gate | None:
         """Decide from now on who may connect over tcp; None with ipc."""
         if self._trust is None:
@@ -384,7 +386,7 @@ class NodeProcess:
     def _make_clients(
         self,
         context: zmq.Context[zmq.Socket[bytes]],
-        poller: zmq.Poller,
+        poller: Poller,
         links: Links,
         rejects: Rejects,
     ) -> ClientSockets:

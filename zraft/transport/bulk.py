@@ -106,8 +106,8 @@ class BulkSockets(FrameSocket[InstallSnapshot]):
 
     def receive(self, limit: int) -> list[InstallSnapshot]:
         """Take at most `limit` frames; return the chunks of those that passed every check."""
-        if not (self._is_inbox_ready or self._arriving):
-            return []  # nearly always: no system call
+        if not self._is_inbox_ready:  # nearly always; a read could consume the poller's signal
+            return super().receive(0) if self._arriving else []
         self._is_inbox_ready = False
         return super().receive(limit)
 

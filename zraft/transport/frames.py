@@ -32,6 +32,7 @@ from zraft.transport.filter import HeaderFilter, Refused
 from zraft.transport.gate import Trust
 from zraft.transport.lanes import LaneOptions, OutgoingLane
 from zraft.transport.links import HeldFrames, Links
+from zraft.transport.poller import has_message
 from zraft.transport.reports import (
     LANES_MADE_ANEW,
     RECEIVED,
@@ -241,14 +242,13 @@ class FrameSocket(ABC, Generic[M]):
         recv = self.inbox.recv_multipart
         key = b""
         for _ in range(limit):
-            try:
-                if self._keys is None:
-                    parts = recv(zmq.NOBLOCK)
-                else:
-                    parts, key = receive(self.inbox)
-            except zmq.ZMQError:
+            if not has_message(self.inbox):
                 drained = True
                 break
+            if self._keys is None:
+                parts = recv(zmq.NOBLOCK)
+            else:
+                parts, key = receive(self.inbox)
             message = self._accept(parts, key, now_ms)
             if message is not None:
                 messages.append(message)
