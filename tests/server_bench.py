@@ -136,6 +136,7 @@ class ServerBench:
         self.notices: list[tuple[MemberId, Notice]] = []
         self.down: set[MemberId] = set()
         self.cut: set[MemberId] = set()
+        self.slow: set[MemberId] = set()  # get one flush at a time, even if they have more to do
         self.servers: dict[MemberId, Server] = {}
         self._next_id = 1
         self._settings = Settings() if settings is None else settings
@@ -227,7 +228,8 @@ class ServerBench:
         while moved:
             for me, server in self.servers.items():
                 while me not in self.down and server.flush(now_ms=self.now_ms):
-                    pass
+                    if me in self.slow:
+                        break
                 server.send_news()
             network, self.network = self.network, []
             forwards, self.forwards = self.forwards, []

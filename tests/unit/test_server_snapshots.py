@@ -7,10 +7,10 @@ from collections.abc import Iterator
 import pytest
 
 from tests.server_bench import ServerBench
-from zraft.api import Code
-from zraft.core.model import Settings
+from zraft.api import Code, Consistency
+from zraft.core.model import MemberId, Settings
 from zraft.machine.kv import KV
-from zraft.machine.kv_codec import encode_put
+from zraft.machine.kv_codec import encode_get, encode_put
 from zraft.node.ports import Limits, SnapshotLimits
 from zraft.node.snapshotting import EVERY_MS, REST
 
@@ -114,3 +114,78 @@ def test_a_machine_that_gives_no_snapshot_ends_the_snapshot_and_not_the_node(
         assert server.raft.snapshot is not None
         assert server.snapshots.failure == ""
     assert {answer.code for (answer,) in bench.answers.values()} == {Code.OK}
+
+
+Restoring = tuple[ServerBench, MemberId, MemberId]
+
+
+@pytest.fixture
+def restoring(monkeypatch: pytest.MonkeyPatch) -> Restoring:
+    """A cluster, its leader, and a follower that restores 1,000 keys, one in each turn."""
+    monkeypatch.setattr("zraft.machine.kv_snapshot.KEYS_AT_ONCE", 1)
+    limits = Limits(snapshots=SnapshotLimits(min_log_bytes=1 << 30))
+    bench = ServerBench(3, limits, settings=NO_MERCY)
+    bench.run_for(1_000)
+    leader, late = bench.leader(), bench.follower()
+    bench.request(leader, encode_put(b"k0", b"old"))
+    bench.settle()
+    bench.slow = {late}
+    leave_behind(bench, leader, late, keys=1_000)
+    assert bench.servers[late].snapshots.is_restoring
+    return bench, leader, late
+
+
+def leave_behind(bench: ServerBench, leader: MemberId, late: MemberId, *, keys: int) -> None:
+    """Write keys that a follower misses, and let it receive them in a snapshot."""
+    bench.down, bench.slow_us = {late}, 0
+    for number in range(keys):
+        bench.request(leader, encode_put(b"k%d" % number, b"new"))
+    bench.settle()
+    index = bench.servers[leader].snapshots.begin()
+    bench.run_for(500)
+    bench.down, bench.slow_us = set(), 10_000
+    while bench.servers[late].raft.first_index <= index:
+        bench.run_for(1)
+
+
+def test_a_follower_serves_while_it_restores(restoring: Restoring) -> None:
+    """It counts for the majority. Only stale reads see its old state; the others wait."""
+    bench, leader, late = restoring
+    bench.down = {*bench.ids} - {leader, late}
+    write = bench.request(leader, encode_put(b"k0", b"newest"))
+    bench.settle()
+    assert bench.only_answer(write).code == Code.OK
+    stale = bench.request(late, encode_get(b"k0"), consistency=Consistency.STALE)
+    fresh = bench.request(late, encode_get(b"k0"), consistency=Consistency.LINEARIZABLE)
+    bench.settle()
+    assert b"old" in bench.only_answer(stale).body
+    assert bench.answers[fresh] == []
+    bench.slow = set()
+    bench.settle()
+    assert b"newest" in bench.only_answer(fresh).body
+
+
+def test_a_newer_snapshot_replaces_the_one_that_is_being_restored(restoring: Restoring) -> None:
+    """The first one never shows."""
+    bench, leader, late = restoring
+    applied_index = bench.servers[late].applied_index
+    leave_behind(bench, leader, late, keys=10)
+    assert bench.servers[late].applied_index == applied_index
+    bench.slow = set()
+    bench.settle()
+    assert bench.servers[late].replica.digest() == bench.servers[leader].replica.digest()
+
+
+def test_a_node_that_is_elected_while_it_restores_answers_afterwards(restoring: Restoring) -> None:
+    """Its log is complete, so it may lead; its state is not, so clients wait."""
+    bench, leader, late = restoring
+    assert bench.servers[leader].transfer(late, now_ms=bench.now_ms) is None
+    bench.run_for(10)
+    assert bench.leader() == late
+    write = bench.request(late, encode_put(b"k0", b"newest"))
+    bench.run_for(10)
+    assert bench.answers[write] == []
+    bench.slow = set()
+    bench.settle()
+    assert bench.only_answer(write).code == Code.OK
+    assert len({server.replica.digest() for server in bench.servers.values()}) == 1

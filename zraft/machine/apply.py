@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 
 from zraft.errors import MachineError, ZraftError
-from zraft.machine.base import CommandError, Ctx, StateMachine
+from zraft.machine.base import CommandError, Ctx, RestoresInSteps, StateMachine, Steps
 from zraft.wire import MAX_RESULT_BYTES
 
 OnError = Callable[[Ctx, Exception], None]
@@ -87,15 +87,24 @@ def _checked(chunks: Iterator[bytes]) -> Iterator[bytes]:
         yield chunk
 
 
-def restore_safely(machine: StateMachine, chunks: Iterable[bytes]) -> None:
-    """Replace the machine's state by a snapshot's.
+def restore_safely(machine: StateMachine, chunks: Iterable[bytes]) -> Steps[list[object]]:
+    """Replace the machine's state by a snapshot's, in steps if it can: see `RestoresInSteps`.
 
     Raises:
         MachineError: the machine refused; its state is undefined now.
         ZraftError: from the chunks, or from the machine about their bytes.
     """
     with _blaming("restore"):
+        if isinstance(machine, RestoresInSteps) and not _overrides_only_restore(type(machine)):
+            return (yield from machine.restore_in_steps(chunks))
         machine.restore(chunks)
+        return []
+
+
+def _overrides_only_restore(kind: type) -> bool:
+    """Return whether a subclass has its own `restore`, which the inherited steps would bypass."""
+    nearest = next(base for base in kind.__mro__ if "restore" in vars(base))
+    return "restore_in_steps" not in vars(nearest)
 
 
 @contextmanager

@@ -13,8 +13,23 @@ about this process: they stop the node.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import NamedTuple, Protocol
+from collections.abc import Generator, Iterable
+from typing import NamedTuple, Protocol, TypeVar, runtime_checkable
+
+T = TypeVar("T")
+
+Steps = Generator[None, None, T]
+"""Long work that yields at least once a millisecond, and returns its result at the end."""
+
+
+def at_once(steps: Steps[T]) -> T:
+    """Take all steps, and return their result."""
+    try:
+        while True:
+            next(steps)
+    except StopIteration as end:
+        result: T = end.value
+        return result
 
 
 class Ctx(NamedTuple):
@@ -77,5 +92,22 @@ class StateMachine(Protocol):
 
         The node calls this after every entry, so keep the hash up to date as entries change the
         state. An exception stops the node, because its answers could no longer be checked.
+        """
+        ...
+
+
+@runtime_checkable
+class RestoresInSteps(Protocol):
+    """Optional, for a machine with a large state: its node goes on serving while it restores."""
+
+    def restore_in_steps(self, chunks: Iterable[bytes]) -> Steps[list[object]]:
+        """Do what `restore` does: build the new state aside, and switch to it in the last step.
+
+        Between two steps, the node may query the old state, or drop the work for a newer snapshot.
+        It applies nothing meanwhile.
+
+        Returns:
+            The containers of the old state, if freeing them all at once would take long. The node
+            lets go of them one by one.
         """
         ...

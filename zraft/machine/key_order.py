@@ -30,6 +30,19 @@ class KeyOrder:
     def __iter__(self) -> Iterator[bytes]:
         return self.range(b"", b"")
 
+    def pieces(self) -> list[list[bytes]]:
+        """Return all runs, so that you can free them one by one after the order is gone."""
+        return [*self._runs]
+
+    def append(self, key: bytes) -> None:
+        """Add a key that comes after all others."""
+        if self._runs and len(self._runs[-1]) < RUN:
+            self._runs[-1].append(key)
+            self._lasts[-1] = key
+        else:
+            self._runs.append([key])
+            self._lasts.append(key)
+
     def add(self, key: bytes) -> None:
         """Add a key that is not there."""
         lasts = self._lasts

@@ -20,7 +20,7 @@ from itertools import islice
 
 from zraft.errors import DecodeError
 from zraft.machine import kv_codec, kv_watch
-from zraft.machine.base import CommandError, Ctx
+from zraft.machine.base import CommandError, Ctx, Steps, at_once
 from zraft.machine.kv_codec import (
     ITEM_OVERHEAD_BYTES,
     MAX_PAGE_BYTES,
@@ -202,14 +202,22 @@ class KV:
 
     def restore(self, chunks: Iterable[bytes]) -> None:
         """Replace the state by a snapshot's. After a DecodeError the old state is unchanged."""
+        at_once(self.restore_in_steps(chunks))
+
+    def restore_in_steps(self, chunks: Iterable[bytes]) -> Steps[list[object]]:
+        """Do the same a few keys at a time; see `RestoresInSteps`."""
         reader = SnapshotReader(chunks)
-        keys = Keys.restored(reader.items())
+        keys = yield from Keys.restored(reader.items())
         if reader.header.format > WITHOUT_HISTORY:
-            keys.take_past(reader.history(item_hash), reader.leases())
+            history = yield from reader.history(item_hash)
+            leases = yield from reader.leases()
+            yield from keys.take_past(history, leases)
         reader.end()
         if keys.digest != reader.header.state_sum:
             raise DecodeError("a snapshot's items do not have the hash of its header")
+        old_pieces = self._keys.pieces()
         self._keys, self._revision = keys, reader.header.revision  # views keep the old keys
+        return old_pieces
 
     def digest(self) -> int:
         """Return the hash of the current state."""

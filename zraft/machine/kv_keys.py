@@ -11,20 +11,23 @@ is replicated.
 from __future__ import annotations
 
 import weakref
+from collections import deque
 from collections.abc import Iterable, Iterator
 from heapq import merge
 from itertools import chain, islice
 from zlib import crc32
 
 from zraft.errors import DecodeError
+from zraft.machine.base import Steps
 from zraft.machine.key_order import KeyOrder
 from zraft.machine.kv_history import MOD, History, Item, Moment
 from zraft.machine.kv_leases import LEASE_BYTES, Leases
-from zraft.machine.kv_snapshot import FrozenView, Header, pack_history, pack_leases
+from zraft.machine.kv_snapshot import FrozenView, Header, Pace, Row, pack_history, pack_leases
 from zraft.machine.table import Table
 
 KEY_BYTES = 450  # roughly what a key costs beside itself and its value
 CLEANED_AT_ONCE = 500  # changes, with each command
+FREED_AT_ONCE_BYTES = 1 << 20  # a smaller store is not worth taking apart
 
 _MASK = (1 << 64) - 1
 _ODD = 0x9E3779B97F4A7C15  # 2^64 / golden ratio: spreads small numbers over 64 bits
@@ -54,7 +57,7 @@ class Keys:
         self._gone: Table[Item] = Table()  # deleted keys: version 0, deleted at mod_revision
         self._gone_order = KeyOrder()
         self._cleaned = 0  # changes of the first dropped chapter
-        self.leased: list[tuple[bytes, int]] = []  # keys whose leases a snapshot still has to name
+        self.leased = deque[tuple[bytes, int]]()  # keys whose leases a snapshot still has to name
         self._views: list[weakref.ref[FrozenView]] = []
 
     @property
@@ -74,39 +77,55 @@ class Keys:
         return self.size_bytes + past_bytes + len(self.leases.table) * LEASE_BYTES
 
     @classmethod
-    def restored(cls, rows: Iterable[tuple[bytes, bytes, int, int, int, int]]) -> Keys:
+    def restored(cls, rows: Iterable[Row]) -> Steps[Keys]:
         """Return the keys of a snapshot, which come in order."""
-        found, order = cls(), list[bytes]()
+        found, pace = cls(), Pace()
         for key, value, create, mod, version, lease in rows:
             hashed = item_hash(key, value, mod, lease)
             found.items[key] = (value, create, mod, version, lease, hashed)
             found.sum += hashed
             found.size_bytes += len(key) + len(value) + KEY_BYTES
-            order.append(key)
+            found.order.append(key)
             if lease:
                 found.leased.append((key, lease))
-        found.order, found.sum = KeyOrder(order), found.sum & _MASK
+            if pace.ends_step(len(value)):
+                yield
+        found.sum &= _MASK
         return found
 
-    def take_past(self, history: History, leases: Leases) -> None:
+    def take_past(self, history: History, leases: Leases) -> Steps[None]:
         """Take what a snapshot has beside the keys; DecodeError if a lease is missing.
 
         The history tells which deleted keys can still be seen.
         """
         self.history, self.leases = history, leases
-        for key, lease_id in self.leased:
+        pace = Pace()
+        while self.leased:
+            key, lease_id = self.leased.popleft()
             if lease_id not in leases.table:
                 raise DecodeError("a snapshot's key has a lease that does not exist")
-            leases.table[lease_id].keys.add(key)
-        self.leased.clear()
-        last: dict[bytes, int] = {}
+            leases.table[lease_id].keys.append(key)
+            if pace.ends_step():
+                yield
         for chapter in history.chapters:
             for (key, _), revision in zip(chapter.changes, chapter.revisions, strict=True):
                 if key not in self.items:
-                    last[key] = revision
-        for key, revision in last.items():
-            self._gone[key] = _deleted(revision)
-        self._gone_order = KeyOrder(sorted(last))
+                    if key not in self._gone:
+                        self._gone_order.add(key)
+                    self._gone[key] = _deleted(revision)
+                if pace.ends_step():
+                    yield
+
+    def pieces(self) -> list[object]:
+        """Return containers that hold nearly all memory, and are each freed in a moment."""
+        if max(self.size_bytes, self.total_bytes) < FREED_AT_ONCE_BYTES:
+            return []
+        pieces: list[object] = [*self.leases.table.values()]
+        for whole in (self.items, self.order, self._gone, self._gone_order):
+            pieces += whole.pieces()
+        if self.history is not None:
+            pieces += [*self.history.chapters, *self.history.dropped]
+        return pieces
 
     def restart_history(self, revision: int, log_time_ms: int) -> None:
         """Forget the past: it begins at a revision."""

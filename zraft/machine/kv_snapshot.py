@@ -28,6 +28,7 @@ from typing import Any, NamedTuple
 import msgpack
 
 from zraft.errors import DecodeError, VersionError
+from zraft.machine.base import Steps
 from zraft.machine.key_order import KeyOrder
 from zraft.machine.kv_history import Bounds, History, Item
 from zraft.machine.kv_leases import Leases
@@ -188,6 +189,22 @@ def pack_leases(leases: Leases) -> Iterator[bytes]:
     return map(_packer.pack, [(len(frozen),), *frozen])
 
 
+class Pace:
+    """Divides a restore into steps: of `KEYS_AT_ONCE` items, or fewer if they are large."""
+
+    def __init__(self) -> None:
+        self._items = self._size_bytes = 0
+
+    def ends_step(self, size_bytes: int = 0) -> bool:
+        """Count an item; return whether it is the last one of its step."""
+        self._items += 1
+        self._size_bytes += size_bytes
+        if self._items < KEYS_AT_ONCE and self._size_bytes < CHUNK_BYTES:
+            return False
+        self._items = self._size_bytes = 0
+        return True
+
+
 class SnapshotReader:
     """Reads a snapshot from its begin to its end, in bounded memory.
 
@@ -219,10 +236,10 @@ class SnapshotReader:
             yield row
             last = row[0]
 
-    def history(self, hash_of: Callable[[bytes, bytes, int, int], int]) -> History:
+    def history(self, hash_of: Callable[[bytes, bytes, int, int], int]) -> Steps[History]:
         """Return the history, which comes after the items; `hash_of`: see `kv_keys.item_hash`."""
         compacted, chapters, *bounds = self._numbers(6)
-        history = None
+        history, pace = None, Pace()
         for _ in range(chapters):
             first, began_ms, changes = self._numbers(3)
             if history is None:
@@ -241,19 +258,23 @@ class SnapshotReader:
                     hashed = hash_of(key, value, mod, lease) if version else 0
                     old = value, create, mod, version, lease, hashed
                 history.open.add(fields[1], old, fields[0])
+                if pace.ends_step(0 if old is None else len(old[0])):
+                    yield
         if history is None:
             raise DecodeError("a snapshot's history has no chapter")
         history.compacted = compacted
         return history
 
-    def leases(self) -> Leases:
+    def leases(self) -> Steps[Leases]:
         """Return the leases, which come last, without their keys."""
-        leases = Leases()
+        leases, pace = Leases(), Pace()
         for _ in range(self._numbers(1)[0]):
             lease_id, ttl_ms, ends_ms = self._numbers(3)
             if lease_id in leases.table:
                 raise DecodeError("a snapshot has a lease twice")
             leases.add(lease_id, ttl_ms, ends_ms)
+            if pace.ends_step():
+                yield
         return leases
 
     def _numbers(self, count: int) -> list[int]:

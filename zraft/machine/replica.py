@@ -41,7 +41,7 @@ from zraft.machine.apply import (
     restore_safely,
     snapshot_safely,
 )
-from zraft.machine.base import Ctx, StateMachine
+from zraft.machine.base import Ctx, StateMachine, Steps, at_once
 from zraft.machine.history import DigestHistory
 from zraft.machine.levels import (
     FIRST,
@@ -212,9 +212,14 @@ class Replica:
         return chain(sections, [MARK] if self._has_moved else [])
 
     def restore(self, applied: Ctx, sections: Iterable[Section]) -> None:
+        """Take all steps of `restore_in_steps` at once."""
+        at_once(self.restore_in_steps(applied, sections))
+
+    def restore_in_steps(self, applied: Ctx, sections: Iterable[Section]) -> Steps[list[object]]:
         """Replace the state by a snapshot's, which was taken after the entry `applied`.
 
-        The machine's chunks are handed through one by one, so memory stays bounded.
+        The machine's chunks are handed through one by one, so memory stays bounded. Nothing changes
+        before the last step, which returns the pieces of the old state (see `RestoresInSteps`).
 
         Raises:
             DecodeError: these are not the sections of a snapshot; the state is as it was.
@@ -228,7 +233,7 @@ class Replica:
         sessions = Sessions.thaw(parts.of(SESSIONS))
         keys = KeyTable.thaw(parts.of(ACCESS)) if level.number >= WITH_KEYS else KeyTable()
         machine = parts.of(MACHINE)
-        restore_safely(self.machine, machine)
+        old_pieces = yield from restore_safely(self.machine, machine)
         for _ in machine:  # it may have left some unread
             pass
         self._has_moved = any(True for _ in parts.of(MOVED))
@@ -239,6 +244,7 @@ class Replica:
         self._next_sweep_ms = (applied.log_time_ms // SWEEP_MS + 1) * SWEEP_MS
         if self._has_moved:
             self._next_sweep_ms = 0  # with the next entry, whichever it is
+        return old_pieces
 
 
 def _sections(

@@ -32,6 +32,10 @@ class Table(Generic[V]):
         """Return the dict that holds a key or would hold it, in case you need it more than once."""
         return self._parts[hash(key) >> _SHIFT & _MASK]
 
+    def pieces(self) -> list[dict[bytes, V]]:
+        """Return all dicts, so that you can free them one by one after the table is gone."""
+        return [*self._parts]
+
     def get(self, key: bytes) -> V | None:
         """Return the value of a key, or None if it does not exist."""
         return self._parts[hash(key) >> _SHIFT & _MASK].get(key)

@@ -200,6 +200,8 @@ class Server:
             DivergedError: this node's state differs from that of the others.
         """
         slice_ends_ns = self._clock_ns() + self._limits.apply_slice_ms * 1_000_000
+        if self.snapshots.is_restoring:
+            self.snapshots.restore_until(slice_ends_ns)
         self.routing.retry(now_ms)
         if not self.levels.settled:
             self.levels.maybe_raise(now_ms=now_ms)
@@ -223,6 +225,7 @@ class Server:
             if ready.restore is not None:
                 self._applying = None
                 self.snapshots.restore(ready.restore)
+                self.snapshots.restore_until(slice_ends_ns)
                 self.routing.on_restored(ready.restore.index)
             if ready.committed is not None:
                 assert self._applying is None
@@ -240,7 +243,7 @@ class Server:
         )
         self.snapshots.work(now_ms)
         more = bool(self.routing.watching) and self.routing.answer_watches(now_ms, self._clock_ns)
-        return more or self._applying is not None
+        return more or self._applying is not None or self.snapshots.is_restoring
 
     def send_news(self) -> None:
         """Tell the followers what was committed; call this once the replies of `flush` have left.

@@ -5,7 +5,8 @@
                  turns that apply entries as usual
     saved        the file is durable: the core says which entries stay; then cut the log in memory
                  and the one on disk, each in a step of its own
-    restoring    at a start, or after receiving a leader's snapshot: replace the state
+    restoring    at a start: at once. After receiving a leader's snapshot: in slices, during which
+                 the node appends and votes, and the old state stays; then free that, in slices too
     transfers    `zraft.node.snapshot_transfers`
 
 The size of the log is checked after each applied entry, so nodes with equal histories take their
@@ -28,7 +29,7 @@ from zraft.core.state import FAR_MS
 from zraft.durations import Lengths
 from zraft.errors import CorruptLogError, DecodeError, MachineError, StorageError
 from zraft.event_spec import Report
-from zraft.machine.base import Ctx
+from zraft.machine.base import Ctx, Steps, at_once
 from zraft.machine.replica import Replica, Section
 from zraft.node.ports import SnapshotLimits
 from zraft.node.snapshot_transfers import Receiving, Sending
@@ -91,6 +92,7 @@ class Snapshots:
         self._clock_ns = clock_ns
         self._limits = limits
         self._taking: Taking | None = None
+        self._restoring: Steps[None] | None = None
         self._due_ms = FAR_MS
         self._log_bytes = 0  # applied since the last snapshot was started or restored
         self._to_compact = 0  # first index that the disk must keep; 0: nothing to cut
@@ -105,7 +107,7 @@ class Snapshots:
             raft.state.me, store, report, lambda answer: peers.send([answer])
         )
         if raft.snapshot is not None:
-            self._load(raft.snapshot)
+            at_once(self._load(raft.snapshot))
         self._limit_bytes = self._next_limit()
 
     # State
@@ -114,6 +116,11 @@ class Snapshots:
     def is_taking(self) -> bool:
         """Whether a snapshot is being written."""
         return self._taking is not None
+
+    @property
+    def is_restoring(self) -> bool:
+        """Whether `restore_until` has work to do."""
+        return self._restoring is not None
 
     def counters(self) -> dict[str, int]:
         """Return the counters for `status`."""
@@ -196,7 +203,7 @@ class Snapshots:
         Raises:
             StorageError: the disk refused what the log needs (exit 74).
         """
-        if now_ms >= self._due_ms:
+        if now_ms >= self._due_ms and self._restoring is None:  # its file must not be freed
             self._due_ms = now_ms + EVERY_MS
             if self._taking is not None:
                 self._slice(self._taking, now_ms)
@@ -285,28 +292,42 @@ class Snapshots:
     # Restoring
 
     def restore(self, meta: SnapshotMeta) -> None:
-        """Replace the state by a received snapshot; drop the one that is being written.
-
-        Raises:
-            CorruptLogError: it is damaged (exit 65).
-            StorageError: the disk refused (exit 74).
-            MachineError: the state machine refused it (exit 70).
-        """
+        """Start to restore a received snapshot; drop one that is being written or restored."""
         crashpoints.reach("install.persisted")
         if self._taking is not None:
             self._taking.writer.abort()
             self._taking = None
         self._log_bytes = self._to_compact = self._due_ms = 0
-        self._load(meta)
+        self._restoring = self._install(meta)
+
+    def restore_until(self, ends_ns: int) -> None:
+        """Take steps of the restore until this time, and at least one.
+
+        Raises:
+            CorruptLogError: the snapshot is damaged (exit 65).
+            StorageError: the disk refused (exit 74).
+            MachineError: the state machine refused it (exit 70).
+        """
+        assert self._restoring is not None, "ask `is_restoring` first"
+        for _ in self._restoring:
+            if self._clock_ns() >= ends_ns:
+                return
+        self._restoring = None
+
+    def _install(self, meta: SnapshotMeta) -> Steps[None]:
+        old_pieces = yield from self._load(meta)
         self._limit_bytes = self._next_limit()
         self._raft.on_applied(meta.index)
         crashpoints.reach("install.restored")
+        while old_pieces:
+            yield
+            old_pieces.pop()
 
-    def _load(self, meta: SnapshotMeta) -> None:
+    def _load(self, meta: SnapshotMeta) -> Steps[list[object]]:
         started_ns = self._clock_ns()
         ctx = Ctx(meta.index, meta.term, meta.log_time_ms)
         try:
-            self._replica.restore(ctx, self._store.read(meta))
+            old_pieces = yield from self._replica.restore_in_steps(ctx, self._store.read(meta))
         except DecodeError as error:
             raise self._refuse(str(error.why or error)) from error
         if self._replica.digest() != meta.digest:
@@ -315,6 +336,7 @@ class Snapshots:
         self._report(
             "snapshot.restored", index=meta.index, bytes=meta.size_bytes, elapsed_ms=elapsed_ms
         )
+        return old_pieces
 
     def _refuse(self, why: str) -> CorruptLogError:
         what, path = "a snapshot cannot be restored", str(self._store.directory)
