@@ -487,8 +487,11 @@ def list_(run: Run) -> int:
     for summary in list_clusters(run.environ):
         found = None
         if summary.up:
-            statuses = Cluster.open(summary.name, run.environ).statuses(timeout_ms=500)
+            cluster = Cluster.open(summary.name, run.environ)
+            statuses = cluster.statuses(timeout_ms=500)
             found = leadership(statuses)
+            answering = [statuses.get(node.name) is not None for node in cluster.file.elsewhere]
+            summary = summary.with_other_hosts(answering)
         clusters.append(
             {
                 "name": summary.name,

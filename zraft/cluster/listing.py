@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Literal
 
@@ -31,6 +31,12 @@ class ClusterSummary(msgspec.Struct, frozen=True, kw_only=True):
     state: ClusterState  # running: all · degraded: some · stopped: none · elsewhere: on other hosts
     supervisor_pid: int | None = None
     error: str = ""
+
+    def with_other_hosts(self, answering: Sequence[bool]) -> ClusterSummary:
+        """Add the nodes of other hosts to those that run here, given which of them answer."""
+        nodes, up = self.nodes + len(answering), self.up + sum(answering)
+        state = "running" if up == nodes else "degraded"
+        return msgspec.structs.replace(self, nodes=nodes, up=up, state=state)
 
 
 def list_clusters(environ: Mapping[str, str]) -> list[ClusterSummary]:
