@@ -39,6 +39,13 @@ settings.register_profile(
 settings.load_profile("ci" if os.environ.get("CI") else "local")
 
 
+def pytest_configure(config: pytest.Config) -> None:
+    """Name the marker for tests that cannot run with ZRAFT_TEST_SPREAD=1."""
+    config.addinivalue_line(
+        "markers", "local_paths: needs the directories of all nodes on one host"
+    )
+
+
 def pytest_runtest_setup(item: pytest.Item) -> None:
     """Look whether the machine has what the marker `needs` names."""
     skip_or_fail(name for marker in item.iter_markers("needs") for name in marker.args)

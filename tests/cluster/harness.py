@@ -54,6 +54,7 @@ class LiveCluster:
     up: UpResult
     directory: Path = field(init=False)
     elsewhere: dict[str, Path] = field(default_factory=dict)  # nodes of other hosts
+    others: list[Cluster] = field(default_factory=list)  # see `hosts`
 
     def __post_init__(self) -> None:
         """Find the directory."""
@@ -61,8 +62,13 @@ class LiveCluster:
 
     @property
     def names(self) -> list[str]:
-        """The nodes' names."""
-        return self.cluster.file.names
+        """The nodes' names, in order."""
+        return sorted(self.cluster.file.names)
+
+    @property
+    def hosts(self) -> list[Cluster]:
+        """The cluster as each of its hosts sees it, this one first."""
+        return [self.cluster, *self.others]
 
     def bring_up(self, *, timeout_ms: int = 30_000) -> UpResult:
         """Start what does not run; return when there is a leader."""

@@ -13,6 +13,7 @@ import json
 import os
 import re
 import shutil
+import signal
 import subprocess
 import sys
 import tempfile
@@ -27,6 +28,7 @@ from tests.cluster.harness import (
     check_nothing_left,
     end_everything,
     print_last_events,
+    wait_until,
 )
 from zraft.cluster.control import Cluster, Settings, UpSpec
 
@@ -99,6 +101,26 @@ def machines(count: int) -> Iterator[list[Machine]]:
 
 
 @contextlib.contextmanager
+def service(host: Machine, cluster: Cluster) -> Iterator[None]:
+    """Keep a supervisor running on a host, as systemd does after `zraft host install`."""
+    before = cluster.supervisor()
+    assert before is not None
+
+    def took_over() -> bool | None:
+        found = cluster.supervisor()
+        return (found is not None and found.pid != before.pid) or None
+
+    words = ["sh", "-c", f'while :; do "{PROGRAM}" host run -C {NAME}; done']
+    with subprocess.Popen(words, env=host.environ, process_group=0) as restarter:
+        try:
+            wait_until("the service has taken over", took_over, timeout_ms=30_000)
+            yield
+        finally:
+            cluster.close()
+            os.killpg(restarter.pid, signal.SIGTERM)
+
+
+@contextlib.contextmanager
 def spread_cluster(
     nodes: int, settings: Settings | None, environ: Mapping[str, str]
 ) -> Iterator[LiveCluster]:
@@ -114,15 +136,20 @@ def spread_cluster(
         up = Cluster.up(spec, first.environ)
         code = first.json("cluster", "invite", "-C", NAME)["join"]
         for other in others:
-            other.zraft("cluster", "join", str(code), "-C", NAME)
+            other.zraft("cluster", "join", str(code), "-C", NAME, "--host", other.address)
         cluster = Cluster.open(NAME, first.environ)
         OPEN.add(cluster)
         run = Path(first.environ["XDG_RUNTIME_DIR"])
         live = LiveCluster(first.home, run, first.environ, cluster, up)
         for number, other in enumerate(others, 2):
             live.elsewhere[f"n{number}"] = other.home / NAME / f"n{number}"
-        live.leader()
-        yield live
-        live.cluster.down()
+            live.others.append(Cluster.open(NAME, other.environ))
+        OPEN.update(live.others)
+        with contextlib.ExitStack() as services:
+            for other, seen_there in zip(others, live.others, strict=True):
+                services.enter_context(service(other, seen_there))
+            live.leader()
+            yield live
+            live.cluster.down()
         for host in (first, *others):
             check_nothing_left(host.home, Path(host.environ["XDG_RUNTIME_DIR"]))

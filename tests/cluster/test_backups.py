@@ -14,6 +14,7 @@ from zraft import Client, Compacted
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 
+@pytest.mark.local_paths
 def test_a_cluster_is_restored_and_another_is_made_of_one_survivor(tmp_path: Path) -> None:
     """Snapshot, backup, restore into one node; then two of three are lost, and one is enough."""
     with live_cluster(3) as live:

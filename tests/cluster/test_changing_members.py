@@ -56,7 +56,7 @@ def test_three_five_four_three_under_load_and_kills() -> None:
             added = live.cluster.add_node(timeout_ms=60_000)
             assert added.role == "voter"
             writers.watch(200)
-        assert live.cluster.reload().names == ["n1", "n2", "n3", "n4", "n5"]
+        assert sorted(live.cluster.reload().names) == ["n1", "n2", "n3", "n4", "n5"]
         for leader_goes in (True, False):
             leader = live.leader()
             gone = leader if leader_goes else next(name for name in live.names if name != leader)
@@ -76,6 +76,7 @@ def test_three_five_four_three_under_load_and_kills() -> None:
         assert acknowledged > 100
 
 
+@pytest.mark.local_paths
 def test_a_wiped_node_comes_back_as_another_member() -> None:
     """It never votes with a lost memory: a new id, a learner first, filled, then promoted."""
     with live_cluster(3) as live, Client(live.cluster.name, environ=live.environ) as client:

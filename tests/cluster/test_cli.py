@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import pty
+import re
 import select
 import signal
 import subprocess
@@ -321,7 +322,7 @@ def test_down_keeps_the_data_and_nothing_starts_by_reading(zraft: Shell) -> None
     assert "kept in" in text
     assert "zraft cluster up" in text
     done = zraft.run("cluster", "status", expect=3)
-    assert "n3    down" in done.stdout.decode()
+    assert re.search(r"\nn3    (\S+  )?down", done.stdout.decode())  # perhaps after its host
     assert "zraft cluster up" in done.stderr.decode()
     assert zraft.error("kv", "get", "slept", expect=3)["code"] == "not_running"
     assert "supervisor.stopped" in zraft.run("logs", "tail", "-n", "400").stdout.decode()

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.cluster.harness import LiveCluster, live_cluster, wait_until
+from tests.cluster.harness import SPREAD, LiveCluster, live_cluster, wait_until
 from tests.cluster.test_cli import Shell
 from zraft.crashpoints import POINTS
 
@@ -52,8 +52,9 @@ def test_a_partition_is_said_shown_listed_replaced_and_healed(zraft: Shell) -> N
     """The newcomer's scene: the leader and one more against the rest."""
     old = zraft.json("cluster", "status")["leader"]
     text = zraft.run("fault", "partition", "leader+1").stdout.decode()
-    assert text.startswith("f1 partition {")
-    assert "heal: zraft fault heal f1" in text
+    first = text.split()[0]
+    assert text.startswith(f"{first} partition {{")
+    assert f"heal: zraft fault heal {first}" in text
     assert f"leader {old} is in the minority; expect a new leader among" in text
 
     def replaced() -> str | None:
@@ -63,39 +64,37 @@ def test_a_partition_is_said_shown_listed_replaced_and_healed(zraft: Shell) -> N
     wait_until("another leader", replaced, timeout_ms=15_000)
     status = zraft.run("cluster", "status").stdout.decode()
     assert "1 fault active" in status
-    assert "\nfaults  f1 partition " in status
+    assert f"\nfaults  {first} partition " in status
     (fault,) = zraft.json("cluster", "status")["faults"]
-    assert (fault["id"], fault["kind"], fault["expires_s"]) == ("f1", "partition", None)
+    assert (fault["id"], fault["kind"], fault["expires_s"]) == (first, "partition", None)
     (listed,) = zraft.json("fault", "list")["faults"]
     assert listed["groups"][0] == sorted(listed["groups"][0])
     assert listed["hits"] > 0
     assert listed["by"] == "cli"
     table = zraft.run("fault", "list").stdout.decode().splitlines()
     assert table[0].split() == ["ID", "KIND", "WHERE", "PARAMS", "BY", "AGE", "LEFT", "HITS"]
-    assert table[1].startswith("f1  partition  ")
+    assert table[1].startswith(f"{first}  partition  ")
     document = zraft.json("fault", "partition", "n1,n2", "n3", "--for", "1m")
-    assert (document["schema"], document["id"], document["replaced"]) == (
-        "zraft.faults/1",
-        "f2",
-        ["f1"],
-    )
+    second = document["id"]
+    assert (document["schema"], document["replaced"]) == ("zraft.faults/1", [first])
+    assert (first, second) == ("f1", "f2") or SPREAD  # several hosts share no counter
     assert document["faults"][0]["groups"] == [["n1", "n2"], ["n3"], ["n4", "n5"]]
     assert "no side has a quorum of 3" in document["note"]
-    assert "healed f2" in zraft.run("fault", "heal", "f2").stdout.decode()
+    assert f"healed {second}" in zraft.run("fault", "heal", second).stdout.decode()
     assert zraft.json("fault", "list")["faults"] == []
-    assert zraft.error("fault", "heal", "f2", expect=4)["code"] == "not_found"
+    assert zraft.error("fault", "heal", second, expect=4)["code"] == "not_found"
 
 
 def test_bad_links_take_targets_rates_and_messages(zraft: Shell) -> None:
     """Each verb echoes its id, its links by name and its numbers; one kind is healed at a time."""
     drop = zraft.json(
         *("fault", "drop", "--link", "leader:followers", "--rate", "30%"),
-        *("--rpc", "append", "--kind", "request", "--for", "30s", "--seed", "7"),
+        *("--rpc", "append", "--kind", "request", "--for", "300s", "--seed", "7"),
     )
     (fault,) = drop["faults"]
     assert (fault["rate"], fault["messages"], fault["seed"]) == (0.3, ["append"], 7)
     assert len(fault["links"]) == 4
-    assert 20 < fault["expires_s"] <= 30  # it runs already
+    assert 290 < fault["expires_s"] <= 300  # it runs already
     text = zraft.run(
         *("fault", "delay", "--link", "*", "--ms", "20", "--jitter", "5", "--dist", "normal")
     ).stdout.decode()
@@ -110,7 +109,7 @@ def test_bad_links_take_targets_rates_and_messages(zraft: Shell) -> None:
         return all(f["hits"] for f in faults if f["kind"] in {"drop", "delay", "one-way"}) or None
 
     wait_until("they bite", hit, timeout_ms=15_000)
-    assert zraft.json("fault", "heal", "--kind", "delay")["healed"] == ["f4"]
+    assert zraft.json("fault", "heal", "--kind", "delay")["healed"] == [text.split()[0]]
     assert len(zraft.json("fault", "heal", "--all")["healed"]) == 5
     assert "nothing to heal" in zraft.run("fault", "heal", "--all").stdout.decode()
 

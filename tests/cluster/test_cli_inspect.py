@@ -32,6 +32,7 @@ def puts_in(document: dict[str, Any]) -> dict[str, str]:
     return {row["command"]: row["status"] for row in rows if row["command"].startswith("put ")}
 
 
+@pytest.mark.local_paths
 def test_running_paused_and_killed_nodes_tell_the_same_log(zraft: Shell) -> None:
     """What was acknowledged is on the disk of a majority, and is shown, whatever runs."""
     for number in range(5):
@@ -54,6 +55,7 @@ def test_running_paused_and_killed_nodes_tell_the_same_log(zraft: Shell) -> None
     zraft.run("node", "start", "n2")
 
 
+@pytest.mark.local_paths
 def test_a_log_that_is_being_written_is_seen_as_of_one_moment(zraft: Shell) -> None:
     """Looks at a busy leader never find damage, and the log never gets shorter."""
     writer = subprocess.Popen(

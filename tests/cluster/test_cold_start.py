@@ -66,6 +66,7 @@ def terms_of(live: LiveCluster) -> list[int]:
 
 @pytest.mark.timeout(240)
 @pytest.mark.parametrize("entries", [100_000, pytest.param(1_000_000, marks=pytest.mark.search)])
+@pytest.mark.local_paths
 def test_a_cold_start_with_a_long_log_has_one_leader(entries: int) -> None:
     """Five nodes apply so many entries: one leader is elected, and none steps down meanwhile."""
     with live_cluster(NODES) as live:

@@ -17,6 +17,7 @@ from zraft import Client, clock
 from zraft.api import CrashAt, FaultStatus, NodeStatus
 from zraft.cluster.faults import CLI
 from zraft.errors import ControlError, NotFound, RequestError, Unavailable
+from zraft_supervisor.faults import FIRST_LEASE_MS
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
@@ -194,15 +195,27 @@ def test_a_fault_ends_with_its_owner_and_with_the_supervisor() -> None:
             assert (fault.id, fault.by) == (fault_id, "a script")
             assert faults_in(live, one)
             script.kill()
-        wait_until("it is over", lambda: faults_in(live, one) == [] or None, timeout_ms=GONE_MS)
+        gone_ms = GONE_MS + (FIRST_LEASE_MS if live.others else 0)  # they cannot watch the script
+        wait_until(
+            "it is over",
+            lambda: not any(faults_in(live, name) for name in live.names) or None,
+            timeout_ms=gone_ms,
+        )
         assert live.cluster.faults.list() == []
 
         live.cluster.faults.isolate([one])
         lasting = live.cluster.faults.put("drop", [(leader, other)], rate=0.1, owner=CLI)
-        supervisor = live.cluster.supervisor()
-        assert supervisor is not None
-        os.kill(supervisor.pid, signal.SIGKILL)
-        wait_until("it is over", lambda: faults_in(live, one) == [] or None, timeout_ms=GONE_MS)
+        for host in live.hosts:
+            supervisor = host.supervisor()
+            assert supervisor is not None
+            os.kill(supervisor.pid, signal.SIGKILL)
+        wait_until(
+            "it is over",
+            lambda: (not faults_in(live, one) and len(faults_in(live, leader)) < 2) or None,
+            timeout_ms=GONE_MS,
+        )
+        for host in live.others:
+            wait_until("its service starts the next one", host.supervisor, timeout_ms=30_000)
         assert [known.id for known in faults_in(live, leader)] == [lasting.id]
         assert [fault.id for fault in live.cluster.faults.list()] == [lasting.id]
 

@@ -41,6 +41,7 @@ def have_lead(live: LiveCluster, to: str) -> None:
         live.cluster.act("resume", [other])
 
 
+@pytest.mark.local_paths
 def test_each_node_leads_and_comes_back_while_one_is_of_the_first_version() -> None:
     """Writes with names, reads, new leaders and kills, the old node's, too; then equal states."""
     with live_cluster(3, settings=MACHINE) as live:

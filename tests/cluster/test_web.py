@@ -72,6 +72,7 @@ def served(live: LiveCluster) -> Iterator[tuple[Page, subprocess.Popen[str]]]:
             process.terminate()
 
 
+@pytest.mark.local_paths
 def test_numbers_follow_the_cluster() -> None:
     """A killed leader is down and another one leads, alive and ready are told apart."""
     with live_cluster(3) as live, served(live) as (page, process):
@@ -164,6 +165,7 @@ def wake_ups(pid: int) -> int:
     return sum(int(text.partition("\nvoluntary_ctxt_switches:")[2].split()[0]) for text in texts)
 
 
+@pytest.mark.local_paths
 def test_messages_are_logged_while_somebody_looks() -> None:
     """Nobody looks: no node is asked for anything, and the web process sleeps."""
     with (
