@@ -38,8 +38,9 @@ def test_a_cluster_runs_from_the_wheel(home: Path) -> None:
 
     run(ROOT / "scripts" / "wheel", home)
     (wheel,) = home.glob("zraft-*.whl")
-    run(sys.executable, "-m", "venv", home / "venv")
-    run(home / "venv" / "bin" / "pip", "install", "--quiet", f"{wheel}[web]")
+    run(sys.executable, "-m", "venv", "--without-pip", home / "venv")
+    pip = [sys.executable, "-m", "pip", "--python", str(home / "venv")]
+    run(*pip, "install", "--quiet", "--no-compile", f"{wheel}[web]")
 
     zraft = home / "venv" / "bin" / "zraft"
     assert run(zraft, "version").startswith(f"zraft {__version__}\n")
