@@ -13,6 +13,7 @@ def test_growth_beyond_the_bounds_is_named_with_both_numbers() -> None:
     fine = Resources(20 + MORE_DESCRIPTORS, (50 << 20) + MORE_BYTES)
     assert grown(before, {"n1": fine, "n3": Resources(999, 1 << 40)}) == []
     leaky = Resources(fine.descriptors + 1, fine.rss_bytes + (1 << 20))
+    assert len(grown(before, {"n2": leaky}, clients=100)) == 1, "connections are no leak"
     first, second = grown(before, {"n1": fine, "n2": leaky})
     assert first == "n2 holds 61 descriptors, 20 before"
     assert second == "n2 holds 179 MiB of memory, 50 before"

@@ -26,7 +26,7 @@ from zraft.testing.sim.draws import Draws
 
 QUEUE = "jobs"
 LOCKS = ("a", "b", "c", "d")
-TTL_MS = 600
+TTL_MS = 1_000
 CHANCE_SILENT = 0.02
 WORK_MS = 5
 LOCK_WAIT_S = 2.0

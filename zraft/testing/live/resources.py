@@ -32,12 +32,14 @@ class Resources(NamedTuple):
             return None
 
 
-def grown(before: Mapping[str, Resources], after: Mapping[str, Resources]) -> list[str]:
-    """Describe what grew beyond its limit."""
+def grown(
+    before: Mapping[str, Resources], after: Mapping[str, Resources], *, clients: int = 0
+) -> list[str]:
+    """Describe what grew beyond its limit; each of the `clients` may have connected since."""
     found: list[str] = []
     for name in sorted(before.keys() & after.keys()):
         old, new = before[name], after[name]
-        if new.descriptors > old.descriptors + MORE_DESCRIPTORS:
+        if new.descriptors > old.descriptors + clients + MORE_DESCRIPTORS:
             found.append(f"{name} holds {new.descriptors} descriptors, {old.descriptors} before")
         if new.rss_bytes > old.rss_bytes + MORE_BYTES:
             mib = new.rss_bytes >> 20

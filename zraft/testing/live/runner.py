@@ -223,7 +223,7 @@ class _Run:
             before = drivers.counts.ok
             drivers.watch(SETTLE_MS)
             self._ok_after_heal = drivers.counts.ok - before
-            self.crashes += grown(self._resources, self._measure())
+            self.crashes += grown(self._resources, self._measure(), clients=self._spec.clients)
             drivers.stop()
             self.counts = drivers.counts
         finally:
@@ -240,6 +240,7 @@ class _Run:
     def _load_specs(self) -> list[LoadSpec]:
         spec = self._spec
         roles = self._workload.deal(spec.clients)
+        interval_ms = spec.interval_ms * max(1, len(roles.watchers))  # each write wakes them all
         if roles.clients:  # each process with writers needs a witness: see `store_load`
             missing = PROCESSES - len(roles.watchers)
             roles.watchers.extend(range(spec.clients, spec.clients + missing))
@@ -253,7 +254,7 @@ class _Run:
                 workers=roles.workers[number::PROCESSES],
                 keys=spec.keys,
                 seed=spec.seed,
-                interval_ms=spec.interval_ms,
+                interval_ms=interval_ms,
                 timeout_ms=OPERATION_MS,
                 path=str(self._directory / f"clients-{number}.jsonl"),
             )
