@@ -110,8 +110,7 @@ def _some(field: Field) -> list[str]:
     field.rng.shuffle(names)
     leader = field.leader()
     if leader is not None and field.rng.random() < 0.5:
-        names.remove(leader)
-        names.insert(0, leader)
+        names.sort(key=lambda name: name != leader)  # a node that was just added is not among them
     return sorted(names[:size])
 
 

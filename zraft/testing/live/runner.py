@@ -49,7 +49,6 @@ SETTLE_MS = 1_000  # of traffic after everything was healed
 WHOLE_MS = 30_000
 TELL_EVERY_MS = 2_000
 STEP_MS = (100, 900)  # between two faults
-ENOUGH_PER_S = 20  # operations that succeed
 ENOUGH_EVERY_MS = 6_000  # faults of each kind, at least
 CRASHED = " crashed: "
 
@@ -349,7 +348,7 @@ class _Run:
         """Say why this run proves too little."""
         spec = self._spec
         found = []
-        enough = ENOUGH_PER_S * spec.time_ms // 1000
+        enough = self._workload.enough_per_s * spec.time_ms // 1000
         if self.counts.ok < enough:
             found.append(
                 f"only {self.counts.ok} operations succeeded; a run needs at least {enough}"

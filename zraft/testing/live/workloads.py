@@ -51,6 +51,8 @@ class Workload(NamedTuple):
     watching: int = 0
     holding: int = 0
     working: int = 0
+    enough_per_s: int = 20
+    """So many operations must succeed. Holding a lock or doing a job takes several requests."""
 
     def deal(self, clients: int) -> Roles:
         """Give each of so many clients its role."""
@@ -142,8 +144,10 @@ WORKLOADS = {
     "register": Workload(load.__name__, [_last_of_registers], _judge_registers),
     "txn": Workload(store_load.__name__, [_last_of_store], _judge_store),
     "watch": Workload(store_load.__name__, [_last_of_store], _judge_store, watching=75),
-    "lock": Workload(store_load.__name__, [], _judge_store, holding=100),
-    "queue": Workload(store_load.__name__, [_last_of_queue], _judge_store, working=100),
+    "lock": Workload(store_load.__name__, [], _judge_store, holding=100, enough_per_s=5),
+    "queue": Workload(
+        store_load.__name__, [_last_of_queue], _judge_store, working=100, enough_per_s=5
+    ),
     "mixed": Workload(
         store_load.__name__,
         [_last_of_store, _last_of_queue],
