@@ -120,7 +120,7 @@ def _pairs(
             count=count, outstanding=outstanding, size_bytes=spec.size_bytes
         ).rates()
         idle_cores = (cpu_seconds(pids) - used_s) / ((clock.monotonic_ns() - start_ns) / 1e9)
-        rates = load.put(count=count, outstanding=outstanding, size_bytes=spec.size_bytes).rates()
+        rates = load.put(count=count, outstanding=outstanding, size_bytes=spec.size_bytes)
         yield Pair(
             bare=bare_rates,
             zraft=rates,

@@ -1,1 +1,1 @@
-"""Put a load of writes on a running cluster, and measure how long each takes."""
+"""Put a load on a running cluster, and measure how long each request takes."""

@@ -1,20 +1,28 @@
-"""Load a running cluster: one client that keeps a number of durable writes in progress."""
+"""The load generator in this process, for measurements in which every request has to succeed."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from types import TracebackType
 
-from zraft import clock
-from zraft.api import Consistency
 from zraft.client.sync.client import Client
-from zraft.errors import ZraftError
-from zraft.machine.kv_codec import encode_put
-from zraft.testing.load.latency import Latencies
+from zraft.errors import Unavailable
+from zraft.testing.load.generator import Load, Tally, generate, total
+from zraft.testing.load.latency import Rates
 
 KEYS = 1_000
 TIMEOUT_S = 30.0
-PACE_MS = 2  # how long a paced load waits before it checks the clock again
+
+
+def succeeded(tallies: Iterable[Tally]) -> Tally:
+    """Return the total of a load; Unavailable as soon as a request does not succeed."""
+    return total(map(_checked, tallies))
+
+
+def _checked(tally: Tally) -> Tally:
+    if tally.error:
+        raise Unavailable("a request of the load did not succeed", why=tally.error)
+    return tally
 
 
 class ClusterLoad:
@@ -38,30 +46,20 @@ class ClusterLoad:
     ) -> None:
         self._client.close()
 
-    def put(self, *, count: int, outstanding: int, size_bytes: int, keys: int = KEYS) -> Latencies:
-        """Put `count` values with this many in progress, and return how long each took.
+    def put(self, *, count: int, outstanding: int, size_bytes: int, keys: int = KEYS) -> Rates:
+        """Put `count` values with this many in progress, and return how fast that was.
 
         Raises:
-            ZraftError: a write was not acknowledged.
+            Unavailable: a write was not acknowledged.
         """
-        client, value = self._client, b"v" * size_bytes
-        sent = done = 0
-        sent_ns: dict[int, int] = {}
-        latencies = Latencies()
-        while done < count:
-            while sent < count and sent - done < outstanding:
-                body = encode_put(b"key%d" % (sent % keys), value)
-                request_id = client.submit(body, Consistency.WRITE)
-                sent_ns[request_id] = clock.monotonic_ns()
-                sent += 1
-            finished = client.wait()
-            now_ns = clock.monotonic_ns()
-            for request_id, outcome, *_ in finished:
-                if isinstance(outcome, ZraftError):
-                    raise outcome
-                latencies.add(now_ns - sent_ns.pop(request_id))
-            done += len(finished)
-        return latencies.finish()
+        load = Load(count=count, outstanding=outstanding, size_bytes=size_bytes)
+        tally = succeeded(generate(self._client, load, key_of=lambda n: b"key%d" % (n % keys)))
+        return Rates(
+            writes_per_s=count / tally.until_s,
+            p50_ms=tally.writes.percentile_ms(50),
+            p99_ms=tally.writes.percentile_ms(99),
+            max_ms=tally.writes.percentile_ms(100),
+        )
 
     def put_at_rate(
         self, *, count: int, per_s: int, size_bytes: int, first: int, keys: int
@@ -71,19 +69,11 @@ class ClusterLoad:
         `first` is how many this load has put before.
 
         Raises:
-            ZraftError: a write was not acknowledged.
+            Unavailable: a write was not acknowledged.
         """
-        client, value = self._client, b"w" * size_bytes
-        start_ns = clock.monotonic_ns()
-        sent = 0
-        while sent < count or client.outstanding:
-            due = min(count, (clock.monotonic_ns() - start_ns) * per_s // 1_000_000_000)
-            for number in range(first + sent, first + due):
-                key = keys + number if number % 2 else number * 7919 % keys
-                client.submit(encode_put(b"key%d" % key, value), Consistency.WRITE)
-            sent = due
-            if not client.outstanding:
-                clock.pause(PACE_MS)
-            for _, outcome, *_ in client.wait(timeout=PACE_MS / 1000):
-                if isinstance(outcome, ZraftError):
-                    raise outcome
+
+        def key_of(number: int) -> bytes:
+            return b"key%d" % (keys + number if number % 2 else number * 7919 % keys)
+
+        load = Load(count=count, outstanding=count, rate=per_s, size_bytes=size_bytes, first=first)
+        succeeded(generate(self._client, load, key_of=key_of))
