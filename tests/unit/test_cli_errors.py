@@ -161,11 +161,11 @@ def test_the_program_has_one_help(flags: list[str], capsys: pytest.CaptureFixtur
     assert run(capsys, *flags) == run(capsys)
 
 
-@pytest.mark.parametrize("noun", [noun for noun in NOUNS if noun != "dashboard"])
+@pytest.mark.parametrize("noun", [noun for noun in NOUNS if noun not in {"dashboard", "bench"}])
 def test_every_noun_has_help_with_examples_first(
     noun: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """A noun alone, -h and --help print the same, and exit 0. `zraft dashboard` opens the page."""
+    """A noun alone, -h and --help print the same, and exit 0. Two nouns have a default verb."""
     texts = {run(capsys, noun, *flags) for flags in ([], ["-h"], ["--help"])}
     assert len(texts) == 1
     code, out, _ = texts.pop()

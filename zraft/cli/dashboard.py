@@ -8,14 +8,14 @@ from __future__ import annotations
 
 from importlib.util import find_spec
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from zraft import clock
 from zraft.cli.durations import parse_duration_ms
 from zraft.cli.errors import EXIT_OK
-from zraft.cli.options import Run, ZraftGroup, command, noun
+from zraft.cli.options import GroupWithDefault, Run, command, noun
 from zraft.cli.sim import DEFAULT_TIME, Break, Nodes, Time, simulate
 from zraft.errors import ConfigError, ControlError, NotRunning, Unavailable
 from zraft.web.door import Right, read_door
@@ -27,16 +27,10 @@ START_TIMEOUT_MS = 15_000
 LOOK_MS = 50
 
 
-class OpenByDefault(ZraftGroup):
+class OpenByDefault(GroupWithDefault):
     """`zraft dashboard` on its own opens the page."""
 
-    def with_verb(self, args: list[str]) -> list[str]:
-        """Return the arguments with a verb, if they have none."""
-        return args if {*args} & {*self.commands, "-h", "--help"} else ["open", *args]
-
-    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
-        """Add the verb first."""
-        return super().parse_args(ctx, self.with_verb(args))
+    default_verb = "open"
 
 
 app = noun(

@@ -27,7 +27,7 @@ zraft {__version__}: Raft with real processes. Start a cluster, then kill its le
   cluster   up down status restart invite join   kv      put get delete cas scan
   node      list kill stop start pause resume    logs    tail wait
             restart add remove replace inspect   config  init validate show
-  fault     partition isolate delay drop heal    check   run file
+  fault     partition isolate delay drop heal    check   run file    bench  run failover
   snapshot  take list show    sim  run replay    backup  save verify restore
 Help: zraft cluster --help   Learn: zraft lab next   More: lock elect trace explain key host doctor
 """
@@ -39,6 +39,7 @@ NOUNS = (
     "logs",
     "fault",
     "check",
+    "bench",
     "sim",
     "lab",
     "dashboard",

@@ -222,6 +222,20 @@ class ZraftGroup(typer.core.TyperGroup):
         return homes or ([meant] if meant else [])
 
 
+class GroupWithDefault(ZraftGroup):
+    """A noun that runs one of its verbs if you name none."""
+
+    default_verb: str
+
+    def with_verb(self, args: list[str]) -> list[str]:
+        """Return the arguments with a verb, if they have none."""
+        return args if {*args} & {*self.commands, "-h", "--help"} else [self.default_verb, *args]
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        """Add the verb first."""
+        return super().parse_args(ctx, self.with_verb(args))
+
+
 def for_cluster(suggestion: str, suffix: str) -> str:
     """Return a suggested command with the flag `suffix`, unless it names a cluster already."""
     if not suggestion.startswith("zraft ") or " -C " in suggestion:
