@@ -1,12 +1,13 @@
-"""`python -m tests.bench put | viewer | bounded | bars`: see scripts/bench and scripts/bars."""
+"""`python -m tests.bench VERB`: see scripts/bench, scripts/bars and scripts/compare."""
 
 from __future__ import annotations
 
 import argparse
 import sys
 
-from tests.bench import bars, bounded, put, viewer
+from tests.bench import bars, bounded, put, viewer, watch
 from tests.bench.command import run
+from tests.bench.compare import command as compare
 
 
 def main() -> int:
@@ -15,6 +16,8 @@ def main() -> int:
     verbs = parser.add_subparsers(required=True, metavar="VERB")
     for name, verb, text in (
         ("put", put, "durable writes per second beside the bare loop"),
+        ("watch", watch, "delay of events, and what watchers cost the nodes"),
+        ("compare", compare, "zraft beside its peers and earlier commits, in about 15 minutes"),
         ("viewer", viewer, "processor time that a viewer of the dashboard costs"),
         ("bounded", bounded, "2,000,000 writes over 1,000 keys; exit 8 when log or memory grow"),
         ("bars", bars, "start, failover and throughput against their bars; exit 8 when missed"),

@@ -107,7 +107,7 @@ def _program() -> str:
     return str(Path(sys.executable).with_name("zraft"))
 
 
-def type_command(place: Place, words: Sequence[str]) -> dict[str, Any]:
+def type_command(place: Place, words: Sequence[str], timeout_ms: int = STEP_MS) -> dict[str, Any]:
     """Run `zraft …` as a user does, in a process of its own, and return its document.
 
     Raises:
@@ -119,11 +119,11 @@ def type_command(place: Place, words: Sequence[str]) -> dict[str, Any]:
             command,
             env=place.environ(),
             capture_output=True,
-            timeout=STEP_MS / 1000,
+            timeout=timeout_ms / 1000,
             check=False,
         )
     except subprocess.TimeoutExpired as error:
-        raise SupervisorError(f"zraft {' '.join(words)} took over {STEP_MS} ms") from error
+        raise SupervisorError(f"zraft {' '.join(words)} took over {timeout_ms} ms") from error
     if done.returncode != 0:
         raise SupervisorError(
             f"zraft {' '.join(words)} ended with code {done.returncode}",

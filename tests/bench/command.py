@@ -20,6 +20,13 @@ def numbers(text: str) -> list[int]:
     return found
 
 
+def positive(text: str) -> float:
+    """Return a number above zero."""
+    if not 0 < float(text) < float("inf"):
+        raise argparse.ArgumentTypeError(f"{text} is not a positive number")
+    return float(text)
+
+
 def tell(line: str) -> None:
     """Write a line for people who wait."""
     sys.stderr.write(line + "\n")

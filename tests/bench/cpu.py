@@ -10,8 +10,6 @@ import resource
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from zraft.testing.sim.runner import run_seed
-
 SEEDS = (0, 1, 2, 3)
 TIME_S = 8.0
 ADDITIONS = 2_000_000
@@ -37,6 +35,12 @@ def cpu_s() -> float:
     return used.ru_utime + used.ru_stime
 
 
+def children_cpu_s() -> float:
+    """Return the processor time of all children that have ended, in seconds."""
+    used = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return used.ru_utime + used.ru_stime
+
+
 def additions_per_s() -> float:
     """Return how many additions a plain loop does in a second of one core."""
     began_s, number = cpu_s(), 0
@@ -51,6 +55,8 @@ def measure_round() -> CpuRound:
 
     The first call in a process also pays for imports: make one that does not count.
     """
+    from zraft.testing.sim.runner import run_seed  # helpers import this module, too
+
     plain = additions_per_s()
     began_s, events = cpu_s(), 0
     for seed in SEEDS:

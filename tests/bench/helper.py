@@ -27,9 +27,15 @@ class Helper:
     """A running `python -m <module> <words…>`; use it as a context manager."""
 
     def __init__(
-        self, module: str, words: Sequence[str] = (), environ: Mapping[str, str] | None = None
+        self,
+        module: str,
+        words: Sequence[str] = (),
+        environ: Mapping[str, str] | None = None,
+        *,
+        end_ms: int = END_MS,
     ) -> None:
-        """Start it; it says "ready" when it is."""
+        """Start it; it says "ready" when it is. `end_ms`: how long it may take to end."""
+        self._end_ms = end_ms
         self._module = module
         self._buffer = b""
         self._process = subprocess.Popen(
@@ -99,7 +105,7 @@ class Helper:
             if self._process.stdin is not None:
                 self._process.stdin.close()
         try:
-            self._process.wait(END_MS / 1000)
+            self._process.wait(self._end_ms / 1000)
         except subprocess.TimeoutExpired:
             self._process.kill()
             self._process.wait()

@@ -163,6 +163,11 @@ class BareLoop:
             self._socket.connect(f"ipc://{sockets}/c0")
             on_failure.pop_all()
 
+    @property
+    def pids(self) -> list[int]:
+        """The processes of the nodes."""
+        return [node.pid for node in self._nodes]
+
     def __enter__(self) -> BareLoop:
         return self
 

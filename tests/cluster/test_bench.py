@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.bench import bounded
+from tests.bench import bounded, watch
 from tests.bench.place import open_cluster, open_place
 from tests.cluster.harness import wait_until
 from zraft.testing.load.cluster_load import ClusterLoad
@@ -145,3 +145,13 @@ def test_many_writes_over_few_keys_keep_a_small_log(tmp_path: Path) -> None:
     assert len(looks) == spec.nodes * spec.looks
     assert max(one.kept_entries for one in looks[-spec.nodes :]) < spec.writes
     assert list(tmp_path.iterdir()) == []
+
+
+def test_watch_times_every_event_of_every_watcher(tmp_path: Path) -> None:
+    """Ten writes, each to a key with five watchers."""
+    with open_place(str(tmp_path)) as place:
+        case = watch.Case(watchers=20, keys=4, writes_per_s=50)
+        patient = {"election_min_ms": 4000, "election_max_ms": 5000}  # no election fails a write
+        found = watch.measure(case, place, seconds=0.2, settings={"timing": {**patient}})
+    assert found.events == 50
+    assert running_in(tmp_path) == []

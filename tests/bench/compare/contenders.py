@@ -1,0 +1,128 @@
+"""A contender is a context manager: it starts a cluster, and yields what measures it."""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import os
+import socket
+import subprocess
+import tarfile
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import msgspec
+from msgspec.structs import replace
+
+from tests.bench.cpu import cpu_s
+from tests.bench.helper import Helper
+from tests.bench.place import BUILD, NAME, Place, cpu_seconds
+from tests.bench.yardstick import BareLoop
+from zraft.errors import ConfigError
+from zraft.testing.load.cluster_load import succeeded
+from zraft.testing.load.generator import Histogram, Load
+from zraft.testing.load.generators import start_generators
+
+ROOT = BUILD.parent
+NODES = 3
+WARM_UP = 1_000
+STEP_MS = 60_000
+
+
+class Sample(msgspec.Struct, frozen=True, array_like=True):
+    """One load on one contender. Processor time is per request."""
+
+    per_s: float
+    p50_ms: float
+    p99_ms: float
+    nodes_us: float  # of all nodes together
+    generator_us: float
+
+
+Measure = Callable[[Load], Sample]
+Contender = Callable[[Place], contextlib.AbstractContextManager[Measure]]
+
+
+def sample(latencies: Histogram, elapsed_s: float, nodes_s: float, generator_s: float) -> Sample:
+    """Return the figures of a load, given the processor time that it took."""
+    count = len(latencies)
+    return Sample(
+        per_s=count / elapsed_s,
+        p50_ms=latencies.percentile_ms(50),
+        p99_ms=latencies.percentile_ms(99),
+        nodes_us=1e6 * nodes_s / count,
+        generator_us=1e6 * generator_s / count,
+    )
+
+
+def free_addresses(count: int) -> list[str]:
+    """Return addresses on the loopback interface at which nobody listens."""
+    with contextlib.ExitStack() as stack:
+        taken = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
+        return [f"127.0.0.1:{one.getsockname()[1]}" for one in taken]
+
+
+def git(*words: str) -> bytes:
+    """Return what git says about this checkout; ConfigError if it refuses."""
+    done = subprocess.run(["git", "-C", ROOT, *words], capture_output=True, check=False)
+    if done.returncode:
+        raise ConfigError(
+            f"git {' '.join(words)} failed",
+            why=done.stderr.decode().strip(),
+            try_="a commit of this checkout; a shallow clone needs git fetch --unshallow",
+        )
+    return done.stdout
+
+
+def check_out(commit: str, place: Place) -> Path:
+    """Return a new directory with the program of a commit."""
+    directory = place.make("source")
+    with tarfile.open(fileobj=io.BytesIO(git("archive", commit, "zraft", "supervisor"))) as archive:
+        archive.extractall(directory, filter="data")
+    return directory
+
+
+@contextlib.contextmanager
+def zraft(
+    place: Place, *, source: Path = ROOT, nodes: int = NODES, keys: int = 1000, age: int = WARM_UP
+) -> Iterator[Measure]:
+    """Run the nodes and the client of `source`, after `age` writes. All loads use `keys` keys."""
+    path = os.pathsep.join(map(str, (source, source / "supervisor")))
+    environ = {**place.environ(), "PYTHONPATH": path}
+    words = [str(nodes), str(place.sockets), str(place.data)]
+    with Helper("tests.bench.compare.holder", words, environ, end_ms=STEP_MS) as holder:
+        pids = [int(word) for word in holder.read_line(STEP_MS).split()]
+        with start_generators(NAME, 1, environ) as generators:
+            succeeded(generators.run(Load(count=age, keys=keys, outstanding=1000)))
+            done = age
+
+            def measure(load: Load) -> Sample:
+                nonlocal done
+                nodes_s, generator_s = cpu_seconds(pids), cpu_seconds(generators.pids)
+                tally = succeeded(generators.run(replace(load, keys=keys, first=done)))
+                nodes_s = cpu_seconds(pids) - nodes_s
+                generator_s = cpu_seconds(generators.pids) - generator_s
+                done += len(tally.latencies)
+                return sample(tally.latencies, tally.until_s, nodes_s, generator_s)
+
+            yield measure
+
+
+@contextlib.contextmanager
+def bare_loop(place: Place) -> Iterator[Measure]:
+    """Run the yardstick. It takes a number of writes, so a short trial finds how many fit."""
+    with BareLoop(NODES, place.sockets, place.make("bare")) as bare:
+
+        def measure(load: Load) -> Sample:
+            assert load.duration_ms is not None
+            shape = {"outstanding": load.outstanding, "size_bytes": load.size_bytes}
+            trial = bare.load(count=5 * WARM_UP, **shape).rates()
+            count = 1 + int(trial.writes_per_s * load.duration_ms / 1000)
+            nodes_s, generator_s = cpu_seconds(bare.pids), cpu_s()
+            latencies = bare.load(count=count, **shape)
+            nodes_us = 1e6 * (cpu_seconds(bare.pids) - nodes_s) / count
+            generator_us = 1e6 * (cpu_s() - generator_s) / count
+            rates = latencies.rates()
+            return Sample(rates.writes_per_s, rates.p50_ms, rates.p99_ms, nodes_us, generator_us)
+
+        yield measure

@@ -1,0 +1,162 @@
+"""From results to docs/PERFORMANCE.md: the aims and their verdicts, tables and pictures.
+
+Only the lines between `<!-- compare NAME -->` and `<!-- end -->` are replaced. People write the
+rest.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+import textwrap
+from collections.abc import Iterator, Mapping, Sequence
+from statistics import median
+from typing import NamedTuple
+
+from tests.bench.compare.contenders import Sample
+from tests.bench.compare.parts import CONTROL, Result
+from zraft.testing.load.plot import Chart, figure, svg
+
+NOISE = 0.1  # a smaller difference is none
+FAILOVER_AIMS_MS = {50: 40, 95: 150}  # by percentile
+STARTUP_AIM = 2.0
+AXES = {"nodes": "nodes", "sizes": "bytes per value", "keys": "keys"}
+"""The parts that are drawn, and what their contenders differ in."""
+
+
+class Aim(NamedTuple):
+    """A ratio of two contenders at one load: of rates at least `bound`, of costs at most."""
+
+    text: str
+    part: str
+    load: str
+    theirs: str
+    bound: float | None  # None: it is only reported
+    ours: str = "zraft"
+    is_cost: bool = False
+
+
+AIMS = (
+    Aim("the commit before", "before", "writes × 1", "before", 1.2),
+    Aim("etcd", "peers", "writes × 1", "etcd", None),
+    Aim("etcd", "peers", "reads × 1", "etcd", None),
+    Aim("etcd", "peers", "writes × 64", "etcd", 2),
+    Aim("etcd", "peers", "writes × 128", "etcd", 2),
+    Aim("etcd", "peers", "reads × 128", "etcd", 1.2),
+    Aim("PySyncObj at its best", "peers", "writes × 64", "PySyncObj", 7),
+    Aim("PySyncObj at its best", "peers", "writes × 1000", "PySyncObj", 1.2),
+    Aim("the bare loop", "peers", "writes × 64", "bare loop", 0.5),
+    Aim("the bare loop", "peers", "writes × 1000", "bare loop", 0.4),
+    Aim("3 nodes, with 5", "nodes", "writes × 64", "3", 0.55, "5"),
+    Aim("a new cluster, with 10⁶ keys", "keys", "writes × 64", "1,000", 0.9, "1,000,000"),
+    Aim("a new cluster, with 10⁶ keys", "keys", "writes × 1000", "1,000", 0.9, "1,000,000"),
+    *(
+        Aim("the last release", "cost", f"writes × {count}", "release", 1.1, is_cost=True)
+        for count in (1, 64, 1000)
+    ),
+)
+
+
+def judge(aim: Aim, results: Mapping[str, Result]) -> list[str]:
+    """Return the row of an aim. The figure is the median of the ratios of the rounds."""
+    field = "nodes_us" if aim.is_cost else "per_s"
+    row = [f"{aim.load}, {'CPU of the nodes' if aim.is_cost else 'rate'}", aim.text]
+    row.append("" if aim.bound is None else f"{'≤' if aim.is_cost else '≥'} {aim.bound:g}×")
+    samples = results.get(aim.part, Result()).samples.get(aim.load, {})
+    settings = [found for name, found in samples.items() if name.split(", ")[0] == aim.theirs]
+    if not settings:
+        return [*row, "", "not measured"]
+    theirs = max(settings, key=lambda found: _median(found, "per_s"))
+    ratios = _ratios(samples[aim.ours], theirs, field)
+    control = _ratios(samples[CONTROL], theirs, field) if CONTROL in samples else [1]
+    ratio = median(ratios)
+    told = f"**{ratio:.2f}×** ({min(ratios):.2f}–{max(ratios):.2f})"
+    if CONTROL in samples:
+        told += f"; control {min(control):.2f}–{max(control):.2f}"
+    differs = abs(ratio - 1) >= NOISE and not min(control) <= ratio <= max(control)
+    if aim.bound is None:
+        verdict = "reported"
+    elif aim.is_cost:
+        verdict = _verdict(ratio <= aim.bound)
+    else:  # a gain that the control has too is none
+        verdict = _verdict(ratio >= aim.bound and (differs or aim.bound <= 1))
+    return [*row, told, verdict if differs else f"{verdict}; no difference"]
+
+
+def _ratios(ours: Sequence[Sample], theirs: Sequence[Sample], field: str) -> list[float]:
+    return [getattr(a, field) / getattr(b, field) for a, b in zip(ours, theirs, strict=True)]
+
+
+def _median(samples: Sequence[Sample], field: str) -> float:
+    return float(median(getattr(one, field) for one in samples))
+
+
+def _verdict(is_met: bool) -> str:
+    return "met" if is_met else "**open**"
+
+
+def _time_aims(results: Mapping[str, Result]) -> Iterator[list[str]]:
+    if "failover" in results:
+        times_ms = sorted(results["failover"].times_ms["failover"])
+        for percent, aim_ms in FAILOVER_AIMS_MS.items():
+            ms = times_ms[math.ceil(len(times_ms) * percent / 100) - 1]
+            text = f"failover, p{percent} of {len(times_ms)}"
+            yield [text, "", f"≤ {aim_ms} ms", f"**{ms:.0f} ms**", _verdict(ms <= aim_ms)]
+    if "startup" in results:
+        ours_ms, theirs_ms = map(median, results["startup"].times_ms.values())
+        ratio = ours_ms / theirs_ms
+        row = ["`zraft kv get`, CPU", "`import zmq, typer`", f"≤ {STARTUP_AIM:g}×"]
+        yield [*row, f"**{ratio:.2f}×**", _verdict(ratio <= STARTUP_AIM)]
+
+
+def aims(results: Mapping[str, Result]) -> str:
+    """Return the table of all aims."""
+    rows = [*(judge(aim, results) for aim in AIMS), *_time_aims(results)]
+    return _table(["measure", "against", "aim", "measured (range of rounds)", "verdict"], rows)
+
+
+def section(part: str, result: Result) -> str:
+    """Return the medians of one part, and how they were measured."""
+    if result.times_ms:
+        columns = ["", "runs", "least, ms", "median, ms", "most, ms"]
+        rows = [
+            [name, *map(figure, (len(times), min(times), median(times), max(times)))]
+            for name, times in result.times_ms.items()
+        ]
+    else:
+        columns = ["load", AXES.get(part, "contender"), "per second", "p50, ms", "p99, ms"]
+        columns += ["CPU of nodes, µs", "of generator, µs"]
+        rows = [
+            [load, name, *(figure(_median(found, field)) for field in Sample.__struct_fields__)]
+            for load, contenders in result.samples.items()
+            for name, found in contenders.items()
+        ]
+    notes = textwrap.fill(" ".join(result.notes), 120, break_on_hyphens=False)
+    return f"{_table(columns, rows)}\n\n{notes}"
+
+
+def picture(part: str, result: Result) -> str:
+    """Return how rate and cost change along the axis of a part, as SVG."""
+    places = [*next(iter(result.samples.values()))]
+    charts = []
+    for title, field in ("writes per second", "per_s"), ("CPU of all nodes, µs", "nodes_us"):
+        lines = {
+            load: [_median(found, field) for found in contenders.values()]
+            for load, contenders in result.samples.items()
+        }
+        charts.append(Chart(title, AXES[part], places, lines))
+    return svg(charts)
+
+
+def filled(page: str, results: Mapping[str, Result]) -> str:
+    """Return the page with new tables; those that it has no place for come at its end."""
+    blocks = {"aims": aims(results)} | {part: section(part, one) for part, one in results.items()}
+    for name, block in blocks.items():
+        start, end = f"<!-- compare {name} -->\n", "<!-- end -->\n"
+        old, new = re.search(f"{start}.*?{end}", page, re.DOTALL), f"{start}{block}\n\n{end}"
+        page = page.replace(old[0], new) if old else f"{page}\n## {name}\n\n{new}"
+    return page
+
+
+def _table(columns: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
+    return "\n".join(f"| {' | '.join(row)} |" for row in (columns, ["---"] * len(columns), *rows))

@@ -1,0 +1,203 @@
+"""What is measured. Each part stands alone, so that you can repeat one and keep the others.
+
+Contenders take turns, and every other round reverses their order, so that a machine that gets
+faster or slower favours none. Each gets a new cluster in each round, unless its age is the point.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import subprocess
+import sys
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from typing import NamedTuple
+
+import msgspec
+from msgspec.structs import astuple, replace
+
+from tests.bench.bars import type_command
+from tests.bench.command import tell
+from tests.bench.compare import etcd, syncobj
+from tests.bench.compare.contenders import (
+    NODES,
+    ROOT,
+    STEP_MS,
+    Contender,
+    Sample,
+    bare_loop,
+    check_out,
+    zraft,
+)
+from tests.bench.cpu import children_cpu_s
+from tests.bench.place import Place, open_cluster, open_place
+from zraft.testing.load.generator import Load
+
+NODE_COUNTS = (1, 3, 5, 7, 9)
+SIZES_BYTES = (16, 256, 4096, 65_536)
+KEY_COUNTS = (10**3, 10**4, 10**5, 10**6)
+STEADY_AGE = 250_000  # writes, after which the history is full and a snapshot was taken
+REPEATS = 20  # of failovers per round; commands get a quarter of that
+CONTROL = "control"
+
+Samples = dict[str, dict[str, list[Sample]]]
+"""By load and contender, one for each round."""
+
+
+class Plan(NamedTuple):
+    """How to measure; the options of the command."""
+
+    place: Place
+    rounds: int
+    duration_ms: int
+    before: str
+    release: str
+
+
+class Result(msgspec.Struct, kw_only=True, omit_defaults=True):
+    """What one part found."""
+
+    samples: Samples = msgspec.field(default_factory=dict)
+    times_ms: dict[str, list[float]] = msgspec.field(default_factory=dict)
+    notes: list[str] = msgspec.field(default_factory=list)  # command, machine, versions
+
+
+def writes(*outstanding: int) -> dict[str, Load]:
+    """Return loads of writes by their names."""
+    return {f"writes × {count}": Load(outstanding=count) for count in outstanding}
+
+
+def reads(*outstanding: int) -> dict[str, Load]:
+    """Return loads of linearizable reads by their names."""
+    return {f"reads × {count}": Load(outstanding=count, read_share=1) for count in outstanding}
+
+
+Entrant = tuple[str, Contender, Mapping[str, Load]]
+
+
+def alternate(plan: Plan, entrants: Sequence[Entrant]) -> Result:
+    """Let contenders take turns at their loads; see the module."""
+    samples: Samples = {}
+    for number in range(plan.rounds):
+        for name, contender, loads in reversed(entrants) if number % 2 else entrants:
+            with open_place(str(plan.place.data)) as place, contender(place) as measure:
+                for title, load in loads.items():
+                    found = measure(replace(load, duration_ms=plan.duration_ms))
+                    rounded = Sample(*(round(value, 3) for value in astuple(found)))
+                    samples.setdefault(title, {}).setdefault(name, []).append(rounded)
+                    tell(f"round {number + 1}, {name}, {title}: {found.per_s:,.0f}/s")
+    return Result(samples=samples)
+
+
+def _lasting(plan: Plan, stack: contextlib.ExitStack, contender: Contender) -> Contender:
+    """Start a contender now, and keep its cluster for all rounds."""
+    place = stack.enter_context(open_place(str(plan.place.data)))
+    measure = stack.enter_context(contender(place))
+    return lambda _place: contextlib.nullcontext(measure)
+
+
+def before(plan: Plan) -> Result:
+    """This checkout against an earlier commit, and that against itself."""
+    earlier = partial(zraft, source=check_out(plan.before, plan.place))
+    contenders: dict[str, Contender] = {"zraft": zraft, "before": earlier, CONTROL: earlier}
+    loads = writes(1, 64, 1000) | reads(1)
+    result = alternate(plan, [(name, one, loads) for name, one in contenders.items()])
+    result.notes.append(f"`before` and `control` are commit {plan.before}.")
+    return result
+
+
+def cost(plan: Plan) -> Result:
+    """Processor time per put against a release, on clusters whose history is full."""
+    release = check_out(plan.release, plan.place)
+    sources = {"zraft": ROOT, "before": check_out(plan.before, plan.place)}
+    sources |= {"release": release, CONTROL: release}
+    with contextlib.ExitStack() as stack:
+        entrants: list[Entrant] = []
+        for name, source in sources.items():
+            tell(f"{name}: {STEADY_AGE:,} writes first")
+            aged = _lasting(plan, stack, partial(zraft, source=source, age=STEADY_AGE))
+            entrants.append((name, aged, writes(1, 64, 1000)))
+        result = alternate(plan, entrants)
+    result.notes.append(
+        f"`release` and `control` are commit {plan.release}; `before` is {plan.before}."
+    )
+    return result
+
+
+def peers(plan: Plan) -> Result:
+    """zraft, etcd, PySyncObj and the bare loop."""
+    entrants: list[Entrant] = [("zraft", zraft, writes(1, 64, 128, 1000) | reads(1, 128))]
+    if etcd.version():
+        entrants.append(("etcd", etcd.contender, writes(1, 64, 128) | reads(1, 128)))
+    entrants.append(("bare loop", bare_loop, writes(64, 1000)))
+    if syncobj.version():
+        for name, period_ms in syncobj.SETTINGS.items():
+            contender = partial(syncobj.contender, period_ms=period_ms)
+            entrants.append((f"PySyncObj, {name}", contender, writes(64, 1000)))
+    notes = [
+        f"{etcd.version() or f'etcd or h2load is missing: `{etcd.INSTALL}`'}.",
+        f"{syncobj.version() or f'PySyncObj is missing: `{syncobj.INSTALL}`'}.",
+    ]
+    tell("\n".join(notes))
+    return replace(alternate(plan, entrants), notes=notes)
+
+
+def nodes(plan: Plan) -> Result:
+    """Clusters of 1 to 9 nodes."""
+    return alternate(
+        plan, [(str(count), partial(zraft, nodes=count), writes(64)) for count in NODE_COUNTS]
+    )
+
+
+def sizes(plan: Plan) -> Result:
+    """Values of 16 B to 64 KiB."""
+    ((title, load),) = writes(64).items()
+    return alternate(
+        plan,
+        [(f"{size:,}", zraft, {title: replace(load, size_bytes=size)}) for size in SIZES_BYTES],
+    )
+
+
+def keys(plan: Plan) -> Result:
+    """Stores of up to a million keys, each written once. The smallest one is new in each round."""
+    loads = writes(64, 1000)
+    entrants: list[Entrant] = [(f"{KEY_COUNTS[0]:,}", zraft, loads)]
+    with contextlib.ExitStack() as stack:
+        for count in reversed(KEY_COUNTS[1:]):
+            tell(f"writing {count:,} keys first")
+            filled = _lasting(plan, stack, partial(zraft, keys=count, age=count))
+            entrants.insert(1, (f"{count:,}", filled, loads))
+        return alternate(plan, entrants)
+
+
+def failover(plan: Plan) -> Result:
+    """From kill -9 of the leader to the next accepted write."""
+    rounds = REPEATS * plan.rounds
+    tell(f"killing the leader {rounds} times")
+    with open_cluster(plan.place, NODES):
+        words = ["bench", "failover", "--yes", "--rounds", str(rounds)]
+        document = type_command(plan.place, words, timeout_ms=rounds * STEP_MS)
+    return Result(times_ms={"failover": [round(ms, 1) for ms in document["rounds_ms"]]})
+
+
+def startup(plan: Plan) -> Result:
+    """Processor time of `zraft kv get`, and of a Python that only imports what it builds on."""
+    commands: dict[str, Callable[[], object]] = {
+        "zraft kv get": partial(type_command, plan.place, ["kv", "get", "key"]),
+        "imports": partial(subprocess.check_call, [sys.executable, "-c", "import zmq, typer"]),
+    }
+    result = Result()
+    with open_cluster(plan.place, NODES):
+        type_command(plan.place, ["kv", "put", "key", "value"])
+        for _ in range(plan.rounds * REPEATS // 4):
+            for name, command in commands.items():
+                before_s = children_cpu_s()
+                command()
+                took_ms = round(1000 * (children_cpu_s() - before_s), 1)
+                result.times_ms.setdefault(name, []).append(took_ms)
+    return result
+
+
+PARTS: dict[str, Callable[[Plan], Result]] = {
+    part.__name__: part for part in (before, peers, cost, nodes, sizes, keys, failover, startup)
+}

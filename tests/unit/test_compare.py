@@ -1,0 +1,63 @@
+"""`scripts/compare`: whose turn it is, how results are judged, and what the page says."""
+
+from __future__ import annotations
+
+from contextlib import nullcontext
+from pathlib import Path
+
+import pytest
+
+from tests.bench.compare import page
+from tests.bench.compare.contenders import Sample
+from tests.bench.compare.etcd import grpc_message
+from tests.bench.compare.parts import Entrant, Plan, Result, alternate, writes
+from tests.bench.place import Place
+
+
+def verdict(values: dict[str, list[float]], bound: float, *, is_cost: bool = False) -> str:
+    """Judge `zraft` against `other`, given a rate or cost for each round."""
+    samples = {name: [Sample(one, 0, 0, one, 0) for one in found] for name, found in values.items()}
+    aim = page.Aim("", "part", "load", "other", bound, is_cost=is_cost)
+    return page.judge(aim, {"part": Result(samples={"load": samples})})[-1]
+
+
+@pytest.mark.parametrize(
+    ("others", "expected"),
+    [
+        ({"other": [10, 10, 99]}, "met"),
+        ({"other": [11, 11, 1]}, "**open**"),
+        ({"other": [10, 10, 10], "control": [9, 10, 14]}, "**open**; no difference"),
+        ({"other, slow": [1, 1, 1], "other, best": [20, 20, 20]}, "**open**"),
+        ({}, "not measured"),
+    ],
+)
+def test_verdicts(others: dict[str, list[float]], expected: str) -> None:
+    """The median counts, against a peer's best setting, and only beyond the control's spread."""
+    assert verdict({"zraft": [13, 13, 13], **others}, 1.2) == expected
+
+
+def test_a_cost_has_to_stay_below_its_bound() -> None:
+    """More is worse."""
+    assert verdict({"zraft": [12], "other": [10]}, 1.1, is_cost=True) == "**open**"
+    assert verdict({"zraft": [8], "other": [10]}, 1.1, is_cost=True) == "met"
+
+
+def test_every_other_round_reverses_the_order(tmp_path: Path) -> None:
+    """So a machine that slows down favours nobody."""
+    turns = iter(range(4))
+    measure = nullcontext(lambda _load: Sample(next(turns), 0, 0, 0, 0))
+    entrants: list[Entrant] = [(name, lambda _place: measure, writes(1)) for name in "ab"]
+    plan = Plan(Place(tmp_path, tmp_path, ""), rounds=2, duration_ms=1, before="", release="")
+    (found,) = alternate(plan, entrants).samples.values()
+    assert [[one.per_s for one in found[name]] for name in "ab"] == [[0, 3], [1, 2]]
+
+
+def test_only_the_tables_of_the_page_are_replaced() -> None:
+    """What people wrote stays."""
+    text = page.filled("mine\n<!-- compare aims -->\nstale\n<!-- end -->\nyours\n", {})
+    assert text == f"mine\n<!-- compare aims -->\n{page.aims({})}\n\n<!-- end -->\nyours\n"
+
+
+def test_a_request_for_etcd_has_lengths_as_protobuf_wants_them() -> None:
+    """300 is the example of protobuf's documentation."""
+    assert grpc_message(b"k", bytes(300)) == b"\0\0\0\x01\x32\x0a\x01k\x12\xac\x02" + bytes(300)
