@@ -238,6 +238,7 @@ class Peers(Part):
     """Peer sockets with the world's messages."""
 
     inbox = INBOX
+    is_drained = False
 
     def pollables(self) -> list[tuple[zmq.Socket[bytes] | int, int]]:
         """The inbox, and one more with each version."""

@@ -41,6 +41,7 @@ from zraft.errors import (
 from zraft.interrupts import interrupt_later
 from zraft.keys import KeyPair
 from zraft.paths import DEFAULT_CLUSTER, cluster_dir, read_cluster, read_keys, renew_numbers
+from zraft.transport.poller import has_message
 from zraft.transport.tcp import connect, is_tcp, leads_nowhere
 from zraft.wire import decode_replies, encode_requests
 from zraft.wire_entry import MAX_FRAME_BYTES
@@ -131,7 +132,7 @@ class Connection:
 
     def has_frames(self) -> bool:
         """Return whether a frame waits to be read."""
-        return bool(int(self.socket.getsockopt(zmq.EVENTS)) & zmq.POLLIN)
+        return has_message(self.socket)
 
     def close(self) -> None:
         """Close both sockets; what was not sent yet is dropped.

@@ -69,6 +69,7 @@ RECONNECT_MS = 25  # between two attempts to reach the same leader
 REPLY_FRAME_BYTES = 1 << 20  # a frame is closed if the next reply would exceed this
 _OVERHEAD_BYTES = 80  # in a request or reply besides its body, at most
 _FRAME_HEAD_BYTES = 64
+_MORE_FOLLOWS = int(zmq.NOBLOCK | zmq.SNDMORE)  # `send_multipart` would compute it each time
 
 _Item = TypeVar("_Item", Request, Reply)
 
@@ -162,6 +163,7 @@ class ClientSockets:
         role: Role | None = Role.HOST
         for _ in range(MAX_FRAMES):
             if not has_message(router):
+                self._poller.drained(router)
                 break
             if self._trust is None:
                 parts = router.recv_multipart(zmq.NOBLOCK)
@@ -225,9 +227,8 @@ class ClientSockets:
                     continue
                 self._poller.used(router)
                 try:
-                    router.send_multipart(
-                        (client, encode_replies(self._cluster, group)), zmq.NOBLOCK
-                    )
+                    router.send(client, _MORE_FOLLOWS)
+                    router.send(encode_replies(self._cluster, group), zmq.NOBLOCK)
                 except zmq.ZMQError as error:
                     # EHOSTUNREACH: the client is gone. EAGAIN: it does not read.
                     if error.errno not in {zmq.EHOSTUNREACH, zmq.EAGAIN}:

@@ -153,7 +153,10 @@ class Loop:
         turn_ms = (start_ns - self._woke_ns) // 1_000_000
         goes_on = self._is_busy or self._clients.has_lost
         timeout_ms = 0 if goes_on else self._timeout_ms(start_ns // 1_000_000)
-        self._poller.used(self._peers.inbox)  # every turn reads it, ready or not
+        if self._peers.is_drained:
+            self._poller.drained(self._peers.inbox)
+        else:
+            self._poller.used(self._peers.inbox)  # every turn reads it, ready or not
         ready = self._poller.poll(timeout_ms)
         self._turn_lengths.add((start_ns - self._woke_ns) / 1e6)
         self._woke_ns = clock.now_ns()

@@ -109,6 +109,7 @@ class FrameSocket(ABC, Generic[M]):
         self.links = owner["links"]
         self.pollables_version = 0
         self.inbox_empty = True
+        self.is_drained = False  # the last `receive` read until nothing was left
         self._context = context
         self._me = owner["me"]
         self._cluster = owner["cluster"]
@@ -252,7 +253,7 @@ class FrameSocket(ABC, Generic[M]):
             message = self._accept(parts, key, now_ms)
             if message is not None:
                 messages.append(message)
-        self.inbox_empty = drained or not messages
+        self.is_drained, self.inbox_empty = drained, drained or not messages
         for _, frame in self._arriving.due(now_ms):
             message = self._decode_again(frame)
             if message is not None:

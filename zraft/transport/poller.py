@@ -72,6 +72,10 @@ class Poller:
         """Take note of a call on a registered socket, which may have consumed its signal."""
         self._to_ask[socket] = None
 
+    def drained(self, socket: zmq.Socket[bytes]) -> None:
+        """Take note that the last call on a socket found no message: that saves asking again."""
+        self._to_ask.pop(socket, None)
+
     def poll(self, timeout_ms: int) -> dict[Pollable, int]:
         """Wait until something is ready, and return all that is.
 
