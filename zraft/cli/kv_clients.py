@@ -8,7 +8,6 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from zraft.cli.fault_words import one_line
 from zraft.cli.options import Run
 from zraft.cli.output import plural
 from zraft.errors import ControlError, NotRunning, OutcomeUnknown, Unavailable
@@ -99,6 +98,7 @@ def _resolve_at(run: Run, at: str, file: ClusterFile) -> str:
 def explain(run: Run, error: Unavailable | OutcomeUnknown) -> None:
     """Add to a failure what the nodes say right now; a stopped cluster becomes NotRunning."""
     from zraft.cli.cluster import observe
+    from zraft.cli.fault_words import one_line
     from zraft.cluster.control import Cluster
 
     try:
