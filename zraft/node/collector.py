@@ -63,7 +63,7 @@ class Collector:
         self._made, self._own_looks = 0, gc.get_count()[1]
 
     def on_turn(self, now_ms: int) -> None:
-        """Visit the objects of the last few milliseconds; call this in every turn."""
+        """Visit the objects of the last few milliseconds; call this between turns."""
         if now_ms < self._next_young_ms:
             return
         self._next_young_ms = now_ms + YOUNG_EVERY_MS

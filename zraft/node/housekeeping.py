@@ -15,6 +15,7 @@ from zraft.node.rejects import Rejects
 from zraft.node.turn import Turn
 from zraft.storage.wal import Wal
 
+CHORES_EVERY_MS = 5  # a busy node has thousands of turns a second, and most leave nothing to do
 IDLE_WINDOW_MS = 250
 IDLE_INPUTS = 64  # messages and requests per window; more counts as load
 IDLE_GAP_MS = 25  # until the next deadline: enough for a collection
@@ -49,24 +50,30 @@ class Housekeeping:
         self._known_file = known_file
         self._prealloc_bytes = prealloc_bytes
         self._to_prepare = True
-        self._window_start_ms = now_ms
+        self._chores_ms = self._window_start_ms = now_ms
         self._inputs_before = 0  # when the window began
 
     def on_turn(self, now_ms: int, *, is_busy: bool) -> None:
         """Do what fits in; only little if the node `is_busy` and its next turn follows at once."""
-        window_ended = self._watch_load(now_ms)
+        self._book.on_turn(now_ms)  # these follow what the turn has changed, so they cannot wait
+        if self._known_file is not None:
+            self._known_file.on_turn()
+        self._faults.on_turn(now_ms)
+        if now_ms >= self._chores_ms or self._to_prepare:
+            self._chores_ms = now_ms + CHORES_EVERY_MS
+            self._do_chores(now_ms, is_busy=is_busy)
+
+    def _do_chores(self, now_ms: int, *, is_busy: bool) -> None:
+        if self._watch_load(now_ms) or not self.idle:
+            self._to_prepare = True
         if not is_busy:
-            if window_ended or not self.idle or self._to_prepare:
+            if self._to_prepare:
                 self._to_prepare = self._storage.prepare(self._prealloc_bytes)
             if self.idle and self._turn.next_deadline_ms() - now_ms >= IDLE_GAP_MS:
                 self._collector.maybe_collect(now_ms)
         self._collector.on_turn(now_ms)
-        self._book.on_turn(now_ms)
         self._keys.on_turn(now_ms)
-        if self._known_file is not None:
-            self._known_file.on_turn()
         self._rejects.report(now_ms)
-        self._faults.on_turn(now_ms)
 
     def _watch_load(self, now_ms: int) -> bool:
         """Decide whether the node is idle; return whether a window ended."""
