@@ -27,6 +27,9 @@ class KeyOrder:
     def __len__(self) -> int:
         return sum(map(len, self._runs))
 
+    def __bool__(self) -> bool:
+        return bool(self._runs)
+
     def __iter__(self) -> Iterator[bytes]:
         return self.range(b"", b"")
 

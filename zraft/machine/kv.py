@@ -71,6 +71,7 @@ from zraft.machine.kv_txn import (
     steps_of,
 )
 from zraft.machine.levels import WITH_HISTORY
+from zraft.wire_entry import pack
 
 LEAP = 10**12
 """A new cluster goes on at the next multiple of this, which no cluster reaches by writing."""
@@ -116,7 +117,7 @@ class KV:
     def max_bytes(self) -> int:
         """How much it may take; 0 below level 4."""
         history = self._keys.history
-        return 0 if history is None else history.bounds.max_bytes
+        return 0 if history is None else history.max_bytes
 
     def __len__(self) -> int:
         return len(self._keys.items)
@@ -135,7 +136,7 @@ class KV:
             self._check_room()
             self._keys.put(decoded.key, decoded.value, self._revision + 1)
             self._revision += 1
-            return encode_result((self._revision,))
+            return pack((self._revision,))  # the bytes of `encode_result`, in less time
         return self._run(decoded, ctx)
 
     def level_of(self, command: bytes) -> int:
@@ -315,7 +316,7 @@ class KV:
     def _check_room(self) -> None:
         """Refuse what adds to a store that is full. Nothing is ever full below level 4."""
         keys = self._keys
-        if keys.history is not None and keys.total_bytes >= keys.history.bounds.max_bytes:
+        if keys.history is not None and keys.total_bytes >= keys.history.max_bytes:
             raise CommandError("the store is full: delete keys, then compact it")
 
     def _number(self, key: bytes) -> int:

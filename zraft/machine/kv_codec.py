@@ -37,6 +37,7 @@ from typing import Annotated, Any, Literal, NamedTuple
 import msgpack
 import msgspec
 
+from zraft.api import Natural
 from zraft.errors import InvalidCommand, TooLargeError
 from zraft.machine.base import CommandError
 from zraft.machine.kv_history import Bounds
@@ -697,6 +698,8 @@ def level_of(data: bytes) -> int:
 
 _Key = Annotated[bytes, msgspec.Meta(min_length=1, max_length=MAX_KEY_BYTES)]
 _decode_put = msgspec.msgpack.Decoder(tuple[Literal[1], _Key, bytes]).decode
+_GET_HEAD = bytes((0x93, GET))
+_decode_get = msgspec.msgpack.Decoder(tuple[int, _Key, Natural]).decode
 
 
 def decode_command(data: bytes, level: int = NEWEST.number) -> Command:
@@ -763,6 +766,12 @@ def _newer(kind: int, fields: list[Any]) -> Command | None:
 
 def decode_query(data: bytes) -> tuple[Query, int]:
     """Return the query in `data` and the revision it asks for; CommandError when it is not one."""
+    if data[:2] == _GET_HEAD:  # most queries: decoded by their type, as puts are
+        try:
+            _, key, revision = _decode_get(data)
+            return _new(Get, (key,)), revision
+        except msgspec.MsgspecError:
+            pass  # the checks below say what is wrong with it
     fields = _unpack_command(data)
     if fields[0] == GET:
         _need(fields, 3)

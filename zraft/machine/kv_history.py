@@ -97,6 +97,18 @@ class History:
         self.begin(revision + 1, log_time_ms)
 
     @property
+    def bounds(self) -> Bounds:
+        """How much to keep."""
+        return self._bounds
+
+    @bounds.setter
+    def bounds(self, bounds: Bounds) -> None:
+        self._bounds, self.max_bytes = bounds, bounds.max_bytes  # every command asks for these
+        self._chapter_revisions = bounds.revisions // PART
+        self._chapter_bytes = bounds.history_bytes // PART
+        self._chapter_ms = bounds.age_ms // PART
+
+    @property
     def digest(self) -> int:
         """A hash of all that can be read."""
         return self._finished_hashes + self.open.hashes + self.compacted * _ODD
@@ -128,12 +140,12 @@ class History:
 
     def turn(self, revision: int, log_time_ms: int) -> None:
         """Before a command: begin a chapter if the open one is full, and forget the oldest ones."""
-        chapter, bounds = self.open, self.bounds
+        chapter = self.open
         if (
             len(chapter.changes) < MAX_CHANGES
-            and revision - self._firsts[-1] < bounds.revisions // PART
-            and chapter.size_bytes < bounds.history_bytes // PART
-            and log_time_ms - chapter.began_ms < bounds.age_ms // PART
+            and revision - self._firsts[-1] < self._chapter_revisions
+            and chapter.size_bytes < self._chapter_bytes
+            and log_time_ms - chapter.began_ms < self._chapter_ms
         ):
             return
         if not chapter.changes:

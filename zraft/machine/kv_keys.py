@@ -236,7 +236,7 @@ class Keys:
         """Forget a few deleted keys that no revision shows any more."""
         changes = history.dropped[0].changes
         until = self._cleaned + CLEANED_AT_ONCE
-        for key, _ in changes[self._cleaned : until]:
+        for key, _ in changes[self._cleaned : until] if self._gone_order else ():
             gone = self._gone.get(key)
             if gone is not None and gone[MOD] <= history.compacted:
                 del self._gone[key]
