@@ -207,8 +207,11 @@ class Telemetry:
         if self.tracing:
             self.emit(event, **fields)
 
-    def takes(self, event: str) -> bool:
-        """Return whether an event of the trace would be written now. Count it if it is too much."""
+    def takes(self, event: str, count: int = 1) -> bool:
+        """Return whether an event of the trace would be written now.
+
+        If the trace is over its limit, count `count` events as suppressed: the rest of a batch.
+        """
         if not self.tracing:
             return False
         now_ns = self._monotonic_ns()
@@ -217,7 +220,7 @@ class Telemetry:
         if self._window_count < self._trace_limit:
             return True
         if self.tracing:
-            self._suppressed[event] = self._suppressed.get(event, 0) + 1
+            self._suppressed[event] = self._suppressed.get(event, 0) + count
         return False
 
     def watch(self, mode: TraceMode, for_ms: int) -> None:

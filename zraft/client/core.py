@@ -55,6 +55,8 @@ MARGIN_MAX_MS = 100  # a node is told that much less time, or a tenth if that is
 REQUEST_OVERHEAD_BYTES = 80  # at most, around a body in a frame
 
 _WAIT = int(Flag.WAIT)
+_OK, _STALE, _UP = Code.OK, Consistency.STALE, State.UP  # faster than through the class
+_new = tuple.__new__  # skips a NamedTuple's constructor, which is written in Python
 _RETRIED = frozenset({Code.UNAVAILABLE, Code.NOT_LEADER, Code.BUSY})
 _REFUSED = frozenset(
     {Code.INVALID, Code.TOO_LARGE, Code.UNSUPPORTED, Code.SESSION_EXPIRED, Code.WITHDRAWN}
@@ -128,21 +130,14 @@ class ClientCore:
             raise TypeError(f"the body of a request is bytes, not {type(body).__name__}")
         request_id = self._new_id()
         wait_ms = min(wait_ms, WATCH_MS)
+        flags = int(flags) | _WAIT if wait_ms else int(flags)  # operations on flags make objects
+        deadline_ms = now_ms + max(0, timeout_ms) + wait_ms
+        node = None if target is None else self._named(target)
         pending = Pending(
-            request_id=request_id,
-            body=body,
-            consistency=consistency,
-            flags=int(flags) | _WAIT if wait_ms else int(flags),  # operations on flags make objects
-            submitted_ms=now_ms,
-            deadline_ms=now_ms + max(0, timeout_ms) + wait_ms,
-            wire_id=request_id,
-            target=None if target is None else self._named(target),
-            max_staleness_ms=max_staleness_ms,
-            wait_ms=wait_ms,
-            idempotent=idempotent,
-            session=session,
-            name=name,
+            request_id, body, consistency, flags, now_ms, deadline_ms, request_id, node
         )
+        pending.max_staleness_ms, pending.wait_ms = max_staleness_ms, wait_ms  # keywords are slow
+        pending.idempotent, pending.session, pending.name = idempotent, session, name
         self._enter(pending)
         if session is None or not pending.is_write:
             self._queue.append(pending)
@@ -232,7 +227,7 @@ class ClientCore:
                 node = routes[waits]
             elif node.state is not State.UP or (node.silent and not node.in_flight):
                 self.nodes.want(node, now_ms)
-            if node is None or node.state is not State.UP:
+            if node is None or node.state is not _UP:
                 self._queue.append(pending)
                 continue
             request = self._attempt(pending, node, now_ms)
@@ -262,17 +257,18 @@ class ClientCore:
         if pending.wait_ms:
             told_ms = min(told_ms, pending.wait_ms)
         session_id, sequence = pending.name
-        return Request(
-            request_id=pending.wire_id,
-            session=session_id,
-            sequence=sequence,
-            ack_below=_ack_below(pending),
-            deadline_ms=told_ms,
-            consistency=pending.consistency,
-            flags=pending.flags,
-            body=pending.body,
-            max_staleness_ms=pending.max_staleness_ms,
+        fields = (
+            pending.wire_id,
+            session_id,
+            sequence,
+            _ack_below(pending) if session_id else 0,
+            told_ms,
+            pending.consistency,
+            pending.flags,
+            pending.body,
+            pending.max_staleness_ms,
         )
+        return _new(Request, fields)
 
     def take_connects(self) -> list[int]:
         """Return the nodes to connect to now; the shell closes an older socket first."""
@@ -352,10 +348,10 @@ class ClientCore:
                 self.counters["replies_late"] += 1
                 continue
             pending.node = None
-            if pending.consistency == Consistency.STALE:  # nobody passes these on
+            if pending.consistency == _STALE:  # nobody passes these on
                 self.nodes.learn_member(node, reply.member_id)
             self.nodes.learn_leader(reply.leader, reply.term)
-            if reply.code == Code.OK:
+            if reply.code == _OK:
                 self._finish(pending, reply, node.name)
             else:
                 self._settle(pending, node, reply, now_ms)
@@ -488,7 +484,7 @@ class ClientCore:
             session = self._sessions.get(pending.name[0])  # this resolved or repeated its write
             if session is not None:
                 session.learn(pending.name, self._now_ms)
-        self._finished.append(Finished(pending.request_id, outcome, via, pending.name))
+        self._finished.append(_new(Finished, (pending.request_id, outcome, via, pending.name)))
 
     def _on_opened(self, session: ClientSession, outcome: Reply | ZraftError, via: str) -> None:
         """Send the writes that waited for a session, or end them if it could not be opened."""
@@ -520,7 +516,7 @@ class ClientCore:
 
 def _ack_below(pending: Pending) -> int:
     """Return the first sequence whose result is still wanted, as far as this request may say so."""
-    if not (pending.name[0] and pending.is_write):
+    if not pending.is_write:
         return 0
     session = pending.session
     if session is None or session.session_id != pending.name[0]:

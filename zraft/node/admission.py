@@ -24,7 +24,7 @@ MAX_DELAY_MS = 1000
 
 _SESSION = int(Flag.SESSION)
 _FORBIDDEN = int(Flag.FORBIDDEN)
-_WRITE = int(Consistency.WRITE)
+_WRITE, _LEASE, _STALE = int(Consistency.WRITE), int(Consistency.LEASE), int(Consistency.STALE)
 
 
 class Refusal(NamedTuple):
@@ -80,12 +80,12 @@ class Admission:
             why = _not_of_a_session(request)
             if why:
                 return Refusal(Code.INVALID, why)
-        if request.consistency == Consistency.STALE and not request.max_staleness_ms:
+        if request.consistency == _STALE and not request.max_staleness_ms:
             return None
-        if request.consistency > Consistency.STALE:
+        if request.consistency > _STALE:
             why = f"this node does not know the consistency {request.consistency}"
             return Refusal(Code.UNSUPPORTED, why)
-        if request.consistency == Consistency.LEASE and not limits.lease_reads:
+        if request.consistency == _LEASE and not limits.lease_reads:
             return Refusal(Code.UNSUPPORTED, LEASES_OFF)
         if self.stopping:
             return Refusal(Code.NOT_LEADER, "the node is stopping")

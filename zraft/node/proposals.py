@@ -17,13 +17,15 @@ from typing import NamedTuple
 from zraft.api import Flag, Request
 from zraft.core.model import Command, EntryType
 from zraft.machine.session_ops import SessionOp, Terms, decode_op, encode_open
-from zraft.node.tickets import Place, Ticket
+from zraft.node.tickets import PROPOSED, Ticket
 
 Name = tuple[int, int]
 """Session and sequence of a command."""
 
 _BARRIER = int(Flag.BARRIER)  # plain numbers: every operation on a flag creates an object
 _SESSION = int(Flag.SESSION)
+_COMMAND = EntryType.COMMAND
+_new = tuple.__new__  # skips a NamedTuple's constructor, which is written in Python
 
 
 class Run(NamedTuple):
@@ -74,7 +76,7 @@ class Proposals:
         first = None if index is None else self._tickets.get(index)
         if index is None or first is None:
             return False
-        ticket.place, ticket.key, ticket.term = Place.PROPOSED, index, self._term
+        ticket.place, ticket.key, ticket.term = PROPOSED, index, self._term
         ticket.following, first.following = first.following, ticket
         return True
 
@@ -88,7 +90,7 @@ class Proposals:
             if older is not None:
                 replaced += chain_of(older)
             request = ticket.request
-            ticket.place, ticket.key, ticket.term = Place.PROPOSED, index, self._term
+            ticket.place, ticket.key, ticket.term = PROPOSED, index, self._term
             self._tickets[index] = ticket
             size_bytes += len(request.body)
             if request.session and not request.flags & _SESSION:
@@ -106,7 +108,7 @@ class Proposals:
         for ticket, following in pairwise(tickets):
             ticket.following = following
         for ticket in tickets[1:]:
-            ticket.place, ticket.key, ticket.term = Place.PROPOSED, index, self._term
+            ticket.place, ticket.key, ticket.term = PROPOSED, index, self._term
         return self.add(index, tickets[:1])
 
     def take(self, index: int) -> Ticket | None:
@@ -146,7 +148,7 @@ def command_of(request: Request, terms: Terms) -> Command:
     flags, body = request.flags, request.body
     if not flags & (_BARRIER | _SESSION):
         sequence = request.sequence if request.session else 0  # else an id for the trace
-        return Command(body, EntryType.COMMAND, request.session, sequence, request.ack_below)
+        return _new(Command, (body, _COMMAND, request.session, sequence, request.ack_below))
     if flags & _BARRIER:
         return Command(body, EntryType.BARRIER)
     if decode_op(body)[0] is SessionOp.OPEN:

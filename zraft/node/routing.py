@@ -35,7 +35,7 @@ from zraft.node.levels import Levels
 from zraft.node.ports import ForwardPort, Limits, ReplyPort
 from zraft.node.proposals import Proposals, chain_of, command_of
 from zraft.node.reading import Reading
-from zraft.node.tickets import Deadlines, Place, Ticket
+from zraft.node.tickets import DONE, PROPOSED, WATCHING, Deadlines, Place, Ticket
 from zraft.node.tracing import RequestTrace
 from zraft.node.watching import Watching
 
@@ -48,6 +48,8 @@ MAX_GATHERED = 10_000  # renewals in one of them
 _BARRIER = int(Flag.BARRIER)  # plain numbers: every operation on a flag creates an object
 _SESSION = int(Flag.SESSION)
 _WAIT = int(Flag.WAIT)
+_STALE = int(Consistency.STALE)
+_new = tuple.__new__  # skips a NamedTuple's constructor, which is written in Python
 
 
 class Routing:
@@ -127,9 +129,17 @@ class Routing:
     def on_requests(self, client: bytes, requests: list[Request], *, now_ms: int) -> None:
         """Handle the requests of one client frame, in order."""
         tickets: list[Ticket] = []
+        leads, waited_ms = self._raft.leader_id == self._me, self._proposals.waited_ms(now_ms)
+        uncommitted_bytes = self._proposals.uncommitted_bytes if leads else 0
         for request in requests:
             deadline_ms = now_ms + min(request.deadline_ms, MAX_DEADLINE_MS)
             ticket = Ticket(client, request, deadline_ms, taken_ms=now_ms)
+            refusal = self._admission.refusal(
+                request, uncommitted_bytes=uncommitted_bytes, waited_ms=waited_ms
+            )
+            if refusal is not None:
+                self._answer(ticket, refusal.code, refusal.why.encode(), delay_ms=refusal.delay_ms)
+                continue
             if self._is_answered_at_once(ticket, now_ms):
                 continue
             if request.flags & _WAIT:
@@ -144,23 +154,15 @@ class Routing:
                 self.trace.taken(tickets)
 
     def _is_answered_at_once(self, ticket: Ticket, now_ms: int) -> bool:
-        """Answer what cannot be taken, was applied before, or concerns only this node."""
-        request, leads = ticket.request, self._raft.leader_id == self._me
-        refusal = self._admission.refusal(
-            request,
-            uncommitted_bytes=self._proposals.uncommitted_bytes if leads else 0,
-            waited_ms=self._proposals.waited_ms(now_ms),
-        )
-        if refusal is not None:
-            self._answer(ticket, refusal.code, refusal.why.encode(), delay_ms=refusal.delay_ms)
-            return True
+        """Answer what was applied before, or concerns only this node."""
+        request = ticket.request
         if request.session and not request.flags & _SESSION:
             kept = self._replica.sessions.find(request.session, request.sequence)
             if kept is not None:
                 self._report("request.repeated", index=kept.index, request=ticket.shown_id)
                 self._answer(ticket, kept.code, kept.result, index=kept.index)
                 return True
-        if request.consistency == Consistency.STALE and self.reading.is_recent(request, now_ms):
+        if request.consistency == _STALE and self.reading.is_recent(request, now_ms):
             self._query(ticket, now_ms)
             return True
         return False
@@ -176,7 +178,7 @@ class Routing:
         except CommandError as error:
             self._answer(ticket, Code.INVALID, str(error).encode())
             return
-        ticket.place = Place.WATCHING
+        ticket.place = WATCHING
         self._deadlines.add(ticket)
 
     def on_forward_replies(self, leader: MemberId, replies: list[Reply], *, now_ms: int) -> None:
@@ -217,7 +219,7 @@ class Routing:
     def on_timer(self, now_ms: int) -> None:
         """Answer the requests whose deadline has passed."""
         for ticket in self._deadlines.expired(now_ms):
-            if ticket.place is Place.WATCHING:
+            if ticket.place is WATCHING:
                 self.watching.expire(ticket)
             else:
                 self._expire(ticket, "the deadline passed")
@@ -277,7 +279,7 @@ class Routing:
         machine = self._tended
         if machine is None or not self._gathered or now_ms < self._gathered_ms + GATHER_MS:
             return
-        tickets = [ticket for ticket in self._gathered if ticket.place is not Place.DONE]
+        tickets = [ticket for ticket in self._gathered if ticket.place is not DONE]
         self._gathered = tickets[MAX_GATHERED:]
         del tickets[MAX_GATHERED:]
         if self._raft.leader_id != self._me or not self._raft.takes_proposals:
@@ -428,25 +430,25 @@ class Routing:
         undecided = [*self._proposals, *self._forwarded.values()]
         waiting = *self.reading.waiting(), *self._parked.values(), *self._gathered
         for ticket in [*undecided, *waiting, *self.watching.waiting()]:
-            if ticket.place is not Place.DONE:
+            if ticket.place is not DONE:
                 self._expire(ticket, "the node stopped")
 
     # How a request ends
 
     def _finish(self, ticket: Ticket) -> None:
         """Remove a ticket from its place. Tickets of reads stay listed, and are skipped later."""
-        assert ticket.place is not Place.DONE
-        if ticket.place is Place.WATCHING:
+        assert ticket.place is not DONE
+        if ticket.place is WATCHING:
             self.watching.remove(ticket)
         else:
             self._admission.leave(ticket.request)
-        if ticket.place is Place.PROPOSED:
+        if ticket.place is PROPOSED:
             self._proposals.remove(ticket)
         elif ticket.place is Place.FORWARDED:
             del self._forwarded[ticket.key]
         elif ticket.place is Place.PARKED:
             self._parked.pop(ticket.key, None)
-        ticket.place = Place.DONE
+        ticket.place = DONE
         self._deadlines.remove(ticket)
 
     def _refuse(self, ticket: Ticket, code: Code, why: str) -> None:
@@ -458,7 +460,7 @@ class Routing:
     def _expire(self, ticket: Ticket, why: str) -> None:
         """Tell a client what is known about its request when no more news will come."""
         is_write = ticket.request.consistency == Consistency.WRITE
-        handed_on = ticket.place in (Place.PROPOSED, Place.FORWARDED)
+        handed_on = ticket.place in (PROPOSED, Place.FORWARDED)
         if ticket.place is Place.PARKED:
             why = f"{why}: no leader was reached"
         self._refuse(ticket, Code.UNKNOWN if is_write and handed_on else Code.UNAVAILABLE, why)
@@ -482,15 +484,6 @@ class Routing:
     ) -> None:
         if self.trace is not None:
             self.trace.answered(ticket, code, index)
-        reply = Reply(
-            request_id=ticket.request.request_id,
-            code=code,
-            member_id=self._me,
-            term=self._raft.term,
-            index=index,
-            leader=self._raft.leader_id,
-            body=body,
-            delay_ms=delay_ms,
-            staleness_ms=staleness_ms,
-        )
-        self._replies.reply(ticket.client, reply)
+        st, request_id = self._raft.state, ticket.request.request_id
+        fields = request_id, code, st.me, st.term, index, st.leader_id, body, delay_ms, staleness_ms
+        self._replies.reply(ticket.client, _new(Reply, fields))

@@ -149,7 +149,7 @@ class Snapshots:
     def on_entry(self, size_bytes: int) -> None:
         """Handle an applied entry: start a snapshot here if the log has grown enough."""
         self._log_bytes += size_bytes
-        if self._taking is None and not self._to_compact and self._is_due():
+        if self._log_bytes >= self._limit_bytes and self._taking is None and not self._to_compact:
             self.begin()
 
     def _is_due(self) -> bool:

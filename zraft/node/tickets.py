@@ -35,6 +35,10 @@ class Place(Enum):
     DONE = "done"
 
 
+PROPOSED, WATCHING, DONE = Place.PROPOSED, Place.WATCHING, Place.DONE
+"""For code that runs for every write: finding a member through its class is slow."""
+
+
 @dataclass(slots=True, eq=False)
 class Ticket:
     """One waiting request. `key` finds it in its place; `term` and `leader` depend on the place."""
@@ -98,8 +102,10 @@ class Deadlines:
     def add(self, ticket: Ticket) -> None:
         """Watch a ticket."""
         bucket = ticket.deadline_ms // BUCKET_MS + 1
-        self._buckets.setdefault(bucket, {})[ticket] = None
-        self.next_ms = min(self.next_ms, bucket * BUCKET_MS)
+        if bucket not in self._buckets:
+            self._buckets[bucket] = {}
+            self.next_ms = min(self.next_ms, bucket * BUCKET_MS)
+        self._buckets[bucket][ticket] = None
 
     def remove(self, ticket: Ticket) -> None:
         """Stop watching a ticket, if it was watched."""

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Mapping
 from zraft.api import Code
 from zraft.core.messages import Message, facts
 from zraft.core.model import MemberId
-from zraft.node.tickets import Place, Ticket
+from zraft.node.tickets import DONE, Place, Ticket
 from zraft.telemetry import Telemetry
 from zraft.transport.reports import Direction, Frame
 
@@ -70,10 +70,11 @@ class RequestTrace:
         telemetry = self._telemetry
         if not telemetry.tracing:
             return
-        for ticket in tickets:
+        waiting = [ticket for ticket in tickets if ticket.place is not DONE]
+        for position, ticket in enumerate(waiting):
+            if not telemetry.takes("request.taken", len(waiting) - position):
+                return
             place = ticket.place
-            if place is Place.DONE or not telemetry.takes("request.taken"):
-                continue
             telemetry.trace(
                 "request.taken",
                 request=ticket.shown_id,
