@@ -38,6 +38,13 @@ def on_path(program: str) -> bool:
     return shutil.which(program) is not None
 
 
+def can_trace() -> bool:
+    """Tell whether strace may attach to another process of this user."""
+    scope = Path("/proc/sys/kernel/yama/ptrace_scope")
+    is_allowed = os.geteuid() == 0 or not scope.exists() or scope.read_text().strip() == "0"
+    return is_allowed and on_path("strace")
+
+
 def has_ipv6() -> bool:
     """Tell whether the loopback interface has an IPv6 address."""
     table = Path("/proc/net/if_inet6")
@@ -56,6 +63,7 @@ NEEDS = {
     "npm": Need(partial(on_path, "npm"), "apt install npm"),
     "systemd": Need(partial(on_path, "systemd-analyze"), "apt install systemd"),
     "etcd": Need(partial(on_path, "etcd"), "apt install etcd-server"),
+    "strace": Need(can_trace, "apt install strace; sysctl -w kernel.yama.ptrace_scope=0"),
     "nft": Need(partial(on_path, "nft"), "apt install nftables"),
     "promtool": Need(partial(on_path, "promtool"), "apt install prometheus"),
 }

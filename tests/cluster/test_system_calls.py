@@ -1,0 +1,71 @@
+"""A guard of speed that no busy machine can fail: it counts system calls, and takes no times.
+
+Heartbeats are a minute apart here, so the count does not depend on how long the writes take. A busy
+machine can only merge turns, which saves calls.
+"""
+
+from __future__ import annotations
+
+import signal
+import subprocess
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from tests.cluster.bare_nodes import BareNodes, bare_nodes
+from tests.cluster.harness import wait_until
+from zraft import Client
+from zraft.api import Campaign
+
+pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("strace")]
+
+WRITES = 50
+LEADER_CALLS = 80  # per write, in the thread of the loop
+FOLLOWER_CALLS = 45
+
+
+@contextmanager
+def counted(pid: int, directory: Path) -> Iterator[Counter[str]]:
+    """Count the system calls of a process's main thread by name; the counts come at the end."""
+    calls, path = Counter[str](), directory / str(pid)
+    # A clock is read without a system call, except on machines with an unusual clock source.
+    command = ["strace", "-e", "trace=!clock_gettime", "-o", str(path), "-p", str(pid)]
+    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as strace:
+        try:
+            assert strace.stderr is not None
+            assert "attached" in strace.stderr.readline()
+            yield calls
+        finally:
+            strace.send_signal(signal.SIGINT)
+            strace.communicate()
+    calls.update(line.partition("(")[0] for line in path.read_text().splitlines())
+
+
+def connected(nodes: BareNodes) -> bool | None:
+    """Return True once no message would be lost: nothing is sent again within a minute."""
+    return all(peer.connected for name in nodes.names for peer in nodes.status(name).peers) or None
+
+
+def test_a_write_costs_a_bounded_number_of_system_calls(tmp_path: Path) -> None:
+    """One write at a time, on three nodes: each takes one sync, and asks no idle socket."""
+    timing = {"heartbeat_ms": 60_000, "election_min_ms": 300_000, "election_max_ms": 600_000}
+    with bare_nodes(3, {"timing": {**timing}}) as nodes:
+        nodes.start_all()
+        wait_until("all lanes are connected", lambda: connected(nodes), timeout_ms=60_000)
+        nodes.ask("n1", Campaign())
+        assert nodes.leader() == "n1"
+        with Client(endpoints=f"ipc://{nodes.sockets}/n1.client", timeout=60) as client:
+            for _ in range(2 * WRITES):  # meanwhile the nodes fill their logs with zeros
+                client.kv.put("key", "value")
+            with (
+                counted(nodes.runs["n1"].pid, tmp_path) as leader,
+                counted(nodes.runs["n2"].pid, tmp_path) as follower,
+            ):
+                for _ in range(WRITES):
+                    client.kv.put("key", "value")
+    assert WRITES <= leader["fdatasync"] < 1.5 * WRITES
+    assert leader.total() <= LEADER_CALLS * WRITES, leader
+    assert follower.total() <= FOLLOWER_CALLS * WRITES, follower
