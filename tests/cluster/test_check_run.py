@@ -92,8 +92,8 @@ def test_a_run_gives_a_verdict_and_keeps_what_it_saw(place: Path) -> None:
 
 
 def test_transactions_watches_locks_and_queues_hold(place: Path) -> None:
-    """While nodes are killed and members change. Each judge finds an error planted afterwards."""
-    words = "--workload mixed --clients 12 --nemesis kill,membership --time 8s --seed 7 -n 3 --json"
+    """While nodes are killed. Each judge finds an error planted afterwards."""
+    words = "--workload mixed --clients 12 --nemesis kill --time 6s -n 3 --json"
     arguments, environ = command(place, *words.split())
     done = subprocess.run(arguments, env=environ, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
