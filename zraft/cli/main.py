@@ -6,6 +6,8 @@ knows a verb.
 
 from __future__ import annotations
 
+import atexit
+import gc
 import io
 import itertools
 import os
@@ -55,6 +57,7 @@ MORE_VERBS = {"node": ("membership", "leadership"), "cluster": ("restart", "join
 VERBS = ("lock", "elect", "trace", "explain", "doctor", "version")
 """Commands without a noun."""
 EXIT_INTERRUPTED = 130
+YOUNG_OBJECTS = 50_000  # before a collection: about as many as the imports of a command create
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -64,6 +67,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     """
     if arguments is None:
         sys.excepthook = _report_bug
+        _spare_collections()
     given = list(sys.argv[1:] if arguments is None else arguments)
     _prepare_streams()
     try:
@@ -84,6 +88,12 @@ def main(arguments: Sequence[str] | None = None) -> int:
         return _refused(error, given)
     finally:
         _flush()
+
+
+def _spare_collections() -> None:
+    """Do not search for garbage during imports, which make little, or when the process ends."""
+    gc.set_threshold(YOUNG_OBJECTS)
+    atexit.register(gc.freeze)
 
 
 def _prepare_streams() -> None:
