@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import random
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from tests.memory_storage import MemoryStorage
@@ -17,6 +17,7 @@ from zraft.core.messages import InstallSnapshot, Message
 from zraft.core.model import Configuration, MemberId, Role, Settings
 from zraft.core.notices import Notice
 from zraft.core.raft import Raft
+from zraft.machine.base import StateMachine
 from zraft.machine.kv import KV
 from zraft.node.ports import Limits
 from zraft.node.server import Server
@@ -125,7 +126,9 @@ class ServerBench:
         *,
         settings: Settings | None = None,
         thorough: bool = True,
+        machine: Callable[[], StateMachine] = KV,
     ) -> None:
+        self.machine = machine  # of the nodes that start from now on
         self.now_ms = 0
         self.slow_us = 0  # between two looks of a server at the clock that it works by
         self._work_us = 0
@@ -173,7 +176,7 @@ class ServerBench:
             store=store,
             peers=peers,
             bulk=FakeBulk(peers),
-            machine=KV(),
+            machine=self.machine(),
             replies=port,
             forwards=port,
             report=ignore,

@@ -53,6 +53,7 @@ CATCH_ALL = {
     "supervisor/zraft_supervisor/__main__.py": "the same, before and after it runs",
     "zraft/machine/load.py": "a user's module may raise anything; it becomes a ConfigError",
     "zraft/machine/apply.py": "a machine's exception is a replicated result, never a crash",
+    "zraft/machine/objects/machine.py": "what a method raises is its result",
 }
 
 

@@ -20,6 +20,7 @@ from zraft.errors import (
     SessionExpired,
     TimedOut,
     Unavailable,
+    Unsupported,
     Withdrawn,
     ZraftError,
 )
@@ -30,9 +31,11 @@ if TYPE_CHECKING:
     from zraft.local import LocalCluster, start
     from zraft.machine.base import CommandError, Ctx, StateMachine
     from zraft.machine.kv_results import KeyValue
+    from zraft.machine.objects.classes import AsyncProxy, Replicated, command, query
 
 __all__ = [
     "AsyncClient",
+    "AsyncProxy",
     "Busy",
     "Client",
     "CommandError",
@@ -47,24 +50,32 @@ __all__ = [
     "LockLost",
     "NotFound",
     "OutcomeUnknown",
+    "Replicated",
     "SessionExpired",
     "StateMachine",
     "TimedOut",
     "Unavailable",
+    "Unsupported",
     "Withdrawn",
     "ZraftError",
     "__version__",
+    "command",
+    "query",
     "start",
 ]
 
 _LAZY = {
     "AsyncClient": "zraft.client.aio.client",
+    "AsyncProxy": "zraft.machine.objects.classes",
     "Client": "zraft.client.sync.client",
     "CommandError": "zraft.machine.base",
     "Ctx": "zraft.machine.base",
     "KeyValue": "zraft.machine.kv_results",
     "LocalCluster": "zraft.local",
+    "Replicated": "zraft.machine.objects.classes",
     "StateMachine": "zraft.machine.base",
+    "command": "zraft.machine.objects.classes",
+    "query": "zraft.machine.objects.classes",
     "start": "zraft.local",
 }
 

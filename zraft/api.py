@@ -490,6 +490,8 @@ class NodeStatus(msgspec.Struct, tag="status-reply", frozen=True):
     now_ms: int = 0
     store_bytes: int = 0  # what the built-in store takes, by its formula
     store_max_bytes: int = 0  # how much it may take; 0 below level 4, or for another machine
+    class_version: int = 0  # of a replicated class, in force
+    newest_class_version: int = 0  # that this node has
 
 
 NodeReply = (

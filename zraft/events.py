@@ -217,6 +217,12 @@ EVENTS: dict[str, EventSpec] = {
         "level {to} of the replicated state is in force",
         "Every member runs that version or a newer one, and the commands of the level are allowed.",
     ),
+    "version.raised": _log(
+        "info",
+        "to",
+        "version {to} of the replicated class is in force",
+        "From here on, each command runs in its newest version up to this one.",
+    ),
     "snapshot.restored": _log(
         "info",
         "index bytes elapsed_ms",

@@ -23,11 +23,12 @@ from itertools import takewhile
 from pathlib import Path
 from random import SystemRandom
 from types import TracebackType
-from typing import Any, Self
+from typing import TYPE_CHECKING, Any, Self, Unpack, cast
 
 import msgspec
 
 from zraft.client.aio.client import AsyncClient
+from zraft.client.arguments import ProxyOptions
 from zraft.client.sockets import Process
 from zraft.client.sync.client import Client
 from zraft.cluster.ask import error_of
@@ -40,6 +41,7 @@ from zraft.control_api import Action
 from zraft.errors import ConfigError, ControlError, NotRunning
 from zraft.machine.load import directory_of, importing, load_machine
 from zraft.machine.locate import locate_machine
+from zraft.machine.objects.classes import AsyncProxy, Object
 from zraft.paths import ClusterFile, read_cluster_file
 
 TIMEOUT_S = 30.0
@@ -117,6 +119,9 @@ class LocalCluster:
         self._spec = spec
         self._cluster: OwnCluster | None = None
         self._process = Process.current
+        self._proxy_client: Client | None = None
+        self._async_proxy_client: AsyncClient | None = None
+        self._is_async = False
 
     def __repr__(self) -> str:
         """Say what it is called, for commands such as `zraft cluster status -C NAME`."""
@@ -136,7 +141,7 @@ class LocalCluster:
     ) -> None:
         self.stop()
 
-    async def __aenter__(self) -> Self:
+    async def __aenter__(self) -> AsyncLocalCluster:
         starting = asyncio.ensure_future(asyncio.to_thread(self.up))
         try:
             await asyncio.shield(starting)
@@ -144,7 +149,8 @@ class LocalCluster:
             await asyncio.wait([starting])  # it cannot be interrupted, and must not stay
             await asyncio.to_thread(self.stop)
             raise
-        return self
+        self._is_async = True
+        return cast("AsyncLocalCluster", self)
 
     async def __aexit__(
         self,
@@ -152,7 +158,12 @@ class LocalCluster:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        await asyncio.to_thread(self.stop)
+        client, self._async_proxy_client, self._is_async = self._async_proxy_client, None, False
+        try:
+            if client is not None:
+                await client.close()
+        finally:
+            await asyncio.to_thread(self.stop)
 
     @property
     def is_running(self) -> bool:
@@ -177,6 +188,9 @@ class LocalCluster:
 
         The data is deleted if it is in a temporary directory, or with `purge`.
         """
+        if self._proxy_client is not None:
+            self._proxy_client.close()
+            self._proxy_client = None
         cluster, self._cluster = self._cluster, None
         if cluster is not None and self._process is Process.current:  # not in a fork
             try:
@@ -195,6 +209,17 @@ class LocalCluster:
         """Return a new client for asyncio; see `zraft.AsyncClient`."""
         self.up()
         return AsyncClient(self.name, timeout=timeout, environ=self.environ)
+
+    def proxy(self, kind: type[Object], **options: Unpack[ProxyOptions]) -> Object:
+        """Return `client.proxy(kind)` of a client that ends with the cluster.
+
+        Its calls block; inside `async with`, you await them.
+        """
+        if self._is_async:
+            self._async_proxy_client = self._async_proxy_client or self.async_client()
+            return cast(Object, self._async_proxy_client.proxy(kind, **options))
+        self._proxy_client = self._proxy_client or self.client()
+        return self._proxy_client.proxy(kind, **options)
 
     # ------------------------------------------------------------------------------------ nodes
 
@@ -282,6 +307,16 @@ class LocalCluster:
             if result.failure is not None:
                 raise error_of(result.failure)
         return names
+
+
+if TYPE_CHECKING:
+
+    class AsyncLocalCluster(LocalCluster):
+        """How a type checker sees the cluster inside `async with`."""
+
+        def proxy(  # type: ignore[override]  # that is the difference
+            self, kind: type[Object], **options: Unpack[ProxyOptions]
+        ) -> AsyncProxy[Object]: ...
 
 
 class OwnCluster(Cluster):

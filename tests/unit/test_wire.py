@@ -96,6 +96,7 @@ messages: st.SearchStrategy[Message] = st.one_of(
         naturals,
         naturals,
         naturals,
+        naturals,
     ),
     votes(),
     snapshots(),
@@ -166,7 +167,7 @@ EXAMPLES: list[Message] = [
 ]
 
 
-NEWER_FIELDS: dict[type, int] = {RequestVote: 1, AppendEntries: 1, AppendEntriesResponse: 1}
+NEWER_FIELDS: dict[type, int] = {RequestVote: 1, AppendEntries: 1, AppendEntriesResponse: 2}
 """How many fields of a message a decoder has a default for: they came after the first format."""
 
 
@@ -175,7 +176,7 @@ def test_a_field_that_is_newer_has_a_default() -> None:
     assert decode(pack(unpack(encode(A_VOTE._replace(transfer=True)))[:-1])) == A_VOTE
     answer = AppendEntriesResponse(1, 2, 7, True, 11, 0, 0, 3, level=9)
     assert decode(encode(answer)) == answer
-    assert decode(pack(unpack(encode(answer))[:-1])) == answer._replace(level=1)
+    assert decode(pack(unpack(encode(answer))[:-2])) == answer._replace(level=1)
 
 
 @given(messages, naturals, naturals, naturals, naturals)

@@ -1,8 +1,8 @@
 """Log entries in words, as `node inspect` prints them in its COMMAND column.
 
-Commands of the built-in store are spelled out. Those of other state machines appear as their length
-and first bytes. An entry that does not decode is shown as such, because people look at the log when
-something is wrong.
+Commands of the built-in store and of replicated objects are spelled out. Others appear as their
+length and first bytes. An entry that does not decode is shown as such, because people look at the
+log when something is wrong.
 """
 
 from __future__ import annotations
@@ -35,7 +35,8 @@ from zraft.machine.kv_codec import (
     Txn,
     decode_command,
 )
-from zraft.machine.levels import decode_level
+from zraft.machine.levels import decode_class_version, decode_level
+from zraft.machine.objects.calls import describe_call
 from zraft.machine.session_ops import SessionOp, decode_op
 from zraft.wire_entry import Entry, decode_configuration, decode_entry
 
@@ -82,8 +83,11 @@ def describe_entry(payload: bytes, names: Names) -> EntryWords:
 def _describe_level(body: bytes) -> str:
     try:
         number, version = decode_level(body)
+        of_class = decode_class_version(body)
     except DecodeError as error:
         return f"not a level: {error.what}"
+    if of_class is not None:
+        return f"from here on version {of_class.number} of the class"
     return f"from here on level {number} (zraft {version} or newer)"
 
 
@@ -125,7 +129,7 @@ def describe_command(body: bytes) -> str:
     try:
         command = decode_command(body)
     except CommandError:
-        return _bytes(body)
+        return describe_call(body) or _bytes(body)
     match command:
         case Put() | Delete():
             return _operation(command)

@@ -100,6 +100,7 @@ def status_document(
         "opinions": opinions,
         "state": _state(answers),
         "level": _level(answers),
+        "class": _class(answers),
         "store": _store(answers),
         "configuration": _configuration(knows),
         "nodes": nodes,
@@ -313,6 +314,18 @@ def _store(answers: Sequence[NodeStatus]) -> dict[str, Any]:
     }
 
 
+def _class(answers: Sequence[NodeStatus]) -> dict[str, Any] | None:
+    """Return the version of a replicated class, and which nodes lack the newest one."""
+    newest = max((status.newest_class_version for status in answers), default=0)
+    if not newest:
+        return None
+    return {
+        "in_force": max(status.class_version for status in answers),
+        "newest": newest,
+        "waits_for": [s.name for s in answers if s.newest_class_version != newest],
+    }
+
+
 def _level(answers: Sequence[NodeStatus]) -> dict[str, Any]:
     """Return the level of the replicated state, and whose version keeps it from rising."""
     newest = max((status.newest_level for status in answers), default=None)
@@ -384,6 +397,8 @@ def print_status(document: Mapping[str, Any], out: Output) -> None:
         out.line(text if document["state"]["equal"] else out.paint(text, "bold red"))
     if (text := store_text(document["store"])) is not None:
         out.line(out.paint(text, "yellow"))
+    if document.get("class") is not None:
+        out.line(class_text(document["class"]))
     if (text := level_text(document["level"])) is not None:
         out.line(text)
     for node in document["nodes"]:
@@ -484,6 +499,14 @@ def store_text(store: Mapping[str, Any]) -> str | None:
         return None
     used = 100 * store["bytes"] // store["max_bytes"]
     return f"store   {used} % full; delete keys, then: zraft kv compact {store['revision']}"
+
+
+def class_text(version: Mapping[str, Any]) -> str:
+    """Return which version of a replicated class runs, and what the next one waits for."""
+    text = f"class   version {version['in_force']}"
+    if version["waits_for"]:
+        text += f"; upgrade {join_and(version['waits_for'])} to reach version {version['newest']}"
+    return text
 
 
 def level_text(level: Mapping[str, Any]) -> str | None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Literal, NamedTuple
+from typing import Literal, NamedTuple, TypedDict
 
 from zraft.api import Consistency
 from zraft.errors import ControlError
@@ -26,6 +26,15 @@ def as_bytes(text: Text) -> bytes:
     if isinstance(text, bytes | bytearray | memoryview):
         return bytes(text)
     raise TypeError(f"keys and values are str or bytes, not {type(text).__name__}")
+
+
+class ProxyOptions(TypedDict, total=False):
+    """How a proxy calls: see `KvClient.get`. The first two apply only to queries."""
+
+    consistency: ReadConsistency
+    max_staleness: float | None
+    timeout: float | None
+    at: str | None
 
 
 class ReadLevel(NamedTuple):

@@ -24,7 +24,7 @@ from zraft.errors import (
     Withdrawn,
     ZraftError,
 )
-from zraft.machine.apply import DEFECT
+from zraft.machine.apply import DEFECT, UNDONE
 from zraft.machine.kv_results import COMPACTED, FULL
 
 _NOTHING_CHANGED = "the write was not accepted; nothing changed"
@@ -79,6 +79,9 @@ def refused(case: Case, node: str, reply: Reply) -> ZraftError:
                 changed = "; it may have changed something before" if case.is_write else ""
                 what = f"the {kind} failed{changed}"
                 return InvalidCommand(what, why=why, try_="fix the state machine", **rest)
+            if _text(reply).startswith(UNDONE):
+                what = f"the {kind} failed; nothing changed"
+                return InvalidCommand(what, why=why, try_="zraft logs tail  says more", **rest)
             what = f"the {kind} was refused; nothing changed"
             return InvalidCommand(what, why=why, try_="correct it and send it again", **rest)
         case _ if case.unsure:

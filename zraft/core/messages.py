@@ -77,8 +77,8 @@ class AppendEntriesResponse(NamedTuple):
     `conflict_term` in the receiver's log. If `conflict_term` is 0, it is the index after the
     receiver's last entry (Raft §5.3, fast backtracking).
 
-    `level` is the highest level of the replicated state that the receiver can run; Raft itself does
-    not use it (`zraft.node.levels`).
+    `level` is the highest level of the replicated state that the receiver can run, `class_version`
+    that of its replicated class, if any. Raft itself uses neither (`zraft.node.levels`).
     """
 
     src: MemberId
@@ -90,6 +90,7 @@ class AppendEntriesResponse(NamedTuple):
     conflict_term: int
     round: int
     level: int = 1
+    class_version: int = 0
 
 
 class InstallSnapshot(NamedTuple):

@@ -252,6 +252,7 @@ class Settings(NamedTuple):
     held_bytes: int = 64 << 20  # kept after it for followers that are catching up
     steady_ms: int = 0  # how long a learner must answer without a gap before it gets a vote
     level: int = 1  # of the replicated state: the highest this node can run; only announced here
+    class_version: int = 0  # the same for a user's replicated class
 
 
 class Recovered(NamedTuple):

@@ -228,6 +228,7 @@ def _answer(
             conflict_term,
             m.round,
             st.settings.level,
+            st.settings.class_version,
         )
     )
 

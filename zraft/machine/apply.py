@@ -14,8 +14,11 @@ state cannot be restored, there is no state, so the node stops. Both are a Machi
 
 from __future__ import annotations
 
+import sys
+import traceback
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
+from types import FrameType
 
 from zraft.errors import MachineError, ZraftError
 from zraft.machine.base import CommandError, Ctx, RestoresInSteps, StateMachine, Steps
@@ -26,6 +29,8 @@ OnError = Callable[[Ctx, Exception], None]
 
 DEFECT = "the state machine"
 """How a result starts that reports a bug of the machine, not a command that it refused."""
+UNDONE = "the replicated class has a bug: "
+"""The same, if the call is known to have changed nothing."""
 
 
 def apply_safely(
@@ -62,6 +67,23 @@ def _run(
             on_error(ctx, error)
         name = type(error).__name__
         return False, f"{DEFECT} raised {name}".encode(errors="backslashreplace")
+
+
+def describe_error(error: BaseException) -> str:
+    """Return an exception in one line, with its cause and its last place in the user's code."""
+    text = f"{type(error).__name__}: {error}"
+    if error.__cause__ is not None:
+        text += f": {error.__cause__}"
+    for frame, line in reversed([*traceback.walk_tb(error.__traceback__)]):
+        if is_users(frame):
+            return f"{text} ({frame.f_code.co_filename}, line {line})"
+    return text
+
+
+def is_users(frame: FrameType) -> bool:
+    """Return whether a frame runs code that came with neither Python nor zraft."""
+    package = frame.f_globals.get("__name__", "").partition(".")[0]
+    return package not in sys.stdlib_module_names and package not in {"zraft", "msgspec"}
 
 
 def snapshot_safely(machine: StateMachine) -> Iterator[bytes]:

@@ -14,7 +14,12 @@ about this process: they stop the node.
 from __future__ import annotations
 
 from collections.abc import Generator, Iterable
-from typing import NamedTuple, Protocol, TypeVar, runtime_checkable
+from functools import cached_property
+from random import Random
+from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar, runtime_checkable
+
+if TYPE_CHECKING:
+    from uuid import UUID
 
 T = TypeVar("T")
 
@@ -32,16 +37,34 @@ def at_once(steps: Steps[T]) -> T:
         return result
 
 
-class Ctx(NamedTuple):
+class _Position(NamedTuple):
+    index: int  # type: ignore[assignment]  # a field, not tuple.index
+    term: int
+    log_time_ms: int
+
+
+class Ctx(_Position):
     """Where a command is in the log. `log_time_ms` never decreases, and is not the wall clock.
 
     Never add a field: a machine may unpack, hash or print this value, and its state would depend on
     the version of zraft.
     """
 
-    index: int  # type: ignore[assignment]  # a field, not tuple.index
-    term: int
-    log_time_ms: int
+    @property
+    def now(self) -> float:
+        """Log time in seconds: how long the cluster has had a leader. Use it for timeouts."""
+        return self.log_time_ms / 1000
+
+    @cached_property
+    def random(self) -> Random:
+        """A generator seeded by the entry. It is predictable, so draw no secrets from it."""
+        return Random(self.log_time_ms << 128 | self.term << 64 | self.index)
+
+    def uuid(self) -> UUID:
+        """Return a new UUID, drawn from `random`."""
+        from uuid import UUID
+
+        return UUID(int=self.random.getrandbits(128), version=4)
 
 
 class CommandError(Exception):

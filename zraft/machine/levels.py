@@ -23,9 +23,12 @@ from __future__ import annotations
 
 from typing import NamedTuple, Protocol, runtime_checkable
 
+import msgspec
+
 from zraft.errors import DecodeError, LevelError
+from zraft.machine.apply import OnError
 from zraft.machine.kv_history import Bounds
-from zraft.wire_entry import naturals, pack, unpack
+from zraft.wire_entry import naturals, pack, read, unpack
 
 
 class Level(NamedTuple):
@@ -55,6 +58,34 @@ class Levelled(Protocol):
 
     def level_of(self, command: bytes) -> int:
         """Return the level that a command needs; 1 for bytes that are none."""
+        ...
+
+
+class ClassVersion(NamedTuple):
+    """A version of a user's replicated class, and the version of each command that it runs."""
+
+    number: int
+    commands: dict[str, int]
+
+
+@runtime_checkable
+class Versioned(Protocol):
+    """A user's state machine that has versions of its own. They rise as levels do."""
+
+    version: int
+    """The version in force; 0 until the log names one."""
+    newest_version: int
+
+    def describe(self, number: int) -> ClassVersion:
+        """Return what the leader writes into the log to put a version in force."""
+        ...
+
+    def raise_version(self, version: ClassVersion) -> None:
+        """Put it in force; LevelError if the installed code cannot run it."""
+        ...
+
+    def report_to(self, on_error: OnError | None) -> None:
+        """Say who hears of the bugs that the machine turns into results by itself."""
         ...
 
 
@@ -94,6 +125,29 @@ def encode_level(number: int) -> bytes:
     The version is there for programs that are too old to know which one they would need.
     """
     return pack([number, _LEVELS[number].version.encode()])
+
+
+def encode_class_version(level: Level, version: ClassVersion) -> bytes:
+    """Return the body of a LEVEL entry that keeps the level and raises a class's version."""
+    commands = [(name.encode(), since) for name, since in version.commands.items()]
+    return pack([level.number, level.version.encode(), version.number, commands])
+
+
+def decode_class_version(body: bytes) -> ClassVersion | None:
+    """Return the version of a class that a LEVEL entry names, if it names one; DecodeError."""
+    entry = read(_decode_entry, body, "a level")
+    commands = {name.decode(errors="replace"): since for name, since in entry.commands}
+    return ClassVersion(entry.class_version, commands) if entry.class_version else None
+
+
+class _Entry(msgspec.Struct, array_like=True):
+    level: int
+    version: bytes
+    class_version: int = 0
+    commands: tuple[tuple[bytes, int], ...] = ()
+
+
+_decode_entry = msgspec.msgpack.Decoder(_Entry).decode
 
 
 def decode_level(body: bytes) -> Level:

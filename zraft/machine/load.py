@@ -15,6 +15,8 @@ from typing import cast
 
 from zraft.errors import ConfigError
 from zraft.machine.base import StateMachine
+from zraft.machine.objects.classes import Replicated
+from zraft.machine.objects.machine import ObjectMachine
 
 METHODS = ("apply", "query", "snapshot", "restore", "digest")
 importing: list[str] = []
@@ -47,7 +49,8 @@ def load_machine(name: str, directory: str = "") -> StateMachine:
 
 def directory_of(machine: StateMachine) -> str:
     """Return the directory that contains the package of a machine's class, or ""."""
-    return directory_above(sys.modules[type(machine).__module__], type(machine).__module__)
+    kind = machine.kind if isinstance(machine, ObjectMachine) else type(machine)
+    return directory_above(sys.modules[kind.__module__], kind.__module__)
 
 
 def directory_above(module: ModuleType, module_name: str) -> str:
@@ -105,7 +108,9 @@ def _find(module: object, module_name: str, class_name: str) -> type:
     classes = [
         name
         for name, value in vars(module).items()
-        if isinstance(value, type) and value.__module__ == module_name and hasattr(value, "apply")
+        if isinstance(value, type)
+        and value.__module__ == module_name
+        and (hasattr(value, "apply") or issubclass(value, Replicated))
     ]
     why = f"{class_name} is a {type(found).__name__}" if found is not None else "no such name"
     raise ConfigError(
@@ -124,14 +129,17 @@ def make_machine(found: type, name: str) -> StateMachine:
         if not callable(getattr(found, method, None))
         or (method != "digest" and getattr(found, method) is contract[method])
     ]
-    if missing:
+    is_object = issubclass(found, Replicated)
+    if missing and not is_object:
         raise ConfigError(
             f"{name} is not a state machine",
             why=f"it has no {', no '.join(missing)}",
             try_="see zraft.StateMachine for the contract, and examples/bank.py for an example",
         )
     try:
-        machine = cast(StateMachine, found())
+        machine = ObjectMachine(found) if is_object else cast(StateMachine, found())
+    except ConfigError:
+        raise
     except Exception as error:
         raise ConfigError(
             f"{name} cannot be created",

@@ -49,7 +49,9 @@ from zraft.machine.levels import (
     Level,
     Levelled,
     Moving,
+    Versioned,
     check_level,
+    decode_class_version,
     decode_level,
     encode_level,
 )
@@ -118,6 +120,8 @@ class Replica:
         self.sessions = Sessions()
         self.keys = KeyTable()
         self._on_error = on_error
+        if isinstance(machine, Versioned):
+            machine.report_to(on_error)
         self._running = 0
         self._next_sweep_ms = SWEEP_MS
         self._has_moved = False  # from another cluster, and the machine doesn't know yet
@@ -144,6 +148,8 @@ class Replica:
             at_index, code, result = self.sessions.run(index, log_time_ms, named)
         elif entry_type == _LEVEL:
             self._raise_level(index, decode_level(body))
+            if isinstance(self.machine, Versioned) and (version := decode_class_version(body)):
+                self.machine.raise_version(version)
         elif entry_type == _ACCESS and self.level.number >= WITH_KEYS:
             code, result = self.keys.apply(log_time_ms, body)
         state = self.sessions.digest + self.keys.digest + (self.machine.digest() or 0)

@@ -8,17 +8,25 @@ version than it had.
 
 Until then, commands of the next level are refused before they reach the log, because a member with
 an older version could not apply them.
+
+The version of a user's replicated class rises in the same way. Only its first one waits for nobody:
+a new cluster starts with the version that its first leader has.
 """
 
 from __future__ import annotations
+
+from collections.abc import Callable
+from operator import attrgetter
 
 from zraft.core.messages import AppendEntriesResponse
 from zraft.core.model import Command, EntryType, MemberId
 from zraft.core.raft import Raft
 from zraft.core.state import Leadership
 from zraft.event_spec import Report
-from zraft.machine.levels import Levelled, encode_level
+from zraft.machine.levels import Levelled, Versioned, encode_class_version, encode_level
 from zraft.machine.replica import Replica
+
+_LEVEL, _VERSION = attrgetter("level"), attrgetter("class_version")
 
 
 class Levels:
@@ -33,20 +41,30 @@ class Levels:
         self._report = report
         self._seen = replica.level
         self._term = 0
-        self._announced: dict[MemberId, int] = {}  # reported to this leader, in `_term`
+        self._announced: dict[MemberId, AppendEntriesResponse] = {}  # to this leader, in `_term`
         self._proposed = 0  # the level that it appended in `_term`
+        self._versioned = replica.machine if isinstance(replica.machine, Versioned) else None
+        self._seen_version = self._proposed_version = 0
+        if self._versioned is not None:
+            newest = self._versioned.newest_version
+            raft.state.settings = raft.state.settings._replace(class_version=newest)
+
+    @property
+    def class_version(self) -> int:
+        """The version of the replicated class that is in force; 0 if there is none."""
+        return 0 if self._versioned is None else self._versioned.version
 
     def on_answer(self, answer: AppendEntriesResponse) -> None:
         """Record which level a follower can run."""
         if answer.term == self._raft.term:
             self._begin_term()
-            self._announced[answer.src] = answer.level
+            self._announced[answer.src] = answer
 
     def _begin_term(self) -> None:
         if self._term != self._raft.term:
             self._term = self._raft.term
             self._announced.clear()
-            self._proposed = 0
+            self._proposed = self._proposed_version = 0
 
     def maybe_raise(self, *, now_ms: int) -> None:
         """Append the next level if this node leads and every member can run it."""
@@ -55,29 +73,49 @@ class Levels:
         if level != self._seen:
             self._seen = level
             self._report("level.raised", to=level.number, version=level.version)
-        self.settled = level.number >= own
+        version = self.class_version
+        if version != self._seen_version:
+            self._seen_version = version
+            self._report("version.raised", to=version)
+        self.settled = level.number >= own and version >= raft.state.settings.class_version
         leadership = raft.state.leadership
         if self.settled or leadership is None:
             return
         if not (raft.takes_proposals and raft.can_serve_reads) or leadership.leaving:
             return  # former members are told first: an older version could not read on
-        next_level = self._next_level(leadership, now_ms, unknown=0)
+        next_level = self._lowest(_LEVEL, leadership, now_ms, unknown=0)
         if next_level > max(level.number, self._proposed):
             raft.propose([Command(encode_level(next_level), EntryType.LEVEL)], now_ms=now_ms)
             self._proposed = next_level
+        if self._versioned is not None:
+            self._maybe_raise_version(self._versioned, leadership, now_ms)
 
-    def _next_level(self, leadership: Leadership, now_ms: int, *, unknown: int) -> int:
-        """Return the highest level that all members can run, as far as they announced it.
+    def _maybe_raise_version(self, machine: Versioned, leadership: Leadership, now_ms: int) -> None:
+        if self._replica.applied.term < self._raft.term:
+            return  # the log may name a version that is not applied yet
+        version = machine.newest_version
+        if machine.version:
+            version = self._lowest(_VERSION, leadership, now_ms, unknown=0)
+        if version > max(machine.version, self._proposed_version):
+            body = encode_class_version(self._replica.level, machine.describe(version))
+            self._raft.propose([Command(body, EntryType.LEVEL)], now_ms=now_ms)
+            self._proposed_version = version
+
+    def _lowest(
+        self, of: Callable[[object], int], leadership: Leadership, now_ms: int, *, unknown: int
+    ) -> int:
+        """Return the highest level or version that all members can run, as they announced it.
 
         A silent member can run none, because it may return with an older version. `unknown` stands
         for those that have not answered this leader yet.
         """
         self._begin_term()
         settings = self._raft.state.settings
-        lowest = settings.level
+        lowest = of(settings)
         for peer, progress in leadership.progress.items():
             is_silent = now_ms - progress.last_contact_ms >= settings.election_max_ms
-            lowest = min(lowest, 0 if is_silent else self._announced.get(peer, unknown))
+            announced = of(self._announced[peer]) if peer in self._announced else unknown
+            lowest = min(lowest, 0 if is_silent else announced)
         return lowest
 
     def may_rise(self, now_ms: int) -> bool:
@@ -89,12 +127,19 @@ class Levels:
         replica, state = self._replica, self._raft.state
         if state.leadership is None or replica.applied.term < state.term:
             return True
-        possible = self._next_level(state.leadership, now_ms, unknown=state.settings.level)
+        if self._awaits_first_version():
+            return True
+        possible = self._lowest(_LEVEL, state.leadership, now_ms, unknown=state.settings.level)
         return possible > replica.level.number
+
+    def _awaits_first_version(self) -> bool:
+        return self._versioned is not None and self._versioned.version == 0
 
     def refusal(self, command: bytes) -> str | None:
         """Return why a command cannot be proposed yet, or None if it can."""
         machine, level = self._replica.machine, self._replica.level
+        if self._awaits_first_version():
+            return "the log does not say yet which version of the class is in force"
         if not isinstance(machine, Levelled):
             return None
         needed = machine.level_of(command)

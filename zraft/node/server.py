@@ -23,6 +23,7 @@ from zraft.core.notices import Notice
 from zraft.core.raft import Raft
 from zraft.core.transfer import TransferRefusal
 from zraft.event_spec import Report
+from zraft.machine.apply import describe_error
 from zraft.machine.base import Ctx, StateMachine
 from zraft.machine.replica import Applying, Replica
 from zraft.node.digests import DigestWatch, compare_states
@@ -279,4 +280,4 @@ class Server:
         crashpoints.reach("apply.slice-done")
 
     def _report_apply_error(self, ctx: Ctx, error: Exception) -> None:
-        self._report("apply.failed", index=ctx.index, error=f"{type(error).__name__}: {error}")
+        self._report("apply.failed", index=ctx.index, error=describe_error(error))

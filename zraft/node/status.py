@@ -112,6 +112,8 @@ def node_status(sources: StatusSources, now_ms: int) -> NodeStatus:
         sessions=len(server.replica.sessions),
         level=server.replica.level.number,
         newest_level=state.settings.level,
+        class_version=server.levels.class_version,
+        newest_class_version=state.settings.class_version,
         mono_ns=clock.monotonic_ns(),
         now_ms=now_ms,
         first_index=raft.first_index,

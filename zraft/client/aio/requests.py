@@ -11,11 +11,11 @@ from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from types import TracebackType
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, TypeVar, Unpack, cast
 
 from zraft.api import Answer, Consistency, Flag
 from zraft.client.aio.kv import AsyncKvClient
-from zraft.client.arguments import ReadConsistency, Text, as_bytes, read_level
+from zraft.client.arguments import ProxyOptions, ReadConsistency, Text, as_bytes, read_level
 from zraft.client.results import CallResult, ResolveResult, resolve_result
 from zraft.client.sessions import ClientSession
 from zraft.errors import ProtocolError, RequestError
@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     from zraft.client.aio.shared_locks import AsyncReadWriteLock, AsyncSemaphore
     from zraft.client.cache import Cache
     from zraft.client.keeping import Job, Work
+    from zraft.machine.objects.classes import AsyncProxy, Object
 
 CLOSE_TIMEOUT_S = 1.0
 Result = TypeVar("Result")
@@ -43,6 +44,7 @@ class AsyncRequests(ABC):
 
     def __init__(self) -> None:
         self.kv = AsyncKvClient(self)
+        self._proxy_session = ClientSession()
         self._own_session = AsyncSession(self)
 
     @abstractmethod
@@ -270,6 +272,14 @@ class AsyncRequests(ABC):
 
         return AsyncParty(self, name, ttl=ttl, timeout=None, owner=owner)
 
+    def proxy(self, kind: type[Object], **options: Unpack[ProxyOptions]) -> AsyncProxy[Object]:
+        """Return an object with the commands and queries of the class that the cluster replicates.
+
+        A command is sent again until its outcome is certain, and applied once. All proxies of a
+        client share a session for that, which ends by expiring.
+        """
+        return AsyncRepeat(self, session=self._proxy_session).proxy(kind, **options)
+
     async def resolve(self, request_id: str, *, timeout: float | None = None) -> ResolveResult:
         """Find out what became of a write in a session. The answer is final.
 
@@ -354,6 +364,12 @@ class AsyncRepeat:
     ) -> bytes:
         """Have the cluster's own state machine apply a command, once."""
         return (await self.call(body, Consistency.WRITE, timeout=timeout, at=at)).body
+
+    def proxy(self, kind: type[Object], **options: Unpack[ProxyOptions]) -> AsyncProxy[Object]:
+        """Return a proxy of a replicated class whose commands are sent this way."""
+        from zraft.client.aio.proxies import AsyncRemote
+
+        return cast("AsyncProxy[Object]", AsyncRemote(self, kind, options))
 
 
 class AsyncSession(AsyncRepeat):

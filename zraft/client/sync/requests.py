@@ -12,11 +12,11 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable
 from contextlib import suppress
 from types import TracebackType
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, TypeVar, Unpack, cast
 
 from zraft.api import Answer, Consistency, Flag
 from zraft.client.sync.kv import KvClient
-from zraft.client.arguments import ReadConsistency, Text, as_bytes, read_level
+from zraft.client.arguments import ProxyOptions, ReadConsistency, Text, as_bytes, read_level
 from zraft.client.results import CallResult, ResolveResult, resolve_result
 from zraft.client.sessions import ClientSession
 from zraft.errors import ProtocolError, RequestError
@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from zraft.client.sync.shared_locks import ReadWriteLock, Semaphore
     from zraft.client.cache import Cache
     from zraft.client.keeping import Job, Work
+    from zraft.machine.objects.classes import Proxy, Object
 
 CLOSE_TIMEOUT_S = 1.0
 Result = TypeVar("Result")
@@ -44,6 +45,7 @@ class Requests(ABC):
 
     def __init__(self) -> None:
         self.kv = KvClient(self)
+        self._proxy_session = ClientSession()
         self._own_session = Session(self)
 
     @abstractmethod
@@ -271,6 +273,14 @@ class Requests(ABC):
 
         return Party(self, name, ttl=ttl, timeout=None, owner=owner)
 
+    def proxy(self, kind: type[Object], **options: Unpack[ProxyOptions]) -> Proxy[Object]:
+        """Return an object with the commands and queries of the class that the cluster replicates.
+
+        A command is sent again until its outcome is certain, and applied once. All proxies of a
+        client share a session for that, which ends by expiring.
+        """
+        return Repeat(self, session=self._proxy_session).proxy(kind, **options)
+
     def resolve(self, request_id: str, *, timeout: float | None = None) -> ResolveResult:
         """Find out what became of a write in a session. The answer is final.
 
@@ -355,6 +365,12 @@ class Repeat:
     ) -> bytes:
         """Have the cluster's own state machine apply a command, once."""
         return (self.call(body, Consistency.WRITE, timeout=timeout, at=at)).body
+
+    def proxy(self, kind: type[Object], **options: Unpack[ProxyOptions]) -> Proxy[Object]:
+        """Return a proxy of a replicated class whose commands are sent this way."""
+        from zraft.client.sync.proxies import Remote
+
+        return cast("Proxy[Object]", Remote(self, kind, options))
 
 
 class Session(Repeat):

@@ -1,0 +1,47 @@
+"""Replicated objects on real processes, through proxies."""
+
+from __future__ import annotations
+
+import asyncio
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import zraft
+from examples.inventory import Inventory, OutOfStock
+from tests.cluster.supervised import home
+
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+
+
+def test_each_command_is_applied_once_although_the_leader_is_killed() -> None:
+    async def main(started: zraft.LocalCluster) -> None:
+        async with started as cluster:
+            inventory = cluster.proxy(Inventory, timeout=60)
+            counts = [await inventory.add("apple", 1)]
+            kill = asyncio.create_task(asyncio.to_thread(cluster.kill, "leader"))
+            while not kill.done():
+                counts += await asyncio.gather(*(inventory.add("apple", 1) for _ in range(20)))
+            await kill
+            assert sorted(counts) == list(range(1, len(counts) + 1))
+            with cluster.client(timeout=60) as client:
+                blocking: Any = client.proxy(Inventory)
+                with pytest.raises(OutOfStock, match="pear"):
+                    blocking.reserve({"apple": 1, "pear": 1})
+                assert blocking.count("apple", consistency="linearizable") == len(counts)
+                with pytest.raises(AttributeError, match="stock is neither a command nor a query"):
+                    _ = blocking.stock
+
+    with home() as place:
+        asyncio.run(main(zraft.start(Inventory, environ=place.environ)))
+
+
+@pytest.mark.timeout(600)  # without mypy's cache, on a busy machine
+def test_mypy_knows_the_methods_of_a_proxy() -> None:
+    command = [sys.executable, "-m", "mypy", "tests/proxy_types.py"]
+    root = Path(__file__).parents[2]
+    done = subprocess.run(command, cwd=root, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout

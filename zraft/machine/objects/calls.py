@@ -1,0 +1,151 @@
+"""Calls of a replicated object and their results, as bytes.
+
+    call     [method, version that it needs, {parameter: value}]
+    result   [0, value]                                   the method returned
+             [1, [class names, arguments, attributes]]    it raised
+             [2, version in force]                        that version cannot run the call
+
+Results are replicated, so they must not depend on a node's Python. An exception that the user's
+code raises keeps its arguments. Any other one is an *accident*: its text may hold an address or
+change with Python's version, so only its class is replicated.
+"""
+
+from __future__ import annotations
+
+import builtins
+import reprlib
+import sys
+from contextlib import suppress
+from opcode import opmap
+from typing import Any, NamedTuple
+
+import msgspec
+from msgspec import Raw
+
+from zraft.errors import DecodeError, Unsupported
+from zraft.machine.apply import is_users
+from zraft.machine.base import CommandError
+from zraft.machine.objects.classes import AnyMethod, newest_version
+from zraft.machine.objects.values import MISFITS, Codec
+from zraft.wire_entry import pack
+
+RETURNED, RAISED, UNSUPPORTED = range(3)
+_ANY = Codec(Any)
+
+
+class Call(NamedTuple):
+    """A call whose arguments are still encoded."""
+
+    name: str
+    needs: int
+    arguments: dict[str, Raw]
+
+
+decode_call = msgspec.msgpack.Decoder(Call).decode
+split_result = msgspec.msgpack.Decoder(tuple[int, Raw]).decode
+_decode_error = msgspec.msgpack.Decoder(tuple[list[str], list[Any], dict[str, Any]]).decode
+
+
+def encode_call(kind: type, method: AnyMethod, /, *args: object, **kwargs: object) -> bytes:
+    """Return the request for a call; TypeError if the arguments do not fit."""
+    signature, arguments, needs = method.signature, {}, 1
+    try:
+        given = signature.python.bind(*args, **kwargs).arguments
+    except TypeError as error:
+        raise TypeError(f"{kind.__name__}.{method.name}(): {error}") from None
+    for name, value in given.items():
+        codec = signature.parameters[name]
+        try:
+            arguments[name] = Raw(codec.encode(value))
+        except MISFITS as error:
+            raise TypeError(f"{kind.__name__}.{method.name}(), argument {name}: {error}") from None
+        if codec.may_grow and method.writes:
+            # It may have a field that upgraded nodes would store and the others would drop.
+            needs = newest_version(kind)
+    return pack((method.name, needs, arguments))
+
+
+def describe_call(body: bytes) -> str | None:
+    """Return a call as Python would spell it, with long values cut; None if it is none."""
+    try:
+        name, _, given = decode_call(body)
+        shown = [f"{key}={reprlib.repr(_ANY.decode(data))}" for key, data in given.items()]
+    except (*MISFITS, RecursionError):
+        return None
+    return f"{name}({', '.join(shown)})" if all(map(str.isidentifier, [name, *given])) else None
+
+
+def is_accident(error: Exception) -> bool:
+    """Return whether an exception came from anywhere but a `raise` in the user's code."""
+    trace = error.__traceback__
+    assert trace is not None, "it was raised"
+    while trace.tb_next is not None:
+        trace = trace.tb_next
+    frame = trace.tb_frame
+    return (
+        isinstance(error, AssertionError)
+        or frame.f_code.co_code[trace.tb_lasti] != opmap["RAISE_VARARGS"]
+        or not is_users(frame)
+    )
+
+
+def encode_error(error: Exception, *, with_details: bool) -> bytes:
+    """Return the result of a method that raised. Details that are not data become None."""
+    classes = type(error).__mro__
+    names = [kind.__name__ for kind in classes[: classes.index(Exception)]]
+    if not with_details:
+        return pack((RAISED, (names, [], {})))
+    attributes = {name: _data(value) for name, value in vars(error).items() if name[:1] != "_"}
+    return pack((RAISED, (names, [*map(_data, error.args)], attributes)))
+
+
+def _data(value: object) -> Raw | None:
+    with suppress(*MISFITS):
+        return Raw(_ANY.encode(value))
+    return None
+
+
+def decode_result(kind: type, method: AnyMethod, body: bytes) -> Any:
+    """Return what a method returned, or raise what it raised.
+
+    Raises:
+        Unsupported: the version in force cannot run the call; nothing changed.
+        DecodeError: the result has another type than this program expects.
+    """
+    called = f"{kind.__name__}.{method.name}"
+    try:
+        outcome, data = split_result(body)
+        if outcome == RETURNED:
+            return method.signature.result.decode(data)
+        details = _decode_error(data) if outcome == RAISED else _ANY.decode(data)
+    except MISFITS as misfit:
+        raise DecodeError(
+            f"{called} was answered, but not with the type that this program expects",
+            why=str(misfit),
+            try_="does the cluster run this class, in this version?  zraft cluster status",
+        ) from None
+    if outcome != RAISED:
+        raise Unsupported(
+            f"the cluster cannot run this call of {called}; nothing changed",
+            why=f"it runs version {details} of its class; this program has {newest_version(kind)}",
+            try_="install the same class on every node, then: zraft cluster restart",
+        )
+    names, arguments, attributes = details
+    found = _exception_class(kind, names)
+    error = found.__new__(found, *arguments)  # its __init__ may take other arguments
+    error.args = tuple(arguments)
+    vars(error).update(attributes)
+    hint = "" if arguments else "; if that is a bug, `zraft logs tail` shows where"
+    error.add_note(f"{called} raised {names[0] if names else 'it'} in the cluster{hint}")
+    raise error
+
+
+def _exception_class(kind: type, names: list[str]) -> type[Exception]:
+    """Return the first of these classes that the user's class can see. Nothing is imported."""
+    modules = [sys.modules.get(base.__module__) for base in kind.__mro__]
+    for name in names:
+        for scope in (kind, *modules, builtins):
+            found = getattr(scope, name, CommandError if name == "CommandError" else None)
+            if isinstance(found, type) and issubclass(found, Exception):
+                return found
+    return Exception

@@ -1,0 +1,207 @@
+"""What users write: `Replicated`, `@command` and `@query`."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Coroutine
+from copy import deepcopy
+from functools import cache, cached_property, partial
+from typing import (
+    Any,
+    Concatenate,
+    Generic,
+    NamedTuple,
+    ParamSpec,
+    Self,
+    TypeAlias,
+    TypeVar,
+    cast,
+    get_origin,
+    get_type_hints,
+    overload,
+)
+
+from zraft.errors import ConfigError
+from zraft.machine.base import Ctx
+from zraft.machine.objects.fields import VIEWS, declared_in_class
+from zraft.machine.objects.values import Codec
+
+P = ParamSpec("P")
+R = TypeVar("R")
+Object = TypeVar("Object", bound="Replicated")
+
+Proxy: TypeAlias = Object
+"""To a type checker, a blocking proxy is an instance of the class."""
+AsyncProxy: TypeAlias = type[Object]
+"""To a type checker, a proxy for asyncio is the class itself: see `Method.__get__`."""
+
+
+class Replicated:
+    """The base of a class whose fields are kept by all nodes of a cluster.
+
+        class Inventory(zraft.Replicated):
+            stock: dict[str, int]
+
+            @zraft.command
+            def add(self, sku: str, count: int) -> int:
+                self.stock[sku] = self.stock.get(sku, 0) + count
+                return self.stock[sku]
+
+    Run it with `zraft.start(Inventory)`, and call it through `client.proxy(Inventory)`. A command
+    takes effect completely or, if it raises, not at all. `Inventory()` is an ordinary local object,
+    for unit tests.
+    """
+
+    __slots__ = ("__dict__", "_zraft_call")
+
+    def __new__(cls, *_args: object, **_kwargs: object) -> Self:
+        """Give the object its own copy of each default. Collections are empty by default."""
+        self: Any = super().__new__(cls)
+        self._zraft_call = Ctx(0, 0, 0), newest_version(cls)
+        for name, hint in declared_in_class(cls).items():
+            if hasattr(cls, name):
+                setattr(self, name, deepcopy(getattr(cls, name)))
+            elif (kind := get_origin(hint) or hint) in VIEWS:
+                setattr(self, name, kind())
+        return cast(Self, self)
+
+
+class Signature(NamedTuple):
+    """The types of a method. `python` is what callers see: it has neither `self` nor `ctx`."""
+
+    python: inspect.Signature
+    takes_ctx: bool
+    parameters: dict[str, Codec]
+    required: frozenset[str]
+    result: Codec
+
+
+class Method(Generic[P, R]):
+    """One version of a command or a query."""
+
+    def __init__(self, function: Callable[..., R], marker: Marker) -> None:
+        self.function = function
+        self.name = marker.name or function.__name__
+        self.version = marker.version
+        self.writes = marker.writes
+        self.__doc__ = function.__doc__
+
+    def __set_name__(self, owner: type, attribute: str) -> None:
+        self._owner = owner
+
+    # Python's types cannot say "this class, but with every method awaited". A descriptor can have
+    # two types, though, and nobody calls these methods on the class. So that case is `AsyncProxy`.
+    @overload
+    def __get__(self, instance: None, owner: type) -> Callable[P, Coroutine[Any, Any, R]]: ...
+    @overload
+    def __get__(self, instance: Replicated, owner: type) -> Callable[P, R]: ...
+    def __get__(self, instance: Any, owner: type) -> Any:
+        """When one method calls another, pass `ctx` on, and keep to the version in force."""
+        if instance is None:
+            return self
+        ctx, version = instance._zraft_call
+        method = self if self.version <= version else in_force(self._owner, version)[self.name]
+        return method.bind(instance, ctx)
+
+    def bind(self, instance: Replicated, ctx: Ctx) -> Callable[..., Any]:
+        """Return the function, to be called with the caller's arguments."""
+        if self.signature.takes_ctx:
+            return partial(self.function, instance, ctx)
+        return partial(self.function, instance)
+
+    @cached_property
+    def signature(self) -> Signature:
+        """Its types; ConfigError. Read late, because they may be defined after the class."""
+        try:
+            return _signature(self.function)
+        except (TypeError, NameError) as error:
+            raise ConfigError(
+                f"{self.function.__qualname__} cannot be called through a cluster",
+                why=str(error),
+                try_="name and type everything: def add(self, sku: str, count: int) -> int",
+            ) from error
+
+
+def _signature(function: Callable[..., object]) -> Signature:
+    if inspect.iscoroutinefunction(function) or inspect.isgeneratorfunction(function):
+        raise TypeError("it runs in one step, so it can neither await nor yield")
+    hints = get_type_hints(function, include_extras=True)
+    given = list(inspect.signature(function).parameters.values())[1:]
+    takes_ctx = bool(given) and hints.get(given[0].name) is Ctx
+    given = given[takes_ctx:]
+    for one in given:
+        if one.kind not in {one.POSITIONAL_OR_KEYWORD, one.KEYWORD_ONLY}:
+            raise TypeError(f"arguments are sent by name, but {one.name} is {one.kind.description}")
+        if one.name not in hints:
+            raise TypeError(f"{one.name} has no type")
+        if hints[one.name] is Ctx:
+            raise TypeError(f"{one.name} must come right after self")
+    if "return" not in hints:
+        raise TypeError("its result has no type; write `-> None` if it has no result")
+    return Signature(
+        inspect.Signature(given),
+        takes_ctx,
+        {one.name: Codec(hints[one.name]) for one in given},
+        frozenset(one.name for one in given if one.default is one.empty),
+        Codec(hints["return"]),
+    )
+
+
+class Marker:
+    """`@command` marks a method that changes the fields, `@query` one that only reads them.
+
+    Arguments and result need types. If the first argument is a `zraft.Ctx`, the node supplies it.
+    Both decorators take options:
+
+        version: of the class, from which on this code runs. It comes into force when every node
+            has it.
+        name: what callers call it; this lets you keep an older version beside the new one.
+    """
+
+    def __init__(self, *, writes: bool, version: int = 1, name: str = "") -> None:
+        if version < 1:
+            raise ValueError(f"versions start at 1, not at {version}")
+        self.writes = writes
+        self.version = version
+        self.name = name
+
+    @overload
+    def __call__(self, function: Callable[Concatenate[Any, Ctx, P], R], /) -> Method[P, R]: ...
+    @overload
+    def __call__(self, function: Callable[Concatenate[Any, P], R], /) -> Method[P, R]: ...
+    @overload
+    def __call__(self, /, *, version: int = 1, name: str = "") -> Marker: ...
+    def __call__(self, function: Any = None, /, *, version: int = 1, name: str = "") -> Any:
+        if function is None:
+            return Marker(writes=self.writes, version=version, name=name)
+        return Method(function, self)
+
+
+command = Marker(writes=True)
+query = Marker(writes=False)
+
+AnyMethod: TypeAlias = Method[..., Any]
+
+
+@cache
+def methods_of(kind: type) -> list[AnyMethod]:
+    """Return all versions of all methods: older ones first, then those of base classes first."""
+    members = (member for base in reversed(kind.__mro__) for member in vars(base).values())
+    return sorted((m for m in members if isinstance(m, Method)), key=lambda m: m.version)
+
+
+@cache
+def in_force(kind: type, version: int) -> dict[str, AnyMethod]:
+    """Return the methods that run at a version of the class, by name."""
+    return {method.name: method for method in methods_of(kind) if method.version <= version}
+
+
+def newest_version(kind: type) -> int:
+    """Return the highest version that a method of the class has."""
+    methods = methods_of(kind)
+    return methods[-1].version if methods else 1
+
+
+def newest_methods(kind: type) -> dict[str, AnyMethod]:
+    """Return the methods that a proxy has, by name."""
+    return in_force(kind, newest_version(kind))

@@ -1,0 +1,92 @@
+"""What a field holds between two commands: encoded keys and values, in the order of insertion.
+
+The rows are spread over small dicts, the pages. A snapshot keeps references to the pages, and the
+first write to a page after that copies it. So neither freezing nor growing takes long. The garbage
+collector has nothing to visit, because everything is bytes.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterator
+from itertools import chain
+from zlib import crc32
+
+from zraft.machine.table import Table
+
+PAGE = 128  # rows
+
+
+class Rows:
+    """See the module. `digest` is a sum over all rows."""
+
+    def __init__(self) -> None:
+        self.count = 0
+        self.digest = 0
+        self._pages: dict[int, dict[bytes, bytes]] = {0: {}}
+        self._numbers = [0]  # of the pages, ascending
+        self._page_of: Table[int] = Table()
+        self._unshared: set[int] = set()  # pages that no snapshot refers to
+
+    def __iter__(self) -> Iterator[bytes]:
+        return chain.from_iterable(self._pages.values())
+
+    def __reversed__(self) -> Iterator[bytes]:
+        return chain.from_iterable(map(reversed, reversed(self._pages.values())))
+
+    def get(self, key: bytes) -> bytes | None:
+        """Return the value of a key, or None."""
+        number = self._page_of.get(key)
+        return None if number is None else self._pages[number][key]
+
+    def put(self, key: bytes, value: bytes) -> None:
+        """Change a row in its place, or add one at the end."""
+        number, seed = self._page_of.get(key), crc32(key)
+        if number is None:
+            number = self._numbers[-1]
+            if len(self._pages[number]) >= PAGE:
+                number += 1
+                self._numbers.append(number)
+                self._pages[number] = {}
+            self._page_of[key] = number
+            self.count += 1
+        else:
+            self.digest -= crc32(self._pages[number][key], seed)
+        self._writable(number)[key] = value
+        self.digest += crc32(value, seed)
+
+    def delete(self, key: bytes) -> None:
+        """Remove a row that exists."""
+        number = self._page_of.part(key).pop(key)
+        page = self._writable(number)
+        self.digest -= crc32(page.pop(key), crc32(key))
+        self.count -= 1
+        if len(page) < PAGE // 4:
+            self._merge(number)
+
+    def freeze(self) -> Iterator[tuple[bytes, bytes]]:
+        """Return the rows as they are now, whatever is written while you read them."""
+        self._unshared = set()
+        return chain.from_iterable(map(dict.items, list(self._pages.values())))
+
+    def pieces(self) -> list[object]:
+        """Return the containers, for whoever frees them one by one."""
+        return [*self._pages.values(), *self._page_of.pieces()]
+
+    def _writable(self, number: int) -> dict[bytes, bytes]:
+        if number not in self._unshared:
+            self._unshared.add(number)
+            self._pages[number] = self._pages[number].copy()
+        return self._pages[number]
+
+    def _merge(self, number: int) -> None:
+        """Move a thin page into a neighbour that has room, so that there are few pages."""
+        pages, at = self._pages, bisect_left(self._numbers, number)
+        for other in self._numbers[max(0, at - 1) : at + 2]:
+            if other != number and len(pages[other]) + len(pages[number]) <= PAGE:
+                pages[other] = pages[min(other, number)] | pages[max(other, number)]
+                for key in pages.pop(number):
+                    self._page_of[key] = other
+                del self._numbers[at]
+                self._unshared.discard(number)
+                return
