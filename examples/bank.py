@@ -7,6 +7,7 @@ on every node: nothing here reads a clock, draws a random number or iterates ove
 from __future__ import annotations
 
 from collections.abc import Iterable
+from random import Random
 from zlib import crc32
 
 from msgspec import DecodeError, Struct, json
@@ -84,6 +85,14 @@ class Bank(zraft.StateMachine):
 
     def digest(self) -> int:
         return self._hash & 0xFFFF_FFFF_FFFF_FFFF
+
+    @staticmethod
+    def random_command(random: Random) -> bytes:
+        """Make up a command, for `zraft sim run --state-machine examples.bank:Bank`."""
+        source, target = random.choices(["ada", "bob", "cy"], k=2)
+        amount = random.randrange(50)
+        orders = [Deposit(target, amount), Transfer(source, target, amount)]
+        return json.encode(random.choice(orders))
 
 
 def _hash_of(account: str, balance: int) -> int:

@@ -56,19 +56,32 @@ Break = Annotated[
     str | None,
     typer.Option("--break", metavar="BUG", help="Plant this bug, to see the simulator find it."),
 ]
+Machine = Annotated[
+    str | None,
+    typer.Option(
+        "--state-machine",
+        metavar="MODULE:CLASS",
+        help="Test your own class with random calls, instead of the key-value store.",
+    ),
+]
 
 
 @command(
     app,
     "sim run",
-    examples=["zraft sim run 42", "zraft sim run 42 --break quorum-off-by-one"],
+    examples=[
+        "zraft sim run 42",
+        "zraft sim run 42 --break quorum-off-by-one",
+        "zraft sim run --state-machine examples.inventory:Inventory",
+    ],
 )
 def run_(
     run: Run,
-    seed: Seed,
+    seed: Seed = 0,
     time: Time = DEFAULT_TIME,
     nodes: Nodes = None,
     broken: Break = None,
+    machine: Machine = None,
 ) -> int:
     """Simulate one seed.
 
@@ -76,9 +89,12 @@ def run_(
 
     Exit 0: every invariant held and the history is linearizable. Exit 8: one of them is violated;
     the last steps are printed, with a command that replays them.
+
+    With --state-machine it looks for exceptions, nondeterminism, snapshots that restore another
+    state, and nodes that diverge.
     """
-    outcome = simulate(run, seed, time, nodes, broken, steps=RUN_STEPS * 10)
-    return _report(run, outcome, RUN_STEPS if outcome.violations else 0, None)
+    outcome = simulate(run, seed, time, nodes, broken, steps=RUN_STEPS * 10, machine=machine)
+    return _report(run, outcome, RUN_STEPS if outcome.violations and not machine else 0, None)
 
 
 @command(
@@ -92,6 +108,7 @@ def replay(
     time: Time = DEFAULT_TIME,
     nodes: Nodes = None,
     broken: Break = None,
+    machine: Machine = None,
     steps: Annotated[
         int, typer.Option("--steps", metavar="N", help="Show the last N steps.", min=1)
     ] = REPLAY_STEPS,
@@ -100,7 +117,7 @@ def replay(
     ] = None,
 ) -> int:
     """Simulate one seed again and show its last steps."""
-    outcome = simulate(run, seed, time, nodes, broken, steps=steps, trace=True)
+    outcome = simulate(run, seed, time, nodes, broken, steps=steps, trace=True, machine=machine)
     return _report(run, outcome, steps, trace)
 
 
@@ -114,14 +131,18 @@ def simulate(
     steps: int,
     trace: bool = False,
     listener: Listener | None = None,
+    machine: str | None = None,
 ) -> Outcome:
     """Run a seed; the arguments are those of the command line."""
+    from zraft.machine.load import load_machine
     from zraft.testing.sim.runner import run_seed
     from zraft.testing.zoo.catalog import ZOO, planted
 
     if broken is not None and broken not in ZOO:
         raise usage_error(f'--break: no bug "{broken}"', ZOO, broken)
     time_ms = parse_duration_ms(time, "--time")
+    if machine is not None:
+        load_machine(machine, str(Path.cwd()))  # from now on its name is enough
     with (
         run.out.working(f"simulating seed {seed}"),
         contextlib.nullcontext() if broken is None else planted(broken),
@@ -133,11 +154,14 @@ def simulate(
             steps=steps,
             trace=trace,
             listener=listener,
+            machine=machine or "",
         )
     if nodes is not None:
         outcome.flags += f" --nodes {nodes}"
     if broken is not None:
         outcome.flags += f" --break {broken}"
+    if machine is not None:
+        outcome.flags += f" --state-machine {machine}"
     return outcome
 
 

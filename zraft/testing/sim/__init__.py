@@ -12,7 +12,7 @@ seed decides all of it, so you can repeat a failing run step by step.
     finding     how nodes on several hosts meet           sleepers    who misses changes of members
     marks       which rare situations were reached        trace       the hash, and the last steps
     world       connects all these                        runner      one seed from start to verdict
-    campaign    many seeds, on all cores, resumable
+    campaign    many seeds, on all cores, resumable        own_*       for a user's own machine
 
 These rules keep it deterministic: draw with `random()` and `getrandbits()` only; never iterate over
 a set; no real clock, no `id()` and no `hash()` may decide anything.

@@ -109,6 +109,7 @@ class History:
         self._by_body: dict[bytes, Operation] = {}
         self._sessions = SessionModel(scene.marks)
         self._changes: dict[bytes, tuple[list[int], list[bytes | None]]] = {}
+        self._states: dict[int, int] = {}  # digests, by index
         self.level = 1
         """Of the replicated state."""
         self.witness = StoreWitness(scene.agenda) if scene.plan.watchers else None
@@ -143,6 +144,11 @@ class History:
             raise Violation(f"{operation.kind} {operation.value!r} failed, and is at {index}")
         if operation.status == "unknown":
             self._reach("unknown_applied")
+
+    def on_applied(self, member_id: int, index: int, digest: int) -> None:
+        """A node has applied the log up to an index: all must have the same state there."""
+        if self._states.setdefault(index, digest) != digest:
+            raise Violation(f"{member_id} has another state at {index}")
 
     def _apply(self, index: int, body: bytes) -> object:
         command = decode_command(body)

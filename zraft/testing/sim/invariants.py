@@ -113,7 +113,6 @@ class Invariants:
         self._memories = {member_id: Memory() for member_id in scene.ids}
         self._leaders: dict[int, MemberId] = {}
         self._entries: dict[tuple[int, int], tuple[int, bytes]] = {}
-        self._digests: dict[int, int] = {}
         self.snapshots = SnapshotWatch(canon, scene.marks)
 
     # A process starts
@@ -360,9 +359,7 @@ class Invariants:
         if applied < view.applied:
             raise Violation(f"{node.member_id}: the applied index fell")
         view.applied = applied
-        digest = server.replica.digest()
-        if self._digests.setdefault(applied, digest) != digest:
-            raise Violation(f"{node.member_id} has another state at {applied}")
+        self._history.on_applied(node.member_id, applied, server.replica.digest())
         if server.digests.compared:
             self._reach("digests_compared")
 

@@ -495,4 +495,4 @@ class SimNode:
             self._to_prepare = self.plan.prepares
         else:
             self.checks.snapshots.on_report(self, event)
-        assert event != "apply.failed", fields
+        assert event != "apply.failed" or self.plan.machine, fields  # `OwnHistory` says more

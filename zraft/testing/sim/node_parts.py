@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from zraft.core.model import Recovered
 from zraft.event_spec import Report
 from zraft.machine.kv import KV
+from zraft.machine.load import load_machine
 from zraft.node.server import Server
 from zraft.node.turn import Turn
 from zraft.storage.base import Identity
@@ -51,7 +52,7 @@ def make_server(
         store=store,
         peers=node.peers,
         bulk=node.bulk,
-        machine=KV(),
+        machine=load_machine(node.plan.machine) if node.plan.machine else KV(),
         replies=node.clients,
         forwards=node.clients,
         report=node.report,

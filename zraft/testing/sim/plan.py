@@ -108,6 +108,7 @@ class Plan:
     loss: float = 0.0  # that a packet between hosts is lost, and sent again
 
     watchers: int = 0  # of the store; with them come transactions, leases and compactions
+    machine: str = ""  # `package.module:Class` of a user's, instead of the store
 
 
 def draw_plan(seed: int, *, nodes: int | None = None) -> Plan:

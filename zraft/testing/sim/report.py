@@ -43,6 +43,7 @@ def summary(outcome: Outcome) -> list[str]:
     lines += [f"  {violation}" for violation in outcome.violations]
     if outcome.violations:
         lines.append(f"  replay: {outcome.replay}")
+    if outcome.violations and not outcome.machine:
         page = f"{outcome.seed}.html"
         lines.append(f"  see it: zraft dashboard export {page} --from {outcome.arguments}")
     return lines

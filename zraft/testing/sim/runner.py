@@ -12,13 +12,13 @@ from __future__ import annotations
 
 import gc
 import platform
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from zraft import clock
 from zraft._version import __version__
 from zraft.api import Code, Consistency, Flag, Reply, Request
 from zraft.core.model import MemberId, Role
-from zraft.errors import ZraftError
+from zraft.errors import ConfigError, ZraftError
 from zraft.machine.kv_codec import encode_put
 from zraft.machine.levels import WITH_HISTORY
 from zraft.testing.sim.draws import Draws
@@ -42,6 +42,8 @@ FINDS_US = 3_000_000
 """How long a node needs to find the others at new addresses: it asks once a second."""
 WATCHERS_US = 15_000_000
 """How long a watcher may need to leave several nodes that say nothing, one after the other."""
+CALM_US = 3_000_000
+"""How long a user's machine runs before the faults: some worlds commit very little under them."""
 RESENT = 6
 """How often a chunk of a snapshot may be sent until it arrives in order."""
 
@@ -65,6 +67,7 @@ class Outcome:
     undecided_keys: int = 0  # on which the judge gave up
     trace: list[str] = field(default_factory=list)  # the last steps, as text
     flags: str = ""  # what else `replay` needs
+    machine: str = ""  # a user's
 
     @property
     def replay(self) -> str:
@@ -93,7 +96,7 @@ class Simulation:
         """Create the world; nothing happens yet. `trace`: also show the last steps of good runs."""
         self._wants_trace = trace
         self.plan = plan
-        self.outcome = Outcome(plan.seed, time_s)
+        self.outcome = Outcome(plan.seed, time_s, machine=plan.machine)
         self.world = World(plan, steps=steps, listener=listener)
         self._scene = self.world.scene
         self._agenda = self.world.agenda
@@ -108,7 +111,9 @@ class Simulation:
         gc.disable()  # nothing of a world becomes garbage before its end
         try:
             self._phases()
-        except (*BREAKS, ZraftError) as error:
+        except ConfigError:  # a user's machine cannot be simulated: that is no verdict
+            raise
+        except (*BREAKS, RecursionError, ZraftError) as error:
             outcome.violations.append(f"{outcome.phase}: {type(error).__name__}: {error}")
             if not isinstance(error, Violation):
                 places = _places(error)
@@ -133,9 +138,12 @@ class Simulation:
     def _phases(self) -> None:
         world, outcome = self.world, self.outcome
         world.start()
+        calm_us = CALM_US if self.plan.machine else 0
+        if calm_us:
+            self._agenda.run_until(calm_us)
         self.world.nemesis.start()
         world.operators.start()
-        self._agenda.run_until(int(outcome.time_s * 1_000_000))
+        self._agenda.run_until(calm_us + int(outcome.time_s * 1_000_000))
         outcome.phase = "progress"
         healed = self._await_members(self._heal())
         self._await_leader(healed)
@@ -146,6 +154,8 @@ class Simulation:
         self._rest(healed)
         outcome.phase = "history"
         world.history.finish()
+        if self.plan.machine:
+            return
         outcome.undecided_keys = len(judge(world.history.operations))
         if world.store_client is not None and world.history.witness is not None:
             has_jumps = any(kind == "clock-jump" for kind, _ in self.plan.faults)
@@ -301,9 +311,11 @@ class Simulation:
 
     def _write_through(self, node: SimNode) -> Reply:
         """Send a write to a node; return the answer."""
-        body = encode_put(b"probe", b"%d" % node.member_id)
+        body, flags = encode_put(b"probe", b"%d" % node.member_id), Flag.NONE
+        if self.plan.machine:
+            body, flags = b"", Flag.BARRIER
         request = Request(
-            node.member_id, 0, 0, 0, PROBE_DEADLINE_MS, Consistency.WRITE, Flag.NONE, body
+            node.member_id, 0, 0, 0, PROBE_DEADLINE_MS, Consistency.WRITE, flags, body
         )
         self._answers.clear()
         node.on_requests(b"p%d.%d" % (node.member_id, node.incarnation), [request])
@@ -394,8 +406,11 @@ def run_seed(
     steps: int = STEPS_KEPT,
     trace: bool = False,
     listener: Listener | None = None,
+    machine: str = "",
 ) -> Outcome:
-    """Run one seed; see `Simulation`."""
+    """Run one seed; see `Simulation`. `machine` names a class to run instead of the store."""
     plan = draw_plan(seed, nodes=nodes)
+    if machine:
+        plan = replace(plan, machine=machine, clients=0, watchers=0, upgrade_us=0)
     simulation = Simulation(plan, time_s=time_s, steps=steps, trace=trace, listener=listener)
     return simulation.run()

@@ -26,6 +26,8 @@ from zraft.testing.sim.network import Network
 from zraft.testing.sim.node import SimNode
 from zraft.testing.sim.nodes import Nodes
 from zraft.testing.sim.operators import Operators
+from zraft.testing.sim.own_client import OwnClient
+from zraft.testing.sim.own_history import OwnHistory
 from zraft.testing.sim.plan import Plan
 from zraft.testing.sim.reads import ReadChecks
 from zraft.testing.sim.scene import Scene
@@ -49,7 +51,7 @@ class World:
         members = self.members = MemberChecks(scene, canon, nodes)
         wipes = self.wipes = Wipes(scene, canon, nodes, members)
         reads = ReadChecks(scene, canon, nodes)
-        history = self.history = History(scene, reads)
+        history = self.history = (OwnHistory if plan.machine else History)(scene, reads)
         checks = Invariants(
             scene, canon, nodes, members=members, wipes=wipes, reads=reads, history=history
         )
@@ -70,6 +72,8 @@ class World:
         self.clients: list[ClientShell] = [
             SimClient(scene, nodes, canon, history, number) for number in range(1, plan.clients + 1)
         ]
+        if isinstance(history, OwnHistory):
+            self.clients = [OwnClient(scene, nodes, history)]
         self.store_client: StoreClient | None = None
         if plan.watchers:
             self.store_client = StoreClient(scene, nodes, plan.clients + 1)

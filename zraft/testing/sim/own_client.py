@@ -1,0 +1,74 @@
+"""A simulated client of a user's state machine: random requests, the writes in a session."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from zraft.api import Consistency, Reply
+from zraft.client.pending import Finished
+from zraft.client.sessions import ClientSession
+from zraft.errors import RequestError
+from zraft.machine.load import load_machine
+from zraft.testing.sim.client_shell import ClientShell
+from zraft.testing.sim.history import Operation
+from zraft.testing.sim.own_calls import Requests
+
+if TYPE_CHECKING:
+    from zraft.testing.sim.nodes import Nodes
+    from zraft.testing.sim.own_history import OwnHistory
+    from zraft.testing.sim.scene import Scene
+
+PROCESSES = 4
+
+
+class OwnClient(ClientShell):
+    """See the module."""
+
+    def __init__(self, scene: Scene, nodes: Nodes, history: OwnHistory) -> None:
+        super().__init__(scene, nodes, 1, scene.draws("client of the machine"))
+        self._history = history
+        self._requests = Requests(load_machine(scene.plan.machine), self._draws)
+        self._session = ClientSession()
+        self._open: dict[int, Operation] = {}
+
+    @property
+    def outstanding(self) -> int:
+        """Requests that have not ended."""
+        return len(self._open)
+
+    def start(self) -> None:
+        """Let all processes begin."""
+        for _ in range(PROCESSES):
+            self._pause()
+
+    def _pause(self) -> None:
+        self._agenda.after(1 + self._draws.exponential(self._plan.think_us), self._ask)
+
+    def _ask(self, _: None) -> None:
+        if self.quiet:
+            return
+        self._agenda.events += 1
+        body, writes = self._requests.draw()
+        kind, now_us = "command" if writes else "query", self._agenda.now_us
+        operation = Operation("p", kind, b"", None, None, body, now_us, 0)
+        self._history.invoke(operation)
+        request_id = self._core.submit(
+            body,
+            Consistency.WRITE if writes else Consistency.LINEARIZABLE,
+            timeout_ms=self._plan.timeout_ms,
+            now_ms=now_us // 1000,
+            session=self._session if writes else None,
+        )
+        self._open[request_id] = operation
+        self._pump()
+
+    def _finish(self, finished: Finished) -> None:
+        operation, outcome = self._open.pop(finished.request_id), finished.outcome
+        if isinstance(outcome, Reply):
+            self._history.on_ok(operation, outcome)
+            self._requests.learn(outcome.body)
+        elif isinstance(outcome, RequestError) and outcome.maybe_applied:
+            self._history.on_unknown(operation)
+        else:
+            self._history.on_fail(operation)
+        self._pause()
