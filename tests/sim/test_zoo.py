@@ -6,21 +6,26 @@ is the campaign of `test_campaign`, which covers them all.
 
 from __future__ import annotations
 
+import re
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from tests.server_bench import ServerBench
 from zraft.api import Code, Flag
-from zraft.core.model import Command, EntryType
+from zraft.core.model import Command, EntryType, Settings
 from zraft.errors import DivergedError
 from zraft.machine.kv import KV
 from zraft.machine.kv_codec import encode_put
+from zraft.machine.kv_history import Bounds
 from zraft.machine.replica import Replica
 from zraft.machine.session_ops import SessionOp, Terms, encode_op, encode_open
 from zraft.node.ports import Limits
 from zraft.testing.bare.interaction import rewritten
 from zraft.testing.sim.campaign import Worker
+from zraft.testing.sim.plan import draw_plan
+from zraft.testing.sim.runner import Simulation
 from zraft.testing.zoo.catalog import ZOO, planted
 from zraft.wire_entry import EntryCodec
 
@@ -61,6 +66,19 @@ SCENES = {"repeats-known-at-the-door-only", "only-the-last-result-kept"}
 WORLDS = {"nobody-hears-of-moves"}
 """Found by `test_hosts.py`, in worlds in which nothing else goes wrong."""
 
+STORE = {
+    "watch-resumes-at-now": "missed",
+    "watch-repeats-a-revision": "order",
+    "compaction-not-told": "missed",
+    "one-event-for-each-revision": "torn",
+    "lease-ends-at-election": "lease|two holders",
+    "renewal-only-acknowledged": "lease|two holders",
+    "transaction-half-applied": "failed|answer|wrong",
+    "lock-line-sorted-by-name": "two holders",
+    "token-goes-back": "token",
+}
+"""Found in one small world, much faster than by a search; and the rules that each one breaks."""
+
 RARE = {"snapshot-drops-suffix", "refusal-ends-promise", "idle-leader-keeps-news"}
 """Fifty seeds may not find these; the files lead to them.
 
@@ -95,6 +113,7 @@ FOUND_BY = {
     "digests-of-different-indices": 5,
     "repeats-known-at-the-door-only": 1,
     "only-the-last-result-kept": 1,
+    "transaction-half-applied": 4,  # of the small world
 }
 """Where the search begins, 0 where nothing stands: a seed that found the bug once.
 
@@ -123,7 +142,7 @@ def first_violation(bug: str) -> str | None:
     [
         pytest.param(bug, marks=[] if bug == QUICK else pytest.mark.search)
         for bug in ZOO
-        if bug not in RARE
+        if bug not in RARE and bug not in STORE
     ],
 )
 def test_random_search_finds_the_planted_bug(bug: str) -> None:
@@ -217,9 +236,46 @@ def test_comparing_states_finds_the_planted_bug(bug: str) -> None:
     compare()
 
 
+def violations_of_the_store(seed: int) -> str:
+    """Run a world with only the store's clients, a short history, and leaders that fail."""
+    plan = replace(
+        draw_plan(0, nodes=3),
+        seed=seed,
+        settings=Settings(),
+        limits=Limits(store_bounds=Bounds(revisions=4)),
+        faults=(("kill", 1.0), ("isolate", 1.0)),
+        fault_gap_us=1_000_000,
+        fault_us=700_000,
+        down_us=20_000,
+        aims_at_leader=0.5,
+        spares=0,
+        change_gap_us=0,
+        hosts=(),
+        upgrade_us=0,
+        clients=0,
+        watchers=3,
+        lockers=3,
+        think_us=30_000,
+        timeout_ms=500,
+    )
+    return "".join(Simulation(plan, time_s=4.0).run().violations)
+
+
+@pytest.mark.parametrize("seed", sorted({FOUND_BY.get(bug, 0) for bug in STORE}))
+def test_the_world_of_the_store_is_sound_without_a_bug(seed: int) -> None:
+    assert violations_of_the_store(seed) == ""
+
+
+@pytest.mark.parametrize("bug", STORE)
+def test_the_judge_of_the_store_finds_the_planted_bug(bug: str) -> None:
+    with planted(bug):
+        found = violations_of_the_store(FOUND_BY.get(bug, 0))
+    assert re.search(f"the store:.* ({STORE[bug]}), revision", found)
+
+
 def test_zoo_names_a_real_system_for_each_bug() -> None:
     """A bug that nobody ever had proves less."""
     assert len(ZOO) >= 10
     assert [name for name, bug in ZOO.items() if not (bug.what and bug.known_from)] == []
-    assert sorted([*DIRECTED, *SCENES, *COMPARED, *WORLDS]) == sorted(ZOO)
+    assert sorted([*DIRECTED, *SCENES, *COMPARED, *WORLDS, *STORE]) == sorted(ZOO)
     assert {*DIRECTED} >= RARE

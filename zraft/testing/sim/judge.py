@@ -8,12 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
 from zraft.api import Consistency
 from zraft.testing.judge.history import Kind, Status
 from zraft.testing.judge.history import Operation as Judged
 from zraft.testing.judge.linearizability import check_history
 from zraft.testing.judge.store import check_store
-from zraft.testing.judge.store_history import Lease, Line
+from zraft.testing.judge.store_history import Lease, Line, Locked
 from zraft.testing.sim.history import COUNTER, Operation
 from zraft.testing.sim.trace import Violation
 
@@ -46,9 +48,11 @@ def judge_store(lines: Sequence[Line], *, times_leases: bool) -> None:
     """Judge what the client of the store saw, beside what the log says.
 
     Raises:
-        Violation: an answer, a watcher or a lease was wrong.
+        Violation: an answer, a watcher, a lease or a lock was wrong.
     """
     judged = [line for line in lines if times_leases or not isinstance(line, Lease)]
+    if not times_leases:  # when clocks jump, only its token protects the holder of a lock
+        judged = [replace(one, until_ns=0) if isinstance(one, Locked) else one for one in judged]
     result = check_store(judged, clock_error=CLOCK_ERROR)
     if result.verdict != "consistent":
         texts = [f"{rule}, revision {at}: {why}" for rule, at, _, why in result.complaints]

@@ -108,6 +108,7 @@ class Plan:
     loss: float = 0.0  # that a packet between hosts is lost, and sent again
 
     watchers: int = 0  # of the store; with them come transactions, leases and compactions
+    lockers: int = 0  # processes that compete for a lock, in some worlds with watchers
     machine: str = ""  # `package.module:Class` of a user's, instead of the store
 
 
@@ -174,7 +175,11 @@ def draw_plan(seed: int, *, nodes: int | None = None) -> Plan:
     plan = replace(plan, watchers=Draws(seed, "plan of the store").pick((0, 0, 2, 3)))
     plan = replace(plan, turn_us=Draws(seed, "plan of turns").pick((100, 300, 1000, 2000)))
     upgrade_us = Draws(seed, "plan of upgrades").pick((0, 300_000, 1_000_000, 3_000_000))
-    return _draw_hosts(replace(plan, upgrade_us=upgrade_us), Draws(seed, "plan of hosts"))
+    plan = _draw_hosts(replace(plan, upgrade_us=upgrade_us), Draws(seed, "plan of hosts"))
+    # Locks need level 4, and their leases are too short for distant hosts.
+    if plan.watchers and not plan.upgrade_us and not plan.hosts:
+        plan = replace(plan, lockers=Draws(seed, "plan of locks").pick((3, 0, 3)))
+    return plan
 
 
 def _draw_sessions(plan: Plan, draws: Draws) -> Plan:

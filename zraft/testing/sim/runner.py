@@ -160,6 +160,8 @@ class Simulation:
         if world.store_client is not None and world.history.witness is not None:
             has_jumps = any(kind == "clock-jump" for kind, _ in self.plan.faults)
             lines = world.store_client.lines + world.history.witness.lines()
+            if world.lock_client is not None:
+                lines += world.lock_client.holds
             judge_store(lines, times_leases=not has_jumps)
 
     # The second phase
@@ -411,6 +413,6 @@ def run_seed(
     """Run one seed; see `Simulation`. `machine` names a class to run instead of the store."""
     plan = draw_plan(seed, nodes=nodes)
     if machine:
-        plan = replace(plan, machine=machine, clients=0, watchers=0, upgrade_us=0)
+        plan = replace(plan, machine=machine, clients=0, watchers=0, lockers=0, upgrade_us=0)
     simulation = Simulation(plan, time_s=time_s, steps=steps, trace=trace, listener=listener)
     return simulation.run()

@@ -20,6 +20,7 @@ from zraft.testing.sim.history import History
 from zraft.testing.sim.hosts import Hosts
 from zraft.testing.sim.invariants import Invariants
 from zraft.testing.sim.listener import Listener
+from zraft.testing.sim.lock_client import LockClient
 from zraft.testing.sim.members import MemberChecks
 from zraft.testing.sim.nemesis import Nemesis
 from zraft.testing.sim.network import Network
@@ -78,6 +79,10 @@ class World:
         if plan.watchers:
             self.store_client = StoreClient(scene, nodes, plan.clients + 1)
             self.clients.append(self.store_client)
+        self.lock_client: LockClient | None = None
+        if plan.lockers:
+            self.lock_client = LockClient(scene, nodes, len(self.clients) + 1)
+            self.clients.append(self.lock_client)
         self.restarts = True  # dead processes are restarted
         self.on_probe_reply: Callable[[MemberId, list[Reply]], None] | None = None
         listener.on_world(self)

@@ -13,6 +13,7 @@ from contextlib import contextmanager
 from itertools import count
 from typing import Any, NamedTuple
 
+from zraft.client import lines
 from zraft.core import (
     election,
     leases,
@@ -20,6 +21,7 @@ from zraft.core import (
     quorum,
     reads,
     replication,
+    roles,
     snapshots,
     state,
     transfer,
@@ -38,6 +40,9 @@ from zraft.core.progress import Progress
 from zraft.core.raft import Raft
 from zraft.core.ready import ReadState
 from zraft.core.state import Leadership, RaftState
+from zraft.machine import kv, kv_txn
+from zraft.machine.kv import KV
+from zraft.machine.kv_leases import Leases
 from zraft.machine.replica import Replica
 from zraft.machine.sessions import Sessions
 from zraft.node.digests import DigestWatch
@@ -45,6 +50,7 @@ from zraft.node.moves import Moves
 from zraft.node.server import Server
 from zraft.testing.bare.core_disk import Disk
 from zraft.testing.sim import node as sim_node
+from zraft.testing.zoo import store_bugs
 from zraft.testing.zoo.node_bugs import (
     apply_by_the_clock,
     begin_anew,
@@ -455,6 +461,54 @@ ZOO = {
         "a vote that arrives twice counts twice",
         "PySyncObj",
         (Patch(election, "on_request_vote_response", _count_votes_twice),),
+    ),
+    "watch-resumes-at-now": Bug(
+        "a watcher that asks again, or at another node, misses what happened in between",
+        "ZooKeeper's one-time watches, by design",
+        (Patch(KV, "watch", store_bugs.watch_from_now),),
+    ),
+    "watch-repeats-a-revision": Bug(
+        "a watcher hears the revision at which it resumes a second time",
+        "etcd #17247 also doubled events",
+        (Patch(KV, "news", store_bugs.news_with_the_last),),
+    ),
+    "compaction-not-told": Bug(
+        "a watcher that comes too late skips what was compacted, and is not told",
+        "etcd #18089 and #19179 also lost events to compaction",
+        (Patch(KV, "news", store_bugs.news_of_what_is_left),),
+    ),
+    "one-event-for-each-revision": Bug(
+        "a watcher hears only one of the changes of a transaction",
+        "a revision taken for the id of an event",
+        (Patch(KV, "news", store_bugs.news_one_for_each_revision),),
+    ),
+    "lease-ends-at-election": Bug(
+        "leases end early under a new leader whose clock is ahead",
+        "expiry by wall clocks, as in Redlock",
+        (Patch(roles, "_last_log_time_ms", store_bugs.log_time_of_a_fast_clock),),
+    ),
+    "renewal-only-acknowledged": Bug(
+        "a lease ends although its renewal was acknowledged",
+        "etcd #15247: an old leader revoked renewed leases",
+        (Patch(Leases, "renew", store_bugs.renew_nothing),),
+    ),
+    "transaction-half-applied": Bug(
+        "a transaction that is refused at a later step keeps its earlier ones",
+        "Redis's MULTI, by design",
+        (
+            Patch(kv, "check_steps", store_bugs.check_nothing),
+            Patch(kv_txn, "do_set", store_bugs.check_and_set),
+        ),
+    ),
+    "lock-line-sorted-by-name": Bug(
+        "a client whose key sorts first takes a lock that another one holds",
+        "ZooKeeper's lock recipe, sorted by whole names",
+        (Patch(lines, "in_order", store_bugs.in_order_of_names),),
+    ),
+    "token-goes-back": Bug(
+        "tokens count the clients in line, so a later holder can get a smaller one",
+        "a counter that ends with the lock's keys",
+        (Patch(lines, "in_order", store_bugs.with_tokens_of_the_line),),
     ),
 }
 

@@ -1,0 +1,160 @@
+"""A simulated client whose processes compete for one lock, in the steps that `client.lock` takes.
+
+A holder makes one write that checks its token. Then it renews the lock, releases it, or dies and
+lets it expire. In the end `zraft.testing.judge.recipes` checks exclusion, tokens and those writes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator
+from contextlib import suppress
+from typing import TYPE_CHECKING, NamedTuple
+
+from msgspec.structs import replace
+
+from zraft.api import Consistency, Flag, Reply
+from zraft.client import lines
+from zraft.client.pending import Finished
+from zraft.client.watches import WatchPosition
+from zraft.errors import RequestError, ZraftError
+from zraft.machine import kv_codec as codec
+from zraft.machine import kv_results as results
+from zraft.testing.judge.store import ROUNDING_NS
+from zraft.testing.judge.store_history import Locked
+from zraft.testing.sim.client_shell import ClientShell
+from zraft.testing.sim.judge import CLOCK_ERROR
+
+if TYPE_CHECKING:
+    from zraft.testing.sim.nodes import Nodes
+    from zraft.testing.sim.scene import Scene
+
+NAME = "door"
+PREFIX = lines.line_prefix("lock", NAME)
+LINE = codec.encode_range(codec.Range(PREFIX, codec.prefix_end(PREFIX)))
+TTL_MS = (200, 1_000)
+
+
+class Ask(NamedTuple):
+    """A request of a process."""
+
+    body: bytes
+    consistency: Consistency = Consistency.WRITE
+    flags: Flag = Flag.NONE
+
+
+Process = Generator[Ask | None, bytes, None]
+"""Yields a request and gets its answer, or yields None to pause."""
+
+
+class LockClient(ClientShell):
+    """See the module."""
+
+    def __init__(self, scene: Scene, nodes: Nodes, number: int) -> None:
+        super().__init__(scene, nodes, number, scene.draws("client of the lock"))
+        self.holds: list[Locked] = []
+        self._reach = scene.reach
+        self._waiting: dict[int, Process] = {}
+
+    @property
+    def outstanding(self) -> int:
+        """Requests that have not ended."""
+        return len(self._waiting)
+
+    def start(self) -> None:
+        """Let all processes begin."""
+        for number in range(self._plan.lockers):
+            self._resume((self._compete(f"l{number}"), None))
+
+    def _finish(self, finished: Finished) -> None:
+        process = self._waiting.pop(finished.request_id)
+        self._agenda.after(1, self._resume, (process, finished.outcome))
+
+    def _resume(self, cargo: tuple[Process, Reply | ZraftError | None]) -> None:
+        process, outcome = cargo
+        if self.quiet:
+            return
+        self._agenda.events += 1
+        if isinstance(outcome, ZraftError):
+            ask = process.throw(outcome)
+        else:
+            ask = next(process) if outcome is None else process.send(outcome.body)
+        if ask is None:
+            pause_us = 1 + self._draws.exponential(self._plan.think_us)
+            self._agenda.after(pause_us, self._resume, (process, None))
+            return
+        now_ms = self._agenda.now_us // 1000
+        request_id = self._core.submit(*ask, timeout_ms=self._plan.timeout_ms, now_ms=now_ms)
+        self._waiting[request_id] = process
+        self._pump()
+
+    # What a process does
+
+    def _compete(self, name: str) -> Process:
+        while True:
+            yield None
+            with suppress(RequestError):  # its place in the line expires
+                yield from self._take_turn(name, self._draws.between(*TTL_MS))
+
+    def _take_turn(self, name: str, ttl_ms: int) -> Process:
+        asked_ns = self._now_ns()
+        lease = results.decode_lease_result((yield Ask(codec.encode_grant(ttl_ms)))).lease
+        yield None
+        key = b"%s%016x" % (PREFIX, lease)
+        yield Ask(codec.encode_set(codec.Set(key, name.encode(), lease)))
+        token = yield from self._wait_in_line(key)
+        if not token:
+            return
+        self._reach("lock_taken")
+        hold = Locked(
+            process=name,
+            name=NAME,
+            token=token,
+            invoke_ns=asked_ns,
+            return_ns=self._now_ns(),
+            until_ns=_ends_ns(asked_ns, ttl_ms),
+            status="unknown",
+        )
+        self.holds.append(hold)
+        yield from self._hold(len(self.holds) - 1, key, lease, ttl_ms)
+
+    def _wait_in_line(self, key: bytes) -> Generator[Ask, bytes, int]:
+        """Return the token once this key is the first, or 0 if it expired before."""
+        while True:
+            found = results.decode_range_result((yield Ask(LINE, Consistency.LINEARIZABLE)))
+            line = lines.in_order(found.items)
+            keys = [place.key for place in line]
+            if key not in keys:
+                return 0
+            if key == keys[0]:
+                return line[0].token
+            question = WatchPosition(keys[keys.index(key) - 1], found.revision + 1).question()
+            yield Ask(question, Consistency.LINEARIZABLE, Flag.WAIT)
+
+    def _hold(self, at: int, key: bytes, lease: int, ttl_ms: int) -> Process:
+        holds = self.holds
+        yield None
+        mine = codec.Compare(
+            codec.Target.CREATE_REVISION, codec.Relation.EQUAL, key, holds[at].token
+        )
+        write = codec.encode_txn(codec.Txn([mine], [codec.Put(b"room", key)], []))
+        written = results.decode_txn_result((yield Ask(write)))
+        if not written.succeeded:
+            self._reach("lock_holder_fenced")
+            holds[at] = replace(holds[at], status="fail")
+            return
+        holds[at] = replace(holds[at], status="ok", wrote=written.revision)
+        if self._draws.chance(0.5):
+            sent_ns = self._now_ns()
+            if not results.decode_renew_result((yield Ask(codec.encode_renew([lease])))).over:
+                holds[at] = replace(holds[at], until_ns=_ends_ns(sent_ns, ttl_ms))
+        if self._draws.chance(0.7):
+            holds[at] = replace(holds[at], until_ns=min(holds[at].until_ns, self._now_ns()))
+            yield Ask(codec.encode_revoke(lease))
+
+    def _now_ns(self) -> int:
+        return self._agenda.now_us * 1000
+
+
+def _ends_ns(sent_ns: int, ttl_ms: int) -> int:
+    """Return until when a lease is certain, although the leader's clock may be fast."""
+    return sent_ns + int(ttl_ms * 1_000_000 * (1 - CLOCK_ERROR)) - ROUNDING_NS

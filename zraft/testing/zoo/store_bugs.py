@@ -1,0 +1,99 @@
+"""The bugs of the zoo in the key-value store: watches, leases, transactions and locks.
+
+All nodes have them alike, so comparing states finds none of them; only the judge of the store does.
+See `zraft.testing.zoo.catalog`, which names them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from zraft.client.lines import Place, in_order
+from zraft.core.roles import _last_log_time_ms
+from zraft.core.state import RaftState
+from zraft.machine import kv_watch
+from zraft.machine.kv import KV
+from zraft.machine.kv_codec import Set, Watch
+from zraft.machine.kv_keys import Keys
+from zraft.machine.kv_leases import Leases
+from zraft.machine.kv_results import KeyValue
+from zraft.machine.kv_txn import Fields, Path, check_set, do_set
+
+# Watches
+
+_watch, _news = KV.watch, KV.news
+
+
+def watch_from_now(self: KV, query: bytes) -> Watch:
+    """Ignore the revision at which the watcher wants to resume."""
+    watch = _watch(self, query)
+    return watch._replace(after=max(watch.after, self.revision))
+
+
+def news_with_the_last(self: KV, watch: Watch) -> bytes | None:
+    """Take the revision that the watcher has for the first one that it wants."""
+    if _news(self, watch) is None:
+        return None
+    earlier = watch._replace(after=max(_oldest(self), watch.after - 1))
+    last, found = (kv_watch.news(self._keys, one, self.revision) for one in (earlier, watch))
+    again = [event for event in last.events if event[3] == watch.after]
+    return self._encoded(found._replace(events=again + found.events))
+
+
+def news_of_what_is_left(self: KV, watch: Watch) -> bytes | None:
+    """Go on at the oldest revision, without saying that others were compacted."""
+    return _news(self, watch._replace(after=max(_oldest(self), watch.after)))
+
+
+def news_one_for_each_revision(self: KV, watch: Watch) -> bytes | None:
+    """Drop events whose revision was seen already, as if they were duplicates."""
+    if _news(self, watch) is None:
+        return None
+    found = kv_watch.news(self._keys, watch, self.revision)
+    by_revision = {event[3]: event for event in found.events}
+    return self._encoded(found._replace(events=[*by_revision.values()]))
+
+
+def _oldest(store: KV) -> int:
+    history = store._keys.history
+    return 0 if history is None else history.first(0) - 1
+
+
+# Leases
+
+
+def log_time_of_a_fast_clock(st: RaftState) -> int:
+    """Start a term as a leader would whose wall clock is two seconds ahead."""
+    return _last_log_time_ms(st) + 2_000
+
+
+def renew_nothing(self: Leases, lease_ids: Iterable[int], log_time_ms: int) -> list[int]:
+    """Acknowledge renewals that do not reach the state which decides about expiry."""
+    return [lease_id for lease_id in lease_ids if lease_id not in self.table]
+
+
+# Transactions
+
+
+def check_nothing(keys: Keys, path: Path) -> None:
+    """Leave each check to its step."""
+
+
+def check_and_set(keys: Keys, part: Set, revision: int) -> Fields | None:
+    """Refuse a put when its turn has come, after the steps before it."""
+    check_set(keys, part)
+    return do_set(keys, part, revision)
+
+
+# Locks
+
+
+def in_order_of_names(items: Iterable[KeyValue]) -> list[Place]:
+    """Take the order of a scan for the order of arrival."""
+    return sorted(in_order(items))
+
+
+def with_tokens_of_the_line(items: Iterable[KeyValue]) -> list[Place]:
+    """Count tokens within the line, so that they go back when it gets shorter."""
+    line = in_order(items)
+    return [place._replace(token=len(line) + at) for at, place in enumerate(line)]
