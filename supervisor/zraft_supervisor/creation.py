@@ -28,7 +28,7 @@ from zraft.config import Config, to_jsonable
 from zraft.control_api import Up
 from zraft.errors import ConfigError, ControlError
 from zraft.keys import KEY_FILE, new_key_pair, read_key_pair, write_key_pair
-from zraft.machine.replica import MARK
+from zraft.machine.replica import MARK, in_new_cluster
 from zraft.paths import (
     FORMAT,
     LOOPBACK,
@@ -166,7 +166,8 @@ def make_members(place: Place, cluster: ClusterFile, on_step: Callable[[str], No
 
     def seed(member: Member, directory: Path) -> None:
         assert backup is not None
-        seed_member(directory, member.identity, member.configuration, backup, mark=MARK)
+        start = in_new_cluster(backup.meta)._replace(configuration=member.configuration)
+        seed_member(directory, member.identity, start, backup, mark=MARK)
 
     base = [NamedMember(name, member_id) for name, member_id in cluster.base]
     for member in cluster.members:

@@ -39,6 +39,7 @@ def test_a_cluster_is_restored_and_another_is_made_of_one_survivor(tmp_path: Pat
         assert kept == [b"before", b"after the snapshot", None]
         with Client("again", environ=zraft.environ) as client:
             assert client.kv.put("new", "word").revision > last.revision + 10**9
+            assert client.kv.grant(60).lease > last.index + 10**9, "named by its index"
             with pytest.raises(Compacted):
                 client.kv.get("kept", revision=last.revision)
         zraft.run("cluster", "restart", "-C", "again")

@@ -174,7 +174,7 @@ def test_new_members_begin_with_a_backup(cluster: DiskCluster, nodes: int) -> No
         found = recover(wal, store)
         wal.close()
         assert found.snapshot is not None
-        assert found.snapshot.last_id == found.compacted == EntryId(4, 1)
+        assert found.snapshot.last_id == found.compacted == EntryId(10**12, 1)
         assert found.configuration == member.configuration
         assert len(found.configuration.voters) == nodes
         assert (found.hard_state.term, found.hard_state.voted_for) == (1, 0)

@@ -11,7 +11,7 @@ from zraft.client.outcomes import Case, refused
 from zraft.core.model import Command, EntryType, Settings
 from zraft.errors import Compacted
 from zraft.machine.base import CommandError, Ctx
-from zraft.machine.kv import KV, LEAP
+from zraft.machine.kv import KV
 from zraft.machine.kv_codec import (
     MAX_DELETED_KEYS,
     Delete,
@@ -41,7 +41,7 @@ from zraft.machine.kv_results import (
     decode_range_result,
     decode_txn_result,
 )
-from zraft.machine.levels import NEWEST, encode_level
+from zraft.machine.levels import LEAP, NEWEST, encode_level
 from zraft.machine.replica import MARK, Replica
 from zraft.node.ports import Limits
 from zraft.wire_entry import EntryCodec

@@ -70,11 +70,8 @@ from zraft.machine.kv_txn import (
     page,
     steps_of,
 )
-from zraft.machine.levels import WITH_HISTORY
+from zraft.machine.levels import WITH_HISTORY, leap
 from zraft.wire_entry import pack
-
-LEAP = 10**12
-"""A new cluster goes on at the next multiple of this, which no cluster reaches by writing."""
 
 MAX_PAST_STEPS = 10_000  # back in time, for one answer
 MAX_EXPIRED = 1_000  # leases that one entry ends
@@ -148,7 +145,7 @@ class KV:
 
         What was before is not known here: the lost cluster may have gone on after this state.
         """
-        self._revision = (self._revision // LEAP + 1) * LEAP
+        self._revision = leap(self._revision)
         self._keys.restart_history(self._revision, log_time_ms)
 
     # What the leader does for the store: see `zraft.machine.levels.Tended`

@@ -48,6 +48,9 @@ WITH_KEYS = 3
 WITH_HISTORY = 4
 """The level at which the key-value store keeps its past."""
 
+LEAP = 10**12
+"""A new cluster goes on at the next multiple of this, which no cluster reaches by writing."""
+
 
 @runtime_checkable
 class Levelled(Protocol):
@@ -117,6 +120,11 @@ class Tended(Protocol):
     def join(self, commands: list[bytes]) -> bytes:
         """Return one command that does the same, and whose result answers all."""
         ...
+
+
+def leap(number: int) -> int:
+    """Return the index or revision at which a new cluster goes on after this one."""
+    return (number // LEAP + 1) * LEAP
 
 
 def encode_level(number: int) -> bytes:

@@ -31,7 +31,7 @@ from typing import NamedTuple
 from zlib import crc32
 
 from zraft.api import Code
-from zraft.core.model import Entries, EntryType
+from zraft.core.model import Entries, EntryType, SnapshotMeta
 from zraft.errors import DecodeError, VersionError
 from zraft.machine.access import KeyTable
 from zraft.machine.apply import (
@@ -54,6 +54,7 @@ from zraft.machine.levels import (
     decode_class_version,
     decode_level,
     encode_level,
+    leap,
 )
 from zraft.machine.sessions import SWEEP_MS, Kept, Session, Sessions
 from zraft.wire_entry import decode_entry, naturals, pack, unpack
@@ -78,6 +79,16 @@ Section = tuple[str, bytes]
 
 MARK: Section = MOVED, b"1"
 """What follows the sections of a state that begins a new cluster."""
+
+
+def in_new_cluster(meta: SnapshotMeta) -> SnapshotMeta:
+    """Return where a state stands in a new cluster: beyond every index of the lost one.
+
+    Sessions and leases are named by index, and a user's machine may make tokens of it.
+    """
+    index = leap(meta.index)
+    digest = meta.digest + (index - meta.index) * _ODD**3  # its weight in `Replica.digest`
+    return meta._replace(index=index, digest=digest & _MASK)
 
 
 class Outcome(NamedTuple):

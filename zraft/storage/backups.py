@@ -18,7 +18,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from zraft.core.model import Configuration, HardState, SnapshotMeta
+from zraft.core.model import HardState, SnapshotMeta
 from zraft.errors import CorruptLogError, DecodeError, ForeignDataError, StorageError
 from zraft.storage.base import Identity
 from zraft.storage.files import OS_FILES, Files
@@ -126,7 +126,7 @@ def read_sections(backup: Backup, *, files: Files = OS_FILES) -> Iterator[Chunk]
 def seed_member(
     directory: Path,
     identity: Identity,
-    configuration: Configuration,
+    start: SnapshotMeta,
     backup: Backup,
     *,
     mark: tuple[str, bytes],
@@ -134,7 +134,8 @@ def seed_member(
 ) -> None:
     """Put a backup's state into a new member's directory whose log is still empty.
 
-    `mark` is a section that follows the state: it says that a new cluster begins with it.
+    `start` is where that state stands in the new cluster. `mark` is a section that follows the
+    state: it says that a new cluster begins with it.
 
     Call this before the directory gets its name: to repeat it, create the whole directory again.
 
@@ -144,7 +145,7 @@ def seed_member(
     """
     store = SnapshotStore(directory / SNAPSHOTS, identity, files=files)
     store.load()
-    writer = store.begin(backup.meta._replace(configuration=configuration))
+    writer = store.begin(start)
     with contextlib.ExitStack() as on_failure:
         on_failure.callback(writer.abort)
         for section, chunk in read_sections(backup, files=files):
