@@ -379,3 +379,18 @@ def test_a_machine_that_must_not_fail_is_named() -> None:
     assert weak_spot(["n1", "n2", "n3"], {}) == ""
     found = document({"n5": answer("n5", voters=["n1", "n5"], config_index=40)}, hosts=HOSTS)
     assert "hosts   2 voters: both are needed until a third joins" in shown(found)
+
+
+def test_a_store_that_is_nearly_full_is_mentioned() -> None:
+    for used, warns in ((79, False), (81, True)):
+        doc = document({"n1": answer("n1", store_bytes=used, store_max_bytes=100)})
+        assert doc["store"]["nearly_full"] is warns
+        assert (f"store   {used} % full; delete keys" in shown(doc)) is warns
+
+
+def test_an_upgrade_of_a_class_says_which_nodes_it_waits_for() -> None:
+    doc = document(
+        {n: answer(n, class_version=1, newest_class_version=1 + (n != "n3")) for n in NAMES}
+    )
+    assert "class   version 1; upgrade n3 to reach version 2" in shown(doc)
+    assert "class " not in shown(document())

@@ -36,6 +36,7 @@ from zraft.machine.kv_codec import (
 from zraft.machine.kv_history import CHANGE_BYTES, Bounds
 from zraft.machine.kv_results import (
     COMPACTED,
+    RangeResult,
     decode_get_result,
     decode_put_result,
     decode_range_result,
@@ -89,10 +90,10 @@ def test_the_store_keeps_its_past_for_so_long(store: Store) -> None:
 
 def test_a_deleted_key_is_remembered_only_as_long_as_it_can_be_seen(store: Store) -> None:
     """After a compaction, the next commands clean up."""
-    for number in range(3000):
+    for number in range(MAX_DELETED_KEYS):
         store.put(b"k%04d" % number, b"")
     store.txn(Txn([], [DeleteRange(b"k", b"l")]))
-    assert len(store.kv._keys._gone_order) == 3000
+    assert len(store.kv._keys._gone_order) == MAX_DELETED_KEYS
     store.apply(encode_compact(store.kv.revision))
     for _ in range(20):
         store.put(b"x", b"")
@@ -111,6 +112,14 @@ def test_a_range_delete_ends_after_so_many_keys(store: Store) -> None:
     page = decode_range_result(store.query(past))
     assert page.more
     assert page.rest == b"k%05d" % page.total, "it ends early, and says where"
+
+
+def test_the_ranges_of_a_transaction_share_a_limit(store: Store) -> None:
+    for number in range(900):
+        store.put(b"k%03d" % number, b"")
+    pages = store.txn(Txn([], [Range(b"k", b"l")] * 4)).responses
+    told = [(len(page.items), page.more) for page in pages if isinstance(page, RangeResult)]
+    assert told == [(900, False), (900, False), (200, True), (0, True)]
 
 
 def test_a_full_store_takes_only_what_makes_room(store: Store) -> None:

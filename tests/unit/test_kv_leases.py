@@ -117,6 +117,17 @@ def test_leases_are_in_snapshots(store: Timed) -> None:
     assert copy.facts(7) == store.facts(7) == LeaseFacts(1000, 1000, 1, [b"a"])
 
 
+def test_a_snapshot_has_the_leases_of_its_moment(store: Timed) -> None:
+    """Although it reads them only after they were renewed, ended and granted anew."""
+    for lease in (7, 8, 9):
+        store.apply(encode_grant(1000, lease))
+    expected, frozen = b"".join(store.kv.snapshot()), store.kv.snapshot()
+    later = [encode_renew([7]), encode_revoke(8), encode_revoke(9), encode_grant(5, 9)]
+    for command in (*later, encode_grant(5, 10)):
+        store.kv.apply(Ctx(99, 1, 500), command)
+    assert b"".join(frozen) == expected != b"".join(store.kv.snapshot())
+
+
 # On servers
 
 

@@ -89,19 +89,20 @@ def test_the_newest_version_refuses_watches_below_level_4() -> None:
         ask(store, Watch(b"a", None, 1))
 
 
-def test_all_of_a_large_revision_arrives_together() -> None:
-    """A transaction deletes more keys than an answer has room for."""
-    store = Store()
-    for number in range(2500):
-        store.put(b"k%04d" % number, b"x")
+@pytest.mark.parametrize(("key_bytes", "answers"), [(5, [1000, 500]), (8160, [64] * 9 + [24])])
+def test_all_of_a_large_revision_arrives_together(key_bytes: int, answers: list[int]) -> None:
+    """A transaction deletes more keys than an answer has room for, or even a frame."""
+    store, count = Store(), sum(answers)
+    for number in range(count):
+        store.put((b"k%04d" % number).ljust(key_bytes), b"x")
     revision = store.kv.revision
     store.apply(encode_txn(Txn([], [DeleteRange(b"k", b"l"), Put(b"m", b"")], [])))
     position = WatchPosition(b"k", revision + 1)
     sizes = []
-    for _ in range(3):
+    for _ in answers:
         answer = decode_changes_result(store.query(position.question()))
         sizes.append((len(answer.events), len(position.take(answer).events)))
-    assert sizes == [(1000, 0), (1000, 0), (500, 2500)]
+    assert sizes == [*((size, 0) for size in answers[:-1]), (answers[-1], count)]
     assert store.kv.news(Watch(b"k", b"l", revision + 1)) is None
 
 

@@ -307,7 +307,7 @@ REFUSALS: dict[str, tuple[Command | list[Command], Pinned]] = {
             *[txn(*[[1, b"%d-%d" % (n, m), V] for m in range(128)]) for n in range(79)],
             txn(compares=[[18, 1, b"", 1, b""]]),
         ],
-        Pinned("the ranges to compare have more than 10000 keys", 0x951ACE866A566506, level=4),
+        Pinned("the ranges to compare have more than 2000 keys", 0x90A369EEBCF347A5, level=4),
     ),
     "a put that does not say whether": (
         command(11, K, V, 0, 0, 0),

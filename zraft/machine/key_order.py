@@ -17,15 +17,16 @@ RUN = 1000
 class KeyOrder:
     """See the module. No key is in it twice."""
 
-    __slots__ = ("_lasts", "_runs")
+    __slots__ = ("_lasts", "_runs", "_sizes")
 
     def __init__(self, keys: Sequence[bytes] = ()) -> None:
         """Start with keys that are in order."""
         self._runs = [list(keys[at : at + RUN]) for at in range(0, len(keys), RUN)]
         self._lasts = [run[-1] for run in self._runs]
+        self._sizes = [len(run) for run in self._runs]  # to count without visiting each run
 
     def __len__(self) -> int:
-        return sum(map(len, self._runs))
+        return sum(self._sizes)
 
     def __bool__(self) -> bool:
         return bool(self._runs)
@@ -42,9 +43,11 @@ class KeyOrder:
         if self._runs and len(self._runs[-1]) < RUN:
             self._runs[-1].append(key)
             self._lasts[-1] = key
+            self._sizes[-1] += 1
         else:
             self._runs.append([key])
             self._lasts.append(key)
+            self._sizes.append(1)
 
     def add(self, key: bytes) -> None:
         """Add a key that is not there."""
@@ -53,12 +56,14 @@ class KeyOrder:
         if at == len(lasts):  # behind all others, as with keys that count up
             if at == 0:
                 self._runs.append([])
+                self._sizes.append(0)
                 lasts.append(key)
             else:
                 at -= 1
                 lasts[at] = key
         run = self._runs[at]
         insort(run, key)
+        self._sizes[at] += 1
         if len(run) > 2 * RUN:
             self._split(at)
 
@@ -68,14 +73,19 @@ class KeyOrder:
         if keys and not runs:
             runs.append([])
             lasts.append(b"")
+            self._sizes.append(0)
         while begin < len(keys):
             at = min(bisect_left(lasts, keys[begin]), len(lasts) - 1)
             is_last = at == len(lasts) - 1
             end = len(keys) if is_last else bisect_right(keys, lasts[at], begin)
             run = runs[at]
-            run += keys[begin:end]
-            run.sort()
-            lasts[at] = run[-1]
+            if end - begin <= 1 + RUN // 20:  # sorting would compare every key of the run
+                for key in keys[begin:end]:
+                    insort(run, key)
+            else:
+                run += keys[begin:end]
+                run.sort()
+            lasts[at], self._sizes[at] = run[-1], len(run)
             if len(run) > 2 * RUN:
                 self._split(at)
             begin = end
@@ -85,6 +95,7 @@ class KeyOrder:
         parts = [run[begin : begin + RUN] for begin in range(0, len(run), RUN)]
         self._runs[at : at + 1] = parts
         self._lasts[at : at + 1] = [part[-1] for part in parts]
+        self._sizes[at : at + 1] = map(len, parts)
 
     def remove(self, key: bytes) -> None:
         """Remove a key that is there."""
@@ -92,9 +103,9 @@ class KeyOrder:
         run = self._runs[at]
         del run[bisect_left(run, key)]
         if run:
-            self._lasts[at] = run[-1]
+            self._lasts[at], self._sizes[at] = run[-1], len(run)
         else:
-            del self._runs[at], self._lasts[at]
+            del self._runs[at], self._lasts[at], self._sizes[at]
 
     def cut(self, start: bytes, end: bytes, most: int) -> list[bytes]:
         """Remove the first keys of a range, at most so many, and return them."""
@@ -106,6 +117,7 @@ class KeyOrder:
             left = head[: bisect_left(head, keys[0])] + tail[bisect_right(tail, keys[-1]) :]
             self._runs[first : last + 1] = [left] if left else []
             self._lasts[first : last + 1] = left[-1:]
+            self._sizes[first : last + 1] = [len(left)] if left else []
         return keys
 
     def range(self, start: bytes, end: bytes) -> Iterator[bytes]:
@@ -127,7 +139,7 @@ class KeyOrder:
             return 0
         first, before = self._place(start)
         last, until = self._place(end) if end else (len(self._runs), 0)
-        return sum(map(len, self._runs[first:last])) - before + until
+        return sum(self._sizes[first:last]) - before + until
 
     def _place(self, key: bytes) -> tuple[int, int]:
         """Return the run where a key is or would be, and how many of its keys are smaller."""

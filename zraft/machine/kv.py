@@ -73,9 +73,9 @@ from zraft.machine.kv_txn import (
 from zraft.machine.levels import WITH_HISTORY, leap
 from zraft.wire_entry import pack
 
-MAX_PAST_STEPS = 10_000  # back in time, for one answer
-MAX_EXPIRED = 1_000  # leases that one entry ends
-MAX_EXPIRED_KEYS = 2_000  # that one entry deletes because their leases are over
+MAX_PAST_STEPS = 4_000  # back in time, for one answer
+MAX_EXPIRED = 250  # leases that one entry ends
+MAX_EXPIRED_KEYS = 1_000  # that one entry deletes because their leases are over
 
 _MASK = (1 << 64) - 1
 _ODD = 0x9E3779B97F4A7C15  # 2^64 / golden ratio: spreads small numbers over 64 bits
@@ -335,20 +335,20 @@ class KV:
                 self._grant(lease or ctx.index, ttl_ms, ctx)
                 return (lease or ctx.index,)
             case Revoke(lease):
-                if lease not in leases.table:
+                if lease not in leases:
                     raise no_lease()
                 return self._end_leases([lease])
             case Renew():
                 return (leases.renew(command.leases, now_ms),)
             case Expire():
-                found = [(one, leases.table.get(one)) for one in dict.fromkeys(command.leases)]
+                found = [(one, leases.get(one)) for one in dict.fromkeys(command.leases)]
                 return self._end_leases(
                     [one for one, lease in found if lease and lease.ends_ms <= now_ms]
                 )
 
     def _grant(self, lease: int, ttl_ms: int, ctx: Ctx) -> None:
         self._check_room()
-        if lease in self._keys.leases.table:
+        if lease in self._keys.leases:
             raise CommandError("the lease exists already")
         self._keys.leases.add(lease, ttl_ms, ctx.log_time_ms + ttl_ms)
 
@@ -361,11 +361,11 @@ class KV:
             deleted = self._keys.end_lease(lease_id, self._revision + 1, left)
             self._revision += deleted > 0
             left -= deleted
-        return MAX_EXPIRED_KEYS - left, any(one in self._keys.leases.table for one in lease_ids)
+        return MAX_EXPIRED_KEYS - left, any(one in self._keys.leases for one in lease_ids)
 
     def _query_lease(self, lease_id: int, ctx: Ctx) -> bytes:
         """Answer how long a lease lasts, how much of that is left, and which keys it has."""
-        lease = self._keys.leases.table.get(lease_id)
+        lease = self._keys.leases.get(lease_id)
         if lease is None:
             return encode_result((self._revision, None))
         left_ms = max(0, lease.ends_ms - ctx.log_time_ms)

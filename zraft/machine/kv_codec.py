@@ -50,13 +50,14 @@ MAX_COMPARES = 128
 MAX_OPERATIONS = 128  # of each of the two branches
 MAX_ALL_OPERATIONS = 512  # of a transaction and all that are nested in it
 MAX_DEPTH = 8  # of nested transactions
-MAX_COMPARED_KEYS = 10_000  # of all ranges that a transaction compares
+MAX_COMPARED_KEYS = 2_000  # of all ranges that a transaction compares
 MAX_RENEWED = 10_000  # leases in one entry
 MAX_TTL_MS = 9 * 10**12
 MAX_PAGE_ITEMS = 1000  # of one range in an answer: the loop must go on
+MAX_TXN_ITEMS = 2_000  # of all ranges in the answer to a transaction, from level 4 on
 MAX_PAGE_BYTES = 512 << 10  # of keys and values of all ranges in one answer, plus one item
-MAX_PAST_KEYS = 10_000  # that an answer about an older revision looks at
-MAX_DELETED_KEYS = 10_000  # of one revision, from level 4 on
+MAX_PAST_KEYS = 2_000  # that an answer about an older revision looks at
+MAX_DELETED_KEYS = 2_000  # of one revision, from level 4 on
 MAX_GETS_BYTES = 2 << 20  # of the values of all gets of one transaction
 ITEM_OVERHEAD_BYTES = 32  # counted for each item of a page beside its key and value
 

@@ -74,7 +74,7 @@ class Keys:
         if history is None:
             return 0
         past_bytes = history.finished_bytes + history.open.size_bytes
-        return self.size_bytes + past_bytes + len(self.leases.table) * LEASE_BYTES
+        return self.size_bytes + past_bytes + self.leases.count * LEASE_BYTES
 
     @classmethod
     def restored(cls, rows: Iterable[Row]) -> Steps[Keys]:
@@ -102,9 +102,9 @@ class Keys:
         pace = Pace()
         while self.leased:
             key, lease_id = self.leased.popleft()
-            if lease_id not in leases.table:
+            if lease_id not in leases:
                 raise DecodeError("a snapshot's key has a lease that does not exist")
-            leases.table[lease_id].keys.append(key)
+            leases[lease_id].keys.append(key)
             if pace.ends_step():
                 yield
         for chapter in history.chapters:
@@ -120,7 +120,7 @@ class Keys:
         """Return containers that hold nearly all memory, and are each freed in a moment."""
         if max(self.size_bytes, self.total_bytes) < FREED_AT_ONCE_BYTES:
             return []
-        pieces: list[object] = [*self.leases.table.values()]
+        pieces: list[object] = [*self.leases.pieces()]
         for whole in (self.items, self.order, self._gone, self._gone_order):
             pieces += whole.pieces()
         if self.history is not None:
@@ -178,9 +178,9 @@ class Keys:
     def _lease(self, key: bytes, old: Item | None, lease: int) -> None:
         """Move a key from the lease that it had to another one; 0: none."""
         if old is not None and old[4]:
-            self.leases.table[old[4]].keys.remove(key)
+            self.leases[old[4]].keys.remove(key)
         if lease:
-            self.leases.table[lease].keys.add(key)
+            self.leases[lease].keys.add(key)
 
     def delete(self, key: bytes, revision: int) -> int:
         """Delete a key; return how many keys were deleted."""
@@ -192,7 +192,7 @@ class Keys:
 
     def end_lease(self, lease_id: int, revision: int, most: int) -> int:
         """Delete the first keys of a lease, at most so many; end it once it has none."""
-        lease = self.leases.table[lease_id]
+        lease = self.leases[lease_id]
         keys = [*islice(lease.keys, most)]
         for key in keys:
             self.order.remove(key)

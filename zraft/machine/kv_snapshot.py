@@ -22,7 +22,7 @@ the history are only ever added.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import islice
+from itertools import chain, islice
 from typing import Any, NamedTuple
 
 import msgpack
@@ -185,8 +185,7 @@ def pack_history(history: History) -> Iterator[bytes]:
 
 def pack_leases(leases: Leases) -> Iterator[bytes]:
     """Freeze all leases, and return their bytes one by one. Their keys name them."""
-    frozen = [(one, lease.ttl_ms, lease.ends_ms) for one, lease in leases.table.items()]
-    return map(_packer.pack, [(len(frozen),), *frozen])
+    return map(_packer.pack, chain([(leases.count,)], leases.freeze()))
 
 
 class Pace:
@@ -270,7 +269,7 @@ class SnapshotReader:
         leases, pace = Leases(), Pace()
         for _ in range(self._numbers(1)[0]):
             lease_id, ttl_ms, ends_ms = self._numbers(3)
-            if lease_id in leases.table:
+            if lease_id in leases:
                 raise DecodeError("a snapshot has a lease twice")
             leases.add(lease_id, ttl_ms, ends_ms)
             if pace.ends_step():

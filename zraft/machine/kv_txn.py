@@ -7,8 +7,9 @@ whole transaction.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from typing import NamedTuple
+import operator
+from collections.abc import Callable, Iterator
+from typing import Any, NamedTuple
 
 from zraft.machine.base import CommandError
 from zraft.machine.kv_codec import (
@@ -21,6 +22,7 @@ from zraft.machine.kv_codec import (
     MAX_GETS_BYTES,
     MAX_PAGE_BYTES,
     MAX_PAGE_ITEMS,
+    MAX_TXN_ITEMS,
     PUT,
     RANGE,
     SET,
@@ -45,6 +47,20 @@ from zraft.machine.kv_keys import Keys
 from zraft.machine.levels import WITH_HISTORY
 
 ALL_KEYS = 1 << 62
+
+_PLACES = {  # in an item
+    Target.VALUE: 0,
+    Target.CREATE_REVISION: 1,
+    Target.MOD_REVISION: 2,
+    Target.VERSION: 3,
+    Target.LEASE: 4,
+}
+_RELATIONS: dict[Relation, Callable[[Any, Any], bool]] = {
+    Relation.EQUAL: operator.eq,
+    Relation.NOT_EQUAL: operator.ne,
+    Relation.LESS: operator.lt,
+    Relation.GREATER: operator.gt,
+}
 
 Fields = tuple[object, ...]
 """A result, or a part of one, as it is encoded."""
@@ -87,30 +103,10 @@ def _holds(keys: Keys, compare: Compare) -> bool:
 
 
 def _is_true(compare: Compare, item: Item | None) -> bool:
-    found: bytes | int
-    match compare.target:
-        case Target.VALUE:
-            if item is None:
-                return False
-            found = item[0]
-        case Target.VERSION:
-            found = item[3] if item else 0
-        case Target.CREATE_REVISION:
-            found = item[1] if item else 0
-        case Target.MOD_REVISION:
-            found = item[2] if item else 0
-        case Target.LEASE:
-            found = item[4] if item else 0
-    operand = compare.operand
-    match compare.relation:
-        case Relation.EQUAL:
-            return found == operand
-        case Relation.NOT_EQUAL:
-            return found != operand
-        case Relation.LESS:
-            return found < operand  # type: ignore[operator]  # decoding paired the types
-        case Relation.GREATER:
-            return found > operand  # type: ignore[operator]  # decoding paired the types
+    if item is None and compare.target == Target.VALUE:
+        return False
+    found = 0 if item is None else item[_PLACES[compare.target]]
+    return _RELATIONS[compare.relation](found, compare.operand)  # decoding paired the types
 
 
 def steps_of(path: Path) -> Iterator[Step]:
@@ -141,7 +137,7 @@ def check_set(keys: Keys, part: Set) -> None:
     """Refuse a put that keeps what is not there, or that names a lease that does not exist."""
     if (part.value is None or part.lease is None) and part.key not in keys.items:
         raise CommandError("a put keeps the value or lease of a key that does not exist")
-    if part.lease and part.lease not in keys.leases.table:
+    if part.lease and part.lease not in keys.leases:
         raise no_lease()
 
 
@@ -176,6 +172,7 @@ class Run:
         self._level = level
         self._left_bytes = MAX_PAGE_BYTES
         self._left_keys = ALL_KEYS if level < WITH_HISTORY else MAX_DELETED_KEYS
+        self._left_items = ALL_KEYS if level < WITH_HISTORY else MAX_TXN_ITEMS
 
     def run(self, path: Path) -> list[Fields]:
         """Do the steps in order; return their responses."""
@@ -206,19 +203,23 @@ class Run:
                 self._left_keys -= deleted
                 return DELETE_RANGE, deleted, keys.count(step.start, step.end) > 0
             case Take():
-                query = Range(step.start, step.end, self._left_keys)
-                left_bytes = self._left_bytes if self._left_keys else 0
-                (items, _, more), used_bytes = page(keys, query, left_bytes)
-                self._left_bytes -= used_bytes
+                items, _, more = self._page(Range(step.start, step.end), self._left_keys)
                 self._left_keys -= keys.delete_range(*step, revision, len(items))
                 self.changed |= bool(items)
                 return TAKE, items, more
             case Get():
                 return GET, item_of(keys, step.key)
             case Range():
-                found, used_bytes = page(keys, step, self._left_bytes)
-                self._left_bytes -= used_bytes
-                return RANGE, *found
+                return RANGE, *self._page(step, step.limit or MAX_PAGE_ITEMS)
+
+    def _page(self, query: Range, most: int) -> tuple[list[Fields], int, bool]:
+        """Read as much of a range as the transaction may still return."""
+        most = min(most, self._left_items)
+        limited = Range(query.start, query.end, most, query.flags)
+        found, used_bytes = page(self._keys, limited, self._left_bytes if most else 0)
+        self._left_bytes -= used_bytes
+        self._left_items -= len(found[0])
+        return found
 
 
 def page(keys: Keys, query: Range, left_bytes: int) -> tuple[tuple[list[Fields], int, bool], int]:
@@ -229,7 +230,7 @@ def page(keys: Keys, query: Range, left_bytes: int) -> tuple[tuple[list[Fields],
     count = keys.count(query.start, query.end)
     items: list[Fields] = []
     used_bytes = 0
-    if not query.flags & RangeFlag.COUNT_ONLY:
+    if left_bytes > 0 and not query.flags & RangeFlag.COUNT_ONLY:
         most = min(query.limit or MAX_PAGE_ITEMS, MAX_PAGE_ITEMS)
         keys_only = bool(query.flags & RangeFlag.KEYS_ONLY)
         for key in keys.range(query.start, query.end):

@@ -159,7 +159,7 @@ class KvClient:
         timeout: float | None = None,
         at: str | None = None,
     ) -> RevokeResult:
-        """End a lease and delete its keys, 2,000 at a time: again while there is `more`."""
+        """End a lease and delete its keys, 1,000 at a time: again while there is `more`."""
         return self._write(encode_revoke(lease), decode_revoke_result, timeout, at)
 
     def lease(

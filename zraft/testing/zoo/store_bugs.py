@@ -69,7 +69,7 @@ def log_time_of_a_fast_clock(st: RaftState) -> int:
 
 def renew_nothing(self: Leases, lease_ids: Iterable[int], log_time_ms: int) -> list[int]:
     """Acknowledge renewals that do not reach the state which decides about expiry."""
-    return [lease_id for lease_id in lease_ids if lease_id not in self.table]
+    return [lease_id for lease_id in lease_ids if lease_id not in self]
 
 
 # Transactions

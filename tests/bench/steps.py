@@ -1,0 +1,104 @@
+"""How long do the most expensive requests hold the loop of a store with 1,000,000 keys?
+
+    python -m tests.bench.steps
+
+It prints the processor time of each kind of request, and fails if a median is above 20 ms.
+"""
+
+from __future__ import annotations
+
+import gc
+import sys
+import time
+from collections import defaultdict
+from collections.abc import Callable
+from functools import partial
+from statistics import median
+
+from tests.kv_store import Store
+from zraft.machine import kv_codec as codec
+from zraft.machine.base import Ctx
+from zraft.machine.kv import MAX_EXPIRED
+from zraft.machine.kv_codec import Compare, DeleteRange, Range, RangeFlag, Relation, Target, Txn
+from zraft.machine.kv_history import Bounds
+
+KEYS = 1_000_000
+LEASES = 100_000
+LIMIT_MS = 20
+ROUNDS = 5
+HOUR_MS = 3_600_000
+
+
+def key(number: int) -> bytes:
+    return b"key/%07d" % number
+
+
+def filled() -> Store:
+    """Return a store in which the first keys have a lease each, and a few leases have many."""
+    store = Store()
+    keys = store.kv._keys
+    history, keys.history = keys.history, None  # as if all this had been compacted
+    for lease in range(1, LEASES + ROUNDS + 1):
+        keys.leases.add(lease, HOUR_MS, HOUR_MS)
+    for number in range(KEYS):
+        scattered = LEASES + 1 + number % 100 if number % 100 < ROUNDS else 0
+        keys.put(key(number), b"value", 1, number + 1 if number < LEASES else scattered)
+    keys.history = history
+    store.apply(codec.encode_bounds(Bounds(age_ms=100 * HOUR_MS)))
+    for number in range(LEASES + 50, 3 * LEASES, 100):
+        store.txn(Txn([], [DeleteRange(key(number), key(number + 40))], []))
+    return store
+
+
+def measure(store: Store) -> dict[str, list[float]]:
+    """Return the milliseconds that each kind of request took."""
+    times: dict[str, list[float]] = defaultdict(list)
+
+    def timed(name: str, run: Callable[[bytes], object], body: bytes) -> None:
+        began = time.thread_time()
+        run(body)
+        times[name].append((time.thread_time() - began) * 1000)
+
+    def txn(name: str, *steps: codec.Operation) -> None:
+        timed(name, store.apply, codec.encode_txn(Txn([], steps, [])))
+
+    count = Range(b"", b"", 0, RangeFlag.COUNT_ONLY)
+    for turn in range(ROUNDS):
+        at, before = 500_000 + turn * 90_000, store.kv.revision
+        timed("count all keys", store.query, codec.encode_range(count))
+        txn("500 counts", *[Txn([], [count] * 125, [])] * 4)
+        txn("128 pages", *[Range(key(at + 500 * n), b"") for n in range(128)])
+        end = key(at + codec.MAX_COMPARED_KEYS)
+        compare = Compare(Target.LEASE, Relation.GREATER, key(at), 0, end)
+        timed("compare a range", store.apply, codec.encode_txn(Txn([compare], [], [])))
+        txn("delete a range", DeleteRange(key(at), b""))
+        txn("delete a range of leased keys", DeleteRange(key(LEASES // 2), b""))
+        steps: list[codec.Operation] = [Range(key(at + 30_000 + n * 1000), b"") for n in range(3)]
+        steps.append(DeleteRange(key(at + 40_000), b""))
+        end = key(at + 20_000 + codec.MAX_COMPARED_KEYS)
+        compare = Compare(Target.VERSION, Relation.EQUAL, key(at + 20_000), 1, end)
+        timed("compare, read and delete", store.apply, codec.encode_txn(Txn([compare], steps, [])))
+        txn("take 128 ranges", *[codec.Take(key(at), b"")] * 128)
+        timed("revoke scattered keys", store.apply, codec.encode_revoke(LEASES + 1 + turn))
+        leases = range(LEASES - codec.MAX_RENEWED, LEASES)
+        timed("renew leases", store.apply, codec.encode_renew([*leases]))
+        over = codec.encode_expire([*store.kv._keys.leases.over(HOUR_MS, MAX_EXPIRED)])
+        timed("expire leases", partial(store.kv.apply, Ctx(0, 1, HOUR_MS)), over)
+        timed("count the past", store.query, codec.encode_range(count, before))
+        timed("watch", store.query, codec.encode_watch(codec.Watch(b"", b"", before)))
+        timed("begin a snapshot", lambda _: store.kv.snapshot(), b"")
+    for back in range(ROUNDS, 0, -1):
+        timed("compact", store.apply, codec.encode_compact(store.kv.revision - 4 * back + 1))
+    return times
+
+
+def main() -> int:
+    gc.disable()  # a node never lets it visit the whole store
+    times = measure(filled())
+    for name, taken in times.items():
+        sys.stdout.write(f"{name:32}median {median(taken):5.1f} ms, longest {max(taken):5.1f} ms\n")
+    return int(max(map(median, times.values())) > LIMIT_MS)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
