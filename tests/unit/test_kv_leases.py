@@ -7,6 +7,7 @@ import pytest
 from tests.kv_store import Store
 from tests.server_bench import ServerBench
 from zraft.api import Code, Consistency
+from zraft.cli.entries import describe_command
 from zraft.core.model import EntryType, Settings
 from zraft.machine.base import CommandError, Ctx
 from zraft.machine.kv import MAX_EXPIRED_KEYS
@@ -126,6 +127,14 @@ def test_a_snapshot_has_the_leases_of_its_moment(store: Timed) -> None:
     for command in (*later, encode_grant(5, 10)):
         store.kv.apply(Ctx(99, 1, 500), command)
     assert b"".join(frozen) == expected != b"".join(store.kv.snapshot())
+
+
+def test_node_inspect_spells_out_the_commands() -> None:
+    assert describe_command(encode_grant(1000)) == "begin a lease for 1.0s"
+    assert describe_command(encode_set(Set(b"a", b"1", 7))) == "put a=1 with lease 7"
+    assert describe_command(encode_renew([7, 8])) == "renew 7 8"
+    assert describe_command(encode_expire([7])) == "expire 7"
+    assert describe_command(encode_revoke(7)) == "revoke lease 7"
 
 
 # On servers
