@@ -302,10 +302,10 @@ class Simulation:
         world.on_probe_reply = self._on_answer
         for node in healed:
             answer = self._write_through(node)
-            end_us = self._agenda.now_us + PROBE_DEADLINE_MS * 1000
+            end_us = self._agenda.now_us + PROBE_DEADLINE_MS * 1000 + self._missing_us(healed)
             while answer.code != Code.OK and self._agenda.now_us < end_us:
                 # It is busy with requests whose clients are gone, or a slow disk cost a leader its
-                # role.
+                # role, or the quorum needs a node that is still receiving a snapshot.
                 self._agenda.run_until(self._agenda.now_us + 100_000)
                 answer = self._write_through(node)
             if answer.code != Code.OK:
