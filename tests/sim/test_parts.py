@@ -23,7 +23,7 @@ from zraft.testing.sim.world import World
 from zraft.testing.zoo.catalog import planted
 
 BASE = Configuration((1, 2, 3))
-WIPED = 119
+WIPED = 33
 """A seed in which one member loses its disk."""
 
 

@@ -92,7 +92,7 @@ QUICK = "quorum-off-by-one"
 """Found in the first second of its seed."""
 
 FOUND_BY = {
-    "vote-before-sync": 40,
+    "vote-before-sync": 5,
     "commit-old-term-by-counting": 1,
     "wiped-node-keeps-its-id": 4,
     "commit-past-match": 4,
