@@ -56,6 +56,12 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     items.sort(key=lambda item: item.get_closest_marker("search") is None)
 
 
+def pytest_collection_finish() -> None:
+    """Spare the garbage collector thousands of tests and their modules, which all stay."""
+    gc.collect()
+    gc.freeze()
+
+
 def processes_left() -> list[int]:
     """Return the pids of all living processes that this test run started, however far away."""
     marker = f"{RUN_VARIABLE}={RUN}".encode()

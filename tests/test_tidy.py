@@ -67,6 +67,13 @@ def nodes(path: Path) -> list[ast.AST]:
         gc.enable()
 
 
+@pytest.fixture(scope="module", autouse=True)
+def forget_the_trees() -> Iterator[None]:
+    """Free the syntax trees afterwards, or they slow down each collection of the later tests."""
+    yield
+    nodes.cache_clear()
+
+
 def sources(*tops: str) -> list[Path]:
     """Return all Python files below the given directories."""
     return sorted(p for top in tops for p in (ROOT / top).rglob("*.py"))
