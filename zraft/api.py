@@ -47,6 +47,7 @@ class Flag(IntFlag):
     SESSION = 4  # about a session: the body says what (zraft.machine.session_ops)
     FORBIDDEN = 8  # the node that received it found that its sender may only read
     WAIT = 16  # a question about changes: answered when there is one, or at the deadline
+    SUBSCRIBE = 32  # with WAIT: answered again and again, by `Part`s, until the last one
 
 
 class Code(IntEnum):
@@ -62,6 +63,7 @@ class Code(IntEnum):
     UNSUPPORTED = 7  # not applied: this node does not know how
     SESSION_EXPIRED = 8  # not applied now; whether it was before is no longer known
     WITHDRAWN = 9  # not applied, and never will be: someone asked, which withdrew it
+    PART = 10  # one of the replies to a subscription: its body is a `Part`
 
 
 class Request(NamedTuple):
@@ -103,6 +105,14 @@ class Reply(NamedTuple):
     body: bytes
     delay_ms: Natural = 0
     staleness_ms: Natural = 0
+
+
+class Part(msgspec.Struct, frozen=True, array_like=True):
+    """One answer to a subscription. They count from 1, so that a client notices a dropped one."""
+
+    number: Natural
+    is_last: bool
+    body: bytes
 
 
 class Answer(msgspec.Struct, frozen=True, kw_only=True, repr_omit_defaults=True):

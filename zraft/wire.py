@@ -25,7 +25,7 @@ from typing import Annotated, Any, NamedTuple, TypedDict, Unpack, cast
 import msgspec
 from msgspec.structs import astuple
 
-from zraft.api import PROTOCOL_VERSION, Natural, Reply, Request
+from zraft.api import PROTOCOL_VERSION, Natural, Part, Reply, Request
 from zraft.core.messages import (
     AppendEntries,
     AppendEntriesResponse,
@@ -402,6 +402,7 @@ def _items_decoder(item: Any) -> Callable[[bytes], Any]:
 
 _decode_client_header = msgspec.msgpack.Decoder(_ClientHeader).decode
 _decode_requests = _items_decoder(Request), _items_decoder(open_ended(Request))
+_decode_part = msgspec.msgpack.Decoder(Part).decode
 _decode_replies = _items_decoder(Reply), _items_decoder(open_ended(Reply))
 
 
@@ -423,6 +424,17 @@ def decode_requests(frame: bytes) -> tuple[bytes, list[Request]]:
 def decode_replies(frame: bytes) -> tuple[bytes, list[Reply]]:
     """Return the cluster id and the replies of a client frame; DecodeError, VersionError."""
     return _decode_client(frame, KIND_CLIENT_REPLIES, Reply, *_decode_replies)
+
+
+def encode_part(part: Part) -> bytes:
+    """Return the body of a reply to a subscription."""
+    return msgspec.msgpack.encode(part)
+
+
+def decode_part(body: bytes) -> Part:
+    """Return what a reply to a subscription holds; DecodeError."""
+    part: Part = read(_decode_part, body, "a reply to a subscription")
+    return part
 
 
 def _decode_client(

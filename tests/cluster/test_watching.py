@@ -171,6 +171,14 @@ def test_a_watch_ends_at_once_and_says_why(three: BareNodes) -> None:
             await listening
         assert client.outstanding == 0
 
+        async with zraft.AsyncClient("c", environ=environ_of(three), timeout=PATIENCE_S) as other:
+            changes = other.kv.changes("x")
+            await anext(changes)
+            subscribed = asyncio.ensure_future(anext(one async for one in changes if one.events))
+            await until("it has subscribed", lambda: other.outstanding == 1)
+        with pytest.raises(Unavailable, match="closed"):
+            await subscribed
+
         for name in three.names[1:]:
             three.runs[name].kill()
         with pytest.raises(Unavailable):

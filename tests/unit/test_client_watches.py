@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
-from tests.client_shell import READ, Shell
-from zraft.api import Code
+import pytest
+
+from tests.client_shell import CLUSTER, READ, Shell
+from zraft.api import Code, Part, Reply, Request
 from zraft.client.nodes import SILENCE_MS, WATCH_MS
+from zraft.client.pending import Subscription
 from zraft.client.watches import WatchPosition
-from zraft.errors import Unavailable
+from zraft.errors import DecodeError, Unavailable
 from zraft.machine.kv_results import ChangesResult, Event
+from zraft.wire import encode_part
 
 
 def ask(shell: Shell, timeout_ms: int = 5000) -> int:
@@ -108,3 +112,69 @@ def test_events_of_one_revision_are_kept_until_all_have_come() -> None:
         assert position.question() == question
     second = position.take(ChangesResult(9, [event(6, b"b"), event(7, b"a")], 9))
     assert [(one.revision, one.key) for one in second.events] == [(6, b"a"), (6, b"b"), (7, b"a")]
+
+
+# Subscriptions
+
+
+def subscribe(shell: Shell) -> tuple[Subscription, tuple[int, Request]]:
+    subscription = shell.core.subscribe(
+        b"?", wait_ms=WATCH_MS, timeout_ms=5000, now_ms=shell.now_ms
+    )
+    return subscription, shell.run_until_sent()
+
+
+def push(shell: Shell, sent: tuple[int, Request], number: int, *, is_last: bool = False) -> None:
+    node, request = sent
+    body = encode_part(Part(number, is_last, b"%d" % number))
+    reply = Reply(request.request_id, Code.PART, node, 1, 7, 0, body)
+    shell.core.on_replies(node, CLUSTER, [reply], shell.now_ms)
+
+
+def news(subscription: Subscription) -> list[object]:
+    outcomes = (one.outcome for one in subscription.news)
+    return [one.body if isinstance(one, Reply) else type(one) for one in outcomes]
+
+
+def test_subscription_takes_replies_until_the_last() -> None:
+    shell = Shell()
+    subscription, sent = subscribe(shell)
+    push(shell, sent, 1)
+    assert (shell.turn(100), subscription.has_ended) == ([], False)
+    push(shell, sent, 2, is_last=True)
+    push(shell, sent, 3)
+    assert (news(subscription), subscription.has_ended) == ([b"1", b"2"], True)
+    assert (shell.core.outstanding, shell.results()) == (0, [])
+
+
+@pytest.mark.parametrize("trouble", ["gap", "lost", "refused", "silent", "slow program"])
+def test_question_that_had_an_answer_is_never_sent_again(trouble: str) -> None:
+    """Its changes would come twice. It ends without an error, and nothing after a gap counts."""
+    shell = Shell()
+    subscription, sent = subscribe(shell)
+    push(shell, sent, 1)
+    if trouble == "gap":
+        push(shell, sent, 3)
+    elif trouble == "lost":
+        shell.core.on_disconnected(sent[0], shell.now_ms)
+    elif trouble != "silent":
+        shell.now_ms += 60_000 if trouble == "slow program" else 0
+        shell.answer(sent, Code.UNAVAILABLE)
+    assert shell.turn(WATCH_MS + SILENCE_MS) == []
+    assert (news(subscription), subscription.has_ended) == ([b"1"], True)
+
+
+def test_subscription_without_an_answer_goes_elsewhere_and_fails_in_the_end() -> None:
+    shell = Shell()
+    subscription, sent = subscribe(shell)
+    shell.answer(sent, Code.UNAVAILABLE)
+    assert shell.run_until_sent()[0] != sent[0]
+    shell.turn(60_000)
+    assert news(subscription) == [Unavailable]
+
+
+def test_malformed_part_is_an_error() -> None:
+    shell = Shell()
+    subscription, sent = subscribe(shell)
+    shell.answer(sent, Code.PART)
+    assert news(subscription) == [DecodeError]

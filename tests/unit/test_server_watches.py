@@ -9,19 +9,22 @@ from zraft.machine.kv_codec import Watch, encode_get, encode_put, encode_watch, 
 from zraft.machine.kv_results import decode_changes_result
 from zraft.machine.levels import NEWEST
 from zraft.node.ports import Limits
-from zraft.node.watching import MAX_ANSWERS
+from zraft.node.watching import MAX_ANSWERS, MAX_PARTS
+from zraft.wire import decode_part
 
 WATCH_MS = 2000
 PATIENCE_MS = Limits().park_ms
 
 
-def watch(bench: ServerBench, node: MemberId, prefix: bytes, after: int) -> int:
+def watch(
+    bench: ServerBench, node: MemberId, prefix: bytes, after: int, flags: Flag = Flag.WAIT
+) -> int:
     """Ask a node what changes; return the id of the question."""
     return bench.request(
         node,
         encode_watch(Watch(prefix, prefix_end(prefix), after)),
         consistency=Consistency.LINEARIZABLE,
-        flags=Flag.WAIT,
+        flags=flags,
         deadline_ms=WATCH_MS,
     )
 
@@ -188,3 +191,54 @@ def test_node_that_stops_hands_its_questions_back() -> None:
     assert bench.only_answer(question).code == Code.NOT_LEADER
     late = watch(bench, node, b"user/", revision)
     assert bench.only_answer(late).code == Code.NOT_LEADER
+
+
+# Subscriptions
+
+SUBSCRIBE = Flag.WAIT | Flag.SUBSCRIBE
+
+
+def parts(bench: ServerBench, subscription: int) -> list[tuple[list[bytes], bool]]:
+    """Return the keys of each reply to a subscription, and whether it is the last one."""
+    found = [decode_part(reply.body) for reply in bench.answers[subscription]]
+    assert [part.number for part in found] == list(range(1, len(found) + 1))
+    return [([e.key for e in decode_changes_result(p.body).events], p.is_last) for p in found]
+
+
+def test_subscription_hears_each_change_and_ends_with_a_progress_mark() -> None:
+    bench, revision = elected()
+    node = bench.follower()
+    subscription = watch(bench, node, b"user/", revision, SUBSCRIBE)
+    for key in (b"user/1", b"other", b"user/2"):
+        put(bench, key)
+    bench.run_for(WATCH_MS)
+    assert parts(bench, subscription) == [([b"user/1"], False), ([b"user/2"], False), ([], True)]
+    assert len(bench.servers[node].routing.watching) == 0
+
+
+def test_subscriber_that_never_asks_again_gets_a_limited_number_of_replies() -> None:
+    bench, revision = elected()
+    subscription = watch(bench, bench.leader(), b"k", revision, SUBSCRIBE)
+    for _ in range(MAX_PARTS + 2):
+        put(bench, b"k")
+    assert parts(bench, subscription) == [([b"k"], False)] * (MAX_PARTS - 1) + [([b"k"], True)]
+
+
+def test_subscriber_that_is_behind_gets_page_after_page_up_to_a_size() -> None:
+    bench, revision = elected()
+    for key in (b"a", b"b", b"c"):
+        bench.request(bench.leader(), encode_put(key, bytes(600_000)))
+    bench.run_for(100)
+    subscription = watch(bench, bench.leader(), b"", revision, SUBSCRIBE)
+    bench.run_for(10)
+    assert parts(bench, subscription) == [([b"a"], False), ([b"b"], True)]
+
+
+def test_node_that_is_cut_off_ends_its_subscriptions() -> None:
+    bench, revision = elected()
+    node = bench.follower()
+    subscription = watch(bench, node, b"k", revision, SUBSCRIBE)
+    put(bench, b"k")
+    bench.cut = {node}
+    bench.run_for(2 * PATIENCE_MS)
+    assert [reply.code for reply in bench.answers[subscription]] == [Code.PART, Code.UNAVAILABLE]

@@ -26,12 +26,15 @@ answer, and silence is not.
 
 A question that waits for a change is a read that a node answers after `wait_ms` if nothing has
 changed. It has that much more time, and until then the node's silence proves nothing.
+
+A subscription is such a question with many replies. Once it has had one, the question is out of
+date: where another read would be sent again, it just ends, and its owner subscribes anew.
 """
 
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from heapq import heappop, heappush
 from weakref import WeakValueDictionary
@@ -39,12 +42,12 @@ from weakref import WeakValueDictionary
 from zraft.api import Code, Consistency, Flag, Reply, Request
 from zraft.client import outcomes
 from zraft.client.nodes import WATCH_MS, Member, NodeTable, Random
-from zraft.client.pending import Finished, Node, Pending, State
+from zraft.client.pending import Finished, Node, Pending, State, Subscription
 from zraft.client.sessions import ClientSession
 from zraft.errors import ControlError, DecodeError, OutcomeUnknown, Withdrawn, ZraftError
 from zraft.machine.session_ops import SessionOp, decode_opened, encode_op
 from zraft.request_ids import UNNAMED, WITHOUT_SESSION, Name
-from zraft.wire import MAX_CLIENT_FRAME_BYTES
+from zraft.wire import MAX_CLIENT_FRAME_BYTES, decode_part
 
 ANY_CLUSTER = bytes(8)  # in a request's frame: a node of any cluster may answer
 MAX_HINTS = 3  # followed in a row
@@ -148,6 +151,32 @@ class ClientCore:
             self._wait_for_session(session, pending)
         return request_id
 
+    def subscribe(
+        self,
+        body: bytes,
+        *,
+        wait_ms: int,
+        timeout_ms: int,
+        now_ms: int,
+        target: str | None = None,
+        on_news: Callable[[], object] = lambda: None,
+    ) -> Subscription:
+        """Take a question that is answered with each change, for up to `wait_ms`; see `submit`.
+
+        Its replies and its end are in what this returns, not in `results`.
+        """
+        request_id = self.submit(
+            body,
+            Consistency.LINEARIZABLE,
+            Flag.SUBSCRIBE,
+            timeout_ms=timeout_ms,
+            now_ms=now_ms,
+            target=target,
+            wait_ms=max(1, wait_ms),
+        )
+        subscription = self._table[request_id].subscription = Subscription(request_id, on_news)
+        return subscription
+
     def _named(self, target: str) -> Node:
         node = self.nodes.named(target)
         if node is None:
@@ -217,7 +246,7 @@ class ClientCore:
         frames: list[tuple[int, list[Request]]] = []
         open_frames: dict[int, tuple[list[Request], int]] = {}
         for pending in queue:
-            if pending.done:
+            if pending.done or (pending.attempts and self._ends_quietly(pending)):
                 continue
             node = pending.target
             if node is None:
@@ -353,6 +382,8 @@ class ClientCore:
             self.nodes.learn_leader(reply.leader, reply.term)
             if reply.code == _OK:
                 self._finish(pending, reply, node.name)
+            elif reply.code == Code.PART and pending.subscription is not None:
+                self._on_part(pending, pending.subscription, node, reply, now_ms)
             else:
                 self._settle(pending, node, reply, now_ms)
 
@@ -363,11 +394,41 @@ class ClientCore:
 
     # How requests go on, and end
 
+    def _on_part(
+        self, pending: Pending, subscription: Subscription, node: Node, reply: Reply, now_ms: int
+    ) -> None:
+        """Take one of the replies to a subscription."""
+        try:
+            part = decode_part(reply.body)
+        except DecodeError as malformed:
+            self._finish(pending, malformed, node.name)
+            return
+        if part.number != subscription.received + 1:  # the node dropped one: our socket was full
+            self._delay(pending, now_ms)
+            return
+        subscription.received += 1
+        answer = reply._replace(code=_OK, body=part.body)
+        subscription.news.append(Finished(pending.request_id, answer, node.name))
+        if part.is_last:
+            self._close(pending)
+        else:
+            pending.node = node
+            node.give(pending, now_ms)
+            subscription.on_news()
+
+    def _ends_quietly(self, pending: Pending) -> bool:
+        """End a subscription that has had replies; return False for any other request."""
+        if pending.subscription is not None and pending.subscription.received:
+            self._close(pending)
+        return pending.done
+
     def _settle(self, pending: Pending, node: Node, reply: Reply, now_ms: int) -> None:
         """Take an answer that is not "ok": try again, or end the request with an error."""
         name = self._speaker(node, reply)
         certain = reply.code in _RETRIED or not pending.is_write
         is_last = pending.target is not None or now_ms >= self._last_call_ms(pending)
+        if is_last and reply.code in _RETRIED and self._ends_quietly(pending):
+            return
         if reply.code in _REFUSED or (certain and is_last):
             if reply.code == Code.SESSION_EXPIRED and pending.session is not None:
                 pending.session.expire(pending.name[0])
@@ -432,6 +493,8 @@ class ClientCore:
         while self._deadlines and self._deadlines[0][0] <= now_ms:
             pending = heappop(self._deadlines)[2]
             if not pending.done and pending.deadline_ms <= now_ms:
+                if self._ends_quietly(pending):
+                    continue
                 node = pending.node
                 error = self._too_late(pending, now_ms)
                 if node is not None:
@@ -473,6 +536,10 @@ class ClientCore:
         )
 
     def _finish(self, pending: Pending, outcome: Reply | ZraftError, via: str) -> None:
+        if pending.subscription is not None:
+            pending.subscription.news.append(Finished(pending.request_id, outcome, via))
+            self._close(pending)
+            return
         self._close(pending)
         if pending.opens is not None:
             self._on_opened(pending.opens, outcome, via)
@@ -512,6 +579,9 @@ class ClientCore:
         if pending.node is not None:
             pending.node.take(pending.wire_id)
             pending.node = None
+        if pending.subscription is not None:
+            pending.subscription.has_ended = True
+            pending.subscription.on_news()
 
 
 def _ack_below(pending: Pending) -> int:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections import deque
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from enum import Enum
 from typing import NamedTuple
@@ -79,6 +81,7 @@ class Pending:
     session: ClientSession | None = None  # names the request, and hears how it ended
     name: Name = UNNAMED
     opens: ClientSession | None = None
+    subscription: Subscription | None = None
     node: Node | None = None
     sent_ms: int = 0
     attempts: int = 0
@@ -111,3 +114,18 @@ class Finished(NamedTuple):
     outcome: Reply | ZraftError
     via: str
     name: Name = UNNAMED
+
+
+@dataclass(slots=True, eq=False)
+class Subscription:
+    """A request with many replies. `on_news` is called when `news` grows, and when it has ended.
+
+    `news` holds the replies that the shell has not taken yet, in order and without a gap, and
+    perhaps an error after them. The node limits how many there can be.
+    """
+
+    request_id: int
+    on_news: Callable[[], object]
+    news: deque[Finished] = field(default_factory=deque)
+    received: int = 0
+    has_ended: bool = False

@@ -13,6 +13,8 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import NamedTuple, Protocol, runtime_checkable
 
+import msgspec
+
 from zraft.machine.base import CommandError
 from zraft.machine.kv_codec import (
     ITEM_OVERHEAD_BYTES,
@@ -104,6 +106,15 @@ def news(keys: Keys, watch: Watch, revision: int) -> News:
         following = chapter.revisions[stop]
         return News(events, following - 1, stop - bisect_left(chapter.revisions, following))
     return News(events, revision if is_last else history.first(place + 1) - 1)
+
+
+_decode_position = msgspec.msgpack.Decoder(tuple[int, msgspec.Raw, int, int]).decode
+
+
+def following(watch: Watch, answer: bytes) -> Watch:
+    """Return the question that goes on where an answer of `Watched.news` ends."""
+    _, _, through, extra = _decode_position(answer)
+    return Watch(watch.start, watch.end, through, extra)
 
 
 def _places(chapter: Chapter, watch: Watch, begin: int) -> list[int]:

@@ -411,8 +411,10 @@ class Routing:
     def answer_watches(self, now_ms: int, clock_ns: Callable[[], int]) -> bool:
         """Answer the questions whose keys have changed; return whether there are more."""
         watching, index = self.watching, self._replica.applied.index
-        for ticket, code, body in watching.answers(now_ms, self.reading.proven_ms, clock_ns):
-            self._finish(ticket)
+        answers = watching.answers(now_ms, self.reading.proven_ms, clock_ns)
+        for ticket, code, body, is_last in answers:
+            if is_last:
+                self._finish(ticket)
             self._answer(ticket, code, body, index=index)
         return watching.has_more
 

@@ -1,8 +1,11 @@
-"""Questions that wait for a change: how clients watch the store (docs/adr/0013).
+"""Questions that wait for a change: how clients watch the store (docs/adr/0013, 0015).
 
 A client asks what changed in a range of keys after a revision. Any node answers that from what it
 has applied, at once or as soon as something changes. The answer says where the next question goes
 on, here or at another node. So a node keeps no events for anybody, and a slow client delays nobody.
+
+A subscription is a question that stays after its answer, and moves on by itself. It ends after a
+few answers, so that they cannot pile up for a client that does not read.
 
 No answer has to mean that nothing happened. So while questions wait, the node has an index
 confirmed several times in each election timeout. If nobody confirms one for two of them, this node
@@ -16,21 +19,27 @@ begin. Those texts have few different lengths, and each costs one lookup per cha
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 from itertools import islice
 from typing import NamedTuple
 
-from zraft.api import Code
+from zraft.api import Code, Flag, Part
 from zraft.core.state import FAR_MS
 from zraft.machine.base import CommandError, StateMachine
 from zraft.machine.kv_codec import Watch, in_range, prefix_end
-from zraft.machine.kv_watch import Watched
+from zraft.machine.kv_watch import Watched, following
 from zraft.node.tickets import Ticket
+from zraft.wire import encode_part
 
 SLICE_NS = 2_000_000  # how long a turn looks for answers; the others follow in the next turns
 MAX_ANSWERS = 250  # of a turn
 MAX_BYTES = 1 << 20  # of the answers of a turn, plus one
+MAX_PARTS = 16  # of a subscription
+MAX_PARTS_BYTES = 1 << 20  # of them all, plus one
 CONFIRMATIONS = 4  # in two election timeouts
 MAX_REVISIONS = 10_000  # since the last look; beyond, look at all questions instead
+
+_SUBSCRIBE = int(Flag.SUBSCRIBE)  # every operation on a flag creates an object
 
 
 class Found(NamedTuple):
@@ -39,6 +48,15 @@ class Found(NamedTuple):
     ticket: Ticket
     code: Code
     body: bytes
+    is_last: bool = True
+
+
+@dataclass(slots=True)
+class _Sent:
+    """What a subscription was sent so far."""
+
+    parts: int = 0
+    size_bytes: int = 0
 
 
 class Watching:
@@ -53,6 +71,7 @@ class Watching:
         self._filed: dict[int | None, dict[bytes, dict[Ticket, None]]] = {}  # the others
         self._seen = 0  # the revision up to which nothing has changed for those
         self._late: dict[Ticket, None] = {}  # past their deadline
+        self._subscriptions: dict[Ticket, _Sent] = {}
         self._asked_ms = -patience_ms
         self.has_more = False
         """Whether `answers` has more to do at once."""
@@ -83,11 +102,14 @@ class Watching:
             raise CommandError("this state machine has no changes to wait for")
         self._watches[ticket] = self._machine.watch(ticket.request.body)
         self._due[ticket] = None
+        if ticket.request.flags & _SUBSCRIBE:
+            self._subscriptions[ticket] = _Sent()
 
     def remove(self, ticket: Ticket) -> None:
         """Forget a question."""
         watch = self._watches.pop(ticket)
         self._late.pop(ticket, None)
+        self._subscriptions.pop(ticket, None)
         if ticket in self._due:
             del self._due[ticket]
         else:
@@ -113,7 +135,7 @@ class Watching:
     # The answers
 
     def answers(self, now_ms: int, proven_ms: int, clock_ns: Callable[[], int]) -> list[Found]:
-        """Return what can be said now. The caller removes those questions.
+        """Return what can be said now. The caller removes each question with its last answer.
 
         Args:
             now_ms: the time of this turn.
@@ -124,7 +146,7 @@ class Watching:
         assert machine is not None, "nothing waits"
         self._notice_changes(machine)
         found = self._answer_due(machine, clock_ns) if self._due else []
-        is_left = len(self._due) > len(found)
+        is_left = len(self._due) > sum(one.is_last for one in found)
         found += islice(self._silent(machine, now_ms, proven_ms), MAX_ANSWERS - len(found))
         self.has_more = is_left or len(found) >= MAX_ANSWERS
         return found
@@ -134,7 +156,7 @@ class Watching:
         if now_ms < proven_ms + self._patience_ms:
             for ticket in self._late:
                 if ticket.taken_ms <= proven_ms and ticket not in self._due:
-                    yield Found(ticket, Code.OK, machine.no_news())
+                    yield self._answer(ticket, machine.no_news())
             return
         for ticket in self._watches:
             if now_ms < ticket.taken_ms + self._patience_ms:
@@ -171,7 +193,7 @@ class Watching:
     def _answer_due(self, machine: Watched, clock_ns: Callable[[], int]) -> list[Found]:
         """Answer questions for a while. Equal ones share their answer."""
         found: list[Found] = []
-        known: dict[Watch, tuple[Code, bytes | None]] = {}
+        known: dict[Watch, tuple[Code, bytes | None, Watch]] = {}
         ends_ns, used_bytes = clock_ns() + SLICE_NS, 0
         for ticket in list(self._due):
             watch = self._watches[ticket]
@@ -179,23 +201,48 @@ class Watching:
                 if known and clock_ns() >= ends_ns:
                     break
                 known[watch] = _ask(machine, watch)
-            code, body = known[watch]
+            code, body, rest = known[watch]
             if body is None:
                 del self._due[ticket]
                 self._file(ticket, watch)
                 continue
-            found.append(Found(ticket, code, body))
+            answer = self._answer(ticket, body) if code is Code.OK else Found(ticket, code, body)
+            found.append(answer)
+            if not answer.is_last:
+                self._move_on(ticket, rest)
             used_bytes += len(body)
             if len(found) >= MAX_ANSWERS or used_bytes >= MAX_BYTES:
                 break
         return found
 
+    def _answer(self, ticket: Ticket, body: bytes) -> Found:
+        """Return the only answer to a question, or the next one to a subscription."""
+        sent = self._subscriptions.get(ticket)
+        if sent is None:
+            return Found(ticket, Code.OK, body)
+        sent.parts += 1
+        sent.size_bytes += len(body)
+        is_spent = sent.parts >= MAX_PARTS or sent.size_bytes >= MAX_PARTS_BYTES
+        is_last = is_spent or ticket in self._late
+        return Found(ticket, Code.PART, encode_part(Part(sent.parts, is_last, body)), is_last)
 
-def _ask(machine: Watched, watch: Watch) -> tuple[Code, bytes | None]:
+    def _move_on(self, ticket: Ticket, rest: Watch) -> None:
+        """Let a subscription wait for what comes after its answer."""
+        self._watches[ticket] = rest
+        del self._due[ticket]
+        if rest.after < self._seen:
+            self._due[ticket] = None  # behind the others
+        else:
+            self._file(ticket, rest)
+
+
+def _ask(machine: Watched, watch: Watch) -> tuple[Code, bytes | None, Watch]:
+    """Return the answer to a question if there is one, and the question that follows it."""
     try:
-        return Code.OK, machine.news(watch)
+        body = machine.news(watch)
     except CommandError as error:
-        return Code.INVALID, str(error).encode()
+        return Code.INVALID, str(error).encode(), watch
+    return Code.OK, body, watch if body is None else following(watch, body)
 
 
 def _common_text(watch: Watch) -> tuple[int | None, bytes]:

@@ -17,7 +17,7 @@ read or a callback is scheduled. (docs/adr/0009 says why this is not `zmq.asynci
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from types import TracebackType
 
 import zmq
@@ -58,6 +58,7 @@ class AsyncClient(AsyncRequests):
         self.timeout = timeout
         self._sockets = Sockets(self.core, reach, self._watch, self._unwatch)
         self._waiting: dict[int, asyncio.Future[Finished]] = {}
+        self._subscribed: set[int] = set()
         self._loop: asyncio.AbstractEventLoop | None = None
         self._process = Process.current
         self._next_pump: asyncio.Handle | None = None  # in this turn of the loop
@@ -96,12 +97,10 @@ class AsyncClient(AsyncRequests):
         for request_id, future in self._waiting.items():
             self.core.cancel(request_id)
             if not future.done():
-                error = Unavailable(
-                    "nothing was sent, nothing changed",
-                    why="the client was closed",
-                    try_="make a new zraft.AsyncClient",
-                )
+                error = _was_closed("nothing was sent, nothing changed")
                 future.set_result(Finished(request_id, error, ""))
+        for request_id in self._subscribed:
+            self.core.cancel(request_id)
         for handle in (self._next_pump, self._alarm):
             if handle is not None:
                 handle.cancel()
@@ -159,6 +158,41 @@ class AsyncClient(AsyncRequests):
             del self._waiting[request_id]
             self.core.cancel(request_id)  # when the caller was cancelled, nobody waits for it
         return call_result(self.core, finished)
+
+    async def subscribe(
+        self,
+        body: bytes,
+        *,
+        wait_ms: int,
+        timeout: float | None = None,
+        at: str | None = None,
+    ) -> AsyncIterator[CallResult]:
+        """Yield the answers to a question about changes; see `AsyncRequests.subscribe`."""
+        self._running_loop()
+        woken = asyncio.Event()
+        subscription = self.core.subscribe(
+            body,
+            wait_ms=wait_ms,
+            timeout_ms=to_timeout_ms(self.timeout if timeout is None else timeout),
+            now_ms=clock.now_ms(),
+            target=at,
+            on_news=woken.set,
+        )
+        self._subscribed.add(subscription.request_id)
+        self._pump_soon()
+        try:
+            while not self._closed:
+                if subscription.news:
+                    yield call_result(self.core, subscription.news.popleft())
+                elif subscription.has_ended:
+                    return
+                else:
+                    woken.clear()
+                    await woken.wait()
+            raise _was_closed("the watch has ended")
+        finally:
+            self._subscribed.remove(subscription.request_id)
+            self.core.cancel(subscription.request_id)
 
     async def run_until(self, lost: asyncio.Event, work: Callable[[], Awaitable[Result]]) -> Result:
         """Run work, and cancel it when a lock is lost; then LockLost."""
@@ -260,6 +294,10 @@ class AsyncClient(AsyncRequests):
         if not self._loop.is_closed():
             for socket in (connection.socket, connection.monitor):
                 self._loop.remove_reader(_descriptor(socket))
+
+
+def _was_closed(what: str) -> Unavailable:
+    return Unavailable(what, why="the client was closed", try_="make a new zraft.AsyncClient")
 
 
 def _descriptor(socket: zmq.Socket[bytes]) -> int:

@@ -96,6 +96,16 @@ class AsyncCaller(Protocol):
     ) -> CallResult:
         """Send a request and return the state machine's answer."""
 
+    def subscribe(
+        self,
+        body: bytes,
+        *,
+        wait_ms: int,
+        timeout: float | None = None,
+        at: str | None = None,
+    ) -> AsyncIterator[CallResult]:
+        """Send a question about changes, and yield its answers until the last one."""
+
 
 class AsyncKvClient:
     """The key-value store of a cluster.
@@ -424,22 +434,24 @@ class AsyncKvClient:
         """Yield what `watch` yields, several whole revisions at a time.
 
         Each result has all changes up to the revision `through`. If nothing changes, one without
-        events says so every two seconds, and at the end: the node has asked the leader since.
+        events says so every two seconds, and at the end: a leader confirmed it in that time.
         """
         position = WatchPosition(prefix, from_revision)
         ends_ms = clock.now_ms() + to_timeout_ms(MAX_TIMEOUT_S if within is None else within)
-        while True:
-            left_ms = max(0, ends_ms - clock.now_ms())
-            answer = await self._caller.call(
-                position.question(),
-                Consistency.LINEARIZABLE,
-                timeout=timeout,
-                at=at,
-                wait_ms=left_ms if position.waits else 0,
-            )
-            yield position.take(store_result(decode_changes_result, answer))
-            if clock.now_ms() >= ends_ms:
-                return
+        # Many callers want only the next change, so the first request asks for a single answer.
+        answer = await self._caller.call(
+            position.question(),
+            Consistency.LINEARIZABLE,
+            timeout=timeout,
+            at=at,
+            wait_ms=max(0, ends_ms - clock.now_ms()) if position.waits else 0,
+        )
+        yield position.take(store_result(decode_changes_result, answer))
+        while (left_ms := ends_ms - clock.now_ms()) > 0:
+            question = position.question()
+            answers = self._caller.subscribe(question, wait_ms=left_ms, timeout=timeout, at=at)
+            async for answer in answers:
+                yield position.take(store_result(decode_changes_result, answer))
 
     async def compact(
         self,

@@ -10,7 +10,7 @@ A client belongs to the thread and the process that made it.
 from __future__ import annotations
 
 import weakref
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from threading import Event, get_ident
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
@@ -146,6 +146,37 @@ class Client(Requests):
             finished = self._finished.pop(request_id, None)
         assert finished is not None
         return call_result(self.core, finished)
+
+    def subscribe(
+        self,
+        body: bytes,
+        *,
+        wait_ms: int,
+        timeout: float | None = None,
+        at: str | None = None,
+    ) -> Iterator[CallResult]:
+        """Yield the answers to a question about changes; see `Requests.subscribe`."""
+        self._check_owner()
+        subscription = self.core.subscribe(
+            body,
+            wait_ms=wait_ms,
+            timeout_ms=to_timeout_ms(self.timeout if timeout is None else timeout),
+            now_ms=clock.now_ms(),
+            target=at,
+        )
+        try:
+            while subscription.news or not subscription.has_ended:
+                if subscription.news:
+                    yield call_result(self.core, subscription.news.popleft())
+                    self._check_owner()
+                    self._take_in(0)  # what came meanwhile, before the node is taken for silent
+                    continue
+                self._sockets.send(clock.now_ms())
+                deadline_ms = self.core.next_deadline_ms()
+                if deadline_ms is not None and not subscription.has_ended:
+                    self._take_in(max(0, deadline_ms - clock.now_ms()))
+        finally:
+            self.core.cancel(subscription.request_id)
 
     def submit(
         self,

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import threading
 from abc import ABC, abstractmethod
-from collections.abc import Callable
+from collections.abc import Iterator, Callable
 from contextlib import suppress
 from types import TracebackType
 from typing import TYPE_CHECKING, TypeVar, Unpack, cast
@@ -80,6 +80,21 @@ class Requests(ABC):
         Raises:
             RequestError, TooLargeError: the request failed; see `zraft.errors`.
             ControlError: there is no node `at`, or the client belongs to somebody else.
+        """
+
+    @abstractmethod
+    def subscribe(
+        self,
+        body: bytes,
+        *,
+        wait_ms: int,
+        timeout: float | None = None,
+        at: str | None = None,
+    ) -> Iterator[CallResult]:
+        """Send a question about changes, and yield its answers until the last one.
+
+        A subscription is short: it ends after `wait_ms`, after a few answers, or when its node
+        fails. Subscribe to what follows then. Arguments and errors are those of `call`.
         """
 
     @abstractmethod
@@ -355,6 +370,17 @@ class Repeat:
             session=self._session if is_write else None,
             name=self._name if is_write else UNNAMED,
         )
+
+    def subscribe(
+        self,
+        body: bytes,
+        *,
+        wait_ms: int,
+        timeout: float | None = None,
+        at: str | None = None,
+    ) -> Iterator[CallResult]:
+        """Do what the client's `subscribe` does."""
+        return self._client.subscribe(body, wait_ms=wait_ms, timeout=timeout, at=at)
 
     def command(
         self,

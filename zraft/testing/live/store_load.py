@@ -200,8 +200,8 @@ class Watcher:
     async def _listen(
         self, changes: AsyncIterator[ChangesResult], last: asyncio.Future[int]
     ) -> None:
+        invoke_ns = clock.monotonic_ns()
         while True:
-            invoke_ns = clock.monotonic_ns()
             told = await anext(changes)
             self._recorder.write(
                 Heard(
@@ -217,6 +217,8 @@ class Watcher:
                 )
             )
             self._through = told.through
+            if not told.events and told.through == told.revision:  # that ends a subscription
+                invoke_ns = clock.monotonic_ns()
             if self._is_witness:
                 self._recorder.witnessed = told.through
             if self._draws.chance(CHANCE_LEAVE) or (last.done() and told.through >= last.result()):

@@ -1,7 +1,7 @@
 """A simulated client that uses the store: transactions, the past, leases, compactions and watches.
 
 It writes keys of its own, beside the other clients. Writers run one request at a time, and watchers
-always have a question open, as `client.kv.changes` has. In the end `zraft.testing.judge.store` gets
+always have a subscription, as `client.kv.changes` has. In the end `zraft.testing.judge.store` gets
 everything that they saw. It also gets what the log says, from a replica that is never cut off, so
 that it knows what became of every transaction.
 """
@@ -14,7 +14,8 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from zraft.api import Consistency, Flag, Reply
+from zraft.api import Consistency, Reply
+from zraft.client.nodes import WATCH_MS
 from zraft.client.pending import Finished
 from zraft.client.watches import WatchPosition
 from zraft.errors import Compacted, InvalidCommand, RequestError, ZraftError
@@ -34,7 +35,6 @@ if TYPE_CHECKING:
 
 KEYS = 5
 WRITERS = 3
-WATCH_MS = 5_000
 PAUSE_US = 100_000  # of a watcher whose question was refused
 LEASE_MS = (200, 3_000)
 KINDS = (("ask", 90.0), ("lease", 9.0), ("compact", 1.0))
@@ -106,21 +106,24 @@ class StoreClient(ClientShell):
         for watcher in self._watchers:
             self._watch(watcher)
 
-    def _submit(
-        self, body: bytes, consistency: Consistency, handler: Handler, flags: Flag = Flag.NONE
-    ) -> None:
-        now_us, draws, plan = self._agenda.now_us, self._draws, self._plan
-        self._agenda.events += 1
+    def _submit(self, body: bytes, consistency: Consistency, handler: Handler) -> None:
         request_id = self._core.submit(
             body,
             consistency,
-            flags,
-            timeout_ms=WATCH_MS if flags & Flag.WAIT else plan.timeout_ms,
-            now_ms=now_us // 1000,
-            target=f"n{draws.pick(self._ids)}" if draws.chance(plan.scatter) else None,
+            timeout_ms=self._plan.timeout_ms,
+            now_ms=self._agenda.now_us // 1000,
+            target=self._target(),
         )
         self._handlers[request_id] = handler
-        self._trace.state(now_us, self._number, request_id)
+        self._send_soon(request_id)
+
+    def _target(self) -> str | None:
+        draws = self._draws
+        return f"n{draws.pick(self._ids)}" if draws.chance(self._plan.scatter) else None
+
+    def _send_soon(self, request_id: int) -> None:
+        self._agenda.events += 1
+        self._trace.state(self._agenda.now_us, self._number, request_id)
         self._agenda.after(1, self._send)  # not now: the core may be handing out results
 
     def _send(self, _: None) -> None:
@@ -195,11 +198,28 @@ class StoreClient(ClientShell):
     # Watchers
 
     def _watch(self, watcher: Watcher) -> None:
-        take = partial(self._on_news, watcher, self._agenda.now_us * 1000)
-        self._submit(watcher.position.question(), Consistency.LINEARIZABLE, take, Flag.WAIT)
+        asked_us = self._agenda.now_us
+
+        def take() -> None:
+            pause_us = 1
+            while subscription.news:
+                outcome = subscription.news.popleft().outcome
+                self._on_news(watcher, asked_us * 1000, outcome)
+                pause_us = 1 if isinstance(outcome, Reply | Compacted) else PAUSE_US
+            if subscription.has_ended:
+                self._agenda.after(pause_us, self._watch, watcher)
+
+        subscription = self._core.subscribe(
+            watcher.position.question(),
+            wait_ms=WATCH_MS,
+            timeout_ms=WATCH_MS,
+            now_ms=asked_us // 1000,
+            target=self._target(),
+            on_news=take,
+        )
+        self._send_soon(subscription.request_id)
 
     def _on_news(self, watcher: Watcher, asked_ns: int, outcome: Reply | ZraftError) -> None:
-        pause_us = 1
         if isinstance(outcome, Reply):
             told = watcher.position.take(decode_changes_result(outcome.body))
             self.lines.append(
@@ -223,6 +243,3 @@ class StoreClient(ClientShell):
             watcher.lives += 1
             watcher.through = outcome.oldest - 1
             watcher.position = WatchPosition(watcher.prefix, outcome.oldest)
-        else:
-            pause_us = PAUSE_US
-        self._agenda.after(pause_us, self._watch, watcher)
