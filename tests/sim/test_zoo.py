@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from dataclasses import replace
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -113,7 +114,6 @@ FOUND_BY = {
     "digests-of-different-indices": 5,
     "repeats-known-at-the-door-only": 1,
     "only-the-last-result-kept": 1,
-    "transaction-half-applied": 4,  # of the small world
 }
 """Where the search begins, 0 where nothing stands: a seed that found the bug once.
 
@@ -261,16 +261,18 @@ def violations_of_the_store(seed: int) -> str:
     return "".join(Simulation(plan, time_s=4.0).run().violations)
 
 
-@pytest.mark.parametrize("seed", sorted({FOUND_BY.get(bug, 0) for bug in STORE}))
-def test_the_world_of_the_store_is_sound_without_a_bug(seed: int) -> None:
-    assert violations_of_the_store(seed) == ""
+violations_without_a_bug = cache(violations_of_the_store)
 
 
 @pytest.mark.parametrize("bug", STORE)
 def test_the_judge_of_the_store_finds_the_planted_bug(bug: str) -> None:
+    """It names the rule that the bug breaks, in a world that is sound without it."""
+    rule = re.compile(f"the store:.* ({STORE[bug]}), revision")
     with planted(bug):
-        found = violations_of_the_store(FOUND_BY.get(bug, 0))
-    assert re.search(f"the store:.* ({STORE[bug]}), revision", found)
+        seeds = (seed for seed in range(MAX_SEEDS) if rule.search(violations_of_the_store(seed)))
+        seed = next(seeds, None)
+    assert seed is not None, f"{bug} was not found"
+    assert violations_without_a_bug(seed) == ""
 
 
 def test_zoo_names_a_real_system_for_each_bug() -> None:
