@@ -276,3 +276,15 @@ def test_parking_ends_while_the_client_has_time_to_ask_another_node() -> None:
     bench.run_for(2)
     assert bench.only_answer(request_id).code == Code.UNAVAILABLE
     assert bench.servers[1].routing.waiting == bench.servers[1].routing.parked == 0
+
+
+def test_turn_ends_after_a_command_that_uses_up_its_slice() -> None:
+    """Otherwise a burst of large deletes would keep a leader from sending heartbeats."""
+    bench = elected(1)
+    leader = bench.leader()
+    bench.slow_us = 1000 * Limits().apply_slice_ms
+    writes = [bench.request(leader, encode_put(b"k", b"v")) for _ in range(3)]
+    assert bench.servers[leader].flush(now_ms=bench.now_ms), "there is more to do"
+    assert not bench.answers[writes[-1]]
+    bench.settle()
+    assert [bench.only_answer(write).code for write in writes] == [Code.OK] * 3

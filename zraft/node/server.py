@@ -37,9 +37,6 @@ from zraft.storage.base import Storage
 from zraft.storage.snapshots import SnapshotStore
 from zraft.transport.base import Bulk, PeerDown, Peers
 
-APPLY_CLOCK_EVERY = 32
-"""How many entries are applied between two looks at the clock."""
-
 
 class Server:
     """See the module. All times are `now_ms` of the clock that the owner reads."""
@@ -270,7 +267,7 @@ class Server:
                 crashpoints.reach("apply.entry-applied")
             self.snapshots.on_entry(len(payload))
             position += 1
-            if position % APPLY_CLOCK_EVERY == 0 and self._clock_ns() >= slice_ends_ns:
+            if self._clock_ns() >= slice_ends_ns:  # after each one: a command may take milliseconds
                 break
         applying.position = position
         if position == count:
