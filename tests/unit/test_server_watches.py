@@ -7,7 +7,7 @@ from zraft.api import Code, Consistency, Flag
 from zraft.core.model import MemberId, Settings
 from zraft.machine.kv_codec import Watch, encode_get, encode_put, encode_watch, prefix_end
 from zraft.machine.kv_results import decode_changes_result
-from zraft.machine.levels import NEWEST
+from zraft.machine.levels import NEWEST, WITH_HISTORY
 from zraft.node.ports import Limits
 from zraft.node.watching import MAX_ANSWERS, MAX_PARTS
 from zraft.wire import decode_part
@@ -191,6 +191,16 @@ def test_node_that_stops_hands_its_questions_back() -> None:
     assert bench.only_answer(question).code == Code.NOT_LEADER
     late = watch(bench, node, b"user/", revision)
     assert bench.only_answer(late).code == Code.NOT_LEADER
+
+
+def test_node_below_the_level_of_watches_sends_the_client_elsewhere() -> None:
+    """It may only have missed the entry that raised the level."""
+    bench = ServerBench(3, settings=Settings(level=WITH_HISTORY - 1))
+    bench.run_for(1000)
+    put(bench, b"k")
+    question = watch(bench, bench.follower(), b"k", 1)
+    bench.settle()
+    assert bench.only_answer(question).code == Code.UNAVAILABLE
 
 
 # Subscriptions

@@ -32,6 +32,10 @@ Event = tuple[bytes, bytes, int, int, int, int]
 """An item as `kv_results` has it; with version 0, the key was deleted at `mod_revision`."""
 
 
+class NoHistory(CommandError):
+    """This replica has not reached the level that keeps the past. Others may have."""
+
+
 class News(NamedTuple):
     """What changed: all up to revision `through`, and the first `extra` changes of the next one."""
 
@@ -76,7 +80,7 @@ def news(keys: Keys, watch: Watch, revision: int) -> News:
     """
     history = keys.history
     if history is None:
-        raise CommandError("nothing can be watched before every node runs zraft 0.4.0")
+        raise NoHistory("nothing can be watched before every node runs zraft 0.4.0")
     if watch.after == 0 or watch.after >= revision:
         return News([], revision)
     first = watch.after + 1

@@ -27,7 +27,7 @@ from zraft.api import Code, Flag, Part
 from zraft.core.state import FAR_MS
 from zraft.machine.base import CommandError, StateMachine
 from zraft.machine.kv_codec import Watch, in_range, prefix_end
-from zraft.machine.kv_watch import Watched, following
+from zraft.machine.kv_watch import NoHistory, Watched, following
 from zraft.node.tickets import Ticket
 from zraft.wire import encode_part
 
@@ -240,6 +240,8 @@ def _ask(machine: Watched, watch: Watch) -> tuple[Code, bytes | None, Watch]:
     """Return the answer to a question if there is one, and the question that follows it."""
     try:
         body = machine.news(watch)
+    except NoHistory as error:  # perhaps only because this node lags: let the client ask another
+        return Code.UNAVAILABLE, str(error).encode(), watch
     except CommandError as error:
         return Code.INVALID, str(error).encode(), watch
     return Code.OK, body, watch if body is None else following(watch, body)
