@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 
+from scripts.unasync import unasync
 from zraft import AsyncClient, Client, clock
 from zraft.api import Code, Consistency, Reply, Request
 from zraft.client.core import ClientCore
@@ -259,4 +260,5 @@ def test_both_clients_have_the_same_calls() -> None:
     for name in {*names, "__init__"}:
         blocking, aio = getattr(Client, name), getattr(AsyncClient, name)
         if inspect.isfunction(blocking):
-            assert inspect.signature(blocking) == inspect.signature(aio), name
+            generated = unasync(str(inspect.signature(aio))).replace("threading.", "")
+            assert str(inspect.signature(blocking)) == generated, name
