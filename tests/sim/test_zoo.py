@@ -96,24 +96,25 @@ FOUND_BY = {
     "vote-before-sync": 5,
     "commit-old-term-by-counting": 1,
     "wiped-node-keeps-its-id": 4,
-    "commit-past-match": 4,
+    "commit-past-match": 2,
     "no-up-to-date-check": 4,
-    "old-snapshot-rolls-back": 9,
+    "old-snapshot-rolls-back": 25,
     "acknowledge-own-last-index": 5,
     "stale-read-without-quorum": 4,
     "transfer-before-caught-up": 5,
     "duplicate-reply-counted-twice": 32,
-    "joint-by-one-majority": 32,
+    "joint-by-one-majority": 15,
     "read-ids-reused": 2,
     "lease-from-answers": 5,
     "nobody-hears-of-moves": 24,
     "vote-at-first-contact": 35,
-    "lease-survives-transfer": 30,
-    "configuration-counts-when-committed": 4,
+    "lease-survives-transfer": 5,
+    "configuration-counts-when-committed": 15,
     "session-expires-by-local-clock": 2,
     "digests-of-different-indices": 5,
     "repeats-known-at-the-door-only": 1,
     "only-the-last-result-kept": 1,
+    "transaction-half-applied": 9,  # of the small world
 }
 """Where the search begins, 0 where nothing stands: a seed that found the bug once.
 
@@ -122,12 +123,16 @@ takes longer, and this list is to be mended.
 """
 
 
+def seeds_for(bug: str) -> list[int]:
+    """Return the seeds to try, the most promising one first."""
+    return sorted(range(MAX_SEEDS), key=lambda seed: seed != FOUND_BY.get(bug, 0))
+
+
 def first_violation(bug: str) -> str | None:
     """Return what the first of fifty seeds that finds a bug says; None: none of them does."""
-    first = FOUND_BY.get(bug, 0)
     worker = Worker(TIME_S, bug)
     try:
-        for seed in (first, *(seed for seed in range(MAX_SEEDS) if seed != first)):
+        for seed in seeds_for(bug):
             if found := worker.run(seed)["violations"]:
                 return str(found[0])
     finally:
@@ -269,7 +274,7 @@ def test_the_judge_of_the_store_finds_the_planted_bug(bug: str) -> None:
     """It names the rule that the bug breaks, in a world that is sound without it."""
     rule = re.compile(f"the store:.* ({STORE[bug]}), revision")
     with planted(bug):
-        seeds = (seed for seed in range(MAX_SEEDS) if rule.search(violations_of_the_store(seed)))
+        seeds = (seed for seed in seeds_for(bug) if rule.search(violations_of_the_store(seed)))
         seed = next(seeds, None)
     assert seed is not None, f"{bug} was not found"
     assert violations_without_a_bug(seed) == ""
