@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from tests.bench.compare import page
-from tests.bench.compare.contenders import Sample
+from tests.bench.compare.command import PAGE, read_results
+from tests.bench.compare.contenders import ROOT, Sample
 from tests.bench.compare.etcd import grpc_message
 from tests.bench.compare.parts import Entrant, Plan, Result, alternate, writes
 from tests.bench.place import Place
@@ -56,6 +57,12 @@ def test_only_the_tables_of_the_page_are_replaced() -> None:
     """What people wrote stays."""
     text = page.filled("mine\n<!-- compare aims -->\nstale\n<!-- end -->\nyours\n", {})
     assert text == f"mine\n<!-- compare aims -->\n{page.aims({})}\n\n<!-- end -->\nyours\n"
+
+
+def test_the_tables_in_the_docs_are_those_of_the_recorded_rounds() -> None:
+    """Nobody has edited a figure or a verdict."""
+    text = (ROOT / "docs" / PAGE).read_text("utf-8")
+    assert page.filled(text, read_results(ROOT / "docs")) == text
 
 
 def test_a_request_for_etcd_has_lengths_as_protobuf_wants_them() -> None:
