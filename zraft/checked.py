@@ -102,6 +102,7 @@ class CheckedCluster(LocalCluster):
             return "the cluster was stopped"
         text = io.StringIO()
         cluster = self.up()
+        cluster.statuses()  # which makes the nodes write the lines that they have buffered
         width = max(len(short_name(name)) for name in (*cluster.file.names, SUPERVISOR))
         story = Story(_plain(text), Filters("info"), heartbeats=False, width=width)
         files = LogFiles(cluster.directory, None)

@@ -282,7 +282,9 @@ class LocalCluster:
         Args:
             names: only these events; `docs/EVENTS.md` lists them.
         """
-        files, merger = LogFiles(self.up().directory, None), Merger()
+        cluster = self.up()
+        cluster.statuses()  # which makes the nodes write the lines that they have buffered
+        files, merger = LogFiles(cluster.directory, None), Merger()
         try:
             merger.add(files.tails(LOG_BYTES, traces=False)[0])
         finally:

@@ -33,7 +33,7 @@ import zmq
 from zraft import clock
 from zraft._version import __version__
 from zraft.addresses import read_known
-from zraft.api import CONTROL_VERSION, WhoamiReply
+from zraft.api import CONTROL_VERSION, NodeStatus, WhoamiReply
 from zraft.config import to_toml
 from zraft.core.model import NOBODY, MemberId
 from zraft.core.raft import Raft
@@ -335,7 +335,12 @@ class NodeProcess:
         control.joining = Joining(raft, control.members, keys)
         control.known = known_file.known
         control.move = None if self._access is None else self._book.where.move
-        control.status = lambda now_ms: node_status(sources, now_ms)
+
+        def status(now_ms: int) -> NodeStatus:
+            self.telemetry.write_out()  # whoever has seen a state finds its causes in the log
+            return node_status(sources, now_ms)
+
+        control.status = status
         return loop
 
     def _follow_moves(self, server: Server, peers: PeerSockets) -> None:
