@@ -18,7 +18,9 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from tests.needs import skip_or_fail
+from zraft import clock
 
+CLOSED_MS = 2_000
 RUN_VARIABLE = "ZRAFT_TEST_RUN"
 RUN = secrets.token_hex(8)
 os.environ[RUN_VARIABLE] = RUN
@@ -119,7 +121,9 @@ def nothing_left_behind(request: pytest.FixtureRequest) -> Iterator[None]:
     left_open = descriptors_left(before)
     if left_open:
         gc.collect()  # objects in cycles close what they own only now
-        left_open = descriptors_left(before)
+        deadline_ms = clock.now_ms() + CLOSED_MS  # and libzmq closes sockets in a thread of its own
+        while (left_open := descriptors_left(before)) and clock.now_ms() < deadline_ms:
+            clock.pause(10)
     assert not left_open, f"the test left descriptors open: {left_open}"
 
 

@@ -119,8 +119,8 @@ def test_command_can_ask_questions_on_a_terminal(one: BareNodes) -> None:
     """It reads from the terminal, and gets its Ctrl-C."""
     pid, terminal = pty.fork()
     if not pid:
-        script = "read answer; echo got $answer; sleep 600"
-        os.execve(PROGRAM, [PROGRAM, "lock", "x", "--", "sh", "-c", script], environ_of(one))
+        command = ["sed", "s/^/got /"]  # no shell, which loses a Ctrl-C that comes while it forks
+        os.execve(PROGRAM, [PROGRAM, "lock", "x", "--", *command], environ_of(one))
     told = b""
     os.write(terminal, b"yes\n")
     while b"got yes" not in told:

@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from tests.page.browser import open_page
 from tests.page.random_runs import run
 from tests.page.story import STORY
 from zraft.lab.core_world import CoreWorld
@@ -105,14 +106,6 @@ def test_every_leader_has_a_first_cause(runs: Path) -> None:
     assert min(ends["timeout"], ends["process.exited"]) > SEEDS / 2
 
 
-def browse(url: str, home: Path) -> str:
-    """Return the page as a browser has it after three seconds of its own time."""
-    words = ["chromium", "--headless", "--no-sandbox", "--disable-gpu", "--no-first-run"]
-    words += ["--virtual-time-budget=3000", f"--user-data-dir={home}", "--dump-dom", url]
-    done = subprocess.run(words, capture_output=True, text=True, check=False, timeout=60)
-    return done.stdout
-
-
 @pytest.mark.needs("chromium")
 @pytest.mark.slow
 def test_a_recording_opens_at_the_moment_in_its_link(tmp_path: Path) -> None:
@@ -121,7 +114,10 @@ def test_a_recording_opens_at_the_moment_in_its_link(tmp_path: Path) -> None:
     file.write_text(
         one_file({"cluster": "c", "names": ["n1", "n2", "n3"], "events": STORY, "values": True})
     )
-    shown = browse(f"{file.as_uri()}#t=905", tmp_path / "home")
+    with open_page() as page:
+        page.goto(f"{file.as_uri()}#t=905")
+        page.wait_for_selector("[data-node]")
+        shown = page.content()
     assert "n1: leader, term 1, 1 entries committed" in shown
     assert "&lt;b&gt;" in shown
     assert "recording of “c” · 3 nodes · contains keys and values" in shown
