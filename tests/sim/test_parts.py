@@ -100,7 +100,8 @@ def test_a_member_that_lost_its_disk_is_refused_and_replaced() -> None:
     for lost in simulation.world.wipes.held:
         assert lost in simulation.world.scene.base.voters
         assert simulation.world.nodes[lost].server is None
-        after = outcome.trace[outcome.trace.index(f"crash {lost} wiped") :]
+        wiped = next(n for n, line in enumerate(outcome.trace) if line.startswith(f"wipe {lost} "))
+        after = outcome.trace[wiped:]
         assert f"refused {lost}  # its disk is empty" in after
         assert f"restart {lost}" not in after
         assert lost not in newest.everybody

@@ -90,6 +90,7 @@ def test_without_values_no_text_of_a_client_is_left(tmp_path: Path) -> None:
     """Clients of the simulator write texts such as k1=c2.1."""
     plain = export(tmp_path, "--from", "3", "--time", "1s")
     texts = {text for _, _, text in plain["events"][0]["entries"] if text}
+    texts -= {"txn", "lease", "compact"}  # our words for such entries, not a client's
     assert len(texts) > 10
     told = export(tmp_path, "--from", "3", "--time", "1s", "--no-values")
     assert not told["values"]
