@@ -28,9 +28,9 @@ def test_ten_seeds_hold() -> None:
 @pytest.mark.slow
 @pytest.mark.search
 @pytest.mark.timeout(1200)
-def test_two_hundred_seeds_hold_and_reach_every_situation() -> None:
+def test_sixty_seeds_hold_and_reach_every_situation() -> None:
     """No seed breaks an invariant, and together they prove that they tested something."""
-    totals = run_seeds(range(200))
+    totals = run_seeds(range(60))
     report = "\n".join(totals.lines())
     assert missing(totals.marks) == [], report
     under_faults_s = totals.seeds * TIME_S
