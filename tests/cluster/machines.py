@@ -114,6 +114,8 @@ def service(host: Machine, cluster: Cluster) -> Iterator[None]:
     with subprocess.Popen(words, env=host.environ, process_group=0) as restarter:
         try:
             wait_until("the service has taken over", took_over, timeout_ms=30_000)
+            # Only the parent of a process learns which signal ended it.
+            cluster.act("restart", [member.name for member in cluster.file.members])
             yield
         finally:
             cluster.close()
