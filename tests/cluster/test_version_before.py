@@ -23,7 +23,7 @@ from zraft.wire_entry import pack
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 OLD = "n2"
-LEVELS = {"0.1.0": 1, "0.2.0": 2, "0.3.0": 3}
+LEVELS = {"0.1.0": 1, "0.2.0": 2, "0.3.0": 3, "0.4.0": 4}
 INCR_LEVEL = 2
 OPERATIONS = 5_000
 BATCH = 100
@@ -130,4 +130,7 @@ def test_two_versions_share_a_log_until_the_upgrade(version: str, tmp_path: Path
 
         nodes.runs[OLD].kill()
         assert nodes.start(OLD, command=program.node).ready, nodes.err(OLD)
-        assert nodes.runs[OLD].end() != 0, "it goes on with a state that it does not understand"
+        if old_level == NEWEST.number:  # so you can go back
+            agree(nodes)
+        else:
+            assert nodes.runs[OLD].end() != 0, "it goes on with a state that it does not understand"
