@@ -25,7 +25,9 @@ import os
 import sys
 from collections.abc import Callable, Iterable, Mapping
 from datetime import UTC, datetime
+from importlib import import_module
 from pathlib import Path
+from types import ModuleType
 from typing import Any, Literal, NamedTuple, Protocol
 
 import msgspec.json
@@ -433,18 +435,29 @@ class LineFile:
         self.path.replace(self.path.with_name(f"{self.path.name}.1"))
 
 
-def _import_structlog() -> Any:
-    """Import structlog without `rich`, which only its renderer for development needs.
+class _ImportedOnUse(ModuleType):
+    """Stands in for the module of its name, and imports that when it is first used."""
 
-    That import takes half of structlog's time at the start of every node (measured: 40 of 85 ms).
-    If the process has already imported either, it stays as it is.
+    def __getattr__(self, name: str) -> object:
+        if sys.modules.get(self.__name__) is self:
+            del sys.modules[self.__name__]
+        return getattr(import_module(self.__name__), name)
+
+
+def _import_structlog() -> Any:
+    """Import structlog without `rich` and `asyncio`, which cost each start 40 and 27 ms.
+
+    Only its renderer for development needs the one, and only its methods for coroutines the other.
+    What the process has already imported stays as it is.
     """
-    hide = "structlog" not in sys.modules and "rich" not in sys.modules
-    if hide:
-        sys.modules["rich"] = None  # type: ignore[assignment]  # None: "cannot be imported"
+    # None means "cannot be imported".
+    stand_ins: dict[str, Any] = {"rich": None, "asyncio": _ImportedOnUse("asyncio")}
+    for name, stand_in in stand_ins.items():
+        sys.modules.setdefault(name, stand_in)
     try:
         import structlog
     finally:
-        if hide:
-            del sys.modules["rich"]
+        for name, stand_in in stand_ins.items():
+            if sys.modules[name] is stand_in:
+                del sys.modules[name]
     return structlog

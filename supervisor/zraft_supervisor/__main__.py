@@ -10,6 +10,7 @@ from __future__ import annotations
 import argparse
 import contextlib
 import fcntl
+import gc
 import os
 import sys
 import traceback
@@ -182,4 +183,5 @@ def _say(ready_fd: int | None, line: dict[str, object]) -> None:
 
 
 if __name__ == "__main__":
+    gc.freeze()  # what is imported stays: no collection need visit it, nor those at the end
     sys.exit(main())

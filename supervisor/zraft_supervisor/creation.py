@@ -28,7 +28,6 @@ from zraft.config import Config, to_jsonable
 from zraft.control_api import Up
 from zraft.errors import ConfigError, ControlError
 from zraft.keys import KEY_FILE, new_key_pair, read_key_pair, write_key_pair
-from zraft.machine.replica import MARK, in_new_cluster
 from zraft.paths import (
     FORMAT,
     LOOPBACK,
@@ -165,6 +164,8 @@ def make_members(place: Place, cluster: ClusterFile, on_step: Callable[[str], No
     backup = open_backup(Path(cluster.restored_from)) if fresh and cluster.restored_from else None
 
     def seed(member: Member, directory: Path) -> None:
+        from zraft.machine.replica import MARK, in_new_cluster  # slow, and rarely needed
+
         assert backup is not None
         start = in_new_cluster(backup.meta)._replace(configuration=member.configuration)
         seed_member(directory, member.identity, start, backup, mark=MARK)

@@ -353,11 +353,21 @@ def test_import_is_cheap(module: str) -> None:
     assert subprocess.run([sys.executable, "-c", code], check=False, timeout=60).returncode == 0
 
 
-def test_making_a_telemetry_does_not_import_rich(tmp_path: Path) -> None:
-    """The import of rich through structlog would be half of a node's start."""
+def test_making_a_telemetry_imports_neither_rich_nor_asyncio(tmp_path: Path) -> None:
+    """Through structlog they would slow down the start of every node."""
     code = (
         "import sys, pathlib, zraft.telemetry as t;"
         f"t.Telemetry(pathlib.Path({str(tmp_path)!r}), node='n1', cluster='c').close();"
-        "sys.exit('rich' in sys.modules)"
+        "sys.exit(any(name.startswith(('rich', 'asyncio')) for name in sys.modules))"
     )
     assert subprocess.run([sys.executable, "-c", code], check=False, timeout=60).returncode == 0
+
+
+def test_structlog_still_serves_coroutines(tmp_path: Path) -> None:
+    """A user's code shares the structlog that was imported without asyncio."""
+    code = (
+        "import pathlib, zraft.telemetry as t;"
+        f"t.Telemetry(pathlib.Path({str(tmp_path)!r}), node='n1', cluster='c').close();"
+        "import asyncio, structlog; asyncio.run(structlog.get_logger().ainfo('hello'))"
+    )
+    assert b"hello" in subprocess.check_output([sys.executable, "-c", code], timeout=60)

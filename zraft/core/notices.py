@@ -6,20 +6,36 @@ are the event's fields, in order. The core decides what happened; the node decid
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-from typing import ClassVar
+from dataclasses import Field, dataclass
+from typing import ClassVar, dataclass_transform
 
 from zraft.core.model import MemberId
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass_transform(frozen_default=True)
 class Notice:
-    """The base: a fact with the name of its event."""
+    """The base: a fact with the name of its event. Each subclass is a dataclass.
+
+    They share all methods but `__init__`: generating a set for each took a tenth of a node's start.
+    """
 
     event: ClassVar[str]
+    __dataclass_fields__: ClassVar[dict[str, Field[object]]]
+
+    def __init_subclass__(cls) -> None:
+        dataclass(eq=False, repr=False)(cls)
+
+    def __eq__(self, other: object) -> bool:
+        return type(other) is type(self) and vars(other) == vars(self)
+
+    def __hash__(self) -> int:
+        return hash((self.event, *vars(self).values()))
+
+    def __repr__(self) -> str:
+        values = ", ".join(f"{name}={value!r}" for name, value in vars(self).items())
+        return f"{type(self).__name__}({values})"
 
 
-@dataclass(frozen=True, slots=True)
 class RoleChanged(Notice):
     """The role changed; `reason` is one of the words in docs/EVENTS.md."""
 
@@ -30,7 +46,6 @@ class RoleChanged(Notice):
     reason: str
 
 
-@dataclass(frozen=True, slots=True)
 class TermAdvanced(Notice):
     """The current term rose. `peer` sent the higher term; 0 if this node raised it itself."""
 
@@ -40,7 +55,6 @@ class TermAdvanced(Notice):
     peer: MemberId
 
 
-@dataclass(frozen=True, slots=True)
 class LeaderChanged(Notice):
     """This node now follows a different leader; 0 if it knows none."""
 
@@ -49,7 +63,6 @@ class LeaderChanged(Notice):
     term: int
 
 
-@dataclass(frozen=True, slots=True)
 class ElectionStarted(Notice):
     """A pre-vote or vote for `term` began: timeout, hint, campaign, transfer or pre_vote_won."""
 
@@ -59,7 +72,6 @@ class ElectionStarted(Notice):
     reason: str
 
 
-@dataclass(frozen=True, slots=True)
 class ElectionWon(Notice):
     """A quorum voted yes; `elapsed_ms` counts from the first pre-vote of this attempt."""
 
@@ -71,7 +83,6 @@ class ElectionWon(Notice):
     elapsed_ms: int
 
 
-@dataclass(frozen=True, slots=True)
 class ElectionLost(Notice):
     """The attempt failed. `reason`: refused, timeout, leader_found, higher_term, voted, yielded."""
 
@@ -84,7 +95,6 @@ class ElectionLost(Notice):
     reason: str
 
 
-@dataclass(frozen=True, slots=True)
 class VoteGranted(Notice):
     """This node voted yes for `peer`."""
 
@@ -94,7 +104,6 @@ class VoteGranted(Notice):
     pre_vote: bool
 
 
-@dataclass(frozen=True, slots=True)
 class VoteDenied(Notice):
     """This node voted no. `reason`: stale_term, already_voted, log_behind …."""
 
@@ -105,7 +114,6 @@ class VoteDenied(Notice):
     reason: str
 
 
-@dataclass(frozen=True, slots=True)
 class EntriesAppended(Notice):
     """This node appended entries; `peer` is the leader that sent them, or this node.
 
@@ -119,7 +127,6 @@ class EntriesAppended(Notice):
     terms: tuple[tuple[int, int], ...]
 
 
-@dataclass(frozen=True, slots=True)
 class EntriesTruncated(Notice):
     """Uncommitted entries that conflict with the leader's were removed (Raft §5.3)."""
 
@@ -129,7 +136,6 @@ class EntriesTruncated(Notice):
     peer: MemberId
 
 
-@dataclass(frozen=True, slots=True)
 class CommitAdvanced(Notice):
     """The commit index rose."""
 
@@ -138,7 +144,6 @@ class CommitAdvanced(Notice):
     new: int
 
 
-@dataclass(frozen=True, slots=True)
 class ConfigAppended(Notice):
     """A configuration was appended and is in force; joint if `outgoing` is not empty."""
 
@@ -150,7 +155,6 @@ class ConfigAppended(Notice):
     joining: tuple[MemberId, ...]
 
 
-@dataclass(frozen=True, slots=True)
 class ConfigCommitted(Notice):
     """A configuration can no longer be rolled back."""
 
@@ -161,7 +165,6 @@ class ConfigCommitted(Notice):
     learners: tuple[MemberId, ...]
 
 
-@dataclass(frozen=True, slots=True)
 class ConfigRolledBack(Notice):
     """The entry of a configuration was truncated; the one at `now` is in force again."""
 
@@ -170,7 +173,6 @@ class ConfigRolledBack(Notice):
     now: int
 
 
-@dataclass(frozen=True, slots=True)
 class MemberAdded(Notice):
     """The committed configuration at `index` added a learner."""
 
@@ -179,7 +181,6 @@ class MemberAdded(Notice):
     index: int
 
 
-@dataclass(frozen=True, slots=True)
 class MemberCaughtUp(Notice):
     """A learner that is to be promoted keeps up with the leader, which promotes it now."""
 
@@ -189,7 +190,6 @@ class MemberCaughtUp(Notice):
     rounds: int
 
 
-@dataclass(frozen=True, slots=True)
 class MemberPromoted(Notice):
     """The committed configuration at `index` gave a member a vote."""
 
@@ -198,7 +198,6 @@ class MemberPromoted(Notice):
     index: int
 
 
-@dataclass(frozen=True, slots=True)
 class MemberDemoted(Notice):
     """The committed configuration at `index` made a voter a learner."""
 
@@ -207,7 +206,6 @@ class MemberDemoted(Notice):
     index: int
 
 
-@dataclass(frozen=True, slots=True)
 class MemberRemoved(Notice):
     """The committed configuration at `index` removed a member."""
 
@@ -216,7 +214,6 @@ class MemberRemoved(Notice):
     index: int
 
 
-@dataclass(frozen=True, slots=True)
 class Removed(Notice):
     """A committed configuration no longer includes this node."""
 
@@ -224,7 +221,6 @@ class Removed(Notice):
     index: int
 
 
-@dataclass(frozen=True, slots=True)
 class ProgressChanged(Notice):
     """A leader changed how it replicates to a peer: probe, replicate or snapshot."""
 
@@ -236,7 +232,6 @@ class ProgressChanged(Notice):
     reason: str
 
 
-@dataclass(frozen=True, slots=True)
 class LogCompacted(Notice):
     """Entries before `first_index` were deleted; they are in the snapshot at `snapshot_index`."""
 
@@ -245,7 +240,6 @@ class LogCompacted(Notice):
     snapshot_index: int
 
 
-@dataclass(frozen=True, slots=True)
 class SnapshotInstalled(Notice):
     """A received snapshot replaces the log up to `index`.
 
@@ -258,7 +252,6 @@ class SnapshotInstalled(Notice):
     dropped: int
 
 
-@dataclass(frozen=True, slots=True)
 class SnapshotIgnored(Notice):
     """This node already has what a peer's snapshot covers (`reason`: committed, in_log)."""
 
@@ -268,7 +261,6 @@ class SnapshotIgnored(Notice):
     reason: str
 
 
-@dataclass(frozen=True, slots=True)
 class HintTaken(Notice):
     """The leader's process is gone; this node starts pre-votes in `delay_ms`."""
 
@@ -278,7 +270,6 @@ class HintTaken(Notice):
     delay_ms: int
 
 
-@dataclass(frozen=True, slots=True)
 class HintCancelled(Notice):
     """The leader is alive after all; the hint no longer counts."""
 
@@ -287,7 +278,6 @@ class HintCancelled(Notice):
     term: int
 
 
-@dataclass(frozen=True, slots=True)
 class QuorumLost(Notice):
     """A leader heard no quorum for the longest election timeout (CheckQuorum, thesis §6.2)."""
 
@@ -296,7 +286,6 @@ class QuorumLost(Notice):
     heard: tuple[MemberId, ...]
 
 
-@dataclass(frozen=True, slots=True)
 class TransferStarted(Notice):
     """This leader transfers leadership to `target`, and accepts no proposals (thesis §3.10)."""
 
@@ -305,7 +294,6 @@ class TransferStarted(Notice):
     term: int
 
 
-@dataclass(frozen=True, slots=True)
 class TransferSent(Notice):
     """The target has the whole log and was told to run for election now."""
 
@@ -314,7 +302,6 @@ class TransferSent(Notice):
     elapsed_ms: int
 
 
-@dataclass(frozen=True, slots=True)
 class TransferEnded(Notice):
     """A transfer ended: done, timeout, target_gone or leadership_lost."""
 
@@ -324,7 +311,6 @@ class TransferEnded(Notice):
     elapsed_ms: int
 
 
-@dataclass(frozen=True, slots=True)
 class LeaseDropped(Notice):
     """A leader's process stalled; rounds that it sent before give it no lease any more."""
 
@@ -333,7 +319,6 @@ class LeaseDropped(Notice):
     late_ms: int
 
 
-@dataclass(frozen=True, slots=True)
 class ReadRetried(Notice):
     """A request for a read index failed or got no answer; the reads ask again."""
 
@@ -341,7 +326,6 @@ class ReadRetried(Notice):
     reason: str
 
 
-@dataclass(frozen=True, slots=True)
 class GraceGranted(Notice):
     """A deadline was due right after a stall and was postponed once."""
 

@@ -13,6 +13,7 @@ keeps in a file.
 from __future__ import annotations
 
 import argparse
+import gc
 import os
 import sys
 import traceback
@@ -71,10 +72,13 @@ def check_system(platform: str, release: str) -> None:
 
 
 def _run(directory: Path, ready_fd: int | None) -> int:
+    gc.disable()  # imports make no garbage worth a search, now or later
     from zraft.node.process import NodeProcess
     from zraft.node.process_files import ReadyPipe
     from zraft.node.setup import read_plan
 
+    gc.freeze()
+    gc.enable()
     ready_pipe = ReadyPipe(ready_fd)
     node = NodeProcess(read_plan(directory), directory, ready_pipe)
     try:
