@@ -34,6 +34,7 @@ BANNED_MODULES = frozenset(
 
 BANNED_BUT_HERE = {
     ("zraft/client/sync/client.py", "threading"): "get_ident, to refuse calls of another thread",
+    ("zraft/client/aio/client.py", "threading"): "the same",
     ("zraft/client/sync/background.py", "threading"): "nothing else renews a lease between calls",
     ("zraft/client/sync/leases.py", "threading"): "the event that says that a lease is lost",
     ("zraft/client/sync/places.py", "threading"): "the same",

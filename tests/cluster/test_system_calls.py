@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import signal
 import subprocess
+import sys
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -25,6 +26,35 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("strace")
 WRITES = 50
 LEADER_CALLS = 80  # per write, in the thread of the loop
 FOLLOWER_CALLS = 45
+
+AT_ONCE = 2_000
+TOGETHER = {
+    "blocking": """
+with zraft.Client(endpoints=endpoint, timeout=60) as client:
+    for _ in rounds():
+        for _ in range(count):
+            client.submit(body, Consistency.WRITE)
+        while client.outstanding:
+            assert all(finished.outcome.code == Code.OK for finished in client.wait())
+""",
+    "asyncio": """
+async def main():
+    async with zraft.AsyncClient(endpoints=endpoint, timeout=60) as client:
+        for _ in rounds():
+            await asyncio.gather(*(client.call(body, Consistency.WRITE) for _ in range(count)))
+asyncio.run(main())
+""",
+}
+PRELUDE = """
+import asyncio, sys, zraft
+from zraft.api import Code, Consistency
+from zraft.machine.kv_codec import encode_put
+endpoint, count, body = sys.argv[1], int(sys.argv[2]), encode_put(b"key", b"value")
+def rounds():
+    for _ in sys.stdin:
+        yield
+        print("done", flush=True)
+"""
 
 
 @contextmanager
@@ -69,3 +99,26 @@ def test_a_write_costs_a_bounded_number_of_system_calls(tmp_path: Path) -> None:
     assert WRITES <= leader["fdatasync"] < 1.5 * WRITES
     assert leader.total() <= LEADER_CALLS * WRITES, leader
     assert follower.total() <= FOLLOWER_CALLS * WRITES, follower
+
+
+@pytest.mark.parametrize("shell", TOGETHER)
+def test_a_client_makes_no_system_call_per_request(
+    one: BareNodes, shell: str, tmp_path: Path
+) -> None:
+    """It pays for frames, which requests share."""
+    endpoint = f"ipc://{one.sockets}/n1.client"
+    command = [sys.executable, "-c", PRELUDE + TOGETHER[shell], endpoint, str(AT_ONCE)]
+    with subprocess.Popen(
+        command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0
+    ) as client:
+
+        def write_all() -> None:
+            assert client.stdin is not None
+            assert client.stdout is not None
+            client.stdin.write(b"go\n")
+            assert client.stdout.readline() == b"done\n"
+
+        write_all()  # connects
+        with counted(client.pid, tmp_path) as calls:
+            write_all()
+    assert 0 < calls.total() < AT_ONCE, calls

@@ -262,3 +262,14 @@ def test_both_clients_have_the_same_calls() -> None:
         if inspect.isfunction(blocking):
             generated = unasync(str(inspect.signature(aio))).replace("threading.", "")
             assert str(inspect.signature(blocking)) == generated, name
+
+
+def test_the_loop_of_another_thread_is_refused_while_its_own_runs() -> None:
+    """That the client's loop is running does not make it the caller's."""
+
+    async def use() -> None:
+        async with Bench().client as client:
+            with pytest.raises(ControlError, match="another event loop"):
+                await asyncio.to_thread(asyncio.run, client.call(b"w", WRITE, timeout=1))
+
+    asyncio.run(use())

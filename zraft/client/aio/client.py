@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from threading import get_ident
 from types import TracebackType
 
 import zmq
@@ -60,6 +61,7 @@ class AsyncClient(AsyncRequests):
         self._waiting: dict[int, asyncio.Future[Finished]] = {}
         self._subscribed: set[int] = set()
         self._loop: asyncio.AbstractEventLoop | None = None
+        self._thread = 0  # in which that loop was last seen to run
         self._process = Process.current
         self._next_pump: asyncio.Handle | None = None  # in this turn of the loop
         self._alarm: asyncio.TimerHandle | None = None  # at the core's next deadline
@@ -218,7 +220,9 @@ class AsyncClient(AsyncRequests):
     def _running_loop(self) -> asyncio.AbstractEventLoop:
         if self._closed:
             raise ControlError("this client is closed", try_="make a new zraft.AsyncClient")
-        loop = asyncio.get_running_loop()
+        loop, thread = self._loop, get_ident()
+        if loop is None or thread != self._thread or not loop.is_running():
+            loop = asyncio.get_running_loop()  # a system call, before Python 3.12
         if self._loop is None:
             self._loop = loop
         if self._loop is not loop or self._process is not Process.current:
@@ -227,6 +231,7 @@ class AsyncClient(AsyncRequests):
                 why="its sockets cannot be shared between loops, nor used after a fork",
                 try_="make one zraft.AsyncClient per event loop",
             )
+        self._thread = thread
         return loop
 
     # The loop
