@@ -160,6 +160,8 @@ def test_a_watch_ends_at_once_and_says_why(three: BareNodes) -> None:
         for value in range(10):
             revision = (await client.kv.put("x", str(value))).revision
         await client.kv.compact(revision - 1)
+        for name in three.names:  # one that has not applied that yet would still serve the watch
+            await client.kv.get("x", at=name)
         with pytest.raises(Compacted) as late:
             await listen(from_revision=2)
         assert late.value.oldest == revision - 1
