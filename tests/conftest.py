@@ -48,20 +48,27 @@ def pytest_configure(config: pytest.Config) -> None:
     )
 
 
+def pytest_xdist_auto_num_workers() -> int:
+    """Run two workers more than there are cores: tests of processes often wait."""
+    return len(os.sched_getaffinity(0)) + 2
+
+
 def pytest_runtest_setup(item: pytest.Item) -> None:
     """Look whether the machine has what the marker `needs` names."""
     skip_or_fail(name for marker in item.iter_markers("needs") for name in marker.args)
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Begin with the searches: they take longest, and other tests run beside them."""
-    items.sort(key=lambda item: item.get_closest_marker("search") is None)
+    """Begin with the files that take longest, so that all workers finish at about the same time."""
+    longest = {item.path for item in items if item.get_closest_marker("thorough")}
+    items.sort(key=lambda item: item.path not in longest)
 
 
 def pytest_collection_finish() -> None:
     """Spare the garbage collector thousands of tests and their modules, which all stay."""
     gc.collect()
     gc.freeze()
+    gc.set_threshold(20_000)  # syntax trees and histories are large, and no garbage
 
 
 def processes_left() -> list[int]:

@@ -73,6 +73,7 @@ def test_put_prints_a_document_and_leaves_nothing(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+@pytest.mark.thorough
 def test_an_interrupted_run_leaves_nothing(number: signal.Signals, tmp_path: Path) -> None:
     """In the middle of a load: every process ends, every file goes, the exit code says why."""
     with bench([*PUT, "--count", "1000", "--rounds", "1000"], tmp_path) as process:
@@ -88,6 +89,7 @@ def test_an_interrupted_run_leaves_nothing(number: signal.Signals, tmp_path: Pat
     wait_until("all ended", lambda: running_in(tmp_path) == [] or None, timeout_ms=5_000)
 
 
+@pytest.mark.thorough
 def test_no_process_outlives_a_killed_run(tmp_path: Path) -> None:
     """Kill -9 in the middle of a load: nodes, supervisor and whoever made the load end, too."""
     with bench([*PUT, "--count", "1000", "--rounds", "1000"], tmp_path) as process:
@@ -106,6 +108,7 @@ def test_no_process_outlives_a_killed_run(tmp_path: Path) -> None:
 
 
 @pytest.mark.timeout(300)
+@pytest.mark.thorough
 def test_a_bar_is_measured_by_the_commands_that_users_type(tmp_path: Path) -> None:
     """Bar 1 in full: five starts of a stopped cluster; the exit code is that of the verdict."""
     with bench(["bars", "--only", "1", "--json"], tmp_path) as process:
@@ -118,6 +121,7 @@ def test_a_bar_is_measured_by_the_commands_that_users_type(tmp_path: Path) -> No
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.thorough
 def test_many_writes_over_few_keys_keep_a_small_log(tmp_path: Path) -> None:
     """The short form of scripts/bounded: eight times what makes a snapshot goes through the log."""
     spec = bounded.Spec(

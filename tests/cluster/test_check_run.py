@@ -128,7 +128,7 @@ def check_one_at_a_time(history: list[Operation]) -> None:
         free_ns[op.process] = op.return_ns
 
 
-@pytest.mark.search
+@pytest.mark.thorough
 @pytest.mark.timeout(180)
 def test_a_short_soak_holds(place: Path) -> None:
     """Half a minute of what `scripts/soak` does for ten: all kinds at once, everything holds.
@@ -158,6 +158,7 @@ def test_a_run_in_which_nothing_happened_proves_nothing(place: Path) -> None:
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
+@pytest.mark.thorough
 def test_an_interrupt_leaves_nothing_behind(place: Path, number: signal.Signals) -> None:
     """Ctrl-C, a time limit or a closed terminal amid the faults: no process, no directory."""
     arguments, environ = command(place, "--nemesis", "pause", "--time", "60s", "--nodes", "3")

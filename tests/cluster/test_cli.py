@@ -249,6 +249,7 @@ def test_without_a_quorum_nothing_is_answered_and_the_reason_is_said(zraft: Shel
     assert zraft.json("node", "start", "down")["ok"] is True
 
 
+@pytest.mark.thorough
 def test_isolated_leader_disagrees_and_is_refused(zraft: Shell) -> None:
     """The effect is said in words; status shows both opinions; the old one never says ok."""
     old = zraft.json("cluster", "status")["leader"]

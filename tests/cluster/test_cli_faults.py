@@ -85,6 +85,7 @@ def test_a_partition_is_said_shown_listed_replaced_and_healed(zraft: Shell) -> N
     assert zraft.error("fault", "heal", second, expect=4)["code"] == "not_found"
 
 
+@pytest.mark.thorough
 def test_bad_links_take_targets_rates_and_messages(zraft: Shell) -> None:
     """Each verb echoes its id, its links by name and its numbers; one kind is healed at a time."""
     drop = zraft.json(
@@ -114,6 +115,7 @@ def test_bad_links_take_targets_rates_and_messages(zraft: Shell) -> None:
     assert "nothing to heal" in zraft.run("fault", "heal", "--all").stdout.decode()
 
 
+@pytest.mark.thorough
 def test_what_makes_no_sense_is_refused_and_breaks_nothing(zraft: Shell) -> None:
     """Exit 2, with what to try; no active faults afterwards."""
     for words in NONSENSE:

@@ -56,6 +56,7 @@ def test_running_paused_and_killed_nodes_tell_the_same_log(zraft: Shell) -> None
 
 
 @pytest.mark.local_paths
+@pytest.mark.thorough
 def test_a_log_that_is_being_written_is_seen_as_of_one_moment(zraft: Shell) -> None:
     """Looks at a busy leader never find damage, and the log never gets shorter."""
     writer = subprocess.Popen(

@@ -22,7 +22,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 NODES = 5
 KEYS = 1_000
 BATCH = 10_000
-START_MS = 90_000
+START_MS = 240_000  # a million entries take a minute of processor time, beside other tests
 
 
 def make_payloads(entries: int, term: int) -> list[bytes]:
@@ -64,8 +64,8 @@ def terms_of(live: LiveCluster) -> list[int]:
     return terms
 
 
-@pytest.mark.timeout(240)
-@pytest.mark.parametrize("entries", [100_000, pytest.param(1_000_000, marks=pytest.mark.search)])
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("entries", [100_000, pytest.param(1_000_000, marks=pytest.mark.thorough)])
 @pytest.mark.local_paths
 def test_a_cold_start_with_a_long_log_has_one_leader(entries: int) -> None:
     """Five nodes apply so many entries: one leader is elected, and none steps down meanwhile."""

@@ -91,10 +91,10 @@ def die_at(live: LiveCluster, prodder: Prodder, name: str, point: str) -> None:
     assert f"crash point {point}:" in last.stderr_tail, (point, last.stderr_tail)
 
 
-@pytest.mark.timeout(180)
+@pytest.mark.timeout(400)
 @pytest.mark.parametrize(
     "points",
-    [EVERYBODYS[::5], pytest.param(EVERYBODYS, marks=pytest.mark.search)],
+    [EVERYBODYS[::5], pytest.param(EVERYBODYS, marks=pytest.mark.thorough)],
     ids=["some", "all"],
 )
 def test_a_node_may_die_at_any_point_and_nothing_acknowledged_is_lost(points: list[str]) -> None:

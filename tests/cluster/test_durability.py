@@ -55,6 +55,17 @@ class Faults:
         # Between the look and the deed its state can change: then nothing was done.
         self.counts[action] += result.failure is None and result.changed
 
+    def were_enough(self, duration_s: int) -> bool:
+        """Return whether as much has happened as a run of this length promises."""
+        leaders = [node for _, node in elections_won(self._live.all_events("election.won"))]
+        changes = sum(old != new for old, new in pairwise(leaders))
+        sys.stderr.write(f"{dict(self.counts)}, {changes} leader changes\n")
+        return (
+            self.counts["kill"] >= duration_s * KILLS_PER_S
+            and self.counts["pause"] >= duration_s * PAUSES_PER_S
+            and changes >= int(duration_s * LEADER_CHANGES_PER_S)
+        )
+
     def broken(self) -> list[str]:
         """Return the nodes that do not run at the moment."""
         rows = self._live.cluster.table()
@@ -76,7 +87,7 @@ class Faults:
 
 
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize("duration_s", [8, pytest.param(60, marks=pytest.mark.search)])
+@pytest.mark.parametrize("duration_s", [8, pytest.param(60, marks=pytest.mark.thorough)])
 def test_no_acknowledged_write_is_lost(duration_s: int) -> None:
     """Kills, pauses and the death of all five at once lose nothing that was acknowledged."""
     seed = int(os.environ.get("ZRAFT_TEST_SEED") or secrets.randbits(32))
@@ -85,19 +96,21 @@ def test_no_acknowledged_write_is_lost(duration_s: int) -> None:
         faults = Faults(live, random.Random(seed))
         faults.rage(writers, most=NODES // 2, duration_ms=750 * duration_s)
         faults.rage(writers, most=NODES, duration_ms=250 * duration_s)
+        while not faults.were_enough(duration_s):  # a busy machine restarts nodes more slowly
+            faults.rage(writers, most=NODES // 2, duration_ms=1000)
         faults.wait_for_all()
         live.leader()
         writers.watch(500)
         for result in live.cluster.act("kill", live.names):
             assert result.failure is None, result.failure
-            faults.counts["kill"] += 1
         history = writers.stop()
         live.bring_up()
         statuses = live.converged(timeout_ms=60_000)
         check_states(statuses)
         check_writes(live, history)
         check_ends(live)
-        check_enough(live, history, faults, duration_s)
+        outcomes = Counter(write.outcome for write in history)
+        assert outcomes["ok"] >= duration_s * ACKNOWLEDGED_PER_S, outcomes
 
 
 def check_states(statuses: dict[str, NodeStatus]) -> None:
@@ -126,15 +139,3 @@ def check_ends(live: LiveCluster) -> None:
     assert odd == []
     rows = live.cluster.table().values()
     assert [row.last_exit for row in rows if row.last_exit and not row.last_exit.expected] == []
-
-
-def check_enough(live: LiveCluster, history: list[Write], faults: Faults, duration_s: int) -> None:
-    """A quiet run proves nothing."""
-    outcomes = Counter(write.outcome for write in history)
-    leaders = [node for _, node in elections_won(live.all_events("election.won"))]
-    changes = sum(1 for old, new in pairwise(leaders) if old != new)
-    sys.stderr.write(f"{dict(outcomes)}, {dict(faults.counts)}, {changes} leader changes\n")
-    assert outcomes["ok"] >= duration_s * ACKNOWLEDGED_PER_S
-    assert faults.counts["kill"] >= duration_s * KILLS_PER_S
-    assert faults.counts["pause"] >= duration_s * PAUSES_PER_S
-    assert changes >= int(duration_s * LEADER_CHANGES_PER_S)

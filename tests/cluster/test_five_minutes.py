@@ -60,7 +60,9 @@ class Shell:
         return facts
 
 
-@pytest.fixture(params=[False, True], ids=["text", "json"])
+@pytest.fixture(
+    params=[False, pytest.param(True, marks=pytest.mark.thorough)], ids=["text", "json"]
+)
 def shell(request: pytest.FixtureRequest) -> Iterator[Shell]:
     """A shell with a home of its own; what it started must be gone at the end."""
     root = Path(tempfile.mkdtemp(prefix="z5m"))

@@ -74,6 +74,7 @@ def test_nodes_outlive_a_supervisor_that_is_killed_or_replaced(host: Machine) ->
     assert end(service, signal.SIGTERM) == LEFT
 
 
+@pytest.mark.thorough
 def test_a_boot_starts_what_was_not_stopped_by_name(host: Machine) -> None:
     """`systemctl stop` ends all nodes of the host, and means none of them."""
     service = boot(host)
@@ -108,6 +109,7 @@ def test_sighup_reopens_all_logs(host: Machine) -> None:
     host.zraft("cluster", "down")
 
 
+@pytest.mark.thorough
 def test_down_and_up_from_another_host() -> None:
     """A supervisor that stays waits for the next `up`, from wherever it comes."""
     with machines(2) as (a, b):

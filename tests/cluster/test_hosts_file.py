@@ -59,6 +59,7 @@ def cluster_id(host: Machine) -> str:
     return next((line for line in lines if line.startswith("cluster_id")), "")
 
 
+@pytest.mark.thorough
 def test_a_cluster_has_one_birth(fleet: Fleet) -> None:
     """Whoever lost its disk is let in again, the first host included."""
     a, b, c = fleet.hosts

@@ -33,6 +33,7 @@ def voters(host: Machine) -> list[str]:
     return list(host.json("cluster", "status")["configuration"]["voters"])
 
 
+@pytest.mark.thorough
 def test_three_commands_make_a_cluster_of_three_hosts() -> None:
     """In less than ten seconds, with the words of the guide; it survives the loss of a host."""
     with machines(3) as (a, b, c):
@@ -70,6 +71,7 @@ def test_three_commands_make_a_cluster_of_three_hosts() -> None:
         assert c.zraft("kv", "get", "hello") == "world\n"
 
 
+@pytest.mark.thorough
 def test_a_join_that_is_killed_goes_on_with_the_same_command() -> None:
     """Whenever it ends, the log never gets two members for one host."""
     with machines(2) as (a, b):
@@ -112,6 +114,7 @@ def test_a_laptop_gets_a_key_and_loses_it() -> None:
         laptop.zraft("kv", "get", "hello", "-C", "prod", "--timeout", "2s", expect=6)
 
 
+@pytest.mark.thorough
 def test_a_cluster_of_one_machine_is_taken_along() -> None:
     """After a full stop it has an address, and everything that was written before."""
     with machines(2) as (a, b):

@@ -16,7 +16,7 @@ from zraft.lab.lesson import load, names
 from zraft.lab.real_world import RealWorld
 from zraft.lab.runner import Play
 
-pytestmark = [pytest.mark.cluster, pytest.mark.search, pytest.mark.slow]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.slow]
 
 DAY_NS = 86_400 * 10**9
 LESSONS = [name for name in names() if name != "figure-16"]  # that one crashes leaders for minutes

@@ -81,6 +81,7 @@ def test_next_one_gets_the_lock_of_a_holder_that_is_paused_or_killed(
                 assert lock.token > token
 
 
+@pytest.mark.thorough
 def test_lock_is_renewed_when_its_leader_is_killed_or_paused(three: BareNodes) -> None:
     """By both clients, wherever there is a leader next."""
     ttl = 15.0

@@ -53,6 +53,7 @@ def test_hosts_join_with_an_invitation_as_often_as_it_may_be_used() -> None:
                 hosts.wait_for_address(other, at=host)
 
 
+@pytest.mark.thorough
 def test_a_member_that_slept_through_joins_finds_a_leader_that_it_never_knew() -> None:
     """It knows neither the address nor the key of the new one; those it knows tell it."""
     with bare_hosts() as hosts:

@@ -10,6 +10,8 @@ from tests.cluster.bare_nodes import BareNodes, bare_nodes
 from tests.cluster.harness import wait_until
 from zraft.api import Accepted, ChangeMembers, ChangeSpec, Code, ControlFailure
 
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+
 
 @pytest.fixture(scope="module")
 def nodes() -> Iterator[BareNodes]:

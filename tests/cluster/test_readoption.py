@@ -149,6 +149,7 @@ def test_a_supervisor_that_stands_still_is_named_and_not_pushed_aside(
             os.kill(pid, signal.SIGCONT)
 
 
+@pytest.mark.thorough
 def test_up_can_be_repeated_after_a_kill_at_every_step_of_creation() -> None:
     """Kill -9 of the supervisor between any two durable steps: the next `up` completes the work.
 

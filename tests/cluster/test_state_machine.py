@@ -55,6 +55,7 @@ def zraft(place: Home, cwd: Path, *words: str, expect: int = 0) -> str:
     return (done.stderr if expect else done.stdout).decode()
 
 
+@pytest.mark.thorough
 def test_a_bank_keeps_its_money_through_kills_and_a_restart(tmp_path: Path) -> None:
     """Its class is found where `up` ran; it stays the cluster's; its absence is told in words."""
     module = tmp_path / "mybank.py"

@@ -110,6 +110,7 @@ def record(endpoint: str, keys: KeyPair, request: bytes) -> bytes:
     return recorded
 
 
+@pytest.mark.thorough
 def test_thousands_of_bad_connections_end_no_member_and_change_no_leader() -> None:
     """Forged, replayed, unencrypted and wrongly keyed ones, on all ports of a node."""
     with live_cluster(3, transport="tcp", settings=CALM) as live:

@@ -13,7 +13,7 @@ from zraft.api import Accepted, Campaign, ControlDone, StepDown
 from zraft.cluster.control import Settings
 from zraft.node.digests import INTERVAL
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.thorough]
 
 ROOT = Path(__file__).parents[2]
 MACHINE: Settings = {"machine": {"name": "tests.cluster.first_version:Kv", "directory": str(ROOT)}}

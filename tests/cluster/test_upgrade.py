@@ -17,7 +17,7 @@ from zraft._version import __version__
 from zraft.cluster.control import Cluster
 from zraft.machine.levels import NEWEST
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.thorough]
 
 COMMAND = "import sys; from zraft.cli.main import main; sys.exit(main())"
 

@@ -76,6 +76,7 @@ def test_a_fault_is_in_force_on_all_hosts_until_it_is_healed(hosts: list[Machine
         leader(cluster)
 
 
+@pytest.mark.thorough
 def test_a_fault_ends_with_its_owner_on_another_host(hosts: list[Machine]) -> None:
     """As long as the program lives it stays, however busy it is; two seconds later it is over."""
     with seen_from(hosts[2]) as cluster:
@@ -122,6 +123,7 @@ def test_nodes_of_a_silent_supervisor_are_not_known(hosts: list[Machine]) -> Non
         leader(cluster)
 
 
+@pytest.mark.thorough
 def test_everything_stops_and_starts_from_one_host(hosts: list[Machine]) -> None:
     """`down` ends the supervisors, too; then each host needs one to begin."""
     with seen_from(hosts[0]) as cluster:

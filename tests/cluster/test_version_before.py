@@ -24,6 +24,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 OLD = "n2"
 LEVELS = {"0.1.0": 1, "0.2.0": 2, "0.3.0": 3, "0.4.0": 4}
+*OLDER, LAST = LEVELS
 INCR_LEVEL = 2
 OPERATIONS = 5_000
 BATCH = 100
@@ -82,7 +83,9 @@ def test_every_version_before_is_tried() -> None:
     assert {*versions_before()} == {*LEVELS}
 
 
-@pytest.mark.parametrize("version", LEVELS)
+@pytest.mark.parametrize(
+    "version", [*(pytest.param(one, marks=pytest.mark.thorough) for one in OLDER), LAST]
+)
 def test_two_versions_share_a_log_until_the_upgrade(version: str, tmp_path: Path) -> None:
     """Each node leads once; refusals and ended sessions give equal states; then the level rises."""
     program, old_level = version_before(version, tmp_path), LEVELS[version]

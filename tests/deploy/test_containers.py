@@ -17,7 +17,12 @@ from tests.cluster.harness import wait_until
 from tests.hosts.network import PROGRAM, Host, hosts
 from zraft.addresses import read_known
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("namespaces")]
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.slow,
+    pytest.mark.needs("namespaces"),
+    pytest.mark.thorough,
+]
 
 STATEFUL_SET = Path(__file__).parents[2] / "configs" / "deploy" / "kubernetes" / "statefulset.yaml"
 

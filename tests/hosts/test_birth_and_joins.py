@@ -12,7 +12,12 @@ from tests.hosts.clusters import AT_LENGTH, HostCluster
 from tests.hosts.network import PROGRAM, hosts
 from zraft import clock
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("namespaces")]
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.slow,
+    pytest.mark.needs("namespaces"),
+    pytest.mark.thorough,
+]
 
 JOINS_MS = 3_000
 PRINTED = (

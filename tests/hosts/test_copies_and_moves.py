@@ -14,7 +14,12 @@ from tests.hosts.network import Host, hosts
 from zraft import clock
 from zraft.errors import EXIT_LOCKED
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("namespaces")]
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.slow,
+    pytest.mark.needs("namespaces"),
+    pytest.mark.thorough,
+]
 
 
 @pytest.fixture(scope="module")

@@ -11,7 +11,12 @@ from tests.hosts.clusters import AT_LENGTH, HostCluster, host_cluster
 from tests.hosts.counting import Seen, counting, stale
 from zraft import clock
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("namespaces")]
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.slow,
+    pytest.mark.needs("namespaces"),
+    pytest.mark.thorough,
+]
 
 TWO_TIMEOUTS_MS = 600
 LONG_LEASES = {

@@ -24,7 +24,12 @@ from zraft.testing.judge.history import Operation, read_history
 from zraft.testing.judge.linearizability import check_history
 from zraft.testing.live.load import LoadSpec
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("namespaces")]
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.slow,
+    pytest.mark.needs("namespaces"),
+    pytest.mark.thorough,
+]
 
 LASTS_MS = 600_000 if AT_LENGTH else 0
 HARM_MS = (300, 2_000)

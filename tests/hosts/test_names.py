@@ -80,6 +80,7 @@ def test_a_host_is_found_when_its_name_leads_elsewhere(three: HostCluster) -> No
     assert took_ms < (10_000 if AT_LENGTH else 60_000)
 
 
+@pytest.mark.thorough
 def test_a_silent_name_server_stops_nothing(three: HostCluster) -> None:
     """Nor does the end of the helper that asks it."""
     three.whole()
@@ -99,6 +100,7 @@ def test_a_silent_name_server_stops_nothing(three: HostCluster) -> None:
     host.zraft("cluster up -C other --host nowhere.test", exits=Unavailable.exit_code)
 
 
+@pytest.mark.thorough
 def test_all_hosts_find_each_other_at_new_addresses() -> None:
     """As after a power failure of a data centre, while the name server does not answer at first.
 

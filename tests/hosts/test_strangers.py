@@ -13,7 +13,12 @@ from tests.hosts.counting import counting
 from tests.hosts.network import Host, hosts
 from zraft import clock
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("namespaces")]
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.slow,
+    pytest.mark.needs("namespaces"),
+    pytest.mark.thorough,
+]
 
 STRANGERS = Path(__file__).with_name("strangers.py")
 

@@ -70,6 +70,7 @@ def live_page(page: Page, place: Path) -> Iterator[IO[str]]:
             os.killpg(host.pid, signal.SIGKILL)
 
 
+@pytest.mark.thorough
 def test_a_file_and_a_live_page_show_the_same(page: Page, tmp_path: Path) -> None:
     """From turn to turn, nodes, logs, sentences and causes are equal."""
     seen: list[list[str]] = []
@@ -91,6 +92,7 @@ def test_a_file_and_a_live_page_show_the_same(page: Page, tmp_path: Path) -> Non
     assert seen[0] == seen[1]
 
 
+@pytest.mark.thorough
 def test_everything_is_in_reach_of_the_keyboard(page: Page, tmp_path: Path) -> None:
     """A node, what can be done with it, the causes, the time: Tab gets there, Space acts."""
     with live_page(page, tmp_path) as wishes:
@@ -111,6 +113,7 @@ def test_everything_is_in_reach_of_the_keyboard(page: Page, tmp_path: Path) -> N
         assert page.evaluate(FOCUS).startswith("n2: ")
 
 
+@pytest.mark.thorough
 def test_a_screen_reader_hears_the_story_in_order(page: Page, tmp_path: Path) -> None:
     """At most one sentence in two seconds, and who leads is not left out."""
     open_file(page, tmp_path, "?view=text#t=0")

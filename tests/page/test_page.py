@@ -21,7 +21,6 @@ from zraft.web.export import PAGE, one_file
 from zraft.web.sieve import kind_of
 
 HERE = Path(__file__).parent
-SEEDS = 200
 
 
 def node(*words: str | Path) -> str:
@@ -37,21 +36,27 @@ def test_the_page_without_a_browser() -> None:
     assert "# fail 0" in node("--test", "--test-reporter=tap", HERE)
 
 
+@pytest.fixture(scope="module", params=[20, pytest.param(200, marks=pytest.mark.thorough)])
+def seeds(request: pytest.FixtureRequest) -> int:
+    """Return how many random runs there are."""
+    return int(request.param)
+
+
 @pytest.fixture(scope="module")
-def runs(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def runs(seeds: int, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a file of random runs, one a line."""
     path = tmp_path_factory.mktemp("page") / "runs.jsonl"
     with path.open("w") as file:
-        for seed in range(SEEDS):
+        for seed in range(seeds):
             file.write(json.dumps(run(seed)) + "\n")
     return path
 
 
 @pytest.mark.needs("node")
 @pytest.mark.slow
-def test_the_picture_cannot_lie(runs: Path) -> None:
+def test_the_picture_cannot_lie(runs: Path, seeds: int) -> None:
     """After each step of random runs, the page says of every member what the member is."""
-    assert node(HERE / "truth.mjs", runs) == f"{SEEDS} runs\n"
+    assert node(HERE / "truth.mjs", runs) == f"{seeds} runs\n"
 
 
 def without_messages(run: dict[str, Any]) -> dict[str, Any]:
@@ -73,13 +78,15 @@ def without_messages(run: dict[str, Any]) -> dict[str, Any]:
 
 @pytest.mark.needs("node")
 @pytest.mark.slow
-def test_the_picture_cannot_lie_when_messages_are_left_out(runs: Path, tmp_path: Path) -> None:
+def test_the_picture_cannot_lie_when_messages_are_left_out(
+    runs: Path, seeds: int, tmp_path: Path
+) -> None:
     """The web process does so while nothing happens; here it is done at all times."""
     told = [without_messages(json.loads(line)) for line in runs.read_text().splitlines()]
     file = tmp_path / "told.jsonl"
     file.write_text("".join(json.dumps(run) + "\n" for run in told))
     assert file.stat().st_size < 0.8 * runs.stat().st_size
-    assert node(HERE / "truth.mjs", file) == f"{SEEDS} runs\n"
+    assert node(HERE / "truth.mjs", file) == f"{seeds} runs\n"
 
 
 @pytest.mark.needs("node")
@@ -100,10 +107,10 @@ def test_what_lessons_see_has_its_chinese(tmp_path: Path) -> None:
 
 @pytest.mark.needs("node")
 @pytest.mark.slow
-def test_every_leader_has_a_first_cause(runs: Path) -> None:
+def test_every_leader_has_a_first_cause(runs: Path, seeds: int) -> None:
     """The causes end at a timer, or at the death of the leader before: not of anybody else."""
     ends = json.loads(node(HERE / "causes.mjs", runs))
-    assert min(ends["timeout"], ends["process.exited"]) > SEEDS / 2
+    assert min(ends["timeout"], ends["process.exited"]) > seeds / 2
 
 
 @pytest.mark.needs("chromium")

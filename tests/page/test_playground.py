@@ -25,10 +25,10 @@ ELECTION_MS = 400
 """More than an election takes, and much less than the opening."""
 
 
-@pytest.fixture
-def url(tmp_path: Path) -> Iterator[str]:
+@pytest.fixture(scope="module")
+def url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     """Build the playground and serve it, not at the root of its host."""
-    root = tmp_path / "root"
+    root = tmp_path_factory.mktemp("root")
     site = root / "below" / "playground"
     subprocess.run([sys.executable, SCRIPTS / "playground_site.py", site], check=True)
     words = [sys.executable, "-c", SERVE, str(root)]
@@ -90,6 +90,7 @@ RUN_AGAIN = """(async () => {
 
 @pytest.mark.needs("chromium", "npm")
 @pytest.mark.slow
+@pytest.mark.thorough
 def test_the_core_in_the_browser_repeats_the_opening(url: str) -> None:
     """Another Python, the same events: so nothing jumps when it takes over."""
     with open_page() as page:
@@ -101,6 +102,7 @@ def test_the_core_in_the_browser_repeats_the_opening(url: str) -> None:
 
 @pytest.mark.needs("chromium", "npm")
 @pytest.mark.slow
+@pytest.mark.thorough
 def test_a_lesson_is_played_by_keyboard(url: str) -> None:
     """It waits for the reader, shows what happens, and leads to the next one."""
     with open_page() as page:
@@ -129,6 +131,7 @@ def test_a_lesson_is_played_by_keyboard(url: str) -> None:
 
 @pytest.mark.needs("chromium", "npm")
 @pytest.mark.slow
+@pytest.mark.thorough
 def test_every_lesson_comes_to_its_end(url: str) -> None:
     """For a reader who skips everything, in Chinese."""
     go_on = """(() => {

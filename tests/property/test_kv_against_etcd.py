@@ -38,7 +38,6 @@ from zraft.machine.kv_results import decode_changes_result, decode_range_result,
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("etcd")]
 
-OPERATIONS = 10_000
 TTL_MS = 3_600_000
 """No lease ends by itself here: moments of expiry are different on purpose."""
 
@@ -131,12 +130,13 @@ def step(draws: Draws, store: Store, server: Etcd) -> tuple[str, object, object]
     return f"{path} {body}", ours, either(lambda: bool(server.call(path, body)))
 
 
-def test_etcd_gives_the_same_answers() -> None:
-    """Ten thousand random operations; after each, both are at the same revision, and say how."""
+@pytest.mark.parametrize("operations", [1_000, pytest.param(10_000, marks=pytest.mark.thorough)])
+def test_etcd_gives_the_same_answers(operations: int) -> None:
+    """Random operations; after each, both are at the same revision, and say how."""
     draws, store, seen = Draws(7), Store(), Counter[str]()
     position, told = WatchPosition(b"", 2), 1
     with etcd() as server, closing(server.watch()) as watch:
-        for number in range(OPERATIONS):
+        for number in range(operations):
             what, ours, theirs = step(draws, store, server)
             assert ours == theirs, f"operation {number}: {what}"
             if store.kv.revision > told:
@@ -146,5 +146,5 @@ def test_etcd_gives_the_same_answers() -> None:
             seen["refused" if ours == "refused" else what.partition("(")[0]] += 1
         everything = Range(b"", b"")
         assert store.range(everything) == server.range(everything, 0)
-    assert seen["Txn"] > OPERATIONS / 2, seen
-    assert seen["Range"] > OPERATIONS / 20, seen
+    assert seen["Txn"] > operations / 2, seen
+    assert seen["Range"] > operations / 20, seen

@@ -49,7 +49,9 @@ class Listener:
         )
 
 
-@pytest.mark.parametrize("seed", range(15))
+@pytest.mark.parametrize(
+    "seed", [*range(3), *(pytest.param(seed, marks=pytest.mark.thorough) for seed in range(3, 15))]
+)
 def test_every_listener_hears_the_same(seed: int) -> None:
     """What each heard of its keys is what the store says in the end, from its first revision on."""
     draws = random.Random(seed)

@@ -20,13 +20,16 @@ def run_seeds(seeds: range) -> Totals:
 
 
 @pytest.mark.slow
-def test_ten_seeds_hold() -> None:
+@pytest.mark.parametrize(
+    "seeds", [range(200, 203), pytest.param(range(203, 210), marks=pytest.mark.thorough)], ids=str
+)
+def test_a_few_seeds_hold(seeds: range) -> None:
     """The quick form of the search below, with other seeds."""
-    assert run_seeds(range(200, 210)).operations > 0
+    assert run_seeds(seeds).operations > 0
 
 
 @pytest.mark.slow
-@pytest.mark.search
+@pytest.mark.thorough
 @pytest.mark.timeout(1200)
 def test_sixty_seeds_hold_and_reach_every_situation() -> None:
     """No seed breaks an invariant, and together they prove that they tested something."""

@@ -98,6 +98,7 @@ def outcomes(progress: Path) -> dict[int, dict[str, Any]]:
 
 
 @pytest.mark.slow
+@pytest.mark.thorough
 def test_a_lost_worker_costs_no_seed(dask: Dask, tmp_path: Path) -> None:
     """Another worker runs what the lost one had, and the report is that of one machine."""
     lost, _ = dask.start_worker(), dask.start_worker()

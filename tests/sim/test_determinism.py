@@ -7,6 +7,8 @@ import os
 import subprocess
 import sys
 
+import pytest
+
 from zraft.testing.sim.runner import run_seed
 
 TIME_S = 4.0
@@ -27,6 +29,7 @@ def hashes_elsewhere(seeds: tuple[int, ...], hash_seed: str) -> dict[int, str]:
     return {document["seed"]: document["trace_hash"] for document in documents}
 
 
+@pytest.mark.thorough
 def test_the_same_seed_twice_is_the_same_run() -> None:
     """Nothing is left over from one run that the next could see."""
     first = [run_seed(seed, time_s=TIME_S) for seed in SEEDS]
@@ -35,6 +38,7 @@ def test_the_same_seed_twice_is_the_same_run() -> None:
     assert [o.events for o in first] == [o.events for o in reversed(second)]
 
 
+@pytest.mark.thorough
 def test_other_processes_and_hash_seeds_give_the_same_run() -> None:
     """Neither the order of sets nor that of earlier runs decides anything."""
     here = {seed: run_seed(seed, time_s=TIME_S).trace_hash for seed in SEEDS}

@@ -136,6 +136,7 @@ def test_a_cut_wire_carries_the_other_direction_until_the_window_is_full() -> No
     assert all(link.carries for link in links)
 
 
+@pytest.mark.thorough
 def test_what_a_kernel_kept_arrives_after_a_short_cut() -> None:
     """It is old then, and comes at once; that must not confuse anybody."""
     world = make_world((0, 1, 2))
@@ -207,6 +208,7 @@ def sleep_through_changes(world: World) -> None:
 
 
 @pytest.mark.parametrize("happens", [renumber, sleep_through_changes])
+@pytest.mark.thorough
 def test_members_that_cannot_be_reached_are_found(happens: Callable[[World], None]) -> None:
     """They say where they are, and learn who there is; without that, nobody finds them."""
     hosts = (0, 1, 2, 3, 4)

@@ -145,7 +145,7 @@ def first_violation(bug: str) -> str | None:
 @pytest.mark.parametrize(
     "bug",
     [
-        pytest.param(bug, marks=[] if bug == QUICK else pytest.mark.search)
+        pytest.param(bug, marks=[] if bug == QUICK else pytest.mark.thorough)
         for bug in ZOO
         if bug not in RARE and bug not in STORE
     ],

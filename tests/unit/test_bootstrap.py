@@ -123,6 +123,7 @@ def test_environment_that_cannot_be_made_is_explained(checkout: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.thorough
 def test_packages_that_cannot_be_installed_are_explained(checkout: Path) -> None:
     """When pip fails the error shows pip's last words, and the next start tries again."""
     (checkout / "pyproject.toml").write_text("this is [no TOML")

@@ -214,6 +214,7 @@ def look(path: Path, data: bytes, *, is_last: bool) -> Segment | tuple[str, int]
 
 
 @pytest.mark.slow
+@pytest.mark.thorough
 def test_every_flipped_bit_is_refused_where_it_is() -> None:
     """One flipped bit in any batch of any segment: CorruptLogError with its file and offset.
 
