@@ -19,8 +19,10 @@ from pathlib import Path
 
 import msgspec
 
+from zraft import clock
 from zraft._version import __version__
 from zraft.cluster.ask import failure_of
+from zraft.cluster.launch import START_TIMEOUT_MS, make_room
 from zraft.cluster.record import supervisor_dir
 from zraft.cluster.refusals import check_platform
 from zraft.errors import (
@@ -120,13 +122,19 @@ def take_place(arguments: argparse.Namespace) -> tuple[Place, int | None]:
 
     The descriptor is None when another supervisor holds the lock. When one deletes the cluster in
     this very moment (`down --purge`), the place is made anew.
+
+    With `--stay`, the other one has to retire: a command may have started it a moment ago.
     """
+    deadline_ms = clock.now_ms() + START_TIMEOUT_MS
     while True:
         place = make_place(arguments.dir, data=arguments.data, ephemeral=arguments.ephemeral)
         try:
-            return place, take_lock(supervisor_dir(place.directory) / LOCK_FILE)
+            lock_fd = take_lock(supervisor_dir(place.directory) / LOCK_FILE)
         except FileNotFoundError:
             continue
+        if lock_fd is not None or not arguments.stay or clock.now_ms() >= deadline_ms:
+            return place, lock_fd
+        make_room(arguments.dir, deadline_ms)
 
 
 def take_lock(path: Path) -> int | None:

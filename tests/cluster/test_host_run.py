@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import signal
 import subprocess
+import sys
 from collections.abc import Iterator
 
 import pytest
@@ -35,7 +36,11 @@ def cluster(host: Machine) -> Cluster:
 
 def boot(host: Machine) -> subprocess.Popen[bytes]:
     """Begin what a boot begins; return once it is the supervisor."""
-    service = host.start("host", "run")
+    return serving(host, host.start("host", "run"))
+
+
+def serving(host: Machine, service: subprocess.Popen[bytes]) -> subprocess.Popen[bytes]:
+    """Return a process once it is the supervisor."""
 
     def serves() -> bool | None:
         hello = cluster(host).supervisor()
@@ -130,3 +135,19 @@ def test_down_and_up_from_another_host() -> None:
         assert [end(service, signal.SIGTERM) for service in services] == [LEFT, LEFT]
         a.zraft("cluster", "down", "--here")
         b.zraft("cluster", "down", "--here")
+
+
+def test_a_supervisor_that_a_command_started_meanwhile_retires_too(host: Machine) -> None:
+    """`host run` has made room, and finds the lock taken again when it becomes the supervisor."""
+    pid = with_leader(host)
+    words = [
+        sys.executable,
+        "-m",
+        "zraft_supervisor",
+        "--dir",
+        str(cluster(host).directory),
+        "--stay",
+    ]
+    service = serving(host, subprocess.Popen(words, env=host.environ))
+    assert with_leader(host) == pid
+    assert end(service, signal.SIGTERM) == LEFT

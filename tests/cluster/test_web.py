@@ -290,8 +290,13 @@ def test_a_host_that_stays_answers_while_its_node_is_down() -> None:
         place.up(1, http=address)
         words = [str(Path(sys.executable).with_name("zraft")), "host", "run", "-C", NAME]
         with subprocess.Popen(words, env=place.environ, start_new_session=True) as supervisor:
+
+            def has_taken_over() -> bool | None:
+                hello = place.cluster().supervisor()
+                return (hello is not None and hello.pid == supervisor.pid) or None
+
             try:
-                wait_until("it serves", lambda: says(address), timeout_ms=20_000)
+                wait_until("it is the supervisor", has_taken_over, timeout_ms=20_000)
                 place.cluster().act("stop", ["n1"])
 
                 def is_alive_and_not_ready() -> bool | None:

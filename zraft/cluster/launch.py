@@ -128,11 +128,7 @@ def become_supervisor(
     Raises:
         SupervisorError: the other supervisor does not make room (exit 75).
     """
-    directory = Path(os.path.realpath(link))
-    with ControlSockets(directory) as sockets:
-        found = greet(sockets, directory)
-        if found is not None:
-            _retire(sockets, found, clock.now_ms() + START_TIMEOUT_MS)
+    make_room(link, clock.now_ms() + START_TIMEOUT_MS)
     words = [
         sys.executable,
         "-P",
@@ -147,6 +143,23 @@ def become_supervisor(
     words += ["--foreground"] if os.getpid() == 1 else []
     os.chdir("/")
     os.execve(words[0], words, child_environment(environ))
+
+
+def make_room(link: Path, deadline_ms: int) -> None:
+    """Have the supervisor of a cluster retire, if there is one. Its nodes go on.
+
+    Raises:
+        SupervisorError: it does not answer, or does not retire (exit 75).
+    """
+    directory = Path(os.path.realpath(link))
+    with ControlSockets(directory) as sockets:
+        while (holder := find_supervisor(directory)) is not None:
+            if (found := greet(sockets, directory)) is not None:
+                _retire(sockets, found, deadline_ms)
+            elif clock.now_ms() >= deadline_ms:
+                raise _does_not_answer(Wish(link), holder.pid)
+            else:
+                clock.pause(_LOOK_MS)  # it is still starting
 
 
 def wait_for_end(pid: int, timeout_ms: int) -> bool:
