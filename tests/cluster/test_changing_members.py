@@ -128,6 +128,7 @@ def session_on(live: LiveCluster) -> Iterator[subprocess.Popen[bytes]]:
         popen.communicate()
 
 
+@pytest.mark.thorough
 def test_a_rolling_restart_under_load_loses_nothing() -> None:
     """One after the other, the leader last and only after it handed over; no session sees it."""
     with live_cluster(3) as live, writers_on(live) as writers, session_on(live) as session:

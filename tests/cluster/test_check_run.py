@@ -146,6 +146,7 @@ def test_a_short_soak_holds(place: Path) -> None:
     assert sum(count > 0 for count in document["faults"].values()) >= 4, told
 
 
+@pytest.mark.thorough
 def test_a_run_in_which_nothing_happened_proves_nothing(place: Path) -> None:
     """Of three kinds of faults at most one fits into the time: exit 9, and it says why."""
     arguments, environ = command(

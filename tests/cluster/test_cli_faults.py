@@ -124,6 +124,7 @@ def test_what_makes_no_sense_is_refused_and_breaks_nothing(zraft: Shell) -> None
     assert zraft.json("fault", "list")["faults"] == []
 
 
+@pytest.mark.thorough
 def test_crash_points_are_listed_and_kill(zraft: Shell) -> None:
     """The armed node dies there, and the supervisor starts it again."""
     document = zraft.json("fault", "crash-at", "--list")

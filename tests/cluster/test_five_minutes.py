@@ -19,7 +19,7 @@ import pytest
 from zraft import procfs
 from zraft.storage.directory import lock_holder
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.thorough]
 
 NODES = [f"n{i}" for i in range(1, 6)]
 
@@ -60,9 +60,7 @@ class Shell:
         return facts
 
 
-@pytest.fixture(
-    params=[False, pytest.param(True, marks=pytest.mark.thorough)], ids=["text", "json"]
-)
+@pytest.fixture(params=[False, True], ids=["text", "json"])
 def shell(request: pytest.FixtureRequest) -> Iterator[Shell]:
     """A shell with a home of its own; what it started must be gone at the end."""
     root = Path(tempfile.mkdtemp(prefix="z5m"))

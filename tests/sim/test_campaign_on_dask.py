@@ -116,6 +116,7 @@ def test_a_lost_worker_costs_no_seed(dask: Dask, tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.thorough
 def test_workers_need_the_same_zraft(dask: Dask, tmp_path: Path) -> None:
     """Refused: another source under the same version, and none at all. The worker goes on."""
     copy = tmp_path / "zraft"

@@ -89,8 +89,8 @@ leader that has a lease: `test_hosts.py` makes it do so. The third breaks no pro
 watchers of a quiet cluster wait.
 """
 
-QUICK = "quorum-off-by-one"
-"""Found in the first second of its seed."""
+QUICK = {"quorum-off-by-one", "watch-repeats-a-revision"}
+"""Found soon: one by the invariants, one by the judge of the store."""
 
 FOUND_BY = {
     "vote-before-sync": 5,
@@ -145,7 +145,7 @@ def first_violation(bug: str) -> str | None:
 @pytest.mark.parametrize(
     "bug",
     [
-        pytest.param(bug, marks=[] if bug == QUICK else pytest.mark.thorough)
+        pytest.param(bug, marks=[] if bug in QUICK else pytest.mark.thorough)
         for bug in ZOO
         if bug not in RARE and bug not in STORE
     ],
@@ -269,7 +269,9 @@ def violations_of_the_store(seed: int) -> str:
 violations_without_a_bug = cache(violations_of_the_store)
 
 
-@pytest.mark.parametrize("bug", STORE)
+@pytest.mark.parametrize(
+    "bug", [pytest.param(bug, marks=[] if bug in QUICK else pytest.mark.thorough) for bug in STORE]
+)
 def test_the_judge_of_the_store_finds_the_planted_bug(bug: str) -> None:
     """It names the rule that the bug breaks, in a world that is sound without it."""
     rule = re.compile(f"the store:.* ({STORE[bug]}), revision")

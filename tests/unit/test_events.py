@@ -36,8 +36,9 @@ class Emission(NamedTuple):
 
 def emissions(path: Path) -> Iterator[Emission]:
     """Yield every call of an emitter and every class that names its event."""
+    file = path.relative_to(ROOT)
     for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))):
-        place = f"{path.relative_to(ROOT)}:{getattr(node, 'lineno', 0)}"
+        place = f"{file}:{getattr(node, 'lineno', 0)}"
         if isinstance(node, ast.Call) and called_name(node) in EMITTERS and node.args:
             names = [keyword.arg for keyword in node.keywords]
             fields = None if None in names else frozenset(name for name in names if name)

@@ -76,6 +76,7 @@ def act(
 
 
 @pytest.mark.slow
+@pytest.mark.thorough
 def test_a_hundred_thousand_operations_are_judged_in_seconds() -> None:
     """All six operations, unknown outcomes among them: read, judged, right, and nothing open."""
     lines = [encode_operation(op) for op in big_history(1)]
@@ -88,6 +89,7 @@ def test_a_hundred_thousand_operations_are_judged_in_seconds() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.thorough
 def test_one_wrong_answer_among_a_hundred_thousand_is_found() -> None:
     """A single stale read of one key is found, and it is the one that is named."""
     history = big_history(2)
