@@ -158,10 +158,14 @@ def test_a_run_in_which_nothing_happened_proves_nothing(place: Path) -> None:
     assert "proves too little ?  only 0 of " in done.stdout
 
 
-@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGKILL])
 @pytest.mark.thorough
 def test_an_interrupt_leaves_nothing_behind(place: Path, number: signal.Signals) -> None:
-    """Ctrl-C, a time limit or a closed terminal amid the faults: no process, no directory."""
+    """Ctrl-C, a time limit or a closed terminal amid the faults: no process, no directory.
+
+    After kill -9 the processes end too, but nobody can delete the temporary directory.
+    """
+    is_killed = number is signal.SIGKILL
     arguments, environ = command(place, "--nemesis", "pause", "--time", "60s", "--nodes", "3")
     # Whoever runs the tests with nohup has them ignore SIGHUP, and every child with them.
     arguments = ["env", "--default-signal=HUP", *arguments]
@@ -177,13 +181,17 @@ def test_an_interrupt_leaves_nothing_behind(place: Path, number: signal.Signals)
             assert looker.poll(30_000), said
             said += os.read(process.stderr.fileno(), 65536)
         process.send_signal(number)
-        assert process.wait(30) == 128 + number
+        assert process.wait(30) == (-number if is_killed else 128 + number)
     finally:
         process.kill()
         process.wait()
         process.stderr.close()
-    wait_until("nothing runs", lambda: not processes_in(place) or None, timeout_ms=5_000)
-    assert sorted(path.name for path in place.iterdir()) == ["runs"]
+    wait_until(
+        "nothing runs",
+        lambda: not processes_in(place) or None,
+        timeout_ms=30_000 if is_killed else 5_000,
+    )
+    assert is_killed or sorted(path.name for path in place.iterdir()) == ["runs"]
 
 
 def test_kinds_of_faults_are_checked_before_anything_starts() -> None:

@@ -157,7 +157,7 @@ def _own_cluster(
     variables = {key: value for key, value in environ.items() if not key.startswith("ZRAFT_")}
     variables |= {"ZRAFT_HOME": str(home), "XDG_RUNTIME_DIR": str(sockets)}
     try:
-        Cluster.up(UpSpec(name=NAME, nodes=spec.nodes), variables)
+        Cluster.up(UpSpec(name=NAME, nodes=spec.nodes, owned=True), variables)
         yield Cluster.open(NAME, variables), variables
     finally:
         try:
