@@ -47,7 +47,7 @@ def test_a_tcp_cluster_serves_fails_over_and_comes_back_to_its_ports() -> None:
         with Client(live.cluster.name, environ=live.environ) as client:
             client.kv.put("a", "1")
             live.cluster.act("kill", [live.leader()])
-            client.kv.put("b", "2", timeout=10)
+            client.once().kv.put("b", "2", timeout=10)  # may still go to the dead node
         live.cluster.act("kill", live.names)
         live.bring_up()
         live.converged()

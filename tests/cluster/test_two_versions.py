@@ -55,7 +55,7 @@ def test_each_node_leads_and_comes_back_while_one_is_of_the_first_version() -> N
                     wanted[key] = value
                 assert client.kv.get("k0") == wanted["k0"].encode()
                 live.cluster.act("kill", [leader])
-                client.kv.put("killed", leader)
+                client.idempotent().kv.put("killed", leader)  # may still go to the dead node
                 live.cluster.act("start", [leader])
                 wanted["killed"] = leader
                 live.converged()
