@@ -73,7 +73,7 @@ def test_a_program_breaks_its_cluster_and_stops_it() -> None:
         with cluster.client() as client:
             assert client.command(DEPOSIT % 5) == b'{"ada":5}'
             (killed,) = cluster.kill("leader")
-            assert client.command(DEPOSIT % 2) == b'{"ada":7}'
+            assert client.once().command(DEPOSIT % 2) == b'{"ada":7}'
             assert cluster.restart("down") == [killed]
             leader = cluster.leader()
             assert [leader] in cluster.partition("leader")
