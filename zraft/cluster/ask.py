@@ -30,6 +30,8 @@ from zraft.transport.tcp import connect, is_tcp, leads_nowhere
 
 _node_replies: msgspec.json.Decoder[NodeReply] = msgspec.json.Decoder(NodeReply)
 _supervisor_replies: msgspec.json.Decoder[SupervisorReply] = msgspec.json.Decoder(SupervisorReply)
+LAST_ANSWER_MS = 500  # we may hear of the end of a process before libzmq has read what it sent
+
 _encoder = msgspec.json.Encoder()
 
 LOOK_AFTER_MS = 50  # over tcp: much longer than an answer takes, much shorter than a wait
@@ -176,7 +178,7 @@ class ControlSockets:
                 ready = dict(poller.poll(left_ms))
                 if dealer in ready:
                     reply = _final(dealer.recv(zmq.NOBLOCK), on_progress)
-                elif pidfd in ready:
+                elif pidfd in ready and not dealer.poll(min(left_ms, LAST_ANSWER_MS)):
                     raise _gone(running)
         finally:
             os.close(pidfd)
