@@ -30,10 +30,9 @@ from zraft.transport.tcp import connect, is_tcp, leads_nowhere
 
 _node_replies: msgspec.json.Decoder[NodeReply] = msgspec.json.Decoder(NodeReply)
 _supervisor_replies: msgspec.json.Decoder[SupervisorReply] = msgspec.json.Decoder(SupervisorReply)
-LAST_ANSWER_MS = 500  # we may hear of the end of a process before libzmq has read what it sent
-
 _encoder = msgspec.json.Encoder()
 
+LAST_ANSWER_MS = 500  # we may hear of the end of a process before libzmq has read what it sent
 LOOK_AFTER_MS = 50  # over tcp: much longer than an answer takes, much shorter than a wait
 
 R = TypeVar("R")
