@@ -69,7 +69,10 @@ class FakeNodes:
         return [(int(line.split()[0]), int(line.split()[1])) for line in rest if line]
 
     def send_signal(self, number: int, which: signal.Signals) -> None:
+        """Send a signal. After SIGSTOP, wait until libzmq's threads have stopped too."""
         self.processes[number].send_signal(which)
+        if which is signal.SIGSTOP:
+            os.waitid(os.P_PID, self.processes[number].pid, os.WSTOPPED)
 
     def kill(self, number: int) -> None:
         """End a node as by kill -9, and wait for it."""
