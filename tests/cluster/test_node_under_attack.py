@@ -150,10 +150,13 @@ def test_isolation_is_shown_ends_and_heals(three: BareNodes) -> None:
     """`isolate` drops all to and from the named peers until it is healed or its time is up."""
     follower = three.follower()
     assert isinstance(three.ask(follower, Isolate([], 60_000)), ControlDone)
-    pause(200)
+    wait_until(
+        "a message is dropped",
+        lambda: three.status(follower).faults[0].hits or None,
+        timeout_ms=10_000,
+    )
     (fault,) = three.status(follower).faults
     assert fault.kind == "isolate"
-    assert fault.hits > 0
     assert fault.left_ms is not None
     assert 0 < fault.left_ms < 60_000
     assert isinstance(three.ask(follower, Heal()), ControlDone)

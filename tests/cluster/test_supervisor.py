@@ -127,10 +127,8 @@ def test_pause_stands_before_it_is_answered_and_ends_by_the_clock() -> None:
     with home() as place, place.drive(fake=True):
         place.ask_up(2, QUICK)
         cluster = place.cluster()
-        paused, killed = (
-            cluster.act("pause", ["n1"], for_ms=400)[0],
-            cluster.act("kill", ["n2"], for_ms=400)[0],
-        )
+        (killed,) = cluster.act("kill", ["n2"], for_ms=400)
+        (paused,) = cluster.act("pause", ["n1"], for_ms=2_000)  # it must last until we have looked
         assert paused.pid is not None
         assert killed.pid is not None
         stat = procfs.read_stat(paused.pid)
@@ -138,7 +136,7 @@ def test_pause_stands_before_it_is_answered_and_ends_by_the_clock() -> None:
         assert stat.stopped
         row = cluster.table()["n1"]
         assert row.until_ms is not None
-        assert row.until_ms <= 400
+        assert row.until_ms <= 2_000
         place.wait_for_state("n1", "running")
         place.wait_for_state("n2", "running")
         stat = procfs.read_stat(paused.pid)
