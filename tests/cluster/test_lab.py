@@ -4,11 +4,16 @@ from __future__ import annotations
 
 import contextlib
 import os
+import signal
+import subprocess
+import sys
 from functools import partial
 from pathlib import Path
 
 import pytest
 
+from tests.cluster.harness import wait_until
+from tests.cluster.supervised import home, living
 from zraft import clock
 from zraft.cluster.control import list_clusters
 from zraft.lab.figure_16 import measure
@@ -21,6 +26,18 @@ pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.slow]
 DAY_NS = 86_400 * 10**9
 LESSONS = [name for name in names() if name != "figure-16"]  # that one crashes leaders for minutes
 TODAY = LESSONS[clock.wall_time_ns() // DAY_NS % 3 :: 3]
+KILLED_IN_A_LESSON = """
+import signal
+from zraft.cluster.record import find_supervisor
+from zraft.lab.real_world import RealWorld
+from zraft.lab.world import Setup
+
+world = RealWorld(Setup(nodes=3))
+world.act("pause", ["n1"], None)
+print(find_supervisor(world.cluster.directory).pid)
+print(*(row.pid for row in world.cluster.table().values()), flush=True)
+signal.raise_signal(signal.SIGKILL)
+"""
 
 
 @pytest.fixture
@@ -47,3 +64,15 @@ def test_figure_16_is_measured_on_processes(environ: dict[str, str]) -> None:
     *_, curve = measure(partial(RealWorld, environ=environ), 150, 300, hint=False, trials=2)
     assert len(curve.times_ms) == 2
     assert curve.times_ms[0] > 50, "somebody noticed the crash without a timeout"
+
+
+def test_the_cluster_ends_with_a_lesson_that_is_killed() -> None:
+    """After kill -9 no process is left, not even a paused one, and the data is deleted."""
+    with home() as place:
+        words = [sys.executable, "-c", KILLED_IN_A_LESSON]
+        done = subprocess.run(words, env=place.environ, capture_output=True, check=False)
+        assert done.returncode == -signal.SIGKILL, done.stderr
+        pids = [int(word) for word in done.stdout.split()]
+        assert len(pids) == 4
+        wait_until("nothing runs", lambda: not any(map(living, pids)) or None, timeout_ms=20_000)
+        assert list_clusters(place.environ) == []

@@ -49,7 +49,7 @@ class RealWorld:
         for key, value in keys.items():
             section, _, own = key.partition(".")
             sections.setdefault(section, {})[own] = value
-        spec = UpSpec(name=name, nodes=setup.nodes, settings=sections, ephemeral=True)
+        spec = UpSpec(name=name, nodes=setup.nodes, settings=sections, ephemeral=True, owned=True)
         with contextlib.ExitStack() as undo:
             undo.callback(_end, name, environ)  # also if somebody interrupts this
             Cluster.up(spec, environ)
