@@ -270,6 +270,10 @@ class Process:
         reason = last.reason
         if self._timed_out:
             reason = f"not ready within {self.policy.start_timeout_ms} ms"
+        elif wanted and last.code == 0:
+            reason = "stopped"
+        elif wanted and last.code is None and self._ladder == 2:
+            reason = "killed"  # the signal of an adopted process is unknown: it is not our child
         elif not reason:
             reason = "stopped" if wanted else "crashed"
         self.last_exit = msgspec.structs.replace(last, expected=wanted, reason=reason)

@@ -95,6 +95,18 @@ def test_what_was_stopped_on_purpose_stays_down_across_supervisors() -> None:
         assert not again.already_running
 
 
+def test_adopted_nodes_are_reported_as_killed_or_stopped() -> None:
+    """Only a parent learns how a process ended, but the supervisor knows what it sent."""
+    with home() as place:
+        place.up(2)
+        place.end_supervisor()
+        cluster = place.cluster()
+        cluster.act("kill", ["n1"])
+        cluster.act("stop", ["n2"])
+        ends = [row.last_exit for row in cluster.table().values()]
+        assert [end.reason for end in ends if end is not None] == ["killed", "stopped"]
+
+
 def test_an_unreadable_record_is_rebuilt_from_the_locks() -> None:
     """Garbage in state.json: what runs is wanted, the rest is not, and an event says so."""
     with home() as place:
