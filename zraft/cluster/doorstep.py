@@ -11,7 +11,7 @@ from __future__ import annotations
 import contextlib
 import os
 import secrets
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Self
 
 import msgspec
@@ -30,6 +30,7 @@ from zraft.transport.gate import Gate
 from zraft.transport.tcp import connect
 
 MAX_FRAME_BYTES = 64 << 10
+LOOK_MS = 100
 _encoder = msgspec.json.Encoder()
 
 
@@ -71,7 +72,6 @@ class Doorstep:
         self._keys = keys
         self._port = port
         self._heard: set[str] = set()  # what callers said their version is
-        self._dealers: list[zmq.Socket[bytes]] = []
         with interrupt_later():
             self._context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
         self._gate = Gate(self._context, _Callers({keys.public, *callers}), lambda _why: None)
@@ -93,11 +93,9 @@ class Doorstep:
         return self
 
     def __exit__(self, *_error: object) -> None:
-        for dealer in self._dealers:
-            dealer.close(0)
         self._router.close(0)
         self._gate.close()
-        self._context.term()
+        self._context.destroy(0)  # also a socket that an interrupt kept from being closed
 
     def reaches_itself(self, number: str, timeout_ms: int) -> bool:
         """Call the number that others call, and return whether the call came in here."""
@@ -107,20 +105,29 @@ class Doorstep:
         return nonce in self._heard
 
     def ask(
-        self, requests: Mapping[str, msgspec.Struct], keys: KeyPair, timeout_ms: int
+        self,
+        requests: Mapping[str, msgspec.Struct],
+        keys: KeyPair,
+        timeout_ms: int,
+        *,
+        give_up: Callable[[], bool] = lambda: False,
     ) -> dict[str, bytes]:
-        """Ask several endpoints at once, with a key; return the answers that came in time."""
+        """Ask several endpoints at once, with a key; return the answers that came in time.
+
+        It returns early if `give_up`, which it calls at least every `LOOK_MS`, says so.
+        """
         answers: dict[str, bytes] = {}
-        waiting = {self._dial(endpoint, keys): endpoint for endpoint in requests}
-        for dealer, endpoint in waiting.items():
-            dealer.send(_encoder.encode(requests[endpoint]), zmq.NOBLOCK)
-        deadline_ms = clock.now_ms() + timeout_ms
-        while waiting and (left_ms := deadline_ms - clock.now_ms()) > 0:
-            self.serve(left_ms, [*waiting])
-            for dealer in [*waiting]:
-                with contextlib.suppress(zmq.Again):
-                    answers[waiting[dealer]] = dealer.recv(zmq.NOBLOCK)
-                    del waiting[dealer]
+        with contextlib.ExitStack() as calls:
+            waiting = {calls.enter_context(self._dial(place, keys)): place for place in requests}
+            for dealer, endpoint in waiting.items():
+                dealer.send(_encoder.encode(requests[endpoint]), zmq.NOBLOCK)
+            deadline_ms = clock.now_ms() + timeout_ms
+            while waiting and not give_up() and (left_ms := deadline_ms - clock.now_ms()) > 0:
+                self.serve(min(left_ms, LOOK_MS), [*waiting])
+                for dealer in [*waiting]:
+                    with contextlib.suppress(zmq.Again):
+                        answers[waiting[dealer]] = dealer.recv(zmq.NOBLOCK)
+                        del waiting[dealer]
         return answers
 
     def serve(self, wait_ms: int, wake: Sequence[zmq.Socket[bytes]] = ()) -> None:
@@ -132,13 +139,13 @@ class Doorstep:
         self._gate.answer()
         self._answer_callers()
 
-    def _dial(self, endpoint: str, keys: KeyPair) -> zmq.Socket[bytes]:
-        dealer = self._context.socket(zmq.DEALER)
-        self._dealers.append(dealer)
-        dealer.set(zmq.LINGER, 0)
-        dealer.set(zmq.RECONNECT_IVL, 25)
-        connect(dealer, endpoint, keys)
-        return dealer
+    @contextlib.contextmanager
+    def _dial(self, endpoint: str, keys: KeyPair) -> Iterator[zmq.Socket[bytes]]:
+        with self._context.socket(zmq.DEALER) as dealer:
+            dealer.set(zmq.LINGER, 0)
+            dealer.set(zmq.RECONNECT_IVL, 25)
+            connect(dealer, endpoint, keys)
+            yield dealer
 
     def _answer_callers(self) -> None:
         reply = HelloReply(__version__, SUPERVISOR_CONTROL_VERSION, os.getpid(), directory="")

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import socket
 import tomllib
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 import msgspec
@@ -18,7 +18,6 @@ import msgspec
 from zraft.addresses import FIRST_PORT, tcp_endpoint
 from zraft.errors import ConfigError, ControlError
 from zraft.keys import KEY_BYTES, KeyPair, new_key_pair
-from zraft.lookups import look_up
 from zraft.paths import toml_pairs
 
 FORMAT = 1
@@ -74,14 +73,14 @@ class HostsFile(msgspec.Struct, frozen=True):
         )
 
 
-def supervisors_of(hosts: Iterable[HostEntry], timeout_ms: int) -> dict[str, HostEntry]:
-    """Return where the supervisors of hosts listen now; a name that leads nowhere is left out."""
-    entries = [*hosts]
-    numbers = look_up((host.place for host in entries), timeout_ms)
+def supervisors_of(
+    hosts: Iterable[HostEntry], numbers: Mapping[str, list[str]]
+) -> dict[str, HostEntry]:
+    """Return where the supervisors of hosts listen; a host without numbers is left out."""
     return {
         tcp_endpoint(numbers[host.place][0], host.port, host.key): host
-        for host in entries
-        if numbers[host.place]
+        for host in hosts
+        if numbers.get(host.place)
     }
 
 

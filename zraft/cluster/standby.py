@@ -19,7 +19,7 @@ from zraft._version import __version__
 from zraft.api import ChangeKeys, NewKey
 from zraft.cluster.ask import ControlSockets
 from zraft.cluster.credentials import JoinCode
-from zraft.cluster.doorstep import Doorstep
+from zraft.cluster.doorstep import LOOK_MS, Doorstep
 from zraft.cluster.hosts_file import HostEntry, HostsFile, supervisors_of
 from zraft.cluster.joining import Joining, JoinSpec
 from zraft.cluster.keyring import change_keys, known_keys
@@ -28,12 +28,13 @@ from zraft.cluster.view import ClusterView
 from zraft.control_api import Hello, HelloReply, SupervisorReply
 from zraft.errors import ControlError, Unavailable, ZraftError
 from zraft.keys import Role, write_key_pair
+from zraft.lookups import Lookups, look_up
+from zraft.names import is_number
 from zraft.paths import cluster_dir
 from zraft.storage.files import PRIVATE_DIRECTORY, DiskStep
 
 ASK_MS = 3_000
 ASK_EVERY_MS = 1_000
-LOOK_MS = 100
 
 
 class StandingBy:
@@ -60,7 +61,7 @@ class StandingBy:
         """Return when there is a cluster on this host."""
         self._prepare()
         while not (self._directory / "cluster.toml").exists():
-            if find_supervisor(self._directory) is not None:  # `cluster up` is at work
+            if self._has_supervisor():  # `cluster up` is at work
                 clock.pause(LOOK_MS)
                 continue
             try:
@@ -77,19 +78,33 @@ class StandingBy:
             if not (self._directory / "cluster.toml").exists():
                 write_key_pair(self._directory, self._me.key_pair)
 
+    def _has_supervisor(self) -> bool:
+        return find_supervisor(self._directory) is not None
+
     def _stand(self) -> HostEntry | None:
-        """Answer and ask; return a host that has a cluster, None if somebody begins one here."""
+        """Answer and ask; return a host that has a cluster, None if somebody begins one here.
+
+        Its supervisor then needs our port at once, so no silent host or name server may hold us up.
+        """
+        numbers = {host.place: [host.place] for host in self._others if is_number(host.place)}
+        names = {host.place for host in self._others} - numbers.keys()
+        lookups = Lookups()
+        lookups.begin(names)
         callers = {host.key_pair.public for host in self._others}
         with Doorstep(self._address, self._me.port, self._me.key_pair, callers) as door:
             ask_ms = 0
-            while find_supervisor(self._directory) is None:
+            while not self._has_supervisor():
                 door.serve(LOOK_MS)
                 if clock.now_ms() < ask_ms:
                     continue
                 ask_ms = clock.now_ms() + ASK_EVERY_MS
-                places = supervisors_of(self._others, ASK_EVERY_MS)
-                greeting = Hello(__version__)
-                answers = door.ask(dict.fromkeys(places, greeting), self._me.key_pair, ASK_EVERY_MS)
+                numbers.update(lookups.finish(clock.now_ms()))
+                lookups.begin(names)  # for the next round
+                places = supervisors_of(self._others, numbers)
+                greetings = dict.fromkeys(places, Hello(__version__))
+                answers = door.ask(
+                    greetings, self._me.key_pair, ASK_EVERY_MS, give_up=self._has_supervisor
+                )
                 for endpoint, answer in answers.items():
                     if has_cluster(msgspec.json.decode(answer, type=SupervisorReply)):
                         return places[endpoint]
@@ -130,7 +145,7 @@ def may_give_birth(
             try_=f"there: zraft cluster up -C {environ_name}",
         )
     others = [host for host in hosts.hosts[1:] if host.name not in absent]
-    places = supervisors_of(others, ASK_MS)
+    places = supervisors_of(others, look_up((host.place for host in others), ASK_MS))
     with ControlSockets(keys=me.key_pair) as sockets:
         question = sockets.ask_supervisors(dict.fromkeys(places, Hello(__version__)))
         answers = question.finish(ASK_MS)

@@ -1,0 +1,74 @@
+"""A host that waits for a cluster, while the others and the name server are silent."""
+
+from __future__ import annotations
+
+import select
+import socket
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from zraft import clock
+from zraft.addresses import tcp_endpoint
+from zraft.cluster import standby
+from zraft.cluster.doorstep import Doorstep
+from zraft.cluster.hosts_file import new_entries
+from zraft.cluster.record import Holder
+from zraft.control_api import Hello
+from zraft.keys import new_key_pair
+from zraft.lookups import Lookups
+
+HOST = "127.0.0.1"
+LONG_MS = 20_000
+
+
+@pytest.fixture
+def silent() -> Iterator[socket.socket]:
+    """Listen like a paused host: calls get through, and nobody answers."""
+    with socket.create_server((HOST, 0)) as listener:
+        yield listener
+
+
+@pytest.fixture
+def port() -> Iterator[int]:
+    """Reserve a port: the kernel gives it to nobody else, but you may listen on it."""
+    with socket.socket() as reservation:
+        reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        reservation.bind((HOST, 0))
+        yield reservation.getsockname()[1]
+
+
+def is_called(listener: socket.socket) -> bool:
+    """Return whether a connection waits."""
+    return bool(select.select([listener], [], [], 0)[0])
+
+
+def test_a_question_leaves_no_socket_open(silent: socket.socket, port: int) -> None:
+    """A host asks every second for as long as it waits, and libzmq allows 1,023 sockets."""
+    keys = new_key_pair()
+    other = tcp_endpoint(HOST, silent.getsockname()[1], keys.public.hex())
+    with Doorstep(HOST, port, keys, []) as door:
+        for _ in range(1_100):
+            assert door.ask({other: Hello("")}, keys, timeout_ms=2) == {}
+
+
+def test_a_supervisor_gets_the_port_in_the_middle_of_a_question(
+    silent: socket.socket, port: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The supervisor of `cluster up` waits only a second for it."""
+
+    def supervisor_after_the_call(directory: Path) -> Holder | None:
+        if not is_called(silent):
+            return None
+        (directory / "cluster.toml").touch()
+        return Holder(1, "")
+
+    monkeypatch.setattr(Lookups, "begin", lambda _lookups, _names: None)  # no answer ever comes
+    monkeypatch.setattr(standby, "find_supervisor", supervisor_after_the_call)
+    monkeypatch.setattr(standby, "ASK_EVERY_MS", LONG_MS)
+    hosts = new_entries([f"{HOST}:{port}", f"{HOST}:{silent.getsockname()[1]}", "third.test"])
+    waiting = standby.StandingBy("t", hosts, HOST, {"ZRAFT_HOME": str(tmp_path)}, pytest.fail)
+    began_ms = clock.now_ms()
+    waiting.wait()
+    assert clock.now_ms() - began_ms < LONG_MS
