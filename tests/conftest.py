@@ -18,6 +18,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from tests.needs import skip_or_fail
+from tests.ports import reserved_ports
 from zraft import clock
 
 CLOSED_MS = 2_000
@@ -98,6 +99,13 @@ def end(pid: int) -> None:
 def tmp_path(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return an empty directory, as pytest does, but with a short path: some hold sockets."""
     return tmp_path_factory.mktemp("t")
+
+
+@pytest.fixture
+def port() -> Iterator[int]:
+    """Give the first of a hundred ports that no other test gets."""
+    with reserved_ports() as first:
+        yield first
 
 
 @pytest.fixture(scope="session", autouse=True)

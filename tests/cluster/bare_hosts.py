@@ -9,7 +9,6 @@ from __future__ import annotations
 import contextlib
 import os
 import shutil
-import socket
 import subprocess
 import sys
 import tempfile
@@ -21,6 +20,7 @@ import msgspec
 
 from tests.cluster.bare_nodes import ROOT, read_ready_line
 from tests.cluster.harness import print_last_events, wait_until
+from tests.ports import reserved_ports
 from zraft.addresses import KNOWN_FILE, NodeAddress, read_known
 from zraft.api import (
     ControlFailure,
@@ -85,8 +85,9 @@ class BareHost:
                 cwd=ROOT,
             )
         os.close(write_fd)
-        assert read_ready_line(read_fd), (self.base / "err").read_text()
+        ready = read_ready_line(read_fd)
         os.close(read_fd)
+        assert ready, (self.base / "err").read_text()
 
     def kill(self) -> None:
         """Kill the node, if it runs."""
@@ -115,12 +116,12 @@ class BareHost:
 class BareHosts:
     """The hosts of one test, whose cluster is born on the first one."""
 
-    def __init__(self, base: Path) -> None:
-        """Make nothing yet."""
+    def __init__(self, base: Path, port: int) -> None:
+        """Make nothing yet. `port`: the first one of every host."""
         self.base = base
         self.cluster_id = new_id()
         self.hosts: list[BareHost] = []
-        self._port = free_block()
+        self._port = port
         self.born = NamedMember("n1", new_id())
 
     def give_birth(self) -> None:
@@ -223,30 +224,21 @@ class BareHosts:
         return {} if known is None else {m.name: m.address for m in known.members}
 
 
-def free_block() -> int:
-    """Return the first of five ports that are free on every address; low, as a cluster's."""
-    for first in range(25_000, 32_000, 10):
-        with contextlib.ExitStack() as stack, contextlib.suppress(OSError):
-            for port in range(first, first + 5):
-                stack.enter_context(socket.create_server(("0.0.0.0", port)))
-            return first
-    raise AssertionError("no free ports")
-
-
 @contextlib.contextmanager
 def bare_hosts() -> Iterator[BareHosts]:
     """A cluster of one host, to which others can be added; nothing runs afterwards."""
     base = Path(tempfile.mkdtemp(prefix="zh"))
-    hosts = BareHosts(base)
-    passed = False
-    try:
-        hosts.give_birth()
-        yield hosts
-        passed = True
-    finally:
-        if not passed:
+    with reserved_ports() as port:
+        hosts = BareHosts(base, port)
+        passed = False
+        try:
+            hosts.give_birth()
+            yield hosts
+            passed = True
+        finally:
+            if not passed:
+                for host in hosts.hosts:
+                    print_last_events(host.directory)
             for host in hosts.hosts:
-                print_last_events(host.directory)
-        for host in hosts.hosts:
-            host.kill()
-        shutil.rmtree(base)
+                host.kill()
+            shutil.rmtree(base)

@@ -30,6 +30,7 @@ from tests.cluster.harness import (
     print_last_events,
     wait_until,
 )
+from tests.ports import own_address
 from zraft.cluster.control import Cluster, Settings, UpSpec
 
 PROGRAM = str(Path(sys.executable).with_name("zraft"))
@@ -40,8 +41,7 @@ class Machine:
     """A host, and its owner's shell."""
 
     def __init__(self, base: Path, number: int) -> None:
-        pid = os.getpid()
-        self.address = f"127.{1 + pid // 250 % 250}.{pid % 250}.{number}"
+        self.address = own_address(number)
         self.home = base / f"h{number}"
         run = base / f"r{number}"
         for path in (self.home, run):

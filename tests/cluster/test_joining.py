@@ -140,14 +140,14 @@ def test_the_file_of_a_key_is_closed_to_others() -> None:
         assert stat.S_IMODE(file.stat().st_mode) == 0o600
 
 
-def test_a_host_behind_nat_listens_at_another_address() -> None:
+def test_a_host_behind_nat_listens_at_another_address(port: int) -> None:
     """Others still hear of the one that leads there."""
     with machines(1) as (a,):
-        a.zraft("cluster", "up", "--host", a.address, "--listen", "0.0.0.0")
+        a.zraft("cluster", "up", "--host", f"{a.address}:{port}", "--listen", "0.0.0.0")
         file = read_cluster(a.home / "default")
         assert (file.host, file.listen) == (a.address, "0.0.0.0")
-        for port in (file.base_port, file.address("n1").port("client")):
-            socket.create_connection(("127.0.0.1", port), timeout=5).close()
+        for used in (file.base_port, file.address("n1").port("client")):
+            socket.create_connection(("127.0.0.1", used), timeout=5).close()
         a.zraft("kv", "put", "hello", "world")
 
 

@@ -13,6 +13,7 @@ import pytest
 import zmq
 
 from tests.cluster.supervised import Home, home
+from tests.ports import own_address
 from zraft.addresses import tcp_endpoint
 from zraft.api import ControlFailure, NewKey
 from zraft.cluster.ask import ControlSockets
@@ -26,7 +27,7 @@ from zraft_supervisor.inviting import MAX_OFFERS
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
-ADDRESS = "127.0.0.2"
+ADDRESS = own_address(1)
 
 
 @pytest.fixture
@@ -85,7 +86,7 @@ def test_whoever_has_an_invitation_can_neither_end_a_supervisor_nor_fill_it(plac
     guest = new_key_pair()
     new = NewKey(key=guest.public.hex(), role=Role.JOIN, label="", for_ms=60_000)
     let_in(place.cluster(), guest, new, 10_000)
-    nowhere = AskToJoin(address="127.0.0.3:21000/0", key=guest.public.hex())
+    nowhere = AskToJoin(address=f"{own_address(2)}:21000/0", key=guest.public.hex())
     requests = [msgspec.structs.replace(nowhere, key="zz")] + [nowhere] * (MAX_OFFERS + 1)
     with zmq.Context() as context, context.socket(zmq.DEALER) as dealer:
         dealer.set(zmq.LINGER, 0)

@@ -34,7 +34,9 @@ def listens_only_on_loopback(port: int) -> bool:
                 address, _, number = fields[1].rpartition(":")
                 if int(number, 16) == port and fields[3] == "0A":
                     addresses.add(address)
-    return addresses == {"0100007F"}
+    # Other tests may have the same port at their own loopback addresses.
+    loopback = {one for one in addresses if len(one) == 8 and one.endswith("7F")}  # 127.*
+    return "0100007F" in addresses and addresses == loopback
 
 
 def test_a_tcp_cluster_serves_fails_over_and_comes_back_to_its_ports() -> None:

@@ -7,7 +7,6 @@ import http.client
 import json
 import os
 import signal
-import socket
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -196,13 +195,6 @@ def test_messages_are_logged_while_somebody_looks() -> None:
         wait_until("it sleeps again", is_asleep, timeout_ms=10_000)
 
 
-def free_port() -> int:
-    """Return a port that nobody uses."""
-    with socket.create_server(("127.0.0.1", 0)) as found:
-        port: int = found.getsockname()[1]
-        return port
-
-
 def says(address: str, path: str = "/live") -> str | None:
     """Return what a host answers, None if nobody serves there."""
     try:
@@ -237,10 +229,10 @@ def test_a_cluster_gets_a_page_when_somebody_asks_for_it() -> None:
         assert says(address) is None
 
 
-def test_the_supervisor_keeps_the_web_process() -> None:
+def test_the_supervisor_keeps_the_web_process(port: int) -> None:
     """Killed, it comes back; `up` moves it and ends it while the nodes go on; down ends it."""
     with home() as place:
-        first, second = (f"127.0.0.1:{free_port()}" for _ in range(2))
+        first, second = f"127.0.0.1:{port}", f"127.0.0.1:{port + 1}"
         place.up(1, http=first)
         wait_until("it serves", lambda: says(first), timeout_ms=20_000)
         (started,) = place.events("helper.started")
@@ -255,10 +247,10 @@ def test_the_supervisor_keeps_the_web_process() -> None:
         assert place.cluster().statuses()["n1"] is not None
 
 
-def test_a_supervisor_that_hangs_takes_no_clients_from_its_nodes() -> None:
+def test_a_supervisor_that_hangs_takes_no_clients_from_its_nodes(port: int) -> None:
     """The host is not alive, and its node is as ready as before."""
     with home() as place:
-        address = f"127.0.0.1:{free_port()}"
+        address = f"127.0.0.1:{port}"
         place.up(1, http=address)
         wait_until("it serves", lambda: says(address), timeout_ms=20_000)
         os.kill(place.supervisor_pid(), signal.SIGSTOP)
@@ -274,19 +266,19 @@ def test_a_supervisor_that_hangs_takes_no_clients_from_its_nodes() -> None:
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "127.0.0.2"])
-def test_clusters_over_tcp_have_it_by_default(host: str) -> None:
+def test_clusters_over_tcp_have_it_by_default(host: str, port: int) -> None:
     """On loopback, at the last port of the cluster; two hosts on one machine do not collide."""
     with home() as place:
-        place.up(host=host)
+        place.up(host=host, port=port)
         file = place.cluster().file
         assert file.http_address == f"{host}:{file.base_port + 99}"
         wait_until("it serves", lambda: says(file.http_address), timeout_ms=20_000)
 
 
-def test_a_host_that_stays_answers_while_its_node_is_down() -> None:
+def test_a_host_that_stays_answers_while_its_node_is_down(port: int) -> None:
     """It is alive and not ready: whoever watches it must not start it anew for that."""
     with home() as place:
-        address = f"127.0.0.1:{free_port()}"
+        address = f"127.0.0.1:{port}"
         place.up(1, http=address)
         words = [str(Path(sys.executable).with_name("zraft")), "host", "run", "-C", NAME]
         with subprocess.Popen(words, env=place.environ, start_new_session=True) as supervisor:

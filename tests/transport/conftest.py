@@ -159,7 +159,7 @@ class Node:
 class Net:
     """The nodes, raw sockets and child processes of one test, and their directory."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, port: int) -> None:
         """Make nothing yet; the members are 1 and 2, on ipc."""
         self.directory = directory
         self.endpoints = {me: f"ipc://{directory}/{me}" for me in (1, 2)}
@@ -169,6 +169,7 @@ class Net:
         self._context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
         self._strangers: list[zmq.Socket[bytes]] = []
         self._raw: list[socket.socket] = []
+        self._port = port
         self._children: list[subprocess.Popen[bytes]] = []
 
     def node(self, me: int, incarnation: int = 1, process: int = 0) -> Node:
@@ -271,16 +272,10 @@ class Net:
         return child
 
     def use_tcp(self) -> None:
-        """Give every member a free port of the loopback, below the ephemeral range."""
-        candidates = iter(range(20_000 + os.getpid() % 10_000, 32_768))
-        for me in self.endpoints:
-            for port in candidates:
-                with socket.socket() as probe:
-                    if probe.connect_ex(("127.0.0.1", port)) != 0:
-                        self.keys.add_host(me)
-                        key = self.keys.key_of(me).hex()
-                        self.endpoints[me] = tcp_endpoint("127.0.0.1", port, key)
-                        break
+        """Give every member a port of the loopback, and a key."""
+        for port, me in enumerate(self.endpoints, self._port):
+            self.keys.add_host(me)
+            self.endpoints[me] = tcp_endpoint("127.0.0.1", port, self.keys.key_of(me).hex())
 
     def close(self) -> None:
         """End everything."""
@@ -297,10 +292,10 @@ class Net:
 
 
 @pytest.fixture
-def net() -> Iterator[Net]:
+def net(port: int) -> Iterator[Net]:
     """A net without nodes, in a directory with a path short enough for sockets."""
     directory = Path(tempfile.mkdtemp(prefix="zt", dir="/tmp"))
-    found = Net(directory)
+    found = Net(directory, port)
     yield found
     found.close()
     shutil.rmtree(directory)

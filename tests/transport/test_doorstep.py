@@ -12,7 +12,6 @@ from tests.cluster_files import tcp_cluster_file
 from zraft.addresses import Known, NodeAddress
 from zraft.cluster import doorstep
 from zraft.cluster.doorstep import Doorstep
-from zraft.cluster.ports import free_block
 from zraft.control_api import AskToJoin, JoinOffer
 from zraft.errors import ControlError
 from zraft.keys import KeyPair, new_key_pair
@@ -36,12 +35,6 @@ class Liar:
 
     def encode(self, _reply: object) -> bytes:
         return self._answer
-
-
-@pytest.fixture
-def port() -> int:
-    """A free first port."""
-    return free_block(HOST, 1)
 
 
 @pytest.fixture
@@ -85,10 +78,9 @@ def test_a_new_host_reaches_itself_and_is_called_back(
 
 
 def test_a_name_is_called_as_soon_as_somebody_has_looked_it_up(
-    context: zmq.Context[zmq.Socket[bytes]], tmp_path: Path
+    context: zmq.Context[zmq.Socket[bytes]], tmp_path: Path, port: int
 ) -> None:
     """First it leads to an old number, then to where the new host is."""
-    port = free_block("new.test", 1)
     with Doorstep("new.test", port, NEW, [INVITING.public]) as door:
         pending = call(context, port, INVITING, "new.test", tmp_path)
         assert pending.poll() is None

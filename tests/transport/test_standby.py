@@ -30,15 +30,6 @@ def silent() -> Iterator[socket.socket]:
         yield listener
 
 
-@pytest.fixture
-def port() -> Iterator[int]:
-    """Reserve a port: the kernel gives it to nobody else, but you may listen on it."""
-    with socket.socket() as reservation:
-        reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        reservation.bind((HOST, 0))
-        yield reservation.getsockname()[1]
-
-
 def is_called(listener: socket.socket) -> bool:
     """Return whether a connection waits."""
     return bool(select.select([listener], [], [], 0)[0])

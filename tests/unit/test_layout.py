@@ -10,6 +10,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from tests.ports import own_address
 from zraft.addresses import FIRST_PORT, PORTS_PER_CLUSTER
 from zraft.cluster.ownership import runs_node
 from zraft.cluster.ports import free_block, parse_host, parse_listen
@@ -227,16 +228,17 @@ def test_a_cluster_is_in_one_place(link: Path, tmp_path: Path) -> None:
 
 def test_tcp_ports_are_below_the_range_that_connections_take_theirs_from() -> None:
     """A port that a connection may take can connect to itself."""
-    port = free_block("127.0.0.1", 9, 77)
+    host = own_address(1)
+    port = free_block(host, 9, 77)
     assert port >= 21000
     assert port + PORTS_PER_CLUSTER <= 32768
-    assert free_block("127.0.0.1", 9, 77) == port
+    assert free_block(host, 9, 77) == port
     with socket.socket() as taken:
         # A connection of another test that ended a moment ago may have left this port waiting.
         taken.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        taken.bind(("127.0.0.1", port + 3))
+        taken.bind((host, port + 3))
         taken.listen()
-        other = free_block("127.0.0.1", 9, 77)
+        other = free_block(host, 9, 77)
         assert other != port
         assert (other - port) % PORTS_PER_CLUSTER == 0
 
