@@ -42,7 +42,7 @@ def context() -> Iterator[zmq.Context[zmq.Socket[bytes]]]:
     """The context of the inviting supervisor."""
     context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
     yield context
-    context.term()
+    context.destroy(0)  # `term` would wait forever for the socket of a test that failed
 
 
 def call(
@@ -133,3 +133,20 @@ def test_an_address_at_which_another_process_answers_is_noticed(port: int) -> No
         copy = Doorstep("127.0.0.3", port, NEW, [INVITING.public])
         with copy:
             assert not copy.reaches_itself(HOST, 200)
+
+
+def test_a_caller_may_hang_up_before_the_answer(port: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Its greeting is still there to read, and its connection is gone."""
+    greetings = [[b"gone", b'{"version":"1"}']]
+
+    def receive(router: zmq.Socket[bytes], _flags: int) -> list[bytes]:
+        if router.type != zmq.ROUTER or not greetings:
+            raise zmq.Again
+        return greetings.pop()
+
+    monkeypatch.setattr(zmq.Socket, "recv_multipart", receive)
+    with Doorstep(HOST, port, NEW, []) as door:
+        door.serve(0)
+        assert not greetings
+        monkeypatch.undo()
+        assert door.reaches_itself(HOST, 5_000)

@@ -80,7 +80,7 @@ class Doorstep:
                 self._context,
                 tcp_endpoint(listen or host, port),
                 max_frame_bytes=MAX_FRAME_BYTES,
-                mandatory=True,
+                mandatory=False,  # a caller may have hung up: then its answer is dropped
                 now_ms=clock.now_ms,
                 keys=keys,
             )
