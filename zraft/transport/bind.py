@@ -109,9 +109,7 @@ def _private_files() -> Iterator[None]:
 
 
 def _in_use(endpoint: str) -> SupervisorError:
-    holder = None
-    if is_tcp(endpoint):
-        holder = process_of_port(tcp_address(endpoint)[1])
+    holder = _listener(*tcp_address(endpoint)) if is_tcp(endpoint) else None
     return SupervisorError(
         f"{endpoint} is in use",
         why=f"{holder} listens there" if holder else "an unknown process listens there",
@@ -123,34 +121,31 @@ def _in_use(endpoint: str) -> SupervisorError:
     )
 
 
-def process_of_port(port: int) -> str | None:
-    """Return "pid 123 (name)" of the process that listens on a local tcp port, None if unknown.
+def _listener(host: str, port: int) -> str | None:
+    """Return "pid 123 (name)" of the process that keeps us from binding, None if unknown.
 
-    It reads only /proc, where other users' descriptors are invisible without privileges.
+    Other users' sockets have no pid unless we are privileged.
     """
-    inodes = _listening_inodes(port)
-    if not inodes:
-        return None
-    for pid in filter(str.isdigit, os.listdir("/proc")):
-        try:
-            for fd in os.listdir(f"/proc/{pid}/fd"):
-                if os.readlink(f"/proc/{pid}/fd/{fd}") in inodes:
-                    with open(f"/proc/{pid}/comm", encoding="utf-8", errors="replace") as file:
-                        return f"pid {pid} ({file.read().strip()})"
-        except OSError:
-            continue  # it ended meanwhile, or is not ours to look into
+    import psutil  # only this error needs it, and it would slow down every start
+
+    for one in psutil.net_connections("tcp"):
+        if one.status != psutil.CONN_LISTEN or one.pid is None or not one.laddr:
+            continue
+        if one.laddr.port == port and _collide(host, one.laddr.ip):
+            with contextlib.suppress(psutil.NoSuchProcess, psutil.AccessDenied):
+                return f"pid {one.pid} ({psutil.Process(one.pid).name()})"
     return None
 
 
-def _listening_inodes(port: int) -> set[str]:
-    inodes: set[str] = set()
-    for table in ("/proc/net/tcp", "/proc/net/tcp6"):
-        try:
-            with open(table, encoding="ascii") as file:
-                rows = [line.split() for line in file][1:]
-        except OSError:
-            continue
-        for row in rows:
-            if row[3] == "0A" and int(row[1].rpartition(":")[2], 16) == port:
-                inodes.add(f"socket:[{row[9]}]")
-    return inodes
+def _collide(host: str, other: str) -> bool:
+    """Return whether sockets at two addresses cannot share a port."""
+    from ipaddress import IPv6Address, ip_address
+
+    if {host, other} & {"*", "::"}:
+        return True
+    ours, theirs = (
+        (one.ipv4_mapped or one) if isinstance(one, IPv6Address) else one  # Java listens that way
+        for one in (ip_address(host), ip_address(other))
+    )
+    is_wildcard = ours.is_unspecified or theirs.is_unspecified
+    return ours == theirs or (is_wildcard and ours.version == theirs.version)
