@@ -28,11 +28,11 @@ from zraft.node.clients import ClientSockets
 from zraft.node.control import Control
 from zraft.node.faults import LinkFaults
 from zraft.node.ports import RequestBatch
-from zraft.node.rejects import Rejects
 from zraft.node.server import Server
 from zraft.transport.gate import Gate, Trust
 from zraft.transport.links import Links
 from zraft.transport.poller import Poller
+from zraft.transport.reports import Garbage
 
 if TYPE_CHECKING:
     from tests.transport.conftest import Net
@@ -61,15 +61,15 @@ class Door:
         self.net = net
         self.context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
         self.poller = Poller(sweep_ms=1 << 40)  # a sweep would hide a lost signal
-        self.rejects = Rejects(lambda _event, **_fields: None)
-        self.gate = Gate(self.context, net.keys, lambda reason: self.rejects.count("gate", reason))
+        self.garbage = Garbage(lambda _event, /, **_fields: None)
+        self.gate = Gate(self.context, net.keys, lambda reason: self.garbage.count("gate", reason))
         trust = Trust(net.keys.hosts[1], net.keys)
         self.clients = ClientSockets(
             self.context,
             self.poller,
             cluster=CLUSTER,
             endpoint_of=lambda _member: None,
-            rejects=self.rejects,
+            garbage=self.garbage,
             links=Links(random.Random(1)),
             trust=trust,
         )
@@ -78,7 +78,7 @@ class Door:
             server=cast("Server", None),
             faults=cast("LinkFaults", None),
             member_id=lambda _name: 0,
-            rejects=self.rejects,
+            garbage=self.garbage,
             watch=lambda _mode, _for_ms: None,
             trust=trust,
         )
@@ -141,7 +141,7 @@ def test_only_readers_may_not_write(door: Door, role: Role) -> None:
 def test_whoever_wants_to_join_is_no_client(door: Door) -> None:
     """Such a key opens nothing but what is made for joining."""
     door.net.dealer(1, door.owner(Role.JOIN)).send(wire.encode_requests(CLUSTER, [READ]))
-    door.net.run(lambda: door.rejects.counters() == {"client.dropped.key": 1})
+    door.net.run(lambda: door.garbage.counters() == {"client.dropped.key": 1})
     assert door.batches == []
 
 
@@ -175,7 +175,7 @@ def test_a_revoked_key_is_out_although_its_connection_stands(door: Door) -> None
     began_ms = clock.now_ms()
     client.send(wire.encode_requests(CLUSTER, [WRITE]))
     operator.send(msgspec.json.encode(Whoami()))
-    door.net.run(lambda: len(door.rejects.counters()) == 2)
-    assert door.rejects.counters() == {"client.dropped.key": 1, "ctl.dropped.key": 1}
+    door.net.run(lambda: len(door.garbage.counters()) == 2)
+    assert door.garbage.counters() == {"client.dropped.key": 1, "ctl.dropped.key": 1}
     assert clock.now_ms() - began_ms < 1000
     assert len(door.batches) == 1

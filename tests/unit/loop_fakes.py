@@ -391,7 +391,7 @@ class Chores(Part):
     def on_turn(self, now_ms: int) -> None:
         """Nothing is due."""
 
-    def report(self, now_ms: int) -> None:
+    def on_timer(self, now_ms: int) -> None:
         """Note it."""
         self.note("report", now_ms)
 
@@ -410,7 +410,7 @@ def make_loop(world: World) -> Loop:
         turn,
         storage=chores,
         collector=chores,
-        rejects=chores,
+        garbage=chores,
         faults=chores,
         book=chores,
         keys=chores,

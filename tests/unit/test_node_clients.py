@@ -22,9 +22,9 @@ from zraft.node.clients import (
     ClientSockets,
 )
 from zraft.node.ports import ForwardBatch, RequestBatch
-from zraft.node.rejects import REPORT_EVERY_MS, Rejects
 from zraft.transport.links import Cut, Links
 from zraft.transport.poller import Poller
+from zraft.transport.reports import REPORT_MS, Garbage
 
 CLUSTER = b"cluster8"
 LEADER = 7
@@ -53,7 +53,7 @@ class Bench:
         self.leader_endpoint = f"ipc://{directory}/leader"
         self.pollers: dict[ClientSockets, Poller] = {}
         self.links = Links(random.Random(1))
-        self.rejects = Rejects(lambda _event, **fields: self.reports.append(fields))
+        self.garbage = Garbage(lambda _event, /, **fields: self.reports.append(fields))
         self.node = self.sockets()
         self.router = self.node.bind(self.node_endpoint)
         self._dealers: list[zmq.Socket[bytes]] = []
@@ -66,7 +66,7 @@ class Bench:
             poller,
             cluster=CLUSTER,
             endpoint_of={LEADER: self.leader_endpoint}.get,
-            rejects=self.rejects,
+            garbage=self.garbage,
             links=self.links,
         )
         self.pollers[found] = poller
@@ -179,7 +179,7 @@ def test_what_is_no_request_of_ours_is_counted(
     dealer.send(wire.encode_requests(CLUSTER, [request(1)]))
     (batch,) = bench.receive(bench.node)
     assert len(batch.requests) == 1
-    assert bench.rejects.counters() == {f"client.dropped.{reason}": 1}
+    assert bench.garbage.counters() == {f"client.dropped.{reason}": 1}
 
 
 def test_a_turn_takes_a_bounded_number_of_requests(bench: Bench) -> None:
@@ -375,16 +375,16 @@ def test_links_to_members_that_do_not_lead_are_given_up(bench: Bench) -> None:
 def test_drops_are_reported_once_a_second_and_reason() -> None:
     """Whoever sends garbage does not fill the log; the counts are complete."""
     reports: list[dict[str, object]] = []
-    rejects = Rejects(lambda _event, **fields: reports.append(fields))
-    for now_ms in range(0, 3 * REPORT_EVERY_MS, 10):
-        rejects.count("client", "decode")
-        rejects.report(now_ms)
-    rejects.count("ctl", "decode")
-    rejects.report(3 * REPORT_EVERY_MS)
+    garbage = Garbage(lambda _event, /, **fields: reports.append(fields))
+    for now_ms in range(0, 3 * REPORT_MS, 10):
+        garbage.count("client", "decode")
+        garbage.on_timer(now_ms)
+    garbage.count("ctl", "decode")
+    garbage.on_timer(3 * REPORT_MS)
     client = [r for r in reports if r["socket"] == "client"]
     assert [r["count"] for r in client] == [1, 100, 100, 99]
     assert [r["count"] for r in reports if r["socket"] == "ctl"] == [1]
-    assert rejects.counters() == {"client.dropped.decode": 300, "ctl.dropped.decode": 1}
+    assert garbage.counters() == {"client.dropped.decode": 300, "ctl.dropped.decode": 1}
 
 
 def test_a_request_that_arrives_just_before_a_reply_leaves_is_seen(bench: Bench) -> None:

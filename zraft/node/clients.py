@@ -44,11 +44,11 @@ from zraft.core.model import NOBODY, MemberId
 from zraft.errors import DecodeError, VersionError
 from zraft.keys import Role
 from zraft.node.ports import ForwardBatch, RequestBatch
-from zraft.node.rejects import Rejects
 from zraft.transport.bind import HANDSHAKE_MS, make_router
 from zraft.transport.gate import Trust
 from zraft.transport.links import Links
 from zraft.transport.poller import Poller, has_message
+from zraft.transport.reports import Garbage
 from zraft.transport.tcp import connect, receive
 from zraft.wire import (
     MAX_CLIENT_FRAME_BYTES,
@@ -98,7 +98,7 @@ class ClientSockets:
         *,
         cluster: bytes,
         endpoint_of: Callable[[MemberId], str | None],
-        rejects: Rejects,
+        garbage: Garbage,
         links: Links,
         trust: Trust | None = None,
     ) -> None:
@@ -107,7 +107,7 @@ class ClientSockets:
         Args:
             cluster: the cluster id, eight bytes.
             endpoint_of: a member's client endpoint; None for unknown members and for this node.
-            rejects: counts frames that are not requests or replies.
+            garbage: counts frames that are not requests or replies.
             links: the faults between this node and the others.
             trust: with tcp.
         """
@@ -115,7 +115,7 @@ class ClientSockets:
         self._poller = poller
         self._cluster = cluster
         self._endpoint_of = endpoint_of
-        self._rejects = rejects
+        self._garbage = garbage
         self._links = links
         self._trust = trust
         self._router: zmq.Socket[bytes] | None = None
@@ -183,21 +183,21 @@ class ClientSockets:
 
     def _decode(self, parts: Sequence[bytes], role: Role | None) -> RequestBatch | None:
         if role is None or role is Role.JOIN:
-            self._rejects.count("client", "key")
+            self._garbage.count("client", "key")
             return None
         if len(parts) != 2:
-            self._rejects.count("client", "frames")
+            self._garbage.count("client", "frames")
             return None
         try:
             cluster, requests = decode_requests(parts[1])
         except DecodeError as error:
-            self._rejects.count("client", "kind" if isinstance(error, UnknownKind) else "decode")
+            self._garbage.count("client", "kind" if isinstance(error, UnknownKind) else "decode")
             return None
         except VersionError:
-            self._rejects.count("client", "version")
+            self._garbage.count("client", "version")
             return None
         if cluster not in (self._cluster, ANY_CLUSTER):
-            self._rejects.count("client", "cluster")
+            self._garbage.count("client", "cluster")
             return None
         if role is Role.READER:
             requests = [_only_read(request) for request in requests]
@@ -369,12 +369,12 @@ class ClientSockets:
                     raise DecodeError("a reply is one frame")
                 cluster, items = decode_replies(parts[0])
             except (DecodeError, VersionError):
-                self._rejects.count("forward", "decode")
+                self._garbage.count("forward", "decode")
                 continue
             if cluster == self._cluster:
                 replies += items
             else:
-                self._rejects.count("forward", "cluster")
+                self._garbage.count("forward", "cluster")
         return replies
 
     def _close(self, connection: _Connection) -> None:

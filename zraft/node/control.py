@@ -59,12 +59,12 @@ from zraft.node.change_members import MemberVerbs
 from zraft.node.clients import Polled
 from zraft.node.faults import LinkFaults
 from zraft.node.joining import OWNER, Asker, Joining
-from zraft.node.rejects import Rejects
 from zraft.node.server import Server
 from zraft.telemetry import TraceMode
 from zraft.transport.bind import make_router
 from zraft.transport.gate import Trust
 from zraft.transport.poller import Poller
+from zraft.transport.reports import Garbage
 from zraft.transport.tcp import is_tcp, receive
 
 MAX_REQUESTS = 16  # per turn
@@ -84,7 +84,7 @@ class Control:
         server: Server,
         faults: LinkFaults,
         member_id: Callable[[str], MemberId],
-        rejects: Rejects,
+        garbage: Garbage,
         watch: Callable[[TraceMode, int], None],
         trust: Trust | None = None,
     ) -> None:
@@ -95,7 +95,7 @@ class Control:
             server: does what is asked for.
             faults: between this node and the others.
             member_id: returns the id for a name; else ControlError.
-            rejects: counts frames that are not requests.
+            garbage: counts frames that are not requests.
             watch: traces more for a number of milliseconds.
             trust: with tcp.
         """
@@ -114,7 +114,7 @@ class Control:
         self._server = server
         self._faults = faults
         self._member_id = member_id
-        self._rejects = rejects
+        self._garbage = garbage
         self._watch = watch
         self._trust = trust
         self._routers: dict[zmq.Socket[bytes], bool] = {}  # whether others reach it, with keys
@@ -160,7 +160,7 @@ class Control:
             except zmq.Again:
                 return
             if len(parts) != 2:
-                self._rejects.count("ctl", "frames")
+                self._garbage.count("ctl", "frames")
                 continue
             reply = self.answer(parts[1], clock.now_ms(), asker)
             try:
@@ -168,7 +168,7 @@ class Control:
             except zmq.ZMQError as error:
                 if error.errno not in {zmq.EHOSTUNREACH, zmq.EAGAIN}:
                     raise
-                self._rejects.count("ctl", "unanswered")
+                self._garbage.count("ctl", "unanswered")
 
     def _asker(self, key: bytes) -> Asker:
         """Return whose key that is, as of now."""
@@ -185,7 +185,7 @@ class Control:
             return  # so that they can see why a request was not served
         if role is Role.JOIN and isinstance(request, Join):
             return
-        self._rejects.count("ctl", "key")
+        self._garbage.count("ctl", "key")
         raise ControlError(
             f"{self._whoami.name} does not take orders from this key",
             why=f"its role is {role}" if role is not None else "it was revoked",
@@ -197,7 +197,7 @@ class Control:
         try:
             request = self._decoder.decode(body)
         except (msgspec.MsgspecError, ValueError, RecursionError) as error:
-            self._rejects.count("ctl", "decode")
+            self._garbage.count("ctl", "decode")
             why = str(error) if isinstance(error, msgspec.ValidationError) else ""
             return _failure(ControlError("not a control request", why=why[:200]))
         try:

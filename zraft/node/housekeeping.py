@@ -11,9 +11,9 @@ from zraft.node.change_keys import KeyVerbs
 from zraft.node.collector import Collector
 from zraft.node.faults import LinkFaults
 from zraft.node.known_file import KnownFile
-from zraft.node.rejects import Rejects
 from zraft.node.turn import Turn
 from zraft.storage.wal import Wal
+from zraft.transport.reports import Garbage
 
 CHORES_EVERY_MS = 5  # a busy node has thousands of turns a second, and most leave nothing to do
 IDLE_WINDOW_MS = 250
@@ -30,7 +30,7 @@ class Housekeeping:
         *,
         storage: Wal,
         collector: Collector,
-        rejects: Rejects,
+        garbage: Garbage,
         faults: LinkFaults,
         book: AddressBook,
         keys: KeyVerbs,
@@ -43,7 +43,7 @@ class Housekeeping:
         self._turn = turn
         self._storage = storage
         self._collector = collector
-        self._rejects = rejects
+        self._garbage = garbage
         self._faults = faults
         self._book = book
         self._keys = keys
@@ -73,7 +73,7 @@ class Housekeeping:
                 self._collector.maybe_collect(now_ms)
         self._collector.on_turn(now_ms)
         self._keys.on_turn(now_ms)
-        self._rejects.report(now_ms)
+        self._garbage.on_timer(now_ms)
 
     def _watch_load(self, now_ms: int) -> bool:
         """Decide whether the node is idle; return whether a window ended."""

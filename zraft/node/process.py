@@ -54,7 +54,6 @@ from zraft.node.joining import Joining
 from zraft.node.known_file import KnownFile
 from zraft.node.loop import Loop
 from zraft.node.moves import Moves
-from zraft.node.rejects import Rejects
 from zraft.node.server import Server
 from zraft.node.setup import Plan, raft_settings, server_limits
 from zraft.node.signals import Signals
@@ -72,6 +71,7 @@ from zraft.transport.gate import Gate, Trust
 from zraft.transport.links import Links
 from zraft.transport.peers import PeerSockets
 from zraft.transport.poller import Poller
+from zraft.transport.reports import Garbage
 from zraft.wire_entry import EntryCodec
 
 LINGER_MS = 100  # how long the last replies may take to leave
@@ -239,10 +239,10 @@ class NodeProcess:
         self._stack.callback(context.destroy, linger=0)
         self._stack.callback(self._unlink_sockets)
         poller = Poller(sweep_ms=config.timing.heartbeat_ms // 2)  # so with every heartbeat
-        rejects = Rejects(telemetry.emit)
-        gate = self._make_gate(context, poller, rejects)
+        garbage = Garbage(telemetry.emit)
+        gate = self._make_gate(context, poller, garbage)
         links = Links(random.Random())
-        clients = self._make_clients(context, poller, links, rejects)
+        clients = self._make_clients(context, poller, links, garbage)
         peers, bulk = self._make_peers(context, links), self._make_bulk(context, links)
         self._book.attach(raft, peers, bulk)
         peers.strangers = self._book
@@ -269,7 +269,7 @@ class NodeProcess:
             server=server,
             faults=faults,
             member_id=self._member_id,
-            rejects=rejects,
+            garbage=garbage,
             watch=telemetry.watch,
             trust=self._trust,
         )
@@ -293,7 +293,7 @@ class NodeProcess:
             turn,
             storage=kept.storage,
             collector=collector,
-            rejects=rejects,
+            garbage=garbage,
             faults=faults,
             book=self._book,
             keys=keys,
@@ -323,7 +323,7 @@ class NodeProcess:
             faults=links.faults,
             rule_of=faults.rule_of,
             storage_stats=kept.storage.stats,
-            counters=(clients, rejects, loop, bulk, server.snapshots, server.routing),
+            counters=(clients, garbage, loop, bulk, server.snapshots, server.routing),
             dropped_lines=lambda: telemetry.dropped_lines,
             name_of=plan.name_of,
             started_ms=clock.now_ms(),
@@ -355,12 +355,12 @@ class NodeProcess:
         self._access.attach(server.replica)
 
     def _make_gate(
-        self, context: zmq.Context[zmq.Socket[bytes]], poller: Poller, rejects: Rejects
+        self, context: zmq.Context[zmq.Socket[bytes]], poller: Poller, garbage: Garbage
     ) -> Gate | None:
         """Decide from now on who may connect over tcp; None with ipc."""
         if self._trust is None:
             return None
-        gate = Gate(context, self._trust.access, lambda reason: rejects.count("gate", reason))
+        gate = Gate(context, self._trust.access, lambda reason: garbage.count("gate", reason))
         self._stack.callback(gate.close)
         poller.register(gate.socket, zmq.POLLIN)
         return gate
@@ -393,14 +393,14 @@ class NodeProcess:
         context: zmq.Context[zmq.Socket[bytes]],
         poller: Poller,
         links: Links,
-        rejects: Rejects,
+        garbage: Garbage,
     ) -> ClientSockets:
         clients = ClientSockets(
             context,
             poller,
             cluster=self.plan.cluster.cluster_bytes,
             endpoint_of=lambda member: self._book.endpoint(member, "client"),
-            rejects=rejects,
+            garbage=garbage,
             links=links,
             trust=self._trust,
         )

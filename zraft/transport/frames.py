@@ -28,7 +28,7 @@ from zraft.errors import DecodeError
 from zraft.event_spec import Report
 from zraft.transport import filter as rules
 from zraft.transport.bind import make_router
-from zraft.transport.filter import HeaderFilter, Refused
+from zraft.transport.filter import FOREIGN_COUNTERS, HeaderFilter, Refused
 from zraft.transport.gate import Trust
 from zraft.transport.lanes import LaneOptions, OutgoingLane
 from zraft.transport.links import HeldFrames, Links
@@ -120,7 +120,7 @@ class FrameSocket(ABC, Generic[M]):
         self._lanes: dict[MemberId, OutgoingLane] = {}
         self._past: dict[MemberId, OutgoingLane] = {}  # closed; their epoch and seq go on
         self._counters = dict.fromkeys(self.COUNTERS, 0)
-        self._garbage = Garbage(self.NAME, self._emit)
+        self._garbage = Garbage(self._emit)
         self._leaving = HeldFrames()
         self._arriving = HeldFrames()
         trust = owner.get("trust")
@@ -330,7 +330,8 @@ class FrameSocket(ABC, Generic[M]):
 
     def _count(self, counter: str) -> None:
         self._counters[counter] += 1
-        self._garbage.count(counter)
+        if counter in FOREIGN_COUNTERS:
+            self._garbage.count(self.NAME, counter)
 
     # Events and timers
 

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import Literal, NamedTuple, Protocol
 
 from zraft.core.messages import Message
 from zraft.core.model import MemberId
 from zraft.event_spec import Report
-from zraft.transport.filter import DROP_COUNTERS, FOREIGN_COUNTERS
+from zraft.transport.filter import DROP_COUNTERS
 from zraft.wire import KIND_NAMES, Here, PeerHeader
 
 REPORT_MS = 1000
@@ -124,29 +125,40 @@ class Allowance:
 
 
 class Garbage:
-    """Frames that no member of this cluster should have sent; reported once per second."""
+    """Frames that nobody should have sent: always counted, rarely logged.
 
-    def __init__(self, socket: str, report: Report) -> None:
-        """Start with nothing to report. `socket` names the socket in the event."""
-        self._socket = socket
+    There may be a flood of them, so each socket and reason gets at most one line per second.
+    """
+
+    def __init__(self, report: Report) -> None:
+        """Start with nothing to report."""
         self._emit = report
-        self._counts: dict[str, int] = {}
-        self._report_ms = 0
+        self._counts: Counter[tuple[str, str]] = Counter()
+        self._unreported: Counter[tuple[str, str]] = Counter()
+        self._report_ms: dict[tuple[str, str], int] = {}
 
-    def count(self, counter: str) -> None:
-        """Count a dropped frame if its reason is one of these."""
-        if counter in FOREIGN_COUNTERS:
-            self._counts[counter] = self._counts.get(counter, 0) + 1
+    def count(self, socket: str, reason: str) -> None:
+        """Count one frame that `socket` dropped."""
+        self._counts[socket, reason] += 1
+        self._unreported[socket, reason] += 1
+
+    def counters(self) -> dict[str, int]:
+        """Return the counts since the start, as `<socket>.dropped.<reason>`."""
+        return {f"{socket}.dropped.{reason}": n for (socket, reason), n in self._counts.items()}
 
     def next_deadline_ms(self) -> int | None:
         """Return when `on_timer` has something to report; None if there is nothing."""
-        return self._report_ms if self._counts else None
+        if not self._unreported:
+            return None
+        return min(self._report_ms.get(key, 0) for key in self._unreported)
 
     def on_timer(self, now_ms: int) -> None:
         """Report what came since the last report, unless that was less than a second ago."""
-        if not self._counts or now_ms < self._report_ms:
+        if not self._unreported:
             return
-        self._report_ms = now_ms + REPORT_MS
-        counts, self._counts = self._counts, {}
-        for reason, count in counts.items():
-            self._emit("peer.garbage", socket=self._socket, reason=reason, count=count)
+        for key, count in [*self._unreported.items()]:
+            if now_ms >= self._report_ms.get(key, 0):
+                self._report_ms[key] = now_ms + REPORT_MS
+                del self._unreported[key]
+                socket, reason = key
+                self._emit("peer.garbage", socket=socket, reason=reason, count=count)
