@@ -2,7 +2,7 @@
 # the commands.
 
 x-host: &host
-  image: zraft:0.4.3
+  image: zraft:0.5.0
   restart: unless-stopped
   stop_grace_period: 60s
   ulimits:

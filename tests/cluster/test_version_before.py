@@ -23,7 +23,7 @@ from zraft.wire_entry import pack
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 OLD = "n2"
-LEVELS = {"0.1.0": 1, "0.2.0": 2, "0.3.0": 3, "0.4.0": 4, "0.4.1": 4, "0.4.2": 4}
+LEVELS = {"0.1.0": 1, "0.2.0": 2, "0.3.0": 3, "0.4.0": 4, "0.4.1": 4, "0.4.2": 4, "0.4.3": 4}
 *OLDER, LAST = LEVELS
 INCR_LEVEL = 2
 OPERATIONS = 5_000

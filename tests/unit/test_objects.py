@@ -233,7 +233,7 @@ def test_the_replicated_bytes_never_change() -> None:
     assert (random.randrange(1000), random.sample(range(9), 3)) == (576, [5, 8, 6])
 
 
-def _untyped(self: object, count) -> None: ...  # type: ignore[no-untyped-def]  # noqa: ANN001
+def _untyped(self: object, count) -> None: ...  # type: ignore[no-untyped-def]
 def _variadic(self: object, *counts: int) -> None: ...
 async def _awaiting(self: object) -> None: ...
 

@@ -10,6 +10,7 @@ level N: a command of level N+1 is refused as if this version did not know it ei
     2       0.2.0           `incr` of the key-value store; the level itself, in snapshots
     3       0.3.0           addresses and keys of the members; other keys (`zraft.machine.access`)
     4       0.4.0           history, leases and larger transactions of the key-value store
+    5       0.5.0           stricter rules for replicated objects; leases that free what they held
 
 Each node announces the highest level that it can run. Once every member has, the leader appends a
 LEVEL entry (`zraft.node.levels`), and from the entry after it the new level is in force. It never
@@ -39,14 +40,23 @@ class Level(NamedTuple):
 
 
 FIRST = Level(1, "0.1.0")
-NEWEST = Level(4, "0.4.0")
-_LEVELS = {level.number: level for level in (FIRST, Level(2, "0.2.0"), Level(3, "0.3.0"), NEWEST)}
+NEWEST = Level(5, "0.5.0")
+_LEVELS = {
+    level.number: level
+    for level in (FIRST, Level(2, "0.2.0"), Level(3, "0.3.0"), Level(4, "0.4.0"), NEWEST)
+}
 
 WITH_KEYS = 3
 """The level at which the log says where members are, and who else may talk to the cluster."""
 
 WITH_HISTORY = 4
 """The level at which the key-value store keeps its past."""
+
+WITH_STRICT_OBJECTS = 5
+"""The level at which a replicated object answers as the plain object would, or refuses."""
+
+WITH_KEY_TTL = 5
+"""The level at which `incr` keeps a key's lease, and the lease of a `ttl` ends with its key."""
 
 LEAP = 10**12
 """A new cluster goes on at the next multiple of this, which no cluster reaches by writing."""
