@@ -1,9 +1,12 @@
-"""What /proc says about processes and mounts. Nothing here signals, waits or changes anything.
+"""Processes and mounts as the kernel shows them: /proc, and pidfds.
 
 A pid alone identifies nothing, because pids are reused. A process is identified by (pid, start
 ticks, boot id): field 22 of /proc/<pid>/stat counts from the boot and does not move with the wall
-clock. Every function returns None for a process that does not exist: it may have ended since the
-last look.
+clock. Any process may have ended since the last call.
+
+A pidfd becomes readable when its process ends, and a signal sent through it cannot hit a later
+process with the same pid. Python has the two calls only if the kernel headers that it was built
+with had them. conda-forge builds against older headers, so there we use ctypes.
 
 This is not left to psutil, because every node, supervisor and command would import it at its start
 (13 ms), and because it offers a creation time that does move with the wall clock.
@@ -12,6 +15,7 @@ This is not left to psutil, because every node, supervisor and command would imp
 from __future__ import annotations
 
 import os
+import signal
 from pathlib import Path
 from typing import NamedTuple
 
@@ -19,6 +23,10 @@ VOLATILE = frozenset({"tmpfs", "ramfs", "overlay"})
 """File systems whose files do not survive a power cut, whatever fsync reports."""
 
 _BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
+
+# Since Linux 5.1, a new system call has the same number on x86, ARM, POWER, s390 and RISC-V.
+_SYS_PIDFD_SEND_SIGNAL = 424
+_SYS_PIDFD_OPEN = 434
 
 
 class ProcessStat(NamedTuple):
@@ -60,6 +68,43 @@ def read_command(pid: int) -> list[str]:
     except (FileNotFoundError, ProcessLookupError, PermissionError):
         return []
     return [os.fsdecode(part) for part in data.split(b"\0")[:-1]]
+
+
+def open_pidfd(pid: int) -> int:
+    """Return a descriptor for a process. The caller closes it; `exec` closes it too.
+
+    Raises:
+        ProcessLookupError: there is no such process.
+        OSError: the kernel or a sandbox refused.
+    """
+    if hasattr(os, "pidfd_open"):
+        return os.pidfd_open(pid)
+    return _system_call(_SYS_PIDFD_OPEN, pid, 0)
+
+
+def signal_pidfd(pidfd: int, number: int) -> None:
+    """Send a signal to the process of a pidfd.
+
+    Raises:
+        ProcessLookupError: the process has ended and was reaped.
+        OSError: the kernel or a sandbox refused.
+    """
+    if hasattr(signal, "pidfd_send_signal"):
+        signal.pidfd_send_signal(pidfd, number)
+    else:
+        _system_call(_SYS_PIDFD_SEND_SIGNAL, pidfd, number, 0, 0)
+
+
+def _system_call(*words: int) -> int:
+    import ctypes  # only the builds without the calls pay for this import
+
+    syscall = ctypes.CDLL(None, use_errno=True).syscall
+    syscall.restype = ctypes.c_long
+    result: int = syscall(*map(ctypes.c_long, words))
+    if result < 0:
+        code = ctypes.get_errno()
+        raise OSError(code, os.strerror(code))
+    return result
 
 
 def file_system(path: Path, mounts: str) -> str:

@@ -33,6 +33,7 @@ from zraft.errors import (
     say_last_words,
 )
 from zraft.node.signals import reset_inherited
+from zraft.procfs import open_pidfd
 from zraft.storage.directory import LOCK_FILE, lock_holder
 from zraft.storage.files import PRIVATE_FILE
 from zraft_supervisor.children import DEFAULT_PROGRAM, ERR_ROTATE_BYTES, NodeProgram
@@ -110,7 +111,7 @@ def open_parent(pid: int) -> int | None:
     started us, and a program may have several.
     """
     with contextlib.suppress(ProcessLookupError):
-        fd = os.pidfd_open(pid)
+        fd = open_pidfd(pid)
         if os.getppid() == pid:  # otherwise it is a later process with the same pid
             return fd
         os.close(fd)

@@ -102,7 +102,7 @@ class Child:
         self.killed |= number == signal.SIGKILL
         self.signalled_mono_ns = clock.monotonic_ns()
         with contextlib.suppress(ProcessLookupError):
-            signal.pidfd_send_signal(self.pidfd, number)
+            procfs.signal_pidfd(self.pidfd, number)
 
     def stands(self) -> bool:
         """Return whether SIGSTOP has taken effect."""
@@ -206,7 +206,7 @@ def spawn(directory: Path, program: NodeProgram, *, parent: int | None) -> Child
             )
         finally:
             os.close(err)
-        pidfd = os.pidfd_open(popen.pid)
+        pidfd = procfs.open_pidfd(popen.pid)
     except OSError:
         os.close(ready_read)
         raise
@@ -226,7 +226,7 @@ def spawn(directory: Path, program: NodeProgram, *, parent: int | None) -> Child
 def adopt(directory: Path, owner: Owner) -> Child | None:
     """Return a living process of an earlier supervisor, None when it ended just now."""
     try:
-        pidfd = os.pidfd_open(owner.pid)
+        pidfd = procfs.open_pidfd(owner.pid)
     except ProcessLookupError:
         return None
     stat = procfs.read_stat(owner.pid)

@@ -33,6 +33,7 @@ from zraft.api import ControlFailure, FaultRule, FaultsSet, NodeReply, SetFaults
 from zraft.cluster.record import supervisor_dir
 from zraft.control_api import FaultsReply, HealFaults, HeldFault, PutFault
 from zraft.errors import ControlError, NotFound, StorageError
+from zraft.procfs import open_pidfd
 from zraft.storage.files import OS_FILES, replace_file
 from zraft.transport.fault_kinds import check
 from zraft_supervisor.fleet import Node
@@ -364,7 +365,7 @@ class FaultBook:
         if pid in self._owners:
             return
         try:
-            pidfd = os.pidfd_open(pid)
+            pidfd = open_pidfd(pid)
         except OSError as error:
             raise ControlError(
                 f"there is no process {pid}", why="a fault ends with its owner"

@@ -28,6 +28,7 @@ from zraft.config import Supervisor as SupervisorConfig
 from zraft.control_api import ALIVE, NodeRecord, NodeRow, Progress
 from zraft.errors import EXIT_LOCKED, StorageError
 from zraft.paths import ClusterFile
+from zraft.procfs import signal_pidfd
 from zraft.telemetry import Telemetry
 from zraft_supervisor import children
 from zraft_supervisor.children import Child, Closed, NodeProgram, Serving, StillRecovering
@@ -165,7 +166,7 @@ class Fleet:
         for node in self.nodes.values():
             if node.child is not None and node.process.state == "running":
                 with contextlib.suppress(ProcessLookupError):
-                    signal.pidfd_send_signal(node.child.pidfd, signal.SIGHUP)
+                    signal_pidfd(node.child.pidfd, signal.SIGHUP)
 
     def leave_absent(self) -> None:
         """Start nothing of what is wanted and missing: only a verb does."""

@@ -27,6 +27,7 @@ from zraft.control_api import Up
 from zraft.errors import EXIT_LOCKED, HOPELESS_EXITS
 from zraft.event_spec import Report
 from zraft.paths import ClusterFile
+from zraft.procfs import open_pidfd
 from zraft.storage.files import PRIVATE_FILE
 from zraft_supervisor.children import signal_name
 
@@ -123,7 +124,7 @@ class Helpers:
         except OSError as error:  # a full disk, too many processes: as if it had crashed
             self._put_off(helper, kept, now_ms, None, str(error))
             return
-        kept.popen, kept.pidfd = popen, os.pidfd_open(popen.pid)
+        kept.popen, kept.pidfd = popen, open_pidfd(popen.pid)
         self._poller.register(kept.pidfd, zmq.POLLIN)
         self._report("helper.started", name=helper.name, child_pid=popen.pid)
 

@@ -25,6 +25,7 @@ from zraft import Client, clock
 from zraft.api import Consistency
 from zraft.errors import OutcomeUnknown, ZraftError
 from zraft.machine.kv_codec import encode_put
+from zraft.procfs import open_pidfd
 
 if TYPE_CHECKING:  # as a program this file is not in a package
     from tests.cluster.harness import LiveCluster
@@ -110,7 +111,7 @@ class Writers:
         )
         assert self._process.stdout is not None
         assert self._process.stdout.readline() == b"acknowledged\n"
-        self._pidfd = os.pidfd_open(self._process.pid)
+        self._pidfd = open_pidfd(self._process.pid)
         self._ended = select.poll()
         self._ended.register(self._pidfd, select.POLLIN)
 

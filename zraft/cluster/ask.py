@@ -25,6 +25,7 @@ from zraft.control_api import HelloReply, Progress, SupervisorReply, SupervisorR
 from zraft.errors import ControlError, RequestError, SupervisorError, ZraftError
 from zraft.interrupts import interrupt_later
 from zraft.keys import KeyPair, read_key_pair
+from zraft.procfs import open_pidfd
 from zraft.transport.probe import Probe
 from zraft.transport.tcp import connect, is_tcp, leads_nowhere
 
@@ -164,7 +165,7 @@ class ControlSockets:
         deadline_ms = clock.now_ms() + timeout_ms
         reply: SupervisorReply | None = None
         try:
-            pidfd = os.pidfd_open(running.pid)
+            pidfd = open_pidfd(running.pid)
         except ProcessLookupError:
             raise _gone(running) from None
         try:

@@ -30,6 +30,7 @@ from zraft.cluster.ask import ControlSockets, Running, SupervisorGone, error_of
 from zraft.cluster.record import find_supervisor
 from zraft.control_api import SUPERVISOR_CONTROL_VERSION, Hello, HelloReply, Retire
 from zraft.errors import EXIT_LOCKED, SupervisorError
+from zraft.procfs import open_pidfd
 
 START_TIMEOUT_MS = 10_000
 HELLO_TIMEOUT_MS = 1_000
@@ -165,7 +166,7 @@ def make_room(link: Path, deadline_ms: int) -> None:
 def wait_for_end(pid: int, timeout_ms: int) -> bool:
     """Wait until a process has ended; return whether it has."""
     try:
-        pidfd = os.pidfd_open(pid)
+        pidfd = open_pidfd(pid)
     except ProcessLookupError:
         return True
     try:

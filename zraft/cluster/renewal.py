@@ -22,6 +22,7 @@ from zraft.cluster.hosts import other_hosts
 from zraft.cluster.launch import child_environment
 from zraft.control_api import FaultsReply, RenewFaults
 from zraft.paths import read_cluster
+from zraft.procfs import open_pidfd
 
 RENEW_MS = 500
 _started: dict[tuple[int, Path], subprocess.Popen[bytes]] = {}  # by owner and cluster
@@ -81,7 +82,7 @@ def main(link: Path, owner: int, lease: str) -> None:
     """Renew until the owner has ended, or no fault is left."""
     poll = select.poll()
     try:
-        poll.register(os.pidfd_open(owner), select.POLLIN)
+        poll.register(open_pidfd(owner), select.POLLIN)
     except ProcessLookupError:
         return
     open_ = True
