@@ -7,7 +7,8 @@ and a value that breaks a rule, before any process starts, and names the place, 
 and the rule. configs/default.toml documents every key; a test compares it with the defaults below.
 
 Keys are `section.name`. The environment variable for `timing.election_min_ms` is
-`ZRAFT_TIMING_ELECTION_MIN_MS`. Units are the last part of a name.
+`ZRAFT_TIMING_ELECTION_MIN_MS`. The last part of a name is the unit of a bare number; text may
+bring its own, such as "64 MiB" or "2min".
 """
 
 from __future__ import annotations
@@ -16,16 +17,19 @@ import json
 import tomllib
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
-from typing import Annotated, Any, Literal, NoReturn
+from typing import Annotated, Any, Literal, NoReturn, get_args, get_origin
 
 import msgspec
 from msgspec import Meta, Struct, field
 
 from zraft.errors import ConfigError
+from zraft.inputs import units
+from zraft.inputs.files import name_of, read_text
 
 KIB = 1024
 MIB = 1024 * KIB
 DEFAULT_FILE = "zraft.toml"
+MAX_FILE_BYTES = MIB
 BUILT_IN_MACHINE = "zraft.machine.kv:KV"
 
 Millis = Annotated[int, Meta(ge=1, le=3_600_000)]
@@ -35,6 +39,10 @@ Bytes = Annotated[int, Meta(ge=1, le=1024 * MIB)]
 RequestBytes = Annotated[int, Meta(ge=4 * KIB, le=MIB - 4 * KIB)]
 SegmentBytes = Annotated[int, Meta(ge=64 * KIB, le=1024 * MIB)]
 BlockBytes = Annotated[int, Meta(ge=4 * KIB, le=16 * MIB)]
+
+_SWITCH_WORDS = dict.fromkeys(("true", "yes", "on", "1"), True) | dict.fromkeys(
+    ("false", "no", "off", "0"), False
+)
 
 Origins = dict[str, str]
 """Dotted key → where its value came from, for people: `default`, a file, a variable, a flag."""
@@ -238,7 +246,7 @@ def load_config(
     Args:
         path: the TOML file to read; None reads ./zraft.toml if it exists.
         environ: the environment; only `ZRAFT_<SECTION>_…` of known sections matter.
-        overrides: dotted key → value, from flags; text is read like an environment variable.
+        overrides: dotted key → value, from flags; text is read as in a file or a variable.
 
     Raises:
         ConfigError: a file cannot be read or parsed, a key is unknown, or a value breaks a rule.
@@ -248,13 +256,13 @@ def load_config(
     file = path if path is not None else Path(DEFAULT_FILE)
     if path is not None or file.is_file():
         for key, value in _read_file(file):
-            values[key] = _checked(key, value, origin=str(file), strict=True)
-            origins[key] = str(file)
+            values[key] = _checked(key, value, origin=name_of(file))
+            origins[key] = name_of(file)
     for variable, key, text in _from_environment(environ):
-        values[key] = _checked(key, text, origin=variable, strict=False)
+        values[key] = _checked(key, text, origin=variable)
         origins[key] = variable
     for key, value in overrides.items():
-        values[key] = _checked(key, value, origin="flag", strict=False)
+        values[key] = _checked(key, value, origin="flag")
         origins[key] = "flag"
     for rule in RULES:
         if not rule.holds(values):
@@ -298,25 +306,25 @@ def _nested(values: Mapping[str, Any]) -> Config:
 
 def _read_file(path: Path) -> Iterator[tuple[str, object]]:
     """Yield every dotted key of a TOML file with its value; refuse anything else."""
+    text = read_text(
+        path, what="the configuration file", limit_bytes=MAX_FILE_BYTES, error=ConfigError
+    )
     try:
-        tree = tomllib.loads(path.read_text(encoding="utf-8"))
-    except OSError as error:
+        tree = tomllib.loads(text)
+    except (ValueError, RecursionError) as error:
         raise ConfigError(
-            f"{path}: the configuration file cannot be read",
-            why=error.strerror or str(error),
-            try_="check the path, or leave it out to use ./zraft.toml and the defaults",
-        ) from error
-    except ValueError as error:  # errors of tomllib, and bytes that are not UTF-8
-        raise ConfigError(
-            f"{path}: the configuration file is not TOML",
+            f"{name_of(path)}: the configuration file is not TOML",
             why=str(error),
-            try_="compare it with configs/default.toml",
+            try_=(
+                'put a value with a unit in plain quotes: max_bytes = "64 MiB"',
+                "zraft config init example.toml    (writes a file to compare with)",
+            ),
         ) from error
     sections = _sections()
     for section, content in tree.items():
         if section not in sections or not isinstance(content, dict):
             raise ConfigError(
-                f"{path}: {section!r} is not a section",
+                f"{name_of(path)}: {section!r} is not a section",
                 why=f"the sections are {', '.join(sections)}",
                 try_="write keys below a section, as in configs/default.toml",
             )
@@ -334,8 +342,8 @@ def _from_environment(environ: Mapping[str, str]) -> Iterator[tuple[str, str, st
                 yield variable, f"{section}.{name}", environ[variable]
 
 
-def _checked(key: str, value: object, *, origin: str, strict: bool) -> Any:
-    """Return the value with its key's type, within its limits; `strict` refuses text for it."""
+def _checked(key: str, value: object, *, origin: str) -> Any:
+    """Return the value with its key's type, within its limits."""
     if key not in KEYS:
         raise ConfigError(
             f"{origin}: unknown configuration key {key!r} (value {value!r})",
@@ -343,13 +351,55 @@ def _checked(key: str, value: object, *, origin: str, strict: bool) -> Any:
             try_=_similar(key),
         )
     try:
-        return msgspec.convert(value, KEYS[key], strict=strict)
-    except msgspec.ValidationError as error:
+        meant = _from_text(key, value) if isinstance(value, str) else value
+        return msgspec.convert(meant, KEYS[key])
+    except ValueError as error:
+        rule = _rule_of(key)
         raise ConfigError(
             f"{origin}: {key} = {value!r} is not possible",
-            why=f"the rule is: {error}",
+            why=rule if isinstance(error, msgspec.ValidationError) else f"{rule}; {error}",
             try_="see configs/default.toml for what the key means and its unit",
         ) from error
+
+
+def _from_text(key: str, text: str) -> object:
+    """Return what text means for a key; ValueError if it is no quantity of the key's kind."""
+    kind = KEYS[key]
+    word = text.strip().lower()
+    if kind is bool:
+        return _SWITCH_WORDS.get(word, text)
+    if get_origin(kind) is Literal:
+        return word
+    if get_args(kind)[0] is str:
+        return text
+    if key.endswith("_percent"):
+        return units.parse_percentage(text)
+    if key.endswith("_per_s"):
+        parse = units.parse_size if "_bytes" in key else units.parse_count
+        return parse(word.removesuffix("/s"))
+    if key.endswith("_bytes"):
+        return units.parse_size(text)
+    if not key.endswith(("_ms", "_s")) or not word[-1:].isalpha():
+        return units.parse_count(text)
+    value, rest_ms = divmod(units.parse_duration_ms(text), 1 if key.endswith("_ms") else 1000)
+    if rest_ms:
+        raise ValueError("write whole seconds")
+    return value
+
+
+def _rule_of(key: str) -> str:
+    """Return which values a key takes, in words."""
+    kind = KEYS[key]
+    if kind is bool:
+        return "possible values: true, false"
+    if get_origin(kind) is Literal:
+        return f"possible values: {', '.join(get_args(kind))}"
+    base, limits = get_args(kind)
+    if base is str:
+        return f"it is text of {limits.min_length or 0} to {limits.max_length} characters"
+    if "_bytes" in key:
+        return f"it is a size from {units.format_size(limits.ge)} to {units.format_size(limits.le)}"
+    return f"it is a whole number from {limits.ge} to {limits.le}"
 
 
 def _similar(key: str) -> str:

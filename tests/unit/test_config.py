@@ -88,15 +88,15 @@ def test_environment_text_becomes_the_type_of_the_key() -> None:
         ("[timing]\nelection_ms = 5\n", ["timing.election_ms", "5", "timing.election_min_ms"]),
         ("[timings]\nheartbeat_ms = 5\n", ["timings", "sections are"]),
         ("heartbeat_ms = 5\n", ["heartbeat_ms", "not a section"]),
-        ("[timing]\nheartbeat_ms = 0\n", ["timing.heartbeat_ms", "0", ">= 1"]),
-        ("[timing]\nheartbeat_ms = '50'\n", ["timing.heartbeat_ms", "'50'", "int"]),
-        ("[timing]\nheartbeat_ms = true\n", ["timing.heartbeat_ms", "True", "int"]),
-        ("[timing]\nheartbeat_ms = 50.5\n", ["timing.heartbeat_ms", "50.5", "int"]),
-        ("[timing]\npre_vote = 1\n", ["timing.pre_vote", "1", "bool"]),
-        ("[timing]\nelection_max_ms = 99999999\n", ["timing.election_max_ms", "<= 3600000"]),
+        ("[timing]\nheartbeat_ms = 0\n", ["timing.heartbeat_ms", "0", "from 1 to"]),
+        ("[timing]\nheartbeat_ms = 'soon'\n", ["timing.heartbeat_ms", "'soon'", "duration"]),
+        ("[timing]\nheartbeat_ms = true\n", ["timing.heartbeat_ms", "True", "whole number"]),
+        ("[timing]\nheartbeat_ms = 50.5\n", ["timing.heartbeat_ms", "50.5", "whole number"]),
+        ("[timing]\npre_vote = 1\n", ["timing.pre_vote", "1", "true, false"]),
+        ("[timing]\nelection_max_ms = 99999999\n", ["timing.election_max_ms", "to 3600000"]),
         ("[logging]\ntrace = 'loud'\n", ["logging.trace", "'loud'"]),
-        ("[storage]\nsegment_bytes = 65535\n", ["storage.segment_bytes", ">= 65536"]),
-        ("[limits]\nmax_request_bytes = 1048576\n", ["limits.max_request_bytes", "<= 1044480"]),
+        ("[storage]\nsegment_bytes = 65535\n", ["storage.segment_bytes", "from 64 KiB"]),
+        ("[limits]\nmax_request_bytes = 1048576\n", ["limits.max_request_bytes", "1020 KiB"]),
         ("[timing\n", ["not TOML"]),
     ],
 )
@@ -182,8 +182,8 @@ def test_unreadable_file_is_refused_with_the_reason(tmp_path: Path) -> None:
 def test_file_that_is_not_text_is_refused(tmp_path: Path) -> None:
     """Bytes that are no UTF-8 are reported as such."""
     path = tmp_path / "z.toml"
-    path.write_bytes(b"\xff\xfe")
-    with pytest.raises(ConfigError, match="not TOML"):
+    path.write_bytes(b"# caf\xe9")
+    with pytest.raises(ConfigError, match="line 1: the configuration file is not UTF-8"):
         load_config(path, {}, {})
 
 

@@ -12,6 +12,7 @@ from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import Run, command, noun
 from zraft.cli.output import plural
 from zraft.errors import ConfigError, ControlError, NotRunning
+from zraft.inputs.text import quoted
 
 if TYPE_CHECKING:
     from zraft.config import Machine
@@ -86,7 +87,7 @@ def _other_machine(run: Run, wanted: str, recorded: str) -> ControlError:
         f'cluster "{run.cluster}" replicates {recorded}, not {wanted}',
         why="its log holds commands that only this state machine can read",
         try_=(
-            f"zraft cluster up -C NEW --state-machine {wanted}",
+            f"zraft cluster up -C NEW --state-machine {quoted(wanted)}",
             f"zraft cluster down{run.suffix} --purge  (deletes its data), then repeat the command",
         ),
     )
@@ -214,7 +215,7 @@ def init(
             try_="replace it with --force",
         ) from error
     document = {"schema": "zraft.config.init/1", "ok": True, "file": str(path), "from": source}
-    told = f"wrote {path}; edit it, then run: zraft config validate {path}"
+    told = f"wrote {path}; edit it, then run: zraft config validate {quoted(path)}"
     run.out.result(document, lambda: run.out.line(told))
     return EXIT_OK
 

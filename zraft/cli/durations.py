@@ -1,31 +1,28 @@
-"""Durations as people write them: `150ms`, `2s`, `1m`, `1m30s`, `2h`. The program uses ms.
+"""Durations in flags and in output. The program uses ms.
 
 A number without a unit is an error, because 10 could mean seconds or milliseconds.
 """
 
 from __future__ import annotations
 
-import re
-
 from zraft.errors import ControlError
+from zraft.inputs import units
 
-_UNITS_MS = {"ms": 1, "s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
-_PART = re.compile(r"(\d+(?:\.\d+)?)(ms|s|m|h|d)")
 _LIMIT_MS = 100 * 86_400_000
 
 
 def parse_duration_ms(text: str, flag: str) -> int:
     """Return the milliseconds that `text` means; ControlError names the flag and the rule."""
-    compact = text.strip().lower()
-    parts = _PART.findall(compact)
-    if not parts or "".join(number + unit for number, unit in parts) != compact:
-        bare = compact.replace(".", "", 1).isdigit()
+    try:
+        total_ms = units.parse_duration_ms(text)
+    except ValueError as error:
+        number = text.strip()
+        is_bare = number.replace(".", "", 1).isdecimal()
         raise ControlError(
             f'{flag}: "{text}" is not a duration',
-            why="it has no unit" if bare else "a duration is a number and ms, s, m, h or d",
-            try_=f"{flag} {compact}s   or   {flag} {compact}ms" if bare else f"{flag} 10s",
-        )
-    total_ms = round(sum(float(number) * _UNITS_MS[unit] for number, unit in parts))
+            why=str(error),
+            try_=f"{flag} {number}s   or   {flag} {number}ms" if is_bare else f"{flag} 10s",
+        ) from None
     if total_ms > _LIMIT_MS:
         raise ControlError(f'{flag}: "{text}" is too long', why="the limit is 100 days")
     return total_ms

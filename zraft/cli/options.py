@@ -21,6 +21,7 @@ from typer.main import get_command
 
 from zraft.cli.durations import parse_duration_ms
 from zraft.cli.errors import usage_error
+from zraft.cli.numbers import give_units
 from zraft.cli.output import MODES, Output
 from zraft.errors import ControlError, ZraftError, did_you_mean
 from zraft.paths import DEFAULT_CLUSTER, ClusterFile, check_cluster_name, cluster_dir
@@ -142,6 +143,10 @@ class ZraftCommand(typer.core.TyperCommand):
     """A verb. Its help shows examples first; its errors say what to type instead."""
 
     context_class = Run
+
+    def __init__(self, *arguments: Any, **options: Any) -> None:
+        super().__init__(*arguments, **options)
+        give_units(self.params)
 
     def get_params(self, ctx: Any) -> list[Any]:
         """Return its own parameters, `--help` and the global flags."""
@@ -319,7 +324,6 @@ def _translate(error: typer.TyperException, command: Any, ctx: Any) -> ControlEr
         case "BadOptionUsage":
             what = f"{flag} takes no value" if "not take" in message else f"{flag} needs a value"
         case "BadParameter":
-            message = re.sub("valid int( range)?", "whole number", message)
             what = f"{name}: {_plain_range(message)}"
         case _:
             what = re.sub(

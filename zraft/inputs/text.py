@@ -1,0 +1,61 @@
+"""Users' text in messages and in suggested commands: it steers neither a terminal nor a shell."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import sys
+
+
+def printable(text: str) -> str:
+    """Return `text` with control characters spelled out, so that it can't steer a terminal."""
+    if text.isprintable():
+        return text
+    return "".join(c if c.isprintable() else c.encode("unicode_escape").decode() for c in text)
+
+
+def quoted(word: str | bytes | os.PathLike[str]) -> str:
+    r"""Return a word as a shell reads it back, byte for byte, in printable characters.
+
+    Control characters and bytes that are not UTF-8 need the form `$'\n'`, which bash, zsh and
+    POSIX.1-2024 know.
+    """
+    text = word.decode(errors="surrogateescape") if isinstance(word, bytes) else os.fspath(word)
+    if text.isprintable():
+        return shlex.quote(text)
+    return f"$'{''.join(map(_escaped, text))}'"
+
+
+def _escaped(character: str) -> str:
+    if character in "\\'":
+        return "\\" + character
+    if character.isprintable():
+        return character
+    is_byte = "\udc80" <= character <= "\udcff"
+    data = character.encode(errors="surrogateescape" if is_byte else "surrogatepass")
+    return "".join(f"\\{byte:03o}" for byte in data)  # in hex, a digit that follows would join in
+
+
+def install_hint(extra: str) -> str:
+    """Return a command that installs the packages of an extra beside this zraft.
+
+    zraft is not on PyPI, so `pip install 'zraft[web]'` could fetch a stranger's package.
+    """
+    return pip_install(*EXTRAS[extra])
+
+
+def pip_install(*arguments: str) -> str:
+    """Return the command that installs packages for the Python that runs this program."""
+    import importlib.util
+
+    python = quoted(sys.executable)
+    has_pip = importlib.util.find_spec("pip") is not None  # environments of uv have none
+    installer = f"{python} -m pip install" if has_pip else f"uv pip install --python {python}"
+    return " ".join([installer, *map(quoted, arguments)])
+
+
+EXTRAS = {
+    "web": ("starlette>=0.40", "uvicorn>=0.30", "prometheus-client>=0.21"),
+    "dask": ("distributed>=2025.1",),
+}
+"""The extras of pyproject.toml; a test compares them."""
