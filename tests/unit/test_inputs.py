@@ -209,7 +209,7 @@ def test_install_hints_name_the_packages_of_the_extras():
 )
 def test_flags_take_units(words, expected):
     noun, verb, *arguments = words.split()
-    context = load_command(noun).commands[verb].make_context("zraft", arguments)
+    context = load_command(noun).commands[verb].make_context("zraft", arguments.copy())
     assert context.params[arguments[-2].removeprefix("--")] == expected
 
 
