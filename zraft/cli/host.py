@@ -96,18 +96,26 @@ def run_(
     For systemd, containers and the like. The nodes go on when this process ends; to stop them, use
     zraft cluster down --here. In a container, its first process stops them before it ends.
     """
+    from zraft.cluster import container
+
+    if container.is_first_process():
+        container.exit_on_stop_signals()
+
     from zraft.addresses import host_and_port
     from zraft.cli.hosts import hosts_path
     from zraft.cluster.hosts_file import read_hosts_file
     from zraft.cluster.launch import become_supervisor
     from zraft.cluster.ports import parse_host, parse_listen
     from zraft.cluster.standby import StandingBy
+    from zraft.paths import runtime_root
 
     address, port = ("", 0) if host is None else parse_host(host, "--host")
     if port:
         raise ControlError(f"--host: {host} has a port", why="the cluster keeps its ports")
     listen = None if http is None else host_and_port(*parse_listen(http, "--http"))
     path = hosts_path(run, hosts)
+    for directory in (run.directory, runtime_root(run.environ)):
+        container.close_to_group(directory)
     try:
         run.cluster_file()
     except NotRunning:
@@ -122,6 +130,8 @@ def run_(
             f"no cluster yet: zraft cluster up --host ADDRESS{run.suffix}, or zraft cluster join"
         )
     run.out.stderr.flush()
+    if container.is_first_process():
+        container.hold_stop_signals()
     become_supervisor(run.directory, run.environ, host=address, http=listen)
 
 

@@ -2,25 +2,41 @@
 
 It runs as you, in your own systemd. The supervisor is the service, the nodes are not: they outlive
 it. A reload replaces the supervisor only, a stop ends the nodes in order. Whatever else happens to
-the supervisor, systemd starts it again, and it takes its nodes over. Only `zraft cluster down` ends
-it for good, until the next boot.
+the supervisor, systemd starts it again, and it takes its nodes over. Only deleting the cluster
+(`zraft cluster down --purge`) ends the service.
+
+The rules for quoting are those of systemd.syntax(7), systemd.service(5) and systemd.exec(5).
 """
 
 from __future__ import annotations
 
+import re
 import shlex
+import signal
 import subprocess
+import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
 from zraft.cluster.launch import child_environment
-from zraft.errors import SupervisorError
+from zraft.cluster.record import find_supervisor
+from zraft.errors import ControlError, SupervisorError
 from zraft.paths import DEFAULT_CLUSTER
 from zraft.storage.files import DiskStep
 
-KEPT = ("ZRAFT_HOME", "XDG_STATE_HOME", "PYTHONPATH")
+STATE_VARIABLES = ("ZRAFT_HOME", "XDG_STATE_HOME")
+KEPT = (*STATE_VARIABLES, "PYTHONPATH")
 """Variables that decide where clusters are, and where zraft is. The rest is systemd's."""
+
+EXIT_REPLACED = 128 + signal.SIGTERM
+"""The exit code of a supervisor that left its nodes running for the next one."""
+
+IF_SUPERVISOR_RUNS = """/bin/sh -c 'test -z "$$MAINPID" || exec "$$@"' sh"""
+"""systemd also runs ExecStop= after the main process ended by itself; $MAINPID is then unset."""
+
+_PLAIN_WORD = re.compile(r"[\w@%+=:,./$-]+")
+_NOT_IN_EXECUTABLE = re.compile(r"""['"\\$]""")  # systemd refuses these there, or reads $ two ways
 
 
 class Unit(NamedTuple):
@@ -40,45 +56,83 @@ def unit_for(cluster: str, program: Path, environ: Mapping[str, str]) -> Unit:
 
     Args:
         cluster: its name.
-        program: `zraft`, as an absolute path.
+        program: `zraft`, or its `__main__.py`, as an absolute path.
         environ: where it would be started now.
+
+    Raises:
+        ControlError: a path has a character that a unit cannot hold (exit 2).
     """
-    config = environ.get("XDG_CONFIG_HOME") or f"{environ.get('HOME') or '~'}/.config"
     name = "zraft" if cluster == DEFAULT_CLUSTER else f"zraft-{cluster}"
-    inherited = child_environment(environ)
-    variables = [
-        f"Environment={_word(f'{key}={inherited[key]}')}" for key in KEPT if inherited.get(key)
-    ]
+    words = [sys.executable, "-m", "zraft"] if program.name == "__main__.py" else [str(program)]
+    zraft = " ".join(_quoted(word).replace("$", "$$") for word in words)
+    wrapper = """/bin/sh -c 'exec "$$@"' sh """ if _NOT_IN_EXECUTABLE.search(words[0]) else ""
     lines = [
         "[Unit]",
         f'Description=zraft: the nodes of cluster "{cluster}" on this machine',
         "StartLimitIntervalSec=0",
         "",
         "[Service]",
-        *variables,
-        f"ExecStart={_word(program)} host run -C {cluster}",
+        *(f"Environment={_quoted(f'{key}={value}')}" for key, value in _variables(environ).items()),
+        f"ExecStart={wrapper}{zraft} host run -C {cluster}",
         "# the nodes stay: the next supervisor takes them over",
         "ExecReload=/bin/kill -TERM $MAINPID",
-        f"ExecStop=-{_word(program)} cluster down --here -C {cluster}",
+        "# only for a stop: after a reload or a crash, $MAINPID is unset",
+        f"ExecStop=-{IF_SUPERVISOR_RUNS} {zraft} cluster down --here -C {cluster}",
         "KillMode=process",
+        "# the supervisor restarts a node that ran out of memory",
+        "OOMPolicy=continue",
         "Restart=on-failure",
         "RestartSec=1",
-        "# a supervisor that left its nodes",
-        "SuccessExitStatus=143",
-        "RestartForceExitStatus=143",
+        "# a supervisor that left its nodes, or was reloaded while it started",
+        f"SuccessExitStatus={EXIT_REPLACED}",
+        f"RestartForceExitStatus={EXIT_REPLACED} SIGTERM",
         "TimeoutStopSec=60",
         "LimitNOFILE=65536",
         "",
         "[Install]",
         "WantedBy=default.target",
     ]
-    path = Path(config).expanduser() / "systemd" / "user" / f"{name}.service"
-    return Unit(path, "\n".join(lines) + "\n")
+    return Unit(_unit_directory(environ) / f"{name}.service", "\n".join(lines) + "\n")
 
 
-def _word(text: object) -> str:
-    """Return a word as systemd reads it back."""
-    return shlex.quote(str(text).replace("%", "%%").replace("$", "$$"))
+def _unit_directory(environ: Mapping[str, str]) -> Path:
+    config = Path(environ.get("XDG_CONFIG_HOME", ""))
+    if not config.is_absolute():  # the XDG specification says to ignore it
+        config = Path(environ.get("HOME") or "~").expanduser() / ".config"
+    return config / "systemd" / "user"
+
+
+def _variables(environ: Mapping[str, str]) -> dict[str, str]:
+    """Return the kept variables with absolute paths: a service starts in another directory."""
+    inherited = child_environment(environ)
+    kept = {key: inherited[key] for key in KEPT if inherited.get(key)}
+    return kept | {key: str(Path(kept[key]).absolute()) for key in STATE_VARIABLES if key in kept}
+
+
+def _quoted(word: str) -> str:
+    """Return a word as systemd reads it back. In a command line, `$` needs doubling as well."""
+    if re.search(r"[\x00-\x1f\x7f\ud800-\udfff]", word):
+        raise ControlError(
+            f"{word!r} cannot be written into a systemd unit",
+            why="it has a control character, or bytes that are not UTF-8",
+            try_="a path without them; a symbolic link will do",
+        )
+    escaped = word.replace("%", "%%").replace("\\", "\\\\").replace("'", "\\'")
+    return escaped if _PLAIN_WORD.fullmatch(word) else f"'{escaped}'"
+
+
+def is_stop_after_reload(directory: Path, environ: Mapping[str, str]) -> bool:
+    """Return whether systemd runs this process as ExecStop= in the middle of a reload.
+
+    Units up to 0.4.3 run `cluster down --here` without `IF_SUPERVISOR_RUNS`, and they are still
+    installed when the reload after an upgrade happens.
+    """
+    return (
+        "MAINPID" not in environ
+        and environ.get("SERVICE_RESULT") == "success"
+        and environ.get("EXIT_STATUS") == str(EXIT_REPLACED)
+        and find_supervisor(directory) is None
+    )
 
 
 def install(unit: Unit) -> list[str]:
@@ -90,7 +144,7 @@ def install(unit: Unit) -> list[str]:
     """
     with DiskStep("write", unit.path):
         unit.path.parent.mkdir(parents=True, exist_ok=True)
-        unit.path.write_text(unit.text)
+        unit.path.write_text(unit.text, "utf-8")
     commands = [
         ["systemctl", "--user", "daemon-reload"],
         ["systemctl", "--user", "enable", "--now", unit.name],
