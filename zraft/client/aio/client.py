@@ -217,6 +217,14 @@ class AsyncClient(AsyncRequests):
         job.add_done_callback(self._jobs.discard)
         return job
 
+    def make_event(self) -> asyncio.Event:
+        """Return an event that background work can set, and that the program can wait for."""
+        return asyncio.Event()
+
+    async def sleep(self, seconds: float) -> None:
+        """Wait, and let other tasks run meanwhile."""
+        await asyncio.sleep(seconds)
+
     def _running_loop(self) -> asyncio.AbstractEventLoop:
         if self._closed:
             raise ControlError("this client is closed", try_="make a new zraft.AsyncClient")

@@ -42,7 +42,11 @@ Result = TypeVar("Result")
 class AsyncRequests(ABC):
     """All that a client can be asked, over one `call`."""
 
+    timeout: float
+    """How long a request may take if a call does not say otherwise, in seconds."""
+
     def __init__(self) -> None:
+        self._revision = 0
         self.kv = AsyncKvClient(self)
         self._proxy_session = ClientSession()
         self._own_session = AsyncSession(self)
@@ -107,6 +111,18 @@ class AsyncRequests(ABC):
     @abstractmethod
     def run_in_background(self, work: Work) -> Job:
         """Begin what goes on between the calls, until it is cancelled or the client is closed."""
+
+    @abstractmethod
+    def make_event(self) -> asyncio.Event:
+        """Return an event that background work can set, and that the program can wait for."""
+
+    @abstractmethod
+    async def sleep(self, seconds: float) -> None:
+        """Wait, and let other tasks run meanwhile."""
+
+    def note_revision(self, revision: int) -> None:
+        """Record the store's revision in the last answer, for `info`."""
+        self._revision = revision
 
     async def command(
         self,
@@ -339,6 +355,19 @@ class AsyncRepeat:
         self._session = session
         self._name = name
         self._idempotent = idempotent
+
+    @property
+    def timeout(self) -> float:
+        """The client's timeout."""
+        return self._client.timeout
+
+    async def sleep(self, seconds: float) -> None:
+        """Do what the client's `sleep` does."""
+        await self._client.sleep(seconds)
+
+    def note_revision(self, revision: int) -> None:
+        """Do what the client's `note_revision` does."""
+        self._client.note_revision(revision)
 
     async def call(
         self,

@@ -251,6 +251,14 @@ class Client(Requests):
             weakref.finalize(self, self._background.close)
         return self._background.start(work)
 
+    def make_event(self) -> Event:
+        """Return an event that background work can set, and that the program can wait for."""
+        return Event()
+
+    def sleep(self, seconds: float) -> None:
+        """Wait; under gevent and eventlet, other greenlets run meanwhile."""
+        clock.pause(1000 * seconds)
+
     def _check_owner(self) -> None:
         if self._closed:
             raise ControlError("this client is closed", try_="make a new zraft.Client")

@@ -43,7 +43,11 @@ Result = TypeVar("Result")
 class Requests(ABC):
     """All that a client can be asked, over one `call`."""
 
+    timeout: float
+    """How long a request may take if a call does not say otherwise, in seconds."""
+
     def __init__(self) -> None:
+        self._revision = 0
         self.kv = KvClient(self)
         self._proxy_session = ClientSession()
         self._own_session = Session(self)
@@ -108,6 +112,18 @@ class Requests(ABC):
     @abstractmethod
     def run_in_background(self, work: Work) -> Job:
         """Begin what goes on between the calls, until it is cancelled or the client is closed."""
+
+    @abstractmethod
+    def make_event(self) -> threading.Event:
+        """Return an event that background work can set, and that the program can wait for."""
+
+    @abstractmethod
+    def sleep(self, seconds: float) -> None:
+        """Wait, and let other tasks run meanwhile."""
+
+    def note_revision(self, revision: int) -> None:
+        """Record the store's revision in the last answer, for `info`."""
+        self._revision = revision
 
     def command(
         self,
@@ -340,6 +356,19 @@ class Repeat:
         self._session = session
         self._name = name
         self._idempotent = idempotent
+
+    @property
+    def timeout(self) -> float:
+        """The client's timeout."""
+        return self._client.timeout
+
+    def sleep(self, seconds: float) -> None:
+        """Do what the client's `sleep` does."""
+        self._client.sleep(seconds)
+
+    def note_revision(self, revision: int) -> None:
+        """Do what the client's `note_revision` does."""
+        self._client.note_revision(revision)
 
     def call(
         self,

@@ -1,0 +1,53 @@
+"""The loop behind `kv.watch` and `kv.changes`: one watch request after another."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+
+from zraft import clock
+from zraft.api import Consistency
+from zraft.client.aio.caller import AsyncCaller
+from zraft.client.arguments import MAX_TIMEOUT_S, to_timeout_ms
+from zraft.client.nodes import WATCH_MS
+from zraft.client.results import store_result
+from zraft.client.watches import WatchPosition
+from zraft.errors import Busy, Unavailable
+from zraft.machine.kv_results import ChangesResult, decode_changes_result
+
+GRACE_MS = 1000  # after the end of a watch, for the answer that confirms it
+RETRY_MS = 250  # a request to a single node may fail immediately
+
+
+async def follow_changes(
+    caller: AsyncCaller,
+    position: WatchPosition,
+    *,
+    within: float | None,
+    timeout: float | None,
+    at: str | None,
+    keep_waiting: bool,
+) -> AsyncIterator[ChangesResult]:
+    """Yield the changes after a position. Arguments and errors are those of `kv.changes`."""
+    ends_ms = clock.now_ms() + to_timeout_ms(MAX_TIMEOUT_S if within is None else within)
+    timeout_ms = to_timeout_ms(caller.timeout if timeout is None else timeout)
+    is_first = True
+    while (left_ms := max(0, ends_ms - clock.now_ms())) or is_first:
+        wait_ms = min(left_ms, WATCH_MS) if position.waits else 0
+        timeout_s = min(timeout_ms, left_ms - wait_ms + GRACE_MS) / 1000
+        request = position.question()
+        try:
+            # Many callers want only the next change, so the first request asks for one answer.
+            if is_first or not position.waits:
+                is_first = False
+                answer = await caller.call(
+                    request, Consistency.LINEARIZABLE, timeout=timeout_s, at=at, wait_ms=wait_ms
+                )
+                yield position.take(store_result(decode_changes_result, answer))
+                continue
+            answers = caller.subscribe(request, wait_ms=wait_ms, timeout=timeout_s, at=at)
+            async for answer in answers:
+                yield position.take(store_result(decode_changes_result, answer))
+        except (Unavailable, Busy):
+            if not keep_waiting:
+                raise
+            await caller.sleep(min(RETRY_MS, max(0, ends_ms - clock.now_ms())) / 1000)

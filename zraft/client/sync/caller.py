@@ -1,0 +1,46 @@
+# Generated from zraft/client/aio/caller.py by scripts/unasync.py: edit that file.
+"""What `client.kv` needs of the client or the session that sends its requests."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Protocol
+
+from zraft.api import Consistency
+from zraft.client.results import CallResult
+
+
+class Caller(Protocol):
+    """What sends requests: a client, or one of its sessions."""
+
+    @property
+    def timeout(self) -> float:
+        """How long a request may take if a call does not say otherwise, in seconds."""
+
+    def call(
+        self,
+        body: bytes,
+        consistency: Consistency,
+        *,
+        timeout: float | None = None,
+        at: str | None = None,
+        max_staleness_ms: int = 0,
+        wait_ms: int = 0,
+    ) -> CallResult:
+        """Send a request and return the state machine's answer."""
+
+    def subscribe(
+        self,
+        body: bytes,
+        *,
+        wait_ms: int,
+        timeout: float | None = None,
+        at: str | None = None,
+    ) -> Iterator[CallResult]:
+        """Send a watch request, and yield its answers until the last one."""
+
+    def sleep(self, seconds: float) -> None:
+        """Wait, and let other tasks run meanwhile."""
+
+    def note_revision(self, revision: int) -> None:
+        """Record the store's revision in the last answer, for `info`."""
