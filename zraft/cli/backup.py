@@ -14,6 +14,7 @@ from zraft.cli.confirm import confirm
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import Run, command, noun
 from zraft.cli.output import Output, plural, printable
+from zraft.inputs.text import quoted
 
 if TYPE_CHECKING:
     from zraft.cluster.control import UpResult
@@ -49,7 +50,7 @@ def save(run: Run, path: File) -> int:
     begun_ms = clock.now_ms()
     view = ClusterView.open(run.cluster, run.environ)
     cluster = view.file
-    path = path.absolute()
+    given, path = quoted(path), path.absolute()
     with run.out.working("saving"):
         timeout_s = run.timeout_ms(UP_TIMEOUT_MS) / 1000
         with Client(run.cluster, environ=run.environ, timeout=timeout_s) as client:
@@ -70,7 +71,7 @@ def save(run: Run, path: File) -> int:
             f"saved {backup.path} from {where.node}'s disk: consistent at index {meta.index}"
             f" (term {meta.term}), {meta.size_bytes} bytes, {document['elapsed_ms']}ms"
         )
-        run.out.hint(f"check it: zraft backup verify {path.name}")
+        run.out.hint(f"check it: zraft backup verify {given}")
 
     run.out.result(document, human)
     return EXIT_OK
@@ -152,20 +153,28 @@ def restore(
         backup = verify_backup(path)
     if not yes:
         what = f'Create cluster "{run.cluster}" from {path}'
-        confirm(run, what, flag="--yes", again=f"zraft backup restore {path}")
+        confirm(run, what, flag="--yes", again=f"zraft backup restore {quoted(path)}")
     result = new_cluster(run, backup, nodes)
     print_restored(run, backup, result)
     return EXIT_OK
 
 
-def new_cluster(run: Run, backup: Backup, nodes: int | None) -> UpResult:
-    """Bring up the cluster that `-C` names, which must be new, with the state of a backup."""
+def new_cluster(
+    run: Run, backup: Backup, nodes: int | None, like: ClusterFile | None = None
+) -> UpResult:
+    """Bring up the cluster that `-C` names, which must be new, with the state of a backup.
+
+    It gets the settings of the cluster `like`, unless a file or variables give others.
+    """
+    import msgspec
+
     from zraft.cli.config import cluster_settings
     from zraft.cluster.control import Cluster, UpSpec
     from zraft.config import Config, to_jsonable
 
     note = backup.note
-    settings = cluster_settings(run, None, None, None) or to_jsonable(Config())
+    usual = to_jsonable(Config() if like is None else msgspec.convert(like.settings, Config))
+    settings = cluster_settings(run, None, None, None) or usual
     settings["machine"] = {"name": note.machine, "directory": note.directory}
     spec = UpSpec(
         name=run.cluster,

@@ -14,12 +14,13 @@ again.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
+from typing import Any, cast
 
 from zraft.core.model import Configuration, SnapshotMeta
 from zraft.errors import CorruptLogError, DecodeError, StorageError
-from zraft.machine.base import Ctx
+from zraft.machine.base import CommandError, Ctx, StateMachine
 from zraft.machine.load import load_machine
 from zraft.machine.replica import Replica
 from zraft.storage.backups import Backup, Note, blaming, open_backup, read_sections, write_backup
@@ -33,19 +34,28 @@ from zraft.wire_entry import EntryCodec
 LOOKS = 5  # at a disk on which snapshots are taken meanwhile
 
 
-def save_backup(directory: Path, path: Path, note: Note, *, index: int, writing: bool) -> Backup:
+def save_backup(
+    directory: Path,
+    path: Path,
+    note: Note,
+    *,
+    index: int,
+    writing: bool,
+    skip: Collection[int] = (),
+) -> Backup:
     """Write a backup of the state after entry `index`, from the member's disk in `directory`.
 
     Args:
         index: an entry that the member holds and that is committed.
         writing: whether a process may be appending to the log.
+        skip: indices of commands that count as refused, and are not run.
 
     Raises:
         StorageError: the disk does not hold it all, is damaged, or refused; `path` exists.
         ConfigError: the state machine cannot be had.
     """
     member = open_member(directory)
-    replica, configuration = replay(member, note, index=index, writing=writing)
+    replica, configuration = replay(member, note, index=index, writing=writing, skip=skip)
     applied = replica.applied
     meta = SnapshotMeta(
         applied.index, applied.term, configuration, applied.log_time_ms, replica.digest()
@@ -70,9 +80,18 @@ def verify_backup(path: Path) -> Backup:
 
 
 def replay(
-    member: Member, note: Note, *, index: int, writing: bool
+    member: Member,
+    note: Note,
+    *,
+    index: int,
+    writing: bool,
+    skip: Collection[int] = (),
+    before: Callable[[int], None] | None = None,
 ) -> tuple[Replica, Configuration]:
-    """Return the state after entry `index`, and the configuration that counts there."""
+    """Return the state after entry `index`, and the configuration that counts there.
+
+    The commands at `skip` count as refused. `before` gets each index before its entry is applied.
+    """
     for look in range(LOOKS):
         path = _snapshot_before(member, index)
         try:
@@ -88,7 +107,7 @@ def replay(
                 raise
             continue  # a newer one took its place
         if replica.applied.index >= log.entries.first_index - 1:
-            return replica, _apply(replica, log, member, configuration, index)
+            return replica, _apply(replica, log, member, configuration, index, skip, before)
         if look == LOOKS - 1 or not writing:
             raise _hole(member, replica.applied.index, log)
     raise StorageError(
@@ -124,7 +143,13 @@ def _restore(
 
 
 def _apply(
-    replica: Replica, log: LogFacts, member: Member, configuration: Configuration, index: int
+    replica: Replica,
+    log: LogFacts,
+    member: Member,
+    configuration: Configuration,
+    index: int,
+    skip: Collection[int],
+    before: Callable[[int], None] | None,
 ) -> Configuration:
     entries = log.entries
     if index == replica.applied.index:
@@ -133,13 +158,35 @@ def _apply(
         raise _too_short(member, log, index)
     begin = replica.applied.index + 1 - entries.first_index
     payloads = entries.payloads[begin : index + 1 - entries.first_index]
+    machine = replica.machine
+    refusing = cast(StateMachine, _Refusing(machine))
     for position, payload in enumerate(payloads, replica.applied.index + 1):
+        if before is not None:
+            before(position)
+        replica.machine = refusing if position in skip else machine
         replica.apply(position, payload)
+    replica.machine = machine
     if replica.applied.index == 0:
         raise StorageError(f"{member.directory} holds nothing yet", why="no entry was committed")
     for position, found in EntryCodec().configurations(payloads):
         configuration = found._replace(index=entries.first_index + begin + position)
     return configuration
+
+
+class _Refusing:
+    """A state machine's stand-in for a skipped command.
+
+    The command's session keeps the refusal, so the copies that its client sent are not run either.
+    """
+
+    def __init__(self, machine: StateMachine) -> None:
+        self._machine = machine
+
+    def apply(self, ctx: Ctx, command: bytes) -> bytes:
+        raise CommandError("an operator skipped this command, because it stopped every node")
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._machine, name)
 
 
 def _hole(member: Member, have: int, log: LogFacts) -> CorruptLogError:
