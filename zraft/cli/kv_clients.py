@@ -45,10 +45,16 @@ def writing(
 
 
 @contextmanager
-def connected(run: Run, at: str | None) -> Iterator[tuple[Client, str | None]]:
-    """Yield a client, and the node that `--at` stands for. Failures describe the cluster."""
+def connected(
+    run: Run, at: str | None, *, must_run: bool = True
+) -> Iterator[tuple[Client, str | None]]:
+    """Yield a client, and the node that `--at` stands for. Failures describe the cluster.
+
+    Without `must_run`, a stopped cluster is no error: the caller waits for it to start.
+    """
     file = run.cluster_file()
-    check_runs(run, file)
+    if must_run:
+        check_runs(run, file)
     if not file.members:  # it runs elsewhere: see whether its nodes have moved
         from zraft.cluster.control import Cluster
 
