@@ -11,7 +11,7 @@ from __future__ import annotations
 import json
 import os
 import signal
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any, Literal, TextIO
 
@@ -19,6 +19,7 @@ import msgspec.json
 
 from zraft import clock
 from zraft.errors import ControlError
+from zraft.inputs.text import printable as printable  # noqa: PLC0414  # commands take it from here
 
 Mode = Literal["table", "wide", "json", "plain"]
 MODES: tuple[Mode, ...] = ("table", "wide", "json", "plain")
@@ -28,7 +29,8 @@ Cell = str | tuple[str, str]
 
 PROGRESS_AFTER_S = 1.0
 PROGRESS_EVERY_S = 0.5
-MAX_WIDTH = 1000
+MAX_ALIGNED_WIDTH = 120
+"""A wider cell is written whole, but does not make every other row as wide."""
 
 _SGR = {
     "bold": "1",
@@ -53,13 +55,6 @@ def wants_color(stream: TextIO, environ: Mapping[str, str], *, no_color: bool) -
     if forced:
         return forced != "0"
     return environ.get("TERM") != "dumb" and stream.isatty()
-
-
-def printable(text: str) -> str:
-    """Return `text` with control characters spelled out, so that it can't steer a terminal."""
-    if text.isprintable():
-        return text
-    return "".join(c if c.isprintable() else c.encode("unicode_escape").decode() for c in text)
 
 
 def plural(count: int, noun: str) -> str:
@@ -137,12 +132,23 @@ class Output:
         """Write one line of data."""
         self.stdout.write(text + "\n")
 
+    def lines(self, texts: Iterable[str]) -> None:
+        """Write many lines of data in one piece; a terminal would get them one by one."""
+        self.stdout.write("".join(f"{text}\n" for text in texts))
+
     def message(self, text: str) -> None:
         """Write a message to stderr, unless `--quiet`."""
         if not self.quiet:
             self.clear_progress()
             self.stderr.write(text + "\n")
             self.stderr.flush()
+
+    def warning(self, text: str) -> None:
+        """Write to stderr that a result is incomplete; `--quiet` does not hide that."""
+        self.clear_progress()
+        self.stdout.flush()
+        self.stderr.write(f"{self.paint_err('warning:', 'bold yellow')} {text}\n")
+        self.stderr.flush()
 
     def hint(self, text: str) -> None:
         """Write a suggestion to stderr, if it is a terminal."""
@@ -187,39 +193,43 @@ class Output:
         self._progress_shown = True
 
     def table(self, columns: Sequence[str], rows: Sequence[Sequence[Cell]]) -> None:
-        """Write a table: with rich on a colour terminal, aligned by spaces elsewhere."""
-        if self.mode == "plain":
-            for row in rows:
-                self.line("\t".join(_text(cell) for cell in row))
-        elif self.color:
-            self._rich_table(columns, rows)
-        else:
-            texts = [list(columns), *([_text(cell) for cell in row] for row in rows)]
-            widths = [max(map(len, column)) for column in zip(*texts, strict=True)]
-            for row in texts:
-                padded = (text.ljust(width) for text, width in zip(row, widths, strict=True))
-                self.line("  ".join(padded).rstrip())
+        """Write a table, aligned by spaces. No cell is cut: a long line wraps in the terminal."""
+        self.long_table(columns, [rows])
 
-    def _rich_table(self, columns: Sequence[str], rows: Sequence[Sequence[Cell]]) -> None:
-        from rich.console import Console
-        from rich.table import Table
-        from rich.text import Text
+    def long_table(
+        self, columns: Sequence[str], batches: Iterable[Sequence[Sequence[Cell]]]
+    ) -> None:
+        """Write a table whose rows arrive in batches. A later batch may widen a column."""
+        widths = [0] * (len(columns) - 1)  # nothing follows the last column
+        header: list[Sequence[Cell]] = [[(name, "bold") for name in columns]]
+        for batch in batches:
+            if self.mode == "plain":
+                lines = ["\t".join(map(_text, row)) for row in batch]
+            else:
+                rows, header = [*header, *batch], []
+                for column, width in enumerate(widths):
+                    needed = {_width(_text(row[column])) for row in rows}
+                    widths[column] = max([width, *(n for n in needed if n <= MAX_ALIGNED_WIDTH)])
+                lines = [self._aligned(row, widths) for row in rows]
+            self.lines(lines)
 
-        table = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0), header_style="bold")
-        for name in columns:
-            table.add_column(name, no_wrap=True)
-        for row in rows:
-            table.add_row(
-                *(Text(cell) if isinstance(cell, str) else Text(cell[0], cell[1]) for cell in row)
-            )
-        console = Console(
-            file=self.stdout,
-            force_terminal=True,
-            color_system="standard",
-            highlight=False,
-            width=MAX_WIDTH,  # a wide table wraps in a narrow terminal; nothing is cut off
-        )
-        console.print(table)
+    def _aligned(self, row: Sequence[Cell], widths: Sequence[int]) -> str:
+        line = gap = ""  # a gap is written only if text follows it
+        for cell, width in zip(row, [*widths, 0], strict=True):
+            text, style = (cell, "") if isinstance(cell, str) else cell
+            if text:
+                line, gap = line + gap + self.paint(text, style), ""
+            gap += " " * (2 + max(0, width - _width(text)))
+        return line
+
+
+def _width(text: str) -> int:
+    """Return how many columns of a terminal a text takes."""
+    if text.isascii():
+        return len(text)
+    from rich.cells import cell_len
+
+    return cell_len(text)
 
 
 def _paint(text: str, style: str) -> str:
@@ -247,7 +257,7 @@ def _lookup(document: Mapping[str, Any], path: str) -> object:
             here = ".".join(walked) or "the document"
             raise ControlError(
                 f'--field: no "{part}" in {here}',
-                why=f"it has {', '.join(known)}" if known else f"{here} is a single value",
+                why=f"it has {_listed(known)}" if known else f"{here} is a single value",
                 try_="repeat the command with --json to see all fields",
             )
         walked.append(part)
@@ -256,6 +266,12 @@ def _lookup(document: Mapping[str, Any], path: str) -> object:
 
 
 _MISSING = object()
+_MAX_LISTED = 50
+
+
+def _listed(names: Sequence[str]) -> str:
+    more = f" and {len(names) - _MAX_LISTED} more" if len(names) > _MAX_LISTED else ""
+    return ", ".join(names[:_MAX_LISTED]) + more
 
 
 def _element_name(item: object, place: int) -> str:
