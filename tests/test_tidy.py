@@ -40,6 +40,7 @@ BANNED_BUT_HERE = {
     ("zraft/client/sync/places.py", "threading"): "the same",
     ("zraft/client/sync/queues.py", "threading"): "the same",
     ("zraft/client/sync/requests.py", "threading"): "the same",
+    ("zraft/client/threads.py", "threading"): "real threads, also under gevent and eventlet",
     ("zraft/lookups.py", "threading"): "nothing else ends a lookup early; nodes never begin one",
     ("zraft/lookups.py", "queue"): "the same",
 }
@@ -207,9 +208,15 @@ def test_only_the_loops_catch_everything() -> None:
         for path in EVERYTHING
         if str(path.relative_to(ROOT)) not in CATCH_ALL
         for node in nodes(path)
-        if isinstance(node, ast.ExceptHandler) and catches_all(node.type)
+        if isinstance(node, ast.ExceptHandler) and catches_all(node.type) and not raises_again(node)
     ]
     assert found == []
+
+
+def raises_again(handler: ast.ExceptHandler) -> bool:
+    """Tell whether a handler only cleans up: it ends with a bare `raise`."""
+    last = handler.body[-1]
+    return isinstance(last, ast.Raise) and last.exc is None
 
 
 def catches_all(caught: ast.expr | None) -> bool:

@@ -18,6 +18,7 @@
     ├─ DivergedError                        this replica's state differs from the others: exit 70
     ├─ MachineError                         the state machine broke its contract: exit 70
     ├─ LockLost                             a lock or a leadership ended before its work: exit 7
+    │  └─ NotHeld                           you do not hold it; also a ControlError
     ├─ TimedOut                             no job came, or a barrier stayed closed: exit 6
     └─ RequestError                         a client's request did not get "ok"
        ├─ Unavailable        not applied, safe to retry
@@ -249,6 +250,12 @@ class LockLost(ZraftError):
 
     code = "lock_lost"
     exit_code = 7
+
+
+class NotHeld(LockLost, ControlError):
+    """You do not hold this lock: you still wait for it, released it, or never asked for it."""
+
+    code = "not_held"
 
 
 class TimedOut(ZraftError):
