@@ -18,6 +18,8 @@ from typing import NamedTuple
 
 import pytest
 
+from tests.releases.programs import has_history
+
 
 class Need(NamedTuple):
     """How to find out whether something is here, and how to get it."""
@@ -52,6 +54,7 @@ def has_ipv6() -> bool:
 
 
 NEEDS = {
+    "history": Need(has_history, "git clone the repository, or git fetch --unshallow"),
     "ipv6": Need(has_ipv6, "sysctl -w net.ipv6.conf.lo.disable_ipv6=0"),
     "namespaces": Need(
         can_make_namespaces,

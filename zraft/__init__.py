@@ -4,6 +4,7 @@ These are the public names. Importing this module is cheap: anything that needs 
 MessagePack is imported when you first use it.
 """
 
+import sys
 from typing import TYPE_CHECKING
 
 from zraft._version import __version__
@@ -25,6 +26,7 @@ from zraft.errors import (
     Withdrawn,
     ZraftError,
 )
+from zraft.moved import MovedModules
 
 if TYPE_CHECKING:
     from zraft.client.aio.client import AsyncClient
@@ -81,6 +83,7 @@ _LAZY = {
     "start": "zraft.local",
 }
 
+sys.meta_path.append(MovedModules())
 
 if not TYPE_CHECKING:  # otherwise type checkers would accept any name
 

@@ -11,20 +11,23 @@ import pytest
 
 from tests.cluster.harness import LiveCluster
 from tests.cluster.supervised import NAME, home
-from tests.cluster.version_before import ROOT, unpack, versions_before
 from tests.cluster.writers import writers_on
+from tests.releases.programs import COMMAND, RELEASES, ROOT, unpack
 from zraft._version import __version__
 from zraft.cluster.control import Cluster
 from zraft.machine.levels import NEWEST
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.thorough]
-
-COMMAND = "import sys; from zraft.cli.main import main; sys.exit(main())"
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.slow,
+    pytest.mark.thorough,
+    pytest.mark.needs("history"),
+]
 
 
 def test_a_rolling_upgrade_from_the_last_release_fails_no_write(tmp_path: Path) -> None:
     """Its supervisor and nodes run while their files change; clients notice nothing."""
-    last = next(iter(versions_before()))
+    last = RELEASES[-1]
     before, installed = tmp_path / "before", tmp_path / "installed"
     unpack(last, before)
     installed.symlink_to(before)
@@ -43,7 +46,7 @@ def test_a_rolling_upgrade_from_the_last_release_fails_no_write(tmp_path: Path) 
         type_command("cluster", "up", "-C", NAME, "--nodes", "3")
         cluster = Cluster.open(NAME, place.environ)
         live = LiveCluster(place.state, place.run, place.environ, cluster, place.up())
-        assert {live.status(name).version for name in live.names} == {last}
+        assert {live.status(name).version for name in live.names} == {last.version}
         with writers_on(live) as writers:
             installed.unlink()
             installed.symlink_to(ROOT)

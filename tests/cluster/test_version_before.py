@@ -10,7 +10,7 @@ import pytest
 
 from tests.cluster.bare_nodes import BareNodes, bare_nodes
 from tests.cluster.harness import wait_until
-from tests.cluster.version_before import version_before, versions_before
+from tests.releases.programs import PREVIEWS, RELEASES, Version, python, unpack
 from zraft import clock
 from zraft._version import __version__
 from zraft.api import Accepted, Code, Consistency, Flag, Request, TransferLeadership
@@ -20,11 +20,10 @@ from zraft.machine.levels import NEWEST
 from zraft.machine.session_ops import SessionOp, encode_op
 from zraft.wire_entry import pack
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("history")]
 
 OLD = "n2"
-LEVELS = {"0.1.0": 1, "0.2.0": 2, "0.3.0": 3, "0.4.0": 4, "0.4.1": 4, "0.4.2": 4, "0.4.3": 4}
-*OLDER, LAST = LEVELS
+*OLDER, LAST = [*PREVIEWS, *RELEASES]
 INCR_LEVEL = 2
 OPERATIONS = 5_000
 BATCH = 100
@@ -78,25 +77,21 @@ def agree(nodes: BareNodes) -> None:
     assert len(set(hashes)) == 1, hashes
 
 
-def test_every_version_before_is_tried() -> None:
-    """A release adds a line to LEVELS."""
-    assert {*versions_before()} == {*LEVELS}
-
-
 @pytest.mark.parametrize(
-    "version", [*(pytest.param(one, marks=pytest.mark.thorough) for one in OLDER), LAST]
+    "version", [*(pytest.param(one, marks=pytest.mark.thorough) for one in OLDER), LAST], ids=str
 )
-def test_two_versions_share_a_log_until_the_upgrade(version: str, tmp_path: Path) -> None:
+def test_two_versions_share_a_log_until_the_upgrade(version: Version, tmp_path: Path) -> None:
     """Each node leads once; refusals and ended sessions give equal states; then the level rises."""
-    program, old_level = version_before(version, tmp_path), LEVELS[version]
+    old_node = (*python(unpack(version, tmp_path)), "-m", "zraft.node")
+    old_level = version.level
     added = 41  # by all that `incr` does
     rng = random.Random(5)
     codes: Counter[int] = Counter()
     with bare_nodes(3, {"sessions": {"ttl_ms": TTL_MS}}) as nodes:
         for name in nodes.names:
-            command = {"command": program.node} if name == OLD else {}
+            command = {"command": old_node} if name == OLD else {}
             assert nodes.start(name, **command).ready, nodes.err(name)
-        assert nodes.status(OLD).version == program.version
+        assert nodes.status(OLD).version == version.version
         for leader in ("n1", OLD, "n3"):
             have_lead(nodes, leader)
             session, sequence = open_session(nodes, leader), 1
@@ -132,7 +127,7 @@ def test_two_versions_share_a_log_until_the_upgrade(version: str, tmp_path: Path
         agree(nodes)
 
         nodes.runs[OLD].kill()
-        assert nodes.start(OLD, command=program.node).ready, nodes.err(OLD)
+        assert nodes.start(OLD, command=old_node).ready, nodes.err(OLD)
         if old_level == NEWEST.number:  # so you can go back
             agree(nodes)
         else:

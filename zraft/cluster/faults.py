@@ -1,7 +1,7 @@
 """Breaking a cluster's network from a program, and healing it: `Cluster.faults`.
 
     fault = cluster.faults.partition([["n1", "n2"]], for_ms=2_000, owner="check")
-    cluster.faults.put("drop", [("n1", "n3")], rate=0.3)
+    cluster.faults.drop([("n1", "n3")], 0.3)
     cluster.faults.list()
     cluster.faults.heal(fault.id)          # or kind="partition", or nothing: all of them
 
@@ -18,6 +18,7 @@ from __future__ import annotations
 import os
 import random
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import TypedDict, Unpack
 
 import msgspec
 
@@ -63,6 +64,15 @@ class FaultView(FaultSpec, frozen=True, kw_only=True):
 
 
 Views = list[FaultView]
+
+
+class Options(TypedDict, total=False):
+    """The arguments of `Faults.put` that apply to every kind of bad link."""
+
+    messages: Sequence[str]
+    seed: int
+    for_ms: int | None
+    owner: str
 
 
 class Faults:
@@ -142,6 +152,47 @@ class Faults:
     ) -> FaultView:
         """Drop everything on these links, in their direction only."""
         return self.put("one-way", links, for_ms=for_ms, owner=owner)
+
+    # -------------------------------------------------------------------------------- bad links
+
+    def drop(self, links: Iterable[Link], rate: float, **options: Unpack[Options]) -> FaultView:
+        """Lose this fraction of the messages on these links."""
+        return self.put("drop", links, rate=rate, **options)
+
+    def duplicate(
+        self, links: Iterable[Link], rate: float, **options: Unpack[Options]
+    ) -> FaultView:
+        """Send this fraction of the messages twice."""
+        return self.put("duplicate", links, rate=rate, **options)
+
+    def reorder(self, links: Iterable[Link], rate: float, **options: Unpack[Options]) -> FaultView:
+        """Let later messages overtake this fraction of the messages."""
+        return self.put("reorder", links, rate=rate, **options)
+
+    def corrupt(self, links: Iterable[Link], rate: float, **options: Unpack[Options]) -> FaultView:
+        """Damage this fraction of the messages; their receivers drop and count them."""
+        return self.put("corrupt", links, rate=rate, **options)
+
+    def delay(
+        self,
+        links: Iterable[Link],
+        delay_ms: int,
+        *,
+        jitter_ms: int = 0,
+        normal: bool = False,
+        rate: float = 1.0,
+        **options: Unpack[Options],
+    ) -> FaultView:
+        """Hold messages for `delay_ms` ± `jitter_ms`; see `put`."""
+        return self.put(
+            "delay",
+            links,
+            delay_ms=delay_ms,
+            jitter_ms=jitter_ms,
+            normal=normal,
+            rate=rate,
+            **options,
+        )
 
     # ---------------------------------------------------------------------------------- any fault
 

@@ -16,7 +16,7 @@ from tests.bench.compare.contenders import ROOT, git
 from tests.bench.compare.parts import PARTS, Plan, Result
 from tests.bench.machine import Machine
 from tests.bench.place import Place, describe_host, open_place
-from tests.cluster.version_before import versions_before
+from tests.releases.programs import RELEASES
 
 BEFORE = "c70d56a"  # the last commit before the work on speed, to which the aims refer
 PAGE = "PERFORMANCE.md"
@@ -31,7 +31,7 @@ def _part(name: str) -> str:
 
 def parser(words: argparse.ArgumentParser) -> None:
     """Add the words of `compare`."""
-    add, release = words.add_argument, next(iter(versions_before().values()))
+    add, release = words.add_argument, RELEASES[-1].commit
     add("parts", nargs="*", type=_part, metavar="PART", help=f"{', '.join(PARTS)} (all)")
     add("--rounds", type=int, choices=range(1, 100), metavar="N", default=5, help="(5)")
     add("--seconds", type=positive, default=1.5, help="of each load (1.5)")

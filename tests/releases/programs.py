@@ -1,0 +1,52 @@
+"""The real programs of earlier versions, taken from the repository's history (RELEASES.toml)."""
+
+import io
+import subprocess
+import sys
+import tarfile
+import tomllib
+from pathlib import Path
+from typing import NamedTuple
+
+ROOT = Path(__file__).parents[2]
+COMMAND = "import sys; from zraft.cli.main import main; sys.exit(main())"
+
+
+class Version(NamedTuple):
+    version: str
+    commit: str
+    level: int
+
+    def __str__(self):
+        return self.version
+
+
+_LISTED = tomllib.loads((ROOT / "RELEASES.toml").read_text())
+RELEASES = [Version(**one) for one in _LISTED["release"]]
+PREVIEWS = [Version(**one) for one in _LISTED["preview"]]
+
+
+def has_history():
+    """Tell whether this is a clone that holds every listed commit."""
+    commits = [f"{one.commit}^{{tree}}" for one in (*RELEASES, *PREVIEWS)]
+    try:
+        done = subprocess.run(
+            ["git", "rev-parse", *commits], cwd=ROOT, capture_output=True, check=False
+        )
+    except FileNotFoundError:
+        return False
+    return done.returncode == 0
+
+
+def unpack(version, directory):
+    """Put the source of a version into `directory`, and return it. It uses today's libraries."""
+    words = ["git", "archive", version.commit, "zraft", "supervisor"]
+    with tarfile.open(fileobj=io.BytesIO(subprocess.check_output(words, cwd=ROOT))) as archive:
+        archive.extractall(directory, filter="data")
+    return directory
+
+
+def python(source):
+    """Return the command that runs Python with the zraft in the directory `source`."""
+    # -P: the working directory, where today's program lies, is not searched.
+    return ("env", f"PYTHONPATH={source}:{source}/supervisor", sys.executable, "-P")

@@ -1,0 +1,195 @@
+"""Prints what a version of zraft offers, as JSON. It runs with that version on PYTHONPATH.
+
+Offered is what `zraft` exports, every error, what the manual names, and whatever these return or
+hold, however deep. Arguments name more to describe, as `module:name`.
+"""
+
+import ast
+import importlib
+import importlib.util
+import inspect
+import json
+import re
+import sys
+import textwrap
+import warnings
+from functools import cache
+from pathlib import Path
+
+import zraft
+import zraft.errors
+
+PROGRAMMED_AGAINST = (
+    "zraft.checked zraft.client.control zraft.cluster.control zraft.local zraft.pytest_plugin"
+    " zraft.testing.core_cluster zraft.testing.safety zraft.testing.solo zraft.testing.sim"
+    " zraft.testing.bare.core_cluster zraft.testing.bare.one_core zraft.testing.bare.safety"
+).split()
+"""The modules that a manual has presented for use, and not to explain the design."""
+
+INTERNAL = {"zraft.core.state"}
+"""Bare cores let tests look at this, but its layout is the core's own."""
+
+PROTOCOLS = set(
+    """__init__ __call__ __enter__ __exit__ __aenter__ __aexit__ __iter__ __aiter__ __next__
+    __anext__ __await__ __getitem__ __len__ __contains__""".split()
+)
+
+
+def is_ours(value):
+    module = getattr(value, "__module__", "")
+    return module.partition(".")[0] == "zraft" and module not in INTERNAL
+
+
+def path_of(value):
+    return f"{value.__module__}:{value.__qualname__}"
+
+
+@cache
+def imported_names(module):
+    """Return the module of each name that a module imports, also for type checkers only."""
+    tree = ast.parse(inspect.getsource(sys.modules[module]))
+    imports = [node for node in ast.walk(tree) if isinstance(node, ast.ImportFrom)]
+    return {one.asname or one.name: (i.module, one.name) for i in imports for one in i.names}
+
+
+def classes_in(annotation, module):
+    """Return zraft's classes that an annotation mentions."""
+    found = []
+    for name in re.findall(r"\w+", str(getattr(annotation, "__forward_arg__", annotation))):
+        value = vars(sys.modules[module]).get(name)
+        source, original = imported_names(module).get(name, ("", ""))
+        if value is None and source.startswith("zraft"):
+            value = getattr(importlib.import_module(source), original)
+        candidates = [value, *getattr(value, "__args__", ())]  # through aliases
+        found += [one for one in candidates if inspect.isclass(one) and is_ours(one)]
+    return found
+
+
+def attributes_of(cls):
+    """Yield the name and type of each attribute that a class declares, or that __init__ sets."""
+    yield from inspect.get_annotations(cls).items()
+    init = vars(cls).get("__init__")
+    if not inspect.isfunction(init) or not Path(init.__code__.co_filename).exists():
+        return
+    for node in ast.walk(ast.parse(textwrap.dedent(inspect.getsource(init)))):
+        if isinstance(node, ast.Assign | ast.AnnAssign):
+            made = getattr(node, "annotation", None) or getattr(node.value, "func", None)
+            for target in ast.walk(node):
+                if isinstance(target, ast.Attribute) and isinstance(target.ctx, ast.Store):
+                    yield target.attr, ast.unparse(made) if made else ""
+
+
+class Api:
+    def __init__(self):
+        self.classes = {}
+
+    def describe(self, value):
+        """Return the parameters of a value, and the classes that it is or gives."""
+        if inspect.isclass(value):
+            return {"gives": self.add([value] if is_ours(value) else [])}
+        function = getattr(value, "fget", None) or getattr(value, "func", value)
+        function = inspect.unwrap(getattr(function, "__func__", function))
+        if not inspect.isfunction(function) or not is_ours(function):
+            return {"gives": []}
+        signature = inspect.signature(function)
+        told = {"gives": self.add(classes_in(signature.return_annotation, function.__module__))}
+        if callable(value) or isinstance(value, classmethod):
+            told["parameters"] = [
+                [one.name, one.kind.name, one.default is one.empty]
+                for one in signature.parameters.values()
+            ]
+        return told
+
+    def add(self, classes):
+        for cls in classes:
+            if path_of(cls) not in self.classes:
+                self.classes[path_of(cls)] = members = {}
+                for base in filter(is_ours, reversed(cls.__mro__)):
+                    members.update(self.members(base))
+                if issubclass(cls, tuple):
+                    members.update({name: {"gives": []} for name in ("__iter__", "__getitem__")})
+        return [path_of(cls) for cls in classes]
+
+    def members(self, cls):
+        for name, value in vars(cls).items():
+            if not name.startswith("_") or (name in PROTOCOLS and is_ours(value)):
+                yield name, self.describe(value)
+        for name, annotation in attributes_of(cls):
+            if not name.startswith("_"):
+                yield name, {"gives": self.add(classes_in(annotation, cls.__module__))}
+
+
+def names_of(module):
+    defined = [
+        name
+        for name, value in vars(module).items()
+        if not name.startswith("_") and getattr(value, "__module__", None) == module.__name__
+    ]
+    return getattr(module, "__all__", defined)
+
+
+def exists(module):
+    try:
+        return importlib.util.find_spec(module) is not None
+    except ModuleNotFoundError:
+        return False
+
+
+def python_api(wanted):
+    """Describe the offered names, and those in `wanted` that exist, as `module:name`."""
+    api, names = Api(), {}
+    modules = ["zraft", "zraft.errors", *filter(exists, PROGRAMMED_AGAINST)]
+    offered = [
+        f"{one}:{name}" for one in modules for name in names_of(importlib.import_module(one))
+    ]
+    for path in [*offered, *wanted]:
+        module, name = path.split(":")
+        if exists(module) and hasattr(importlib.import_module(module), name):
+            names[path] = api.describe(getattr(sys.modules[module], name))
+    for path in api.classes:
+        names.setdefault(path, {"gives": [path]})
+    return {"offered": offered, "names": names, "classes": api.classes}
+
+
+def commands(command, path):
+    """Yield each command with its flags, and how many arguments it needs and takes."""
+    context = command.context_class(command)
+    parameters = command.get_params(context)
+    options = [one for one in parameters if one.param_type_name == "option"]
+    arguments = [one for one in parameters if one.param_type_name == "argument"]
+    yield path
+    yield from (f"{path} {flag}" for one in options for flag in (*one.opts, *one.secondary_opts))
+    yield from (f"{path} ARGUMENT{number}" for number, _ in enumerate(arguments, 1))
+    for name in getattr(command, "list_commands", lambda _: [])(context):
+        yield from commands(command.get_command(context, name), f"{path} {name}")
+
+
+def words():
+    """Return everything else that programs spell out."""
+    from zraft.cli.main import make_program
+    from zraft.config import KEYS
+    from zraft.events import EVENTS
+
+    package = Path(zraft.__file__).parent
+    web = "".join(path.read_text() for path in package.glob("web/**/*.py"))
+    cli = "".join(path.read_text() for path in package.glob("cli/**/*.py"))
+    errors = [one for one in vars(zraft.errors).values() if hasattr(one, "exit_code")]
+    return [
+        *commands(make_program(), "zraft"),
+        *(f"setting {key}" for key in KEYS),
+        *(f"event {name}" for name in EVENTS),
+        *(
+            f"event {name} has {field}"
+            for name, event in EVENTS.items()
+            for field in (*event.fields, *getattr(event, "optional", ()))
+        ),
+        *(f"route {path}" for path in re.findall(r'Route\(\s*"(.*?)"', web)),
+        *(f"schema {name}" for name in re.findall(r'"(zraft\.[\w.-]+/\d+)"', cli)),
+        *(f"error {one.__name__} is {one.code}, exit {one.exit_code}" for one in errors),
+        *(f"error {one.__name__} is a {base.__name__}" for one in errors for base in one.__mro__),
+    ]
+
+
+if __name__ == "__main__":
+    warnings.simplefilter("ignore", DeprecationWarning)
+    json.dump(python_api(sys.argv[1:]) | {"words": words()}, sys.stdout)
