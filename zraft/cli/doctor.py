@@ -37,6 +37,7 @@ MARKS = {"ok": ("✓", "green"), "warn": ("!", "yellow"), "error": ("✗", "red"
         "zraft doctor --json",
         "zraft doctor /old/n1 /old/n2",
         "zraft doctor /old/n1 --new-cluster rescued -n 3 --accept-loss",
+        "zraft doctor ~/.local/state/zraft/default --replay",
     ],
 )
 def doctor(
@@ -65,18 +66,44 @@ def doctor(
         bool,
         typer.Option("--accept-loss", help="Create it even if acknowledged writes may be lost."),
     ] = False,
+    replay: Annotated[
+        bool,
+        typer.Option(
+            "--replay", help="Replay the log in DIR…, and name the entries that stop the nodes."
+        ),
+    ] = False,
+    skip: Annotated[
+        list[int] | None,
+        typer.Option(
+            "--skip-entry",
+            metavar="INDEX",
+            min=1,
+            help="Leave this command out of the new cluster; may be repeated.",
+        ),
+    ] = None,
 ) -> int:
     """Check this machine and your clusters. With DIR…, examine what is left of a lost cluster.
 
     Exit 8 if something is wrong, or if acknowledged writes may be lost.
     """
     if new_cluster is not None:
+        if replay:
+            raise ControlError(
+                "--replay and --new-cluster contradict each other",
+                why="--replay changes nothing",
+                try_="--replay first; it prints the command that creates the new cluster",
+            )
         from zraft.cli.recovery import recover_cluster
 
         found = find_survivors([Path(text) for text in directories or ()])
-        return recover_cluster(run, found, new_cluster, nodes=nodes, accept_loss=accept_loss)
-    if nodes is not None or accept_loss:
-        raise ControlError("--nodes and --accept-loss need --new-cluster NAME")
+        return recover_cluster(run, found, new_cluster, nodes=nodes, accept_loss=accept_loss, skip=skip or ())
+    if nodes is not None or accept_loss or skip:
+        raise ControlError("--nodes, --accept-loss and --skip-entry need --new-cluster NAME")
+    if replay:
+        from zraft.cli.recovery import replay_cluster
+
+        given = directories or []
+        return replay_cluster(run, find_survivors([Path(text) for text in given]), given)
     if directories:
         return _examine(run, directories)
     from zraft.cluster.environment import check_clusters, check_environment
