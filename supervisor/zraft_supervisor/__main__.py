@@ -21,6 +21,7 @@ import msgspec
 
 from zraft import clock
 from zraft._version import __version__
+from zraft.cluster import container
 from zraft.cluster.ask import failure_of
 from zraft.cluster.launch import START_TIMEOUT_MS, make_room
 from zraft.cluster.record import supervisor_dir
@@ -65,7 +66,10 @@ def main(
 ) -> int:
     """Run a supervisor to its end and return the exit code; the arguments are `Supervisor`'s."""
     arguments = parse_arguments(words)
-    reset_inherited()
+    if container.is_first_process():
+        container.exit_on_stop_signals()
+    else:
+        reset_inherited()
     ready_fd: int | None = arguments.ready_fd
     try:
         check_platform()

@@ -23,6 +23,7 @@ from typing import NamedTuple
 import msgspec
 
 from zraft.addresses import ENDPOINT_KINDS, KNOWN_FILE, WEB_FILE
+from zraft.cluster.container import is_own_volume
 from zraft.cluster.record import LockFile, supervisor_dir
 from zraft.errors import ConfigError, ControlError, NotRunning, StorageError
 from zraft.keys import KEY_FILE
@@ -96,7 +97,7 @@ def _make_root(path: Path) -> None:
     with disk_errors(path):
         path.mkdir(mode=PRIVATE_DIRECTORY, parents=True, exist_ok=True)
         seen = path.stat()
-    if seen.st_uid != os.getuid() or seen.st_mode & 0o022:
+    if (seen.st_uid != os.getuid() or seen.st_mode & 0o022) and not is_own_volume(path):
         raise _not_private(path, "others can write there", "set ZRAFT_HOME to a directory of yours")
 
 

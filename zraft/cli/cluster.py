@@ -594,8 +594,12 @@ def down(
     """Stop all nodes, on all hosts. Keep the data, unless you pass --purge."""
     from zraft.cluster.ask import error_of
     from zraft.cluster.control import Cluster
+    from zraft.cluster.service import is_stop_after_reload
 
     cluster = Cluster.open(run.cluster, run.environ)
+    if here and not purge and is_stop_after_reload(cluster.directory, run.environ):
+        run.out.message("systemd is replacing the supervisor; the nodes keep running")
+        return EXIT_OK
     if purge and not yes:
         hosts = sorted({*cluster.file.hosts.values()})
         where = (
