@@ -502,6 +502,7 @@ class NodeStatus(msgspec.Struct, tag="status-reply", frozen=True):
     store_max_bytes: int = 0  # how much it may take; 0 below level 4, or for another machine
     class_version: int = 0  # of a replicated class, in force
     newest_class_version: int = 0  # that this node has
+    election_max_ms: int = 0  # the longest silence that it tolerates; 0 before 0.5.0
 
 
 NodeReply = (

@@ -28,6 +28,9 @@ SUPERVISOR_CONTROL_VERSION = 1
 MAX_PIECES_BYTES = 64 << 10
 """The limit for all pieces of files in one answer."""
 
+FULL_DISK_BYTES = 4 << 20
+"""A disk with less room counts as full: the log keeps that much filled ahead of its writes."""
+
 STOPPING = "supervisor.stopping"
 """The code of a refusal: this supervisor is about to end, and the next one takes the request."""
 
@@ -75,6 +78,14 @@ class NodeRow(msgspec.Struct, frozen=True, kw_only=True):
     retry_ms: int | None = None  # ms left until the next start (backoff)
     message: str = ""  # why fatal or foreign
     last_exit: LastExit | None = None
+    progress: str = ""  # what it does while it loads its data: "loading its snapshot, 40 %"
+    progress_mark: int = 0  # grows while that advances
+    disk_free_bytes: int | None = None  # on the disk of its directory; None if unknown
+
+    @property
+    def disk_is_full(self) -> bool:
+        """Whether its disk has less room than a node needs to go on writing its log."""
+        return self.disk_free_bytes is not None and self.disk_free_bytes < FULL_DISK_BYTES
 
 
 class ActionResult(msgspec.Struct, frozen=True, kw_only=True):
@@ -147,6 +158,7 @@ class Up(msgspec.Struct, tag="up", frozen=True, kw_only=True):
     listen: str | None = None  # where to listen, if not at `host`; None: as it is recorded
     http: str | None = None  # HOST:PORT or "off"; None: as it is recorded
     timeout_ms: int = 30_000
+    extends: bool = False  # the timeout does not run while a node loads its data
 
 
 class Act(msgspec.Struct, tag="act", frozen=True, kw_only=True):
@@ -157,6 +169,7 @@ class Act(msgspec.Struct, tag="act", frozen=True, kw_only=True):
     for_ms: int | None = None
     signal: str | None = None  # kill only; default SIGKILL
     timeout_ms: int = 30_000
+    extends: bool = False  # as in `Up`
 
 
 class Down(msgspec.Struct, tag="down", frozen=True, kw_only=True):

@@ -26,6 +26,7 @@ from zraft.cluster.record import supervisor_dir
 from zraft.control_api import Up
 from zraft.errors import EXIT_LOCKED, HOPELESS_EXITS
 from zraft.event_spec import Report
+from zraft.inputs.text import install_hint
 from zraft.paths import ClusterFile
 from zraft.procfs import open_pidfd
 from zraft.storage.files import PRIVATE_FILE
@@ -63,7 +64,7 @@ def web_warning(up: Up) -> str:
     """
     if up.http in {None, "off"} or find_spec("uvicorn") is not None:
         return ""
-    return "this host does not answer over HTTP: pip install 'zraft[web]', then restart the cluster"
+    return f"this host does not answer over HTTP: {install_hint('web')}, then restart the cluster"
 
 
 @dataclass(slots=True)

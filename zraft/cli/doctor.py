@@ -96,7 +96,9 @@ def doctor(
         from zraft.cli.recovery import recover_cluster
 
         found = find_survivors([Path(text) for text in directories or ()])
-        return recover_cluster(run, found, new_cluster, nodes=nodes, accept_loss=accept_loss, skip=skip or ())
+        return recover_cluster(
+            run, found, new_cluster, nodes=nodes, accept_loss=accept_loss, skip=skip or ()
+        )
     if nodes is not None or accept_loss or skip:
         raise ControlError("--nodes, --accept-loss and --skip-entry need --new-cluster NAME")
     if replay:

@@ -114,6 +114,7 @@ def node_status(sources: StatusSources, now_ms: int) -> NodeStatus:
         newest_level=state.settings.level,
         class_version=server.levels.class_version,
         newest_class_version=state.settings.class_version,
+        election_max_ms=state.settings.election_max_ms,
         mono_ns=clock.monotonic_ns(),
         now_ms=now_ms,
         first_index=raft.first_index,

@@ -1,0 +1,110 @@
+"""Deadlines of commands, and how they make room for work that grows with the data.
+
+No fixed time is enough to load every snapshot or replay every log. So the default timeout of a
+command that may wait for such work is an `IdleTimeout`: it starts anew whenever the work advances.
+A timeout that the caller gives is a plain number of milliseconds, and is never extended.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import TYPE_CHECKING, NamedTuple
+
+from zraft import clock
+
+if TYPE_CHECKING:
+    from zraft.api import NodeStatus
+    from zraft.control_api import NodeRow
+
+
+class IdleTimeout(int):
+    """A timeout in milliseconds that counts only the time since the last progress."""
+
+
+def with_margin(timeout_ms: int, margin_ms: int) -> int:
+    """Return a longer timeout of the same kind."""
+    kind = IdleTimeout if isinstance(timeout_ms, IdleTimeout) else int
+    return kind(timeout_ms + margin_ms)
+
+
+class Deadline:
+    """When the time that a caller gave is up, however many waits it is for."""
+
+    def __init__(self, timeout_ms: int) -> None:
+        """Begin now."""
+        self.timeout_ms = timeout_ms
+        self.is_renewable = isinstance(timeout_ms, IdleTimeout)
+        self._began_ms = clock.now_ms()
+        self._ends_ms = self._began_ms + timeout_ms
+
+    def on_progress(self) -> None:
+        """Start an `IdleTimeout` anew."""
+        if self.is_renewable:
+            self._ends_ms = clock.now_ms() + self.timeout_ms
+
+    @property
+    def elapsed_ms(self) -> int:
+        """Return how long this lasts."""
+        return clock.now_ms() - self._began_ms
+
+    @property
+    def left_ms(self) -> int:
+        """Return how much time is left, at least 1."""
+        return max(1, self._ends_ms - clock.now_ms())
+
+    @property
+    def step_ms(self) -> int:
+        """Return the timeout for a step that watches its own progress."""
+        return self.timeout_ms if self.is_renewable else self.left_ms
+
+    @property
+    def over(self) -> bool:
+        """Return whether the time is up."""
+        return clock.now_ms() >= self._ends_ms
+
+
+class _Work(NamedTuple):
+    """A long job of a node. `mark` grows as it advances; another `attempt` began anew."""
+
+    node: str
+    kind: str
+    attempt: int | None
+    mark: int
+
+
+class ProgressMeter:
+    """Tells from successive views of a cluster whether work on its data advances.
+
+    Only the first attempt at each job counts, and only a new best mark. So neither a crash loop nor
+    the writes of clients keep a command waiting forever.
+    """
+
+    def __init__(self) -> None:
+        """Know of no work yet."""
+        self._best: dict[tuple[str, str], _Work] = {}
+
+    def has_advanced(self, statuses: Iterable[NodeStatus], rows: Iterable[NodeRow]) -> bool:
+        """Take in a view; return whether a job is further than in every view before."""
+        advanced = False
+        for work in _work_of([*statuses], rows):
+            best = self._best.setdefault((work.node, work.kind), work)
+            if work.attempt == best.attempt and work.mark > best.mark:
+                self._best[work.node, work.kind] = work
+                advanced = True
+        return advanced
+
+
+def _work_of(statuses: list[NodeStatus], rows: Iterable[NodeRow]) -> Iterator[_Work]:
+    for row in rows:
+        if row.progress:
+            yield _Work(row.name, "load", row.pid, row.progress_mark)
+    commit = max((status.commit for status in statuses), default=0)
+    for status in statuses:
+        if status.applied < commit:
+            yield _Work(status.name, "replay", status.pid, status.applied - commit)
+        if status.snapshot_taking:
+            slices = status.counters.get("snapshot.slices", 0)
+            yield _Work(status.name, "snapshot", status.snapshot_index, slices)
+        for peer in status.peers:
+            if peer.snapshot_offset is not None:
+                yield _Work(peer.name, "transfer", None, peer.snapshot_offset)
