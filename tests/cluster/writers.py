@@ -25,7 +25,6 @@ from zraft import Client, clock
 from zraft.api import Consistency
 from zraft.errors import OutcomeUnknown, ZraftError
 from zraft.machine.kv_codec import encode_put
-from zraft.procfs import open_pidfd
 
 if TYPE_CHECKING:  # as a program this file is not in a package
     from tests.cluster.harness import LiveCluster
@@ -111,6 +110,8 @@ class Writers:
         )
         assert self._process.stdout is not None
         assert self._process.stdout.readline() == b"acknowledged\n"
+        from zraft.procfs import open_pidfd  # releases, which run this file too, lack it
+
         self._pidfd = open_pidfd(self._process.pid)
         self._ended = select.poll()
         self._ended.register(self._pidfd, select.POLLIN)

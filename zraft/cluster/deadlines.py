@@ -7,7 +7,7 @@ A timeout that the caller gives is a plain number of milliseconds, and is never 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
 from zraft import clock
@@ -15,6 +15,8 @@ from zraft import clock
 if TYPE_CHECKING:
     from zraft.api import NodeStatus
     from zraft.control_api import NodeRow
+
+SAMPLES = 4  # per timeout: asking the supervisors takes a second if a host is silent
 
 
 class IdleTimeout(int):
@@ -73,25 +75,31 @@ class _Work(NamedTuple):
 
 
 class ProgressMeter:
-    """Tells from successive views of a cluster whether work on its data advances.
+    """Renews a deadline while successive views of a cluster show that work on its data advances.
 
     Only the first attempt at each job counts, and only a new best mark. So neither a crash loop nor
     the writes of clients keep a command waiting forever.
     """
 
-    def __init__(self) -> None:
-        """Know of no work yet."""
+    def __init__(self, deadline: Deadline, rows: Callable[[], Mapping[str, NodeRow]]) -> None:
+        """Renew `deadline` on progress; `rows` asks the supervisors."""
+        self._deadline = deadline
+        self._rows = rows
         self._best: dict[tuple[str, str], _Work] = {}
+        self._due_ms = clock.now_ms() + deadline.timeout_ms // SAMPLES
 
-    def has_advanced(self, statuses: Iterable[NodeStatus], rows: Iterable[NodeRow]) -> bool:
-        """Take in a view; return whether a job is further than in every view before."""
-        advanced = False
-        for work in _work_of([*statuses], rows):
+    def observe(self, statuses: Mapping[str, NodeStatus | None]) -> None:
+        """Take in what the nodes say. Call this before each check of the deadline."""
+        deadline = self._deadline
+        if not deadline.is_renewable or (clock.now_ms() < self._due_ms and not deadline.over):
+            return
+        self._due_ms = clock.now_ms() + deadline.timeout_ms // SAMPLES
+        answers = [status for status in statuses.values() if status is not None]
+        for work in _work_of(answers, self._rows().values()):
             best = self._best.setdefault((work.node, work.kind), work)
             if work.attempt == best.attempt and work.mark > best.mark:
                 self._best[work.node, work.kind] = work
-                advanced = True
-        return advanced
+                deadline.on_progress()
 
 
 def _work_of(statuses: list[NodeStatus], rows: Iterable[NodeRow]) -> Iterator[_Work]:

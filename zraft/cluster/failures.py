@@ -1,0 +1,34 @@
+"""Why nodes do not serve, in their own words: what a wait adds to "there was no leader"."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from zraft.control_api import NodeRow
+
+
+def has_failed(row: NodeRow) -> bool:
+    """Return whether a node ended by itself, or cannot be started, and does not run now."""
+    if row.state in {"running", "paused", "unknown"}:
+        return False
+    crashed = row.last_exit is not None and not row.last_exit.expected
+    return row.state in {"fatal", "foreign"} or (crashed and row.desired == "up")
+
+
+def why_not_serving(row: NodeRow) -> str:
+    """Return a node's name and state, followed by the last words of its process, if it failed."""
+    if row.progress:
+        return f"{row.name} is {row.progress}"
+    why = f"{row.name}: {row.message or row.state}"
+    if row.disk_is_full:
+        why += "; its disk is full"  # then it could not write its last words
+    last = row.last_exit
+    if last is not None and last.stderr_tail and not last.expected and row.state != "foreign":
+        why += f"\n{last.stderr_tail}"
+    return why
+
+
+def with_reason(why: str, rows: Iterable[NodeRow]) -> str:
+    """Return `why`, and what holds up the first node that has failed or still loads its data."""
+    first = next((row for row in rows if row.progress or has_failed(row)), None)
+    return why if first is None else f"{why}\n{why_not_serving(first)}"
