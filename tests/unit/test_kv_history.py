@@ -42,7 +42,7 @@ from zraft.machine.kv_results import (
     decode_range_result,
     decode_txn_result,
 )
-from zraft.machine.levels import LEAP, NEWEST, encode_level
+from zraft.machine.levels import LEAP, NEWEST, WITH_HISTORY, encode_level
 from zraft.machine.replica import MARK, Replica
 from zraft.node.ports import Limits
 from zraft.wire_entry import EntryCodec
@@ -122,8 +122,9 @@ def test_the_ranges_of_a_transaction_share_a_limit(store: Store) -> None:
     assert told == [(900, False), (900, False), (200, True), (0, True)]
 
 
-def test_a_full_store_takes_only_what_makes_room(store: Store) -> None:
+def test_a_full_store_at_level_4_takes_only_what_makes_room(store: Store) -> None:
     """Whatever adds is refused; deletes, reads and compactions work, and then there is room."""
+    store.kv.level = WITH_HISTORY
     for number in range(100):
         store.put(b"k%d" % number, bytes(1000))
     store.apply(encode_bounds(Bounds(max_bytes=store.kv.size_bytes)))

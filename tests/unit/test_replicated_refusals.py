@@ -29,8 +29,7 @@ OTHERS = {
     "a query that this version does not know": "no command",
     "nothing can be watched before every node runs zraft 0.4.0": "no command",
     "only a question about changes can wait for one": "no command",
-    "revision {} is not kept; the newest is {}": "no command",
-    "revision {} is in the future, after {}": "no command",
+    "revision {} {} {}": "no command",
     "{} {}": "no command",
 }
 """Refusals of queries: they are one node's answer, and no result of an entry."""
@@ -346,6 +345,16 @@ REFUSALS: dict[str, tuple[Command | list[Command], Pinned]] = {
     "a put into a full store": (
         [command(10, 9, 9, 9, 1), command(1, K, V), command(1, K, V)],
         Pinned("the store is full: delete keys, then compact it", 0x5BD5411C9862EF88, level=4),
+    ),
+    "a put into a full store at level 5": (
+        [command(10, 9, 9, 9, 1), command(1, K, V), command(1, K, V + V)],
+        Pinned(
+            "the store is full: keys take 452 and leases 0 of 1 bytes", 0x307C36D5AFAC5832, level=5
+        ),
+    ),
+    "an advance at level 4": (
+        command(20, 7),
+        Pinned("a command that this version does not know", 0x6D8515AE67AD67B7, level=4),
     ),
     "a compaction at level 3": (
         [command(1, K, V), command(9, 2)],

@@ -16,6 +16,7 @@ from zraft.errors import DecodeError
 from zraft.machine.access import AddKey, RevokeKey, UseInvitation, decode_key_change
 from zraft.machine.base import CommandError
 from zraft.machine.kv_codec import (
+    Advance,
     Cas,
     Compact,
     Delete,
@@ -152,6 +153,8 @@ def describe_command(body: bytes) -> str:
             return f"{type(command).__name__.lower()} {leases}{more}"
         case Compact():
             return f"compact to revision {command.revision}"
+        case Advance(by):
+            return f"skip {by} revisions after a restore"
         case SetBounds(bounds):
             return (
                 f"keep {bounds.revisions} revisions, {format_ms(bounds.age_ms)}, "

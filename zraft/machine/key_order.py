@@ -34,6 +34,10 @@ class KeyOrder:
     def __iter__(self) -> Iterator[bytes]:
         return self.range(b"", b"")
 
+    def first(self) -> bytes | None:
+        """Return the smallest key, or None if there is none."""
+        return self._runs[0][0] if self._runs else None
+
     def pieces(self) -> list[list[bytes]]:
         """Return all runs, so that you can free them one by one after the order is gone."""
         return [*self._runs]

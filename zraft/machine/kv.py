@@ -19,7 +19,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 
 from zraft.errors import DecodeError
-from zraft.machine import kv_codec, kv_watch
+from zraft.machine import kv_codec, kv_quota, kv_watch
 from zraft.machine.base import CommandError, Ctx, Steps, at_once
 from zraft.machine.kv_codec import (
     ITEM_OVERHEAD_BYTES,
@@ -27,6 +27,7 @@ from zraft.machine.kv_codec import (
     MAX_PAGE_ITEMS,
     MAX_PAST_KEYS,
     RENEW_ONE,
+    Advance,
     Cas,
     Command,
     Compact,
@@ -37,6 +38,7 @@ from zraft.machine.kv_codec import (
     Incr,
     LeaseCommand,
     LeaseQuery,
+    ListLeases,
     Put,
     Range,
     RangeFlag,
@@ -55,8 +57,9 @@ from zraft.machine.kv_codec import (
 )
 from zraft.machine.kv_history import Bounds, History, Moment
 from zraft.machine.kv_keys import Keys, item_hash
-from zraft.machine.kv_results import COMPACTED, encode_result
-from zraft.machine.kv_snapshot import FORMAT, WITHOUT_HISTORY, Header, SnapshotReader
+from zraft.machine.kv_leases import Lease, LeaseKind
+from zraft.machine.kv_results import COMPACTED, IN_THE_FUTURE, NOT_KEPT, encode_result
+from zraft.machine.kv_snapshot import FORMAT, WITHOUT_HISTORY, WITHOUT_KINDS, Header, SnapshotReader
 from zraft.machine.kv_txn import (
     Fields,
     Run,
@@ -70,12 +73,14 @@ from zraft.machine.kv_txn import (
     page,
     steps_of,
 )
-from zraft.machine.levels import WITH_HISTORY, leap
+from zraft.machine.levels import LEAP, WITH_HISTORY, WITH_KEY_TTL, leap
 from zraft.wire_entry import pack
 
 MAX_PAST_STEPS = 4_000  # back in time, for one answer
 MAX_EXPIRED = 250  # leases that one entry ends
 MAX_EXPIRED_KEYS = 1_000  # that one entry deletes because their leases are over
+JUST_RESTORED = 100_000  # revisions that clients may take before the leader's Advance is applied
+MAX_ADVANCE = 1 << 53
 
 _MASK = (1 << 64) - 1
 _ODD = 0x9E3779B97F4A7C15  # 2^64 / golden ratio: spreads small numbers over 64 bits
@@ -108,7 +113,16 @@ class KV:
     @property
     def size_bytes(self) -> int:
         """What the store takes, by a formula that is the same on all nodes; 0 below level 4."""
-        return self._keys.total_bytes
+        keys = self._keys
+        if keys.history is None or self._level < WITH_KEY_TTL:
+            return keys.total_bytes
+        return keys.size_bytes + kv_quota.lease_bytes(keys) + keys.history.size_bytes
+
+    @property
+    def reclaimable_bytes(self) -> int:
+        """How much of `size_bytes` is history that yields to writes; 0 below level 5."""
+        history = self._keys.history
+        return 0 if history is None or self._level < WITH_KEY_TTL else history.size_bytes
 
     @property
     def max_bytes(self) -> int:
@@ -124,17 +138,22 @@ class KV:
     def apply(self, ctx: Ctx, command: bytes) -> bytes:
         """Run one command; see `StateMachine.apply`."""
         decoded = decode_command(command, self._level)
-        history = self._keys.history
+        keys = self._keys
+        history = keys.history
         if history is not None:
             history.turn(self._revision, ctx.log_time_ms)
             if history.dropped:
-                self._keys.clean(history)
+                keys.clean(history)
         if isinstance(decoded, Put):
-            self._check_room()
-            self._keys.put(decoded.key, decoded.value, self._revision + 1)
+            self._make_room(decoded)
+            keys.put(decoded.key, decoded.value, self._revision + 1)
             self._revision += 1
-            return pack((self._revision,))  # the bytes of `encode_result`, in less time
-        return self._run(decoded, ctx)
+            result = pack((self._revision,))  # the bytes of `encode_result`, in less time
+        else:
+            result = self._run(decoded, ctx)
+        if keys.vacated:
+            keys.end_vacated()
+        return result
 
     def level_of(self, command: bytes) -> int:
         """Return the level that a command needs; see `zraft.machine.levels`."""
@@ -148,6 +167,12 @@ class KV:
         self._revision = leap(self._revision)
         self._keys.restart_history(self._revision, log_time_ms)
 
+    @property
+    def awaits_advance(self) -> bool:
+        """Whether the revision is still where every restore of the same backup begins."""
+        is_at_leap = self._revision >= LEAP and self._revision % LEAP < JUST_RESTORED
+        return is_at_leap and self._level >= WITH_KEY_TTL
+
     # What the leader does for the store: see `zraft.machine.levels.Tended`
 
     def duty(self, log_time_ms: int, bounds: Bounds) -> bytes | None:
@@ -156,7 +181,7 @@ class KV:
         if history is not None and history.bounds != bounds:
             return encode_bounds(bounds)
         if leases.next_end_ms() <= log_time_ms:
-            return encode_expire([*leases.over(log_time_ms, MAX_EXPIRED)])
+            return encode_expire(leases.over(log_time_ms, MAX_EXPIRED))
         return None
 
     def next_end_ms(self) -> int:
@@ -182,7 +207,9 @@ class KV:
         """Answer one query; see `StateMachine.query`."""
         query, revision = decode_query(request)
         if isinstance(query, LeaseQuery):
-            return self._query_lease(query.lease, ctx)
+            return self._query_lease(query, ctx)
+        if isinstance(query, ListLeases):
+            return self._list_leases(query.after, ctx)
         if isinstance(query, Watch):
             return self._encoded(kv_watch.news(self._keys, query, self._revision))
         if revision not in {0, self._revision}:
@@ -195,7 +222,9 @@ class KV:
     def snapshot(self) -> Iterable[bytes]:
         """Return the current state in chunks; commands may be applied between two of them."""
         keys = self._keys
-        version = WITHOUT_HISTORY if keys.history is None else FORMAT
+        version = WITHOUT_HISTORY if keys.history is None else WITHOUT_KINDS
+        if keys.leases.count > keys.leases.counts[LeaseKind.UNKNOWN]:
+            version = FORMAT
         return keys.freeze(Header(version, self._revision, keys.digest, len(keys.items)))
 
     def restore(self, chunks: Iterable[bytes]) -> None:
@@ -264,10 +293,10 @@ class KV:
                 keys.put(command.key, command.value, following)
                 self._revision = following
             case Set():
-                self._check_room()
+                self._make_room(command)
                 check_set(keys, command)
                 if command.ttl_ms:
-                    self._grant(ctx.index, command.ttl_ms, ctx)
+                    self._grant(ctx.index, command.ttl_ms, LeaseKind.OF_KEY, ctx)
                     command = command._replace(lease=ctx.index)
                 answer = (do_set(keys, command, following),)
                 self._revision = following
@@ -276,26 +305,28 @@ class KV:
                 self._revision += deleted
                 answer = (deleted,)
             case Cas():
-                self._check_room()
                 old = keys.items.get(command.key)
                 succeeded = (None if old is None else old[0]) == command.expect
+                self._make_room(*[Put(command.key, command.value)] if succeeded else [])
                 if succeeded:
                     keys.put(command.key, command.value, following)
                     self._revision = following
                 answer = succeeded, None if succeeded else item_of(keys, command.key)
             case Incr():
-                self._check_room()
+                self._make_room(command)
                 value = self._number(command.key) + command.by
                 if not is_number(value):
                     raise CommandError("the sum does not fit into 64 bits")
-                keys.put(command.key, b"%d" % value, following)
+                old = keys.items.get(command.key)
+                lease = old[4] if old is not None and self._level >= WITH_KEY_TTL else 0
+                keys.put(command.key, b"%d" % value, following, lease)
                 self._revision = following
                 answer = (value,)
             case Txn():
                 check_compares(keys, command)
                 path = choose(keys, command)
                 if any(isinstance(step, Put | Set) for step in steps_of(path)):
-                    self._check_room()
+                    self._make_room(*steps_of(path))
                 check_steps(keys, path)
                 run = Run(keys, following, self._level)
                 responses = run.run(path)
@@ -306,15 +337,20 @@ class KV:
             case SetBounds():
                 assert keys.history is not None, "it came with this command"
                 keys.history.bounds = command.bounds
+            case Advance():
+                if self.awaits_advance:  # two leaders may propose it
+                    self._revision += min(command.by, MAX_ADVANCE)
             case _:
                 answer = self._run_lease(command, ctx)
         return encode_result((self._revision, *answer))
 
-    def _check_room(self) -> None:
-        """Refuse what adds to a store that is full. Nothing is ever full below level 4."""
+    def _make_room(self, *writes: kv_quota.Write) -> None:
+        """Make room for a command's writes, or refuse it. Nothing is ever full below level 4."""
         keys = self._keys
         if keys.history is not None and keys.total_bytes >= keys.history.max_bytes:
-            raise CommandError("the store is full: delete keys, then compact it")
+            if self._level < WITH_KEY_TTL:
+                raise CommandError("the store is full: delete keys, then compact it")
+            kv_quota.make_room(keys, keys.history, writes)
 
     def _number(self, key: bytes) -> int:
         """Return the number in a key, 0 for a missing key; CommandError for other text."""
@@ -331,8 +367,10 @@ class KV:
         """Run a command about leases. What each lease deletes has a revision of its own."""
         leases, now_ms = self._keys.leases, ctx.log_time_ms
         match command:
-            case Grant(ttl_ms, lease):
-                self._grant(lease or ctx.index, ttl_ms, ctx)
+            case Grant(ttl_ms, lease, reserve):
+                self._make_room(command)
+                kind = LeaseKind.RESERVED if reserve else LeaseKind.GRANTED
+                self._grant(lease or ctx.index, ttl_ms, kind, ctx)
                 return (lease or ctx.index,)
             case Revoke(lease):
                 if lease not in leases:
@@ -346,11 +384,11 @@ class KV:
                     [one for one, lease in found if lease and lease.ends_ms <= now_ms]
                 )
 
-    def _grant(self, lease: int, ttl_ms: int, ctx: Ctx) -> None:
-        self._check_room()
+    def _grant(self, lease: int, ttl_ms: int, kind: LeaseKind, ctx: Ctx) -> None:
         if lease in self._keys.leases:
             raise CommandError("the lease exists already")
-        self._keys.leases.add(lease, ttl_ms, ctx.log_time_ms + ttl_ms)
+        recorded = kind if self._level >= WITH_KEY_TTL else LeaseKind.UNKNOWN
+        self._keys.leases.add(lease, ttl_ms, ctx.log_time_ms + ttl_ms, recorded)
 
     def _end_leases(self, lease_ids: list[int]) -> Fields:
         """End leases; return how many keys were deleted, and whether another entry has to go on."""
@@ -363,14 +401,26 @@ class KV:
             left -= deleted
         return MAX_EXPIRED_KEYS - left, any(one in self._keys.leases for one in lease_ids)
 
-    def _query_lease(self, lease_id: int, ctx: Ctx) -> bytes:
-        """Answer how long a lease lasts, how much of that is left, and which keys it has."""
-        lease = self._keys.leases.get(lease_id)
+    def _query_lease(self, query: LeaseQuery, ctx: Ctx) -> bytes:
+        """Answer how long a lease lasts, how much of that is left, and a page of its keys."""
+        lease = self._keys.leases.get(query.lease)
         if lease is None:
             return encode_result((self._revision, None))
-        left_ms = max(0, lease.ends_ms - ctx.log_time_ms)
-        keys = [*islice(lease.keys, MAX_PAGE_ITEMS)]
-        return encode_result((self._revision, (lease.ttl_ms, left_ms, len(lease.keys), keys)))
+        keys: list[bytes] = []
+        used_bytes = 0
+        for key in islice(lease.keys.range(query.start, b""), MAX_PAGE_ITEMS):
+            keys.append(key)
+            used_bytes += len(key)
+            if used_bytes >= MAX_PAGE_BYTES:
+                break
+        return encode_result((self._revision, (*_summary(lease, ctx), keys)))
+
+    def _list_leases(self, after: int, ctx: Ctx) -> bytes:
+        """Answer with a page of all leases."""
+        leases = self._keys.leases
+        ids = [*islice(leases.after(after), MAX_PAGE_ITEMS + 1)]
+        rows = [(one, *_summary(leases[one], ctx)) for one in ids[:MAX_PAGE_ITEMS]]
+        return encode_result((self._revision, rows, len(ids) > len(rows)))
 
     # The past
 
@@ -379,7 +429,11 @@ class KV:
         assert history is not None, "it came with this command"
         if revision > self._revision:
             raise CommandError("the revision to compact to is not there yet")
-        if revision <= history.compacted:
+        if revision <= history.compacted and not (
+            self._level >= WITH_KEY_TTL
+            and revision == history.compacted
+            and history.holds_compacted_values()
+        ):
             raise CommandError("the revision to compact to was compacted already")
         history.compact(revision)
 
@@ -387,9 +441,9 @@ class KV:
         """Answer a question about an older revision."""
         history = self._keys.history
         if history is None:
-            raise CommandError(f"revision {revision} is not kept; the newest is {self._revision}")
+            raise CommandError(f"revision {revision} {NOT_KEPT} {self._revision}")
         if revision > self._revision:
-            raise CommandError(f"revision {revision} is in the future, after {self._revision}")
+            raise CommandError(f"revision {revision} {IN_THE_FUTURE} {self._revision}")
         if revision < history.compacted:
             raise CommandError(f"{COMPACTED} {history.compacted}")
         moment = Moment(history, revision)
@@ -415,3 +469,8 @@ class KV:
                 items.append((key, value, *item[1:5]))
                 used_bytes += len(key) + len(value) + ITEM_OVERHEAD_BYTES
         return items, count, count > len(items), b""
+
+
+def _summary(lease: Lease, ctx: Ctx) -> tuple[int, int, int]:
+    """Return a lease's ttl, how much of it is left, and how many keys it has."""
+    return lease.ttl_ms, max(0, lease.ends_ms - ctx.log_time_ms), len(lease.keys)

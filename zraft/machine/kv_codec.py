@@ -10,13 +10,15 @@ with fixed places, and its first field says what it is:
     from level  [SET, key, value | nil, lease | nil, previous, ttl_ms]
     4 on        [COMPACT, revision]   [BOUNDS, revisions, age_ms, history_bytes, max_bytes]
                 [GRANT, ttl_ms, lease]   [REVOKE, lease]   [RENEW, lease, …]   [EXPIRE, lease, …]
+    level 5     [GRANT, ttl_ms, lease, reserve]   [ADVANCE, by]
     compare     [target, relation, key, operand]
                 [16 + target, relation, start, operand, end]   all keys of a range; from level 4 on
     operations  [PUT, key, value]   [DELETE, key]   [GET, key]
                 [DELETE_RANGE, start, end | nil]   [RANGE, start, end | nil, limit, flags]
                 SET and TXN, as above, and [TAKE, start, end | nil]   from level 4 on
     queries     [GET, key, revision]   [RANGE, start, end | nil, limit, flags, revision]
-                [LEASES, lease]   [WATCH, start, end | nil, after, extra]
+                [LEASES, lease, start]   [LIST_LEASES, after]
+                [WATCH, start, end | nil, after, extra]
 
 A range is the keys from `start` (included) to `end` (excluded); `end` nil means the one key
 `start`, and empty means every key from `start` on. The revision of a query is 0 for the newest.
@@ -41,7 +43,7 @@ from zraft.api import Natural
 from zraft.errors import InvalidCommand, TooLargeError
 from zraft.machine.base import CommandError
 from zraft.machine.kv_history import Bounds
-from zraft.machine.levels import NEWEST, WITH_HISTORY
+from zraft.machine.levels import NEWEST, WITH_HISTORY, WITH_KEY_TTL
 from zraft.wire import MAX_REQUEST_BYTES
 from zraft.wire_entry import MAX_U64
 
@@ -79,8 +81,10 @@ RENEW = 15
 EXPIRE = 16
 LEASES = 17
 WATCH = 18
+LIST_LEASES = 19
+ADVANCE = 20
 
-_LEVELS = {INCR: 2, **dict.fromkeys(range(COMPACT, LEASES), WITH_HISTORY)}
+_LEVELS = {INCR: 2, ADVANCE: WITH_KEY_TTL, **dict.fromkeys(range(COMPACT, LEASES), WITH_HISTORY)}
 """The level that a command needs, unless it is 1."""
 
 _RANGED = 16  # added to the target of a compare that has a range
@@ -214,11 +218,18 @@ class SetBounds(NamedTuple):
     bounds: Bounds
 
 
+class Advance(NamedTuple):
+    """Skip revisions after a restore, so that two restores of one backup use different ones."""
+
+    by: int
+
+
 class Grant(NamedTuple):
-    """Begin a lease. Without an id, it gets the index of its entry."""
+    """Begin a lease. Without an id, it gets the index of its entry. `reserve`: see `kv_quota`."""
 
     ttl_ms: int
     lease: int = 0
+    reserve: bool = False
 
 
 class Revoke(NamedTuple):
@@ -240,9 +251,16 @@ class Expire(NamedTuple):
 
 
 class LeaseQuery(NamedTuple):
-    """Ask how long a lease lasts, and which keys it has."""
+    """Ask how long a lease lasts, and which keys it has from `start` on."""
 
     lease: int
+    start: bytes = b""
+
+
+class ListLeases(NamedTuple):
+    """Ask for a page of all leases. `after`: the last one of the page before, or 0."""
+
+    after: int
 
 
 class Watch(NamedTuple):
@@ -270,8 +288,8 @@ class Txn(NamedTuple):
 
 Operation = Step | Txn
 LeaseCommand = Grant | Revoke | Renew | Expire
-Command = Put | Set | Delete | Cas | Txn | Incr | Compact | SetBounds | LeaseCommand
-Query = Get | Range | LeaseQuery | Watch
+Command = Put | Set | Delete | Cas | Txn | Incr | Compact | SetBounds | Advance | LeaseCommand
+Query = Get | Range | LeaseQuery | ListLeases | Watch
 
 
 def prefix_end(prefix: bytes) -> bytes:
@@ -346,9 +364,10 @@ def encode_set(part: Set) -> bytes:
     return _checked_body(_pack(_operation_fields(part)))
 
 
-def encode_grant(ttl_ms: int, lease: int = 0) -> bytes:
-    """Return the command that begins a lease."""
-    return _pack((GRANT, ttl_ms, lease))  # type: ignore[no-any-return]
+def encode_grant(ttl_ms: int, lease: int = 0, *, reserve: bool = False) -> bytes:
+    """Return the command that begins a lease. Below level 5, `reserve` has no effect."""
+    fields = GRANT, ttl_ms, lease
+    return _pack((*fields, True) if reserve else fields)  # type: ignore[no-any-return]
 
 
 def encode_revoke(lease: int) -> bytes:
@@ -366,9 +385,19 @@ def encode_expire(leases: Sequence[int]) -> bytes:
     return _pack((EXPIRE, *leases))  # type: ignore[no-any-return]
 
 
-def encode_lease_query(lease: int) -> bytes:
-    """Return the query for a lease."""
-    return _pack((LEASES, lease))  # type: ignore[no-any-return]
+def encode_lease_query(lease: int, start: bytes = b"") -> bytes:
+    """Return the query for a lease, and for its keys from `start` on."""
+    return _pack((LEASES, lease, start))  # type: ignore[no-any-return]
+
+
+def encode_list_leases(after: int = 0) -> bytes:
+    """Return the query for the page of leases that follows a lease."""
+    return _pack((LIST_LEASES, after))  # type: ignore[no-any-return]
+
+
+def encode_advance(by: int) -> bytes:
+    """Return the command with which the leader of a restored cluster skips revisions."""
+    return _pack((ADVANCE, by))  # type: ignore[no-any-return]
 
 
 def encode_watch(watch: Watch) -> bytes:
@@ -737,6 +766,9 @@ def decode_checked(data: bytes, level: int) -> Command:
     if kind == INCR and level >= _LEVELS[INCR]:
         _need(fields, 3)
         return Incr(_key(fields[1]), _by(fields[2]))
+    if kind == ADVANCE and level >= _LEVELS[ADVANCE]:
+        _need(fields, 2)
+        return Advance(_number(fields[1]))
     if level >= WITH_HISTORY and (command := _newer(kind, fields)) is not None:
         return command
     raise CommandError("a command that this version does not know")
@@ -755,7 +787,7 @@ def _newer(kind: int, fields: list[Any]) -> Command | None:
     _need(fields, 2)
     if kind == GRANT:
         _need(fields, 3)
-        return Grant(_ttl_ms(fields[1]), _number(fields[2]))
+        return Grant(_ttl_ms(fields[1]), _number(fields[2]), len(fields) > 3 and fields[3] is True)
     number = _number(fields[1])
     if kind == COMPACT:
         return Compact(number)
@@ -782,7 +814,10 @@ def decode_query(data: bytes) -> tuple[Query, int]:
         return _range(fields), _number(fields[5])
     if fields[0] == LEASES:
         _need(fields, 2)
-        return LeaseQuery(_number(fields[1])), 0
+        return LeaseQuery(_number(fields[1]), _value(fields[2]) if len(fields) > 2 else b""), 0
+    if fields[0] == LIST_LEASES:
+        _need(fields, 2)
+        return ListLeases(_number(fields[1])), 0
     if fields[0] == WATCH:
         _need(fields, 5)
         end = None if fields[2] is None else _bound(fields[2])

@@ -15,6 +15,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections import deque
+from itertools import accumulate
 from typing import Final, NamedTuple
 
 Item = tuple[bytes, int, int, int, int, int]
@@ -87,7 +88,7 @@ class History:
         self.compacted = revision
         """The oldest revision that can be read."""
         self.chapters: list[Chapter] = []
-        self.dropped: deque[Chapter] = deque()
+        self.dropped: deque[list[Change]] = deque()
         """What was forgotten, for whoever cleans up after it."""
         self._firsts: list[int] = []  # of each chapter, its first revision
         self.finished_bytes = 0
@@ -107,6 +108,11 @@ class History:
         self._chapter_revisions = bounds.revisions // PART
         self._chapter_bytes = bounds.history_bytes // PART
         self._chapter_ms = bounds.age_ms // PART
+
+    @property
+    def size_bytes(self) -> int:
+        """What all changes cost, by a formula."""
+        return self.finished_bytes + self.open.size_bytes
 
     @property
     def digest(self) -> int:
@@ -174,7 +180,7 @@ class History:
         """Drop the oldest chapters, which are finished."""
         if count:
             for chapter in self.chapters[:count]:
-                self.dropped.append(chapter)
+                self.dropped.append(chapter.changes)
                 self.finished_bytes -= chapter.size_bytes
                 self._finished_hashes -= chapter.hashes
             del self.chapters[:count], self._firsts[:count]
@@ -183,19 +189,52 @@ class History:
     def compact(self, revision: int) -> None:
         """Forget what was before `revision`. Of its own changes, only the keys are left."""
         self._forget(self.place(revision))
+        self._cut(revision, keeps_replaced=False)
+        self.compacted = revision
+
+    def holds_compacted_values(self) -> bool:
+        """Return whether the values that revision `compacted` replaced are still in memory.
+
+        They are after the store forgot a chapter by itself, although no query can read them.
+        """
+        oldest = self.chapters[0]
+        count = bisect_right(oldest.revisions, self.compacted)
+        return any(old is not None for _, old in oldest.changes[:count])
+
+    def trim(self, most_bytes: int) -> None:
+        """Forget the oldest revisions until the rest costs at most so much; all, if need be."""
+        while len(self.chapters) > 1 and self.size_bytes - self.chapters[0].size_bytes > most_bytes:
+            self._forget(1)
+        oldest, excess_bytes = self.chapters[0], self.size_bytes - most_bytes
+        if excess_bytes <= 0:
+            return
+        sums = [*accumulate(_change_bytes(*change) for change in oldest.changes)]
+        revision = oldest.revisions[bisect_left(sums, excess_bytes)]
+        if revision == oldest.revisions[-1] and oldest is not self.open:
+            self._forget(1)
+        else:
+            self._cut(revision + 1, keeps_replaced=True)
+        self.compacted = revision
+
+    def _cut(self, first: int, *, keeps_replaced: bool) -> None:
+        """Let the oldest chapter begin at a revision, with or without the values it replaced."""
         old = self.chapters[0]
+        begin = bisect_left(old.revisions, first)
         rest = Chapter(old.began_ms)
-        for place in range(bisect_left(old.revisions, revision), len(old.revisions)):
-            (key, item), changed = old.changes[place], old.revisions[place]
-            rest.add(key, None if changed == revision else item, changed)
+        for (key, item), changed in zip(old.changes[begin:], old.revisions[begin:], strict=True):
+            rest.add(key, item if keeps_replaced or changed > first else None, changed)
         if old.before is not None:
             rest.before = rest.undo(0)
             self.finished_bytes += rest.size_bytes - old.size_bytes
             self._finished_hashes += rest.hashes - old.hashes
-        self.dropped.append(old)
-        self.chapters[0], self._firsts[0] = rest, revision
+        self.dropped.append(old.changes[: bisect_right(old.revisions, first)])
+        self.chapters[0], self._firsts[0] = rest, first
         self.open = self.chapters[-1]
-        self.compacted = revision
+
+
+def _change_bytes(key: bytes, old: Item | None) -> int:
+    """Return what `Chapter.add` counts for a change."""
+    return len(key) + (0 if old is None else len(old[0])) + CHANGE_BYTES
 
 
 class Moment:

@@ -21,7 +21,7 @@ from zraft.errors import DecodeError
 from zraft.machine.base import Steps
 from zraft.machine.key_order import KeyOrder
 from zraft.machine.kv_history import MOD, History, Item, Moment
-from zraft.machine.kv_leases import LEASE_BYTES, Leases
+from zraft.machine.kv_leases import LEASE_BYTES, LeaseKind, Leases
 from zraft.machine.kv_snapshot import FrozenView, Header, Pace, Row, pack_history, pack_leases
 from zraft.machine.table import Table
 
@@ -54,6 +54,8 @@ class Keys:
         self.size_bytes = 0
         self.history: History | None = None
         self.leases = Leases()
+        self.vacated: list[int] = []
+        """Leases of a ttl that a key has left during this command; see `end_vacated`."""
         self._gone: Table[Item] = Table()  # deleted keys: version 0, deleted at mod_revision
         self._gone_order = KeyOrder()
         self._cleaned = 0  # changes of the first dropped chapter
@@ -178,9 +180,23 @@ class Keys:
     def _lease(self, key: bytes, old: Item | None, lease: int) -> None:
         """Move a key from the lease that it had to another one; 0: none."""
         if old is not None and old[4]:
-            self.leases[old[4]].keys.remove(key)
+            former = self.leases[old[4]]
+            former.keys.remove(key)
+            if former.kind is LeaseKind.OF_KEY:
+                self.vacated.append(old[4])
         if lease:
             self.leases[lease].keys.add(key)
+
+    def end_vacated(self) -> None:
+        """End the leases of a ttl that have no key left.
+
+        This waits for the end of a command, because a later step may put a key with such a lease.
+        """
+        for lease_id in self.vacated:
+            lease = self.leases.get(lease_id)
+            if lease is not None and not lease.keys:
+                self.leases.remove(lease_id)
+        self.vacated.clear()
 
     def delete(self, key: bytes, revision: int) -> int:
         """Delete a key; return how many keys were deleted."""
@@ -234,7 +250,7 @@ class Keys:
 
     def clean(self, history: History) -> None:
         """Forget a few deleted keys that no revision shows any more."""
-        changes = history.dropped[0].changes
+        changes = history.dropped[0]
         until = self._cleaned + CLEANED_AT_ONCE
         for key, _ in changes[self._cleaned : until] if self._gone_order else ():
             gone = self._gone.get(key)

@@ -8,11 +8,13 @@ never ends early, whichever node leads, and time in which nobody led does not co
 
 from __future__ import annotations
 
-import heapq
 import weakref
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
+from enum import IntEnum
+from itertools import islice
+from struct import Struct
 
 from zraft.machine.key_order import KeyOrder
 
@@ -22,6 +24,16 @@ NEVER_MS = 1 << 62
 
 _MASK = (1 << 64) - 1
 _ODD = 0x9E3779B97F4A7C15  # 2^64 / golden ratio: spreads small numbers over 64 bits
+_DEADLINE = Struct(">QQ")  # ends_ms and id, as bytes that sort by time
+
+
+class LeaseKind(IntEnum):
+    """How a lease began. The numbers are in snapshots."""
+
+    UNKNOWN = 0  # below level 5, which did not record it
+    GRANTED = 1
+    OF_KEY = 2  # by a put with a ttl: it ends when its last key leaves it
+    RESERVED = 3  # granted, and may use the reserve of a full store (`kv_quota`)
 
 
 @dataclass(slots=True, eq=False)
@@ -30,40 +42,53 @@ class Lease:
 
     ttl_ms: int
     ends_ms: int
+    kind: LeaseKind
     keys: KeyOrder = field(default_factory=KeyOrder)
 
 
-Row = tuple[int, int, int]
-"""A lease in a snapshot: id, ttl_ms, ends_ms."""
+Row = tuple[int, ...]
+"""A lease in a snapshot: id, ttl_ms, ends_ms, and its kind if that is known."""
+
+
+def _row(lease_id: int, lease: Lease) -> Row:
+    row = lease_id, lease.ttl_ms, lease.ends_ms
+    return (*row, lease.kind) if lease.kind else row
 
 
 class FrozenLeases:
     """The leases as they were at one moment. Each one hands over its row before it changes."""
 
-    def __init__(self, parts: dict[int, dict[int, Lease]]) -> None:
+    def __init__(self, parts: list[dict[int, Lease]]) -> None:
         self._parts = parts
         self._kept: dict[int, dict[int, Row | None]] = defaultdict(dict)
 
     def keep(self, lease_id: int, lease: Lease | None) -> None:
         """Remember what a lease was, or that it did not exist, unless it has changed before."""
-        row = None if lease is None else (lease_id, lease.ttl_ms, lease.ends_ms)
+        row = None if lease is None else _row(lease_id, lease)
         self._kept[lease_id % PARTS].setdefault(lease_id, row)
 
     def __iter__(self) -> Iterator[Row]:
-        for number in sorted(self._parts):
-            part = self._parts[number]
-            rows = {one: (one, lease.ttl_ms, lease.ends_ms) for one, lease in part.items()}
-            yield from sorted(filter(None, (rows | self._kept[number]).values()))
+        for number, part in enumerate(self._parts):
+            if part or number in self._kept:
+                rows = {one: _row(one, lease) for one, lease in part.items()}
+                yield from sorted(filter(None, (rows | self._kept[number]).values()))
 
 
 class Leases:
-    """The leases by id. Each key may have its own, so no step may visit or move them all."""
+    """The leases by id and by deadline.
+
+    Each key may have its own, so no step may visit or move them all. Every replica keeps the
+    deadlines exact as it applies entries: a follower holds nothing for a lease that has ended, and
+    a new leader has nothing to catch up on.
+    """
 
     def __init__(self) -> None:
         self.count = 0
+        self.counts = dict.fromkeys(LeaseKind, 0)
+        """How many there are of each kind."""
         self.digest = 0
-        self._ends: list[tuple[int, int]] = []  # a heap of (when, id); renewed ones end later
-        self._parts: dict[int, dict[int, Lease]] = defaultdict(dict)
+        self._deadlines = KeyOrder()
+        self._parts: list[dict[int, Lease]] = [{} for _ in range(PARTS)]
         self._views: list[weakref.ref[FrozenLeases]] = []
 
     def __contains__(self, lease_id: int) -> bool:
@@ -76,9 +101,16 @@ class Leases:
         """Return a lease, or None."""
         return self._parts[lease_id % PARTS].get(lease_id)
 
-    def pieces(self) -> list[dict[int, Lease]]:
+    def after(self, lease_id: int) -> Iterator[int]:
+        """Yield the ids that follow one (0: all), in a fixed order that is not that of the ids."""
+        first = lease_id % PARTS
+        yield from sorted(one for one in self._parts[first] if one > lease_id)
+        for part in self._parts[first + 1 :]:
+            yield from sorted(part)
+
+    def pieces(self) -> list[object]:
         """Return the containers, so that you can free them one by one."""
-        return [*self._parts.values()]
+        return [*self._parts, *self._deadlines.pieces()]
 
     def freeze(self) -> FrozenLeases:
         """Return the leases as they are now, whatever happens while you read them."""
@@ -91,13 +123,14 @@ class Leases:
             if (view := reference()) is not None:
                 view.keep(lease_id, lease)
 
-    def add(self, lease_id: int, ttl_ms: int, ends_ms: int) -> None:
+    def add(self, lease_id: int, ttl_ms: int, ends_ms: int, kind: LeaseKind) -> None:
         """Add a lease that does not exist."""
         self._keep(lease_id, None)
-        self._parts[lease_id % PARTS][lease_id] = Lease(ttl_ms, ends_ms)
+        self._parts[lease_id % PARTS][lease_id] = Lease(ttl_ms, ends_ms, kind)
         self.count += 1
-        self._mix(lease_id, ends_ms + 1)
-        heapq.heappush(self._ends, (ends_ms, lease_id))
+        self.counts[kind] += 1
+        self._mix(lease_id, ends_ms + 1 + kind * _ODD)
+        self._deadlines.add(_DEADLINE.pack(ends_ms, lease_id))
 
     def renew(self, lease_ids: Iterable[int], log_time_ms: int) -> list[int]:
         """Let leases last for their whole time again; return those that are over."""
@@ -111,6 +144,8 @@ class Leases:
                     self._keep(lease_id, lease)
                 ends_ms = log_time_ms + lease.ttl_ms
                 self._mix(lease_id, ends_ms - lease.ends_ms)
+                self._deadlines.remove(_DEADLINE.pack(lease.ends_ms, lease_id))
+                self._deadlines.add(_DEADLINE.pack(ends_ms, lease_id))
                 lease.ends_ms = ends_ms
         return over
 
@@ -119,7 +154,9 @@ class Leases:
         lease = self._parts[lease_id % PARTS].pop(lease_id)
         self._keep(lease_id, lease)
         self.count -= 1
-        self._mix(lease_id, -lease.ends_ms - 1)
+        self.counts[lease.kind] -= 1
+        self._mix(lease_id, -lease.ends_ms - 1 - lease.kind * _ODD)
+        self._deadlines.remove(_DEADLINE.pack(lease.ends_ms, lease_id))
 
     def _mix(self, lease_id: int, change: int) -> None:
         self.digest = (self.digest + (lease_id * _ODD & _MASK) * change) & _MASK
@@ -128,23 +165,10 @@ class Leases:
 
     def next_end_ms(self) -> int:
         """Return when the next lease is over."""
-        ends = self._ends
-        while ends:
-            when_ms, lease_id = ends[0]
-            lease = self.get(lease_id)
-            if lease is None:
-                heapq.heappop(ends)
-            elif lease.ends_ms > when_ms:
-                heapq.heapreplace(ends, (lease.ends_ms, lease_id))
-            else:
-                return when_ms
-        return NEVER_MS
+        first = self._deadlines.first()
+        return NEVER_MS if first is None else int(_DEADLINE.unpack(first)[0])
 
-    def over(self, log_time_ms: int, most: int) -> Iterator[int]:
-        """Yield the leases that are over, those that ended first, at most so many."""
-        found: list[tuple[int, int]] = []
-        while len(found) < most and self.next_end_ms() <= log_time_ms:
-            found.append(heapq.heappop(self._ends))
-        for one in found:  # they are still there until an entry ends them
-            heapq.heappush(self._ends, one)
-            yield one[1]
+    def over(self, log_time_ms: int, most: int) -> list[int]:
+        """Return the leases that are over, those that ended first, at most so many."""
+        due = self._deadlines.range(b"", _DEADLINE.pack(log_time_ms + 1, 0))
+        return [_DEADLINE.unpack(deadline)[1] for deadline in islice(due, most)]

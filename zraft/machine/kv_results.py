@@ -8,10 +8,11 @@
              [PUT]  [DELETE, n]  [DELETE_RANGE, n, more]  [GET, item | nil]
              [RANGE, [item, …], total, more]  [SET, item | nil]  [TAKE, [item, …], more]
              [TXN, succeeded, [response, …]]
-    set      [revision, item | nil]      compact and bounds  [revision]
+    set      [revision, item | nil]      compact, bounds and advance  [revision]
     grant    [revision, lease]           renew  [revision, [lease that is over, …]]
     revoke and expire  [revision, deleted, more]
     lease    [revision, nil | [ttl_ms, left_ms, count, [key, …]]]
+    leases   [revision, [[lease, ttl_ms, left_ms, count], …], more]
 
 The answer about a range at an older revision has a fifth field, `rest`. If it is not empty, the
 answer covers only the keys before it, also in `total`, and the next question starts there.
@@ -41,10 +42,17 @@ from zraft.machine.kv_codec import (
     TXN,
     is_number,
 )
+from zraft.machine.tuples import EntryResult, TupleResult
 from zraft.wire_entry import MAX_U64
 
 COMPACTED = "the revision was compacted; the oldest is"
 """How the refusal of a question about the past starts. The number of a revision follows."""
+
+NOT_KEPT = "is not kept; the newest is"
+"""Part of the refusal of a query for another revision below level 4."""
+
+IN_THE_FUTURE = "is in the future, after"
+"""Part of the refusal of a query for a revision that this replica has not reached."""
 
 FULL = "the store is full"
 """How the refusal of a write that the store has no room for starts."""
@@ -69,21 +77,27 @@ class KeyValue(NamedTuple):
     lease: int = 0
 
 
-class PutResult(Answer, frozen=True):
+class PutResult(TupleResult, frozen=True):
     """A put is applied; `revision` is also the key's `mod_revision`."""
+
+    _tuple_fields = ("revision",)
 
     revision: int
 
 
-class DeleteResult(Answer, frozen=True):
+class DeleteResult(TupleResult, frozen=True):
     """What a delete did."""
+
+    _tuple_fields = ("revision", "deleted")
 
     revision: int
     deleted: int
 
 
-class CasResult(Answer, frozen=True):
+class CasResult(TupleResult, frozen=True):
     """What a cas did; `current` is the key's value if it failed, None if it is absent."""
+
+    _tuple_fields = ("revision", "succeeded", "current")
 
     revision: int
     succeeded: bool
@@ -97,18 +111,20 @@ class IncrResult(Answer, frozen=True):
     value: int
 
 
-class GetResult(Answer, frozen=True):
+class GetResult(EntryResult, frozen=True):
     """A key, or None if it does not exist."""
 
     revision: int
     item: KeyValue | None
 
 
-class RangeResult(Answer, frozen=True):
+class RangeResult(TupleResult, frozen=True):
     """A page of a range; `total` counts the keys of the whole range, `more` if some are left.
 
     If `rest` is not empty, all this covers only the keys before it.
     """
+
+    _tuple_fields = ("revision", "items", "total", "more")
 
     revision: int
     items: list[KeyValue]
@@ -153,7 +169,7 @@ class RevokeResult(Answer, frozen=True):
 
 
 class LeaseFacts(NamedTuple):
-    """A lease: how long it lasts and will last, how many keys it has, and the first 1,000."""
+    """A lease: how long it lasts and will last, how many keys it has, and the first ones."""
 
     ttl_ms: int
     left_ms: int
@@ -166,6 +182,23 @@ class LeaseFactsResult(Answer, frozen=True):
 
     revision: int
     facts: LeaseFacts | None
+
+
+class LeaseSummary(NamedTuple):
+    """A lease in a listing: its id, how long it lasts and will last, and how many keys it has."""
+
+    lease: int
+    ttl_ms: int
+    left_ms: int
+    total: int
+
+
+class LeasesResult(Answer, frozen=True):
+    """A page of all leases; `more` if others follow."""
+
+    revision: int
+    leases: list[LeaseSummary]
+    more: bool
 
 
 class Event(NamedTuple):
@@ -195,13 +228,15 @@ class ChangesResult(Answer, frozen=True):
     extra: int = 0
 
 
-class TxnResult(Answer, frozen=True):
+class TxnResult(TupleResult, frozen=True):
     """Which branch ran, and one response for each of its operations.
 
     The response is None for a put, unless what the key was is wanted, the number of deleted keys
     for a delete, KeyValue or None for a get, a RangeResult for a range and for what was taken, and
     a TxnResult for a nested transaction. `more`: a range to delete still has keys.
     """
+
+    _tuple_fields = ("revision", "succeeded", "responses")
 
     revision: int
     succeeded: bool
@@ -340,6 +375,16 @@ def decode_lease_facts(data: bytes) -> LeaseFactsResult:
         raise DecodeError("a key of a lease is not bytes")
     ttl_ms, left_ms, total = [_natural(number) for number in found[:3]]
     return LeaseFactsResult(fields[0], LeaseFacts(ttl_ms, left_ms, total, found[3]))
+
+
+def decode_leases_result(data: bytes) -> LeasesResult:
+    """Return the content of `[revision, [[lease, ttl_ms, left_ms, count], …], more]`."""
+    fields = _result(data, 3)
+    rows = fields[1]
+    if type(rows) is not list or any(type(row) is not list or len(row) < 4 for row in rows):
+        raise DecodeError("leases are not arrays of four or more")
+    leases = [LeaseSummary(*map(_natural, row[:4])) for row in rows]
+    return LeasesResult(fields[0], leases, _truth(fields[2]))
 
 
 def decode_changes_result(data: bytes) -> ChangesResult:

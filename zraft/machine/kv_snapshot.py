@@ -11,7 +11,8 @@ middle of a value, and a reader accepts chunks of any size.
              [first revision, began_ms, changes], then each change: [revision, key],
              and if something of it can still be read, what the key was before:
              [revision, key, value, create_revision, mod_revision, version, lease]
-    leases   [number of leases], then each: [lease, ttl_ms, ends_ms]
+    leases   [number of leases], then each: [lease, ttl_ms, ends_ms, kind]. Leases from below
+             level 5 have no kind. The format is 3 if any lease has one
 
 Creating the view freezes it at no cost. The store may change in any way between two chunks: the
 first time that a key changes, it hands the old value to the view (`keep`), unless the view has
@@ -31,11 +32,12 @@ from zraft.errors import DecodeError, VersionError
 from zraft.machine.base import Steps
 from zraft.machine.key_order import KeyOrder
 from zraft.machine.kv_history import Bounds, History, Item
-from zraft.machine.kv_leases import Leases
+from zraft.machine.kv_leases import LeaseKind, Leases
 from zraft.machine.table import Table
 from zraft.wire_entry import MAX_FRAME_BYTES, MAX_U64
 
-FORMAT = 2
+FORMAT = 3
+WITHOUT_KINDS = 2  # the format of level 4
 WITHOUT_HISTORY = 1  # the format below level 4
 CHUNK_BYTES = 64 << 10
 KEYS_AT_ONCE = 128  # examined in one step; at most 65,535 (see `_pack_rows`)
@@ -268,20 +270,24 @@ class SnapshotReader:
         """Return the leases, which come last, without their keys."""
         leases, pace = Leases(), Pace()
         for _ in range(self._numbers(1)[0]):
-            lease_id, ttl_ms, ends_ms = self._numbers(3)
+            lease_id, ttl_ms, ends_ms, kind = self._numbers(3, optional=1)
+            if kind >= len(LeaseKind):
+                raise DecodeError("a snapshot has a lease of an unknown kind")
             if lease_id in leases:
                 raise DecodeError("a snapshot has a lease twice")
-            leases.add(lease_id, ttl_ms, ends_ms)
+            leases.add(lease_id, ttl_ms, ends_ms, LeaseKind(kind))
             if pace.ends_step():
                 yield
         return leases
 
-    def _numbers(self, count: int) -> list[int]:
+    def _numbers(self, count: int, optional: int = 0) -> list[int]:
+        """Return the next array's first numbers; the optional ones are 0 if it ends before."""
         fields = next(self._values, None)
         if type(fields) is not list or len(fields) < count:
             raise DecodeError(f"a part of a snapshot is an array of {count} or more")
-        _naturals(fields[:count])
-        return fields[:count]
+        numbers = (fields + [0] * optional)[: count + optional]
+        _naturals(numbers)
+        return numbers
 
     def end(self) -> None:
         """Check that nothing follows."""

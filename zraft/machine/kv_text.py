@@ -11,6 +11,7 @@ from zraft.core.model import EntryType
 from zraft.errors import DecodeError
 from zraft.machine.base import CommandError
 from zraft.machine.kv_codec import (
+    Advance,
     Cas,
     Compact,
     Delete,
@@ -54,7 +55,7 @@ def entry_text(payload: bytes) -> str:
             return f"{_plain(command.key)}={_plain(command.value or b'')}"
         case Grant() | Revoke() | Renew() | Expire():
             return "lease"
-        case SetBounds():
+        case SetBounds() | Advance():
             return ""
 
 

@@ -6,33 +6,42 @@ Everything that changes the state has to be an entry, also what no client wants:
     ends     leases that are over by the leader's log time
     ticks    log time itself, at least once a second while a lease waits for it: a new leader counts
              on from the last entry, so that no lease lasts more than that second and an election
-             longer than it should
+             longer than it should. A new leader ticks sooner, or time would stand still while
+             leaders change more than once a second
+    advance  after a restore, how many revisions to skip: the wall clock, in steps of 10 µs. So a
+             later restore of the same backup begins above all that an earlier one has given out
 
 The machine names the command, and checks it again when it is applied.
 """
 
 from __future__ import annotations
 
-from zraft.core.model import Command, EntryType
+from zraft import clock
+from zraft.core.model import Command, EntryId, EntryType
 from zraft.core.raft import Raft
-from zraft.core.state import FAR_MS
+from zraft.core.state import FAR_MS, Leadership
+from zraft.machine.kv import KV
+from zraft.machine.kv_codec import encode_advance
 from zraft.machine.kv_history import Bounds
 from zraft.machine.kv_leases import NEVER_MS
 from zraft.machine.levels import Tended
 from zraft.machine.replica import Replica
 
 TICK_MS = 1000
+FIRST_TICK_MS = 50
+REVISION_NS = 10_000  # no cluster sustains 100,000 revisions a second
 
 
 class Upkeep:
-    """See the module. One per `Server`."""
+    """Proposes the entries that the state machine needs from its leader. One per `Server`."""
 
     def __init__(self, raft: Raft, replica: Replica, bounds: Bounds) -> None:
         self._raft = raft
         self._replica = replica
         self._machine = replica.machine if isinstance(replica.machine, Tended) else None
-        self._bounds = bounds
-        self._proposed = 0  # the index of the last entry, which has to be applied first
+        self.bounds = bounds
+        """What this node's configuration says about the size of the store."""
+        self._proposed = EntryId(0, 0)  # its last entry
 
     def _can_propose(self) -> bool:
         """Return whether this node leads, and its state is that of its whole log."""
@@ -42,8 +51,19 @@ class Upkeep:
             and raft.takes_proposals
             and raft.can_serve_reads
             and applied.term == raft.term
-            and applied.index >= self._proposed
+            and not self._awaits_own_entry()
         )
+
+    def _awaits_own_entry(self) -> bool:
+        """Return whether its last entry is on its way. One of an earlier term may be lost."""
+        proposed = self._proposed
+        return proposed.term == self._raft.term and proposed.index > self._replica.applied.index
+
+    def _next_tick_ms(self, leadership: Leadership) -> int:
+        """Return the log time of the next tick. The gaps double from the start of a term."""
+        last_ms = self._replica.applied.log_time_ms
+        led_ms = last_ms - leadership.log_time_base_ms
+        return last_ms + min(TICK_MS, max(FIRST_TICK_MS, led_ms))
 
     def next_deadline_ms(self) -> int:
         """Return when a lease is over, or the next tick is due."""
@@ -53,24 +73,24 @@ class Upkeep:
         ends_ms = self._machine.next_end_ms()
         if ends_ms == NEVER_MS:
             return FAR_MS
-        log_time_ms = min(ends_ms, self._replica.applied.log_time_ms + TICK_MS)
+        log_time_ms = min(ends_ms, self._next_tick_ms(leadership))
         return leadership.started_ms + max(0, log_time_ms - leadership.log_time_base_ms)
 
     def on_flush(self, now_ms: int) -> None:
         """Propose what the machine needs now, if this node leads."""
-        if self._machine is None or not self._can_propose():
+        machine, leadership = self._machine, self._raft.state.leadership
+        if machine is None or leadership is None or not self._can_propose():
             return
         log_time_ms = self._raft.log_time_ms(now_ms)
-        body = self._machine.duty(log_time_ms, self._bounds)
+        body = machine.duty(log_time_ms, self.bounds)
+        if isinstance(machine, KV) and machine.awaits_advance:
+            body = encode_advance(clock.wall_time_ns() // REVISION_NS)
         if body is not None:
             self._propose(Command(body), now_ms)
-        elif (
-            log_time_ms - self._replica.applied.log_time_ms >= TICK_MS
-            and self._machine.next_end_ms() != NEVER_MS
-        ):
+        elif log_time_ms >= self._next_tick_ms(leadership) and machine.next_end_ms() != NEVER_MS:
             self._propose(Command(b"", EntryType.BARRIER), now_ms)
 
     def _propose(self, command: Command, now_ms: int) -> None:
         first = self._raft.propose([command], now_ms=now_ms)
         assert first is not None, "it takes proposals"
-        self._proposed = first.index
+        self._proposed = first
