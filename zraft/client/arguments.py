@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
-from typing import Literal, NamedTuple, TypedDict
+import math
+import operator
+from typing import Literal, NamedTuple, SupportsFloat, SupportsIndex, TypedDict
 
 from zraft.api import Consistency
-from zraft.errors import ControlError
+from zraft.errors import ControlError, InvalidCommand
+from zraft.wire_entry import MAX_U64
 
 Text = str | bytes
 ReadConsistency = Literal["linearizable", "lease", "stale"]
 
 MAX_STALENESS_S = 86_400
+MAX_TTL_S = 10**9
 MAX_TIMEOUT_S = 10**9  # for callers who want to wait forever
 _LEVELS = {
     "linearizable": Consistency.LINEARIZABLE,
@@ -26,6 +30,30 @@ def as_bytes(text: Text) -> bytes:
     if isinstance(text, bytes | bytearray | memoryview):
         return bytes(text)
     raise TypeError(f"keys and values are str or bytes, not {type(text).__name__}")
+
+
+def as_integer(value: int, name: str) -> int:
+    """Return an argument as a plain int; TypeError, with its name, for anything else."""
+    if not isinstance(value, SupportsIndex):
+        raise TypeError(f"{name} is an integer, not {type(value).__name__}")
+    return operator.index(value)
+
+
+def as_natural(value: int, name: str) -> int:
+    """Return a revision, a lease id or a count; TypeError, or InvalidCommand if out of range."""
+    number = as_integer(value, name)
+    if not 0 <= number <= MAX_U64:
+        raise InvalidCommand(
+            f"{name} cannot be {number}; nothing was sent",
+            why="it is not negative, and has at most 64 bits",
+        )
+    return number
+
+
+def _check_seconds(value: object, name: str) -> None:
+    if not isinstance(value, SupportsFloat):
+        hint = "; pass its total_seconds()" if hasattr(value, "total_seconds") else ""
+        raise TypeError(f"{name} is a number of seconds, not {type(value).__name__}{hint}")
 
 
 class ProxyOptions(TypedDict, total=False):
@@ -54,6 +82,7 @@ def read_level(name: str, max_staleness: float | None = None) -> ReadLevel:
         )
     if max_staleness is None:
         return ReadLevel(_LEVELS[name])
+    _check_seconds(max_staleness, "max_staleness")
     if name != "stale" or not 0 < max_staleness <= MAX_STALENESS_S:
         raise ControlError(
             f"max_staleness={max_staleness:g} is impossible",
@@ -65,6 +94,7 @@ def read_level(name: str, max_staleness: float | None = None) -> ReadLevel:
 
 def to_timeout_ms(timeout: float) -> int:
     """Return a timeout in milliseconds; ControlError for an impossible one."""
+    _check_seconds(timeout, "a timeout")
     if not 0 <= timeout <= MAX_TIMEOUT_S:
         raise ControlError(
             f"a timeout of {timeout!r} seconds is impossible",
@@ -72,3 +102,16 @@ def to_timeout_ms(timeout: float) -> int:
             try_="5 is the default",
         )
     return round(1000 * timeout)
+
+
+def to_ttl_ms(ttl: float) -> int:
+    """Return a ttl in milliseconds, rounded up; ControlError for 0 and other impossible ones."""
+    _check_seconds(ttl, "ttl")
+    if not 0 < ttl <= MAX_TTL_S:
+        raise ControlError(
+            f"a ttl of {ttl!r} seconds is impossible; nothing was sent",
+            why=f"a key or lease lasts for more than 0 and at most {MAX_TTL_S} seconds (31 years)",
+            try_=("to keep a key permanently, give no ttl", "if its time is up, delete it"),
+        )
+    # Round to nanoseconds first: as floats, 1000 * 1.1 is slightly more than 1100.
+    return max(1, math.ceil(round(1000 * ttl, 6)))

@@ -8,8 +8,10 @@ t.otherwise.get("a")
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
+from enum import IntEnum
+from typing import SupportsIndex
 
-from zraft.client.arguments import Text, as_bytes
+from zraft.client.arguments import Text, as_bytes, as_natural
 from zraft.machine.kv_codec import (
     Compare,
     Delete,
@@ -27,6 +29,15 @@ from zraft.machine.kv_codec import (
 )
 
 
+class _NoToken(IntEnum):
+    NONE = 0
+    __repr__ = int.__repr__
+
+
+NO_TOKEN: int = _NoToken.NONE
+"""The token of a client that holds nothing. It is 0, but matches no key, not even a missing one."""
+
+
 @dataclass(frozen=True, eq=False)
 class Side:
     """Something of a key, or of every key with a prefix. Compare it to get a condition."""
@@ -37,11 +48,17 @@ class Side:
 
     def compare(self, relation: Relation, operand: object) -> Compare:
         """Return the condition; `==`, `!=`, `<` and `>` do the same."""
-        found = as_bytes(operand) if isinstance(operand, str | bytes) else operand
-        if isinstance(found, bytes) != (self.target is Target.VALUE):
-            kind = "str or bytes" if self.target is Target.VALUE else "a number"
-            raise TypeError(f"the {self.target.name.lower()} of a key is compared with {kind}")
-        assert isinstance(found, bytes | int)
+        name, is_value = f"the {self.target.name.lower()} of a key", self.target is Target.VALUE
+        found: bytes | int
+        if is_value and isinstance(operand, str | bytes | bytearray | memoryview):
+            found = operand.encode() if isinstance(operand, str) else bytes(operand)
+        elif not is_value and isinstance(operand, SupportsIndex):
+            found = as_natural(operand.__index__(), name)
+        else:
+            kind = "str or bytes" if is_value else "a number without a fraction"
+            raise TypeError(f"{name} is compared with {kind}, not {type(operand).__name__}")
+        if operand is NO_TOKEN and relation is Relation.EQUAL:
+            relation = Relation.LESS  # no revision is below 0
         return Compare(self.target, relation, self.key, found, self.end)
 
     def __eq__(self, operand: object) -> Compare:  # type: ignore[override]
@@ -69,6 +86,7 @@ class Branch:
     def put(self, key: Text, value: Text, *, lease: int = 0) -> None:
         """Set a key; with a lease, it ends with that. The response is None."""
         found, data = as_bytes(key), as_bytes(value)
+        lease = as_natural(lease or 0, "lease")
         self.operations.append(Set(found, data, lease) if lease else Put(found, data))
 
     def get(self, key: Text) -> None:
@@ -92,13 +110,20 @@ class Branch:
     def scan(self, prefix: Text = b"", *, limit: int = 0) -> None:
         """Read the keys that start with `prefix`. The response is a RangeResult."""
         start = as_bytes(prefix)
-        self.operations.append(Range(start, prefix_end(start), limit))
+        self.operations.append(Range(start, prefix_end(start), as_natural(limit, "limit")))
 
     def txn(self) -> Conditions:
         """Nest a transaction: fill in what this returns. The response is a TxnResult."""
         nested = Conditions()
         self.operations.append(nested.txn)
         return nested
+
+
+def _as_condition(value: object) -> Compare:
+    if not isinstance(value, Compare):
+        kind = type(value).__name__
+        raise TypeError(f'a condition looks like t.version("key") == 0; this is a {kind}')
+    return value
 
 
 class Conditions:
@@ -114,7 +139,7 @@ class Conditions:
 
     def check(self, *conditions: Compare) -> None:
         """Add conditions, all of which have to be true."""
-        self._compares += conditions
+        self._compares += map(_as_condition, conditions)
 
     def value(self, key: Text) -> Side:
         """Return the value of a key. If there is none, no condition of it is true."""

@@ -12,22 +12,27 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Callable
 from types import TracebackType
-from typing import Protocol, TypeVar
+from typing import TypeVar
 
-from zraft import clock
+from msgspec.structs import replace
+
 from zraft.api import Answer, Consistency
+from zraft.client.sync.caller import Caller
+from zraft.client.sync.watching import follow_changes
 from zraft.client.arguments import (
-    MAX_TIMEOUT_S,
     ReadConsistency,
     ReadLevel,
     Text,
     as_bytes,
+    as_integer,
+    as_natural,
     read_level,
-    to_timeout_ms,
+    to_ttl_ms,
 )
 from zraft.client.results import CallResult, no_key, store_result
 from zraft.client.transactions import Conditions
 from zraft.client.watches import WatchPosition
+from zraft.errors import Compacted, ControlError, InvalidCommand, Unsupported
 from zraft.machine.kv_codec import (
     Range,
     RangeFlag,
@@ -40,6 +45,7 @@ from zraft.machine.kv_codec import (
     encode_grant,
     encode_incr,
     encode_lease_query,
+    encode_list_leases,
     encode_put,
     encode_range,
     encode_renew,
@@ -49,6 +55,8 @@ from zraft.machine.kv_codec import (
     prefix_end,
 )
 from zraft.machine.kv_results import (
+    IN_THE_FUTURE,
+    NOT_KEPT,
     CasResult,
     ChangesResult,
     CompactResult,
@@ -59,19 +67,20 @@ from zraft.machine.kv_results import (
     KeyValue,
     LeaseFactsResult,
     LeaseResult,
+    LeaseSummary,
     PutResult,
     RangeResult,
     RenewResult,
     RevokeResult,
     TxnResult,
     decode_cas_result,
-    decode_changes_result,
     decode_compact_result,
     decode_delete_result,
     decode_get_result,
     decode_incr_result,
     decode_lease_facts,
     decode_lease_result,
+    decode_leases_result,
     decode_put_result,
     decode_range_result,
     decode_renew_result,
@@ -81,31 +90,7 @@ from zraft.machine.kv_results import (
 
 Result = TypeVar("Result", bound=Answer)
 
-
-class Caller(Protocol):
-    """What sends requests: a client, or one of its sessions."""
-
-    def call(
-        self,
-        body: bytes,
-        consistency: Consistency,
-        *,
-        timeout: float | None = None,
-        at: str | None = None,
-        max_staleness_ms: int = 0,
-        wait_ms: int = 0,
-    ) -> CallResult:
-        """Send a request and return the state machine's answer."""
-
-    def subscribe(
-        self,
-        body: bytes,
-        *,
-        wait_ms: int,
-        timeout: float | None = None,
-        at: str | None = None,
-    ) -> Iterator[CallResult]:
-        """Send a question about changes, and yield its answers until the last one."""
+SCAN_ATTEMPTS = 10  # then the history is too short for a scan of this size
 
 
 class KvClient:
@@ -130,13 +115,23 @@ class KvClient:
     ) -> PutResult:
         """Set a key. The write is durable on a majority when this returns.
 
+        Without `lease` or `ttl`, the key stays permanently, even if it had one of them before.
+
         Args:
             lease: the key ends with this lease, see `grant`.
-            ttl: the key ends by itself after so many seconds, with a lease of its own.
+            ttl: the key ends by itself after so many seconds, with a lease of its own. It must be
+                above 0, and is rounded up to a millisecond.
         """
         found, data = as_bytes(key), as_bytes(value)
-        if lease or ttl is not None:
-            ttl_ms = 0 if ttl is None else to_timeout_ms(ttl)
+        lease = as_natural(lease or 0, "lease")
+        ttl_ms = 0 if ttl is None else to_ttl_ms(ttl)
+        if lease and ttl_ms:
+            raise ControlError(
+                "a key cannot have both a lease and a ttl; nothing was sent",
+                why="a key has one lease, and a ttl gives it a new one",
+                try_="pass only one of them",
+            )
+        if lease or ttl_ms:
             body = encode_set(Set(found, data, lease, ttl_ms=ttl_ms))
         else:
             body = encode_put(found, data)
@@ -146,11 +141,17 @@ class KvClient:
         self,
         ttl: float,
         *,
+        reserve: bool = False,
         timeout: float | None = None,
         at: str | None = None,
     ) -> LeaseResult:
-        """Begin a lease of `ttl` seconds. Keys that are put with it end when it does."""
-        body = encode_grant(to_timeout_ms(ttl))
+        """Begin a lease of `ttl` seconds. Keys that are put with it end when it does.
+
+        Args:
+            reserve: a full store still grants the lease, and takes 16 KiB of keys with it, for up
+                to 4,096 such leases. This is for the claims and locks of programs that make room.
+        """
+        body = encode_grant(to_ttl_ms(ttl), reserve=reserve)
         return self._write(body, decode_lease_result, timeout, at)
 
     def renew(
@@ -160,7 +161,8 @@ class KvClient:
         at: str | None = None,
     ) -> RenewResult:
         """Let leases last for their whole time again. Those that are `over` have ended for good."""
-        return self._write(encode_renew(leases), decode_renew_result, timeout, at)
+        body = encode_renew([as_natural(lease, "lease") for lease in leases])
+        return self._write(body, decode_renew_result, timeout, at)
 
     def revoke(
         self,
@@ -170,18 +172,65 @@ class KvClient:
         at: str | None = None,
     ) -> RevokeResult:
         """End a lease and delete its keys, 1,000 at a time: again while there is `more`."""
-        return self._write(encode_revoke(lease), decode_revoke_result, timeout, at)
+        body = encode_revoke(as_natural(lease, "lease"))
+        return self._write(body, decode_revoke_result, timeout, at)
 
     def lease(
         self,
         lease: int,
         *,
+        limit: int | None = 1000,
         timeout: float | None = None,
         at: str | None = None,
     ) -> LeaseFactsResult:
-        """Return how long a lease lasts and which keys it has, as `facts`."""
-        body = encode_lease_query(lease)
-        return self._read(body, decode_lease_facts, read_level("linearizable"), timeout, at)
+        """Return how long a lease lasts and which keys it has, as `facts`; None if it has ended.
+
+        `facts.keys` has the first `limit` keys (None: all), and `facts.total` counts all of them.
+        Many or long keys take several requests, between which the lease may change.
+        """
+        lease, level = as_natural(lease, "lease"), read_level("linearizable")
+        limit = None if limit is None else as_natural(limit, "limit")
+        keys: list[bytes] = []
+        while True:
+            start = keys[-1] + b"\x00" if keys else b""
+            body = encode_lease_query(lease, start)
+            result = self._read(body, decode_lease_facts, level, timeout, at)
+            facts = result.facts
+            if facts is None:
+                return result
+            new = [key for key in facts.keys if key >= start]  # 0.4.3 repeats its only page
+            keys += new
+            if not new or len(keys) >= (facts.total if limit is None else min(limit, facts.total)):
+                return replace(result, facts=facts._replace(keys=keys[:limit]))
+
+    def leases(
+        self,
+        *,
+        timeout: float | None = None,
+        at: str | None = None,
+    ) -> list[LeaseSummary]:
+        """Return all leases, ordered by id. `timeout` is that of each page of 1,000.
+
+        A lease that begins or ends during the call may or may not be listed.
+
+        Raises:
+            Unsupported: the node runs a version before 0.5.0.
+        """
+        level = read_level("linearizable")
+        found: list[LeaseSummary] = []
+        while True:
+            body = encode_list_leases(found[-1].lease if found else 0)
+            try:
+                page = self._read(body, decode_leases_result, level, timeout, at)
+            except InvalidCommand as error:
+                raise Unsupported(
+                    "this node cannot list leases",
+                    why=error.why,
+                    try_="upgrade it to zraft 0.5.0 or newer",
+                ) from error
+            found += page.leases
+            if not (page.more and page.leases):
+                return sorted(found)
 
     def get(
         self,
@@ -235,9 +284,8 @@ class KvClient:
     ) -> GetResult:
         """Return a key with its revisions and version as `item`, which is None if there is none."""
         level = read_level(consistency, max_staleness)
-        return self._read(
-            encode_get(as_bytes(key), revision), decode_get_result, level, timeout, at
-        )
+        body = encode_get(as_bytes(key), as_natural(revision, "revision"))
+        return self._read(body, decode_get_result, level, timeout, at)
 
     def delete(
         self,
@@ -269,7 +317,10 @@ class KvClient:
         timeout: float | None = None,
         at: str | None = None,
     ) -> bool:
-        """Set a key if its value is `expect` (None: if it does not exist); tell if it was."""
+        """Set a key if its value is `expect` (None: if it does not exist); tell if it was.
+
+        Like `put`, it takes the key out of its lease or ttl.
+        """
         result = self.compare_and_set(key, expect=expect, set=set, timeout=timeout, at=at)
         return result.succeeded
 
@@ -297,9 +348,11 @@ class KvClient:
     ) -> IncrResult:
         """Add `by` to the number that a key holds, and return the sum as `value`.
 
-        A missing key holds 0. Numbers are stored as decimal digits and have 64 bits.
+        A missing key holds 0. Numbers are stored as decimal digits and have 64 bits. The key
+        keeps its lease or ttl, once all members run zraft 0.5.0.
         """
-        return self._write(encode_incr(as_bytes(key), by), decode_incr_result, timeout, at)
+        body = encode_incr(as_bytes(key), as_integer(by, "by"))
+        return self._write(body, decode_incr_result, timeout, at)
 
     def scan(
         self,
@@ -313,20 +366,35 @@ class KvClient:
         timeout: float | None = None,
         at: str | None = None,
     ) -> list[KeyValue]:
-        """Return the keys that start with `prefix`, in order, at most `limit` of them."""
-        found: list[KeyValue] = []
-        for page in self.pages(
-            prefix,
-            limit=limit,
-            keys_only=keys_only,
-            revision=revision,
-            consistency=consistency,
-            max_staleness=max_staleness,
-            timeout=timeout,
-            at=at,
-        ):
-            found += page.items
-        return found
+        """Return the keys that start with `prefix`, in order, at most `limit` of them.
+
+        All of them are from one revision of the store, whatever others write meanwhile. If that
+        revision is compacted between two pages, the scan starts again at the newest one.
+
+        Raises:
+            Compacted: `revision` was compacted, or the newest one was, ten times in a row.
+        """
+        attempts_left = 1 if revision else SCAN_ATTEMPTS
+        while True:
+            pages = self.pages(
+                prefix,
+                limit=limit,
+                keys_only=keys_only,
+                revision=revision,
+                pinned=True,
+                consistency=consistency,
+                max_staleness=max_staleness,
+                timeout=timeout,
+                at=at,
+            )
+            try:
+                return [item for page in pages for item in page.items]
+            except (Compacted, InvalidCommand) as error:
+                attempts_left -= 1
+                # A stale read may continue at a node that is behind the one of the first page.
+                is_passing = isinstance(error, Compacted) or IN_THE_FUTURE in error.why
+                if not (is_passing and attempts_left):
+                    raise
 
     def pages(
         self,
@@ -335,30 +403,45 @@ class KvClient:
         limit: int | None = None,
         keys_only: bool = False,
         revision: int = 0,
+        pinned: bool = False,
         consistency: ReadConsistency = "linearizable",
         max_staleness: float | None = None,
         timeout: float | None = None,
         at: str | None = None,
     ) -> Iterator[RangeResult]:
-        """Yield what `scan` returns page by page: up to 1,000 keys or 512 KiB at a time.
+        """Yield the keys of a `scan` page by page: up to 1,000 keys or 512 KiB at a time.
 
         All of a page is from one revision of the store. A write between two pages may show in the
         second one, unless `revision` names the one to read. `timeout` is that of each page.
+
+        Args:
+            pinned: read all pages at the `revision` of the first one; Compacted if the store no
+                longer has it. This has no effect while a member runs a version before 0.4.0.
         """
         level = read_level(consistency, max_staleness)
-        start = as_bytes(prefix)
+        start, revision = as_bytes(prefix), as_natural(revision, "revision")
+        limit = None if limit is None else as_natural(limit, "limit")
         end = prefix_end(start)
         flags = RangeFlag.KEYS_ONLY if keys_only else RangeFlag.NONE
+        pinned = pinned and not revision
         found = 0
         while limit is None or found < limit:
             left = 0 if limit is None else limit - found
             body = encode_range(Range(start, end, left, flags), revision)
-            page = self._read(body, decode_range_result, level, timeout, at)
+            try:
+                page = self._read(body, decode_range_result, level, timeout, at)
+            except InvalidCommand as error:
+                if not (pinned and NOT_KEPT in error.why):
+                    raise
+                pinned, revision = False, 0  # below level 4, only the present can be read
+                continue
             yield page
             if not page.more or not (page.items or page.rest):
                 break
             found += len(page.items)
             start = page.rest or page.items[-1].key + b"\x00"
+            if pinned:
+                revision = revision or page.revision
 
     def count(
         self,
@@ -370,8 +453,8 @@ class KvClient:
         timeout: float | None = None,
         at: str | None = None,
     ) -> int:
-        """Return how many keys start with `prefix`."""
-        start = as_bytes(prefix)
+        """Return how many keys start with `prefix`, at one revision of the store."""
+        start, revision = as_bytes(prefix), as_natural(revision, "revision")
         end = prefix_end(start)
         level = read_level(consistency, max_staleness)
         total = 0
@@ -391,6 +474,7 @@ class KvClient:
         within: float | None = None,
         timeout: float | None = None,
         at: str | None = None,
+        keep_waiting: bool = False,
     ) -> Iterator[Event]:
         """Yield each change of the keys that start with `prefix`, in order and exactly once.
 
@@ -404,14 +488,16 @@ class KvClient:
         Args:
             from_revision: begin with the changes of this revision. None: with those after the loop
                 has begun. To miss nothing after a read, take `revision + 1` of its result.
-            within: when to stop listening; None: never.
+            within: when to stop listening; None: never. An outage prolongs it by a second at most.
             timeout: how long no node may be able to say whether something has changed.
+            keep_waiting: outlast any outage instead of raising Unavailable. It still ends after
+                `within`.
 
         Raises:
             Compacted: the store has forgotten some of the changes. Read the keys again, and go on
                 from there; `oldest` is the oldest revision to begin with.
-            Unavailable: no node could answer within `timeout`. Go on with the revision after that
-                of the last event.
+            Unavailable: no node could answer within `timeout`, or by the end of `within`. Go on
+                with the revision after that of the last event.
         """
         for changes in self.changes(
             prefix,
@@ -419,6 +505,7 @@ class KvClient:
             within=within,
             timeout=timeout,
             at=at,
+            keep_waiting=keep_waiting,
         ):
             for event in changes.events:
                 yield event
@@ -431,6 +518,7 @@ class KvClient:
         within: float | None = None,
         timeout: float | None = None,
         at: str | None = None,
+        keep_waiting: bool = False,
     ) -> Iterator[ChangesResult]:
         """Yield what `watch` yields, several whole revisions at a time.
 
@@ -438,21 +526,10 @@ class KvClient:
         events says so every two seconds, and at the end: a leader confirmed it in that time.
         """
         position = WatchPosition(prefix, from_revision)
-        ends_ms = clock.now_ms() + to_timeout_ms(MAX_TIMEOUT_S if within is None else within)
-        # Many callers want only the next change, so the first request asks for a single answer.
-        answer = self._caller.call(
-            position.question(),
-            Consistency.LINEARIZABLE,
-            timeout=timeout,
-            at=at,
-            wait_ms=max(0, ends_ms - clock.now_ms()) if position.waits else 0,
-        )
-        yield position.take(store_result(decode_changes_result, answer))
-        while (left_ms := ends_ms - clock.now_ms()) > 0:
-            question = position.question()
-            answers = self._caller.subscribe(question, wait_ms=left_ms, timeout=timeout, at=at)
-            for answer in answers:
-                yield position.take(store_result(decode_changes_result, answer))
+        for changes in follow_changes(
+            self._caller, position, within=within, timeout=timeout, at=at, keep_waiting=keep_waiting
+        ):
+            yield changes
 
     def compact(
         self,
@@ -462,7 +539,8 @@ class KvClient:
         at: str | None = None,
     ) -> CompactResult:
         """Forget what the store was before a revision. That one can still be read."""
-        return self._write(encode_compact(revision), decode_compact_result, timeout, at)
+        body = encode_compact(as_natural(revision, "revision"))
+        return self._write(body, decode_compact_result, timeout, at)
 
     def transact(
         self,
@@ -492,7 +570,7 @@ class KvClient:
         at: str | None,
     ) -> Result:
         answer = self._caller.call(body, Consistency.WRITE, timeout=timeout, at=at)
-        return store_result(decode, answer)
+        return self._result(decode, answer)
 
     def _read(
         self,
@@ -509,7 +587,12 @@ class KvClient:
             at=at,
             max_staleness_ms=level.max_staleness_ms,
         )
-        return store_result(decode, answer)
+        return self._result(decode, answer)
+
+    def _result(self, decode: Callable[[bytes], Result], answer: CallResult) -> Result:
+        result = store_result(decode, answer)
+        self._caller.note_revision(result.revision)  # type: ignore[attr-defined]  # all have it
+        return result
 
 
 class Transaction(Conditions):
