@@ -25,6 +25,7 @@ import msgspec.json
 from zraft import clock
 from zraft._version import __version__
 from zraft.errors import ConfigError
+from zraft.inputs.text import install_hint
 from zraft.testing.sim.marks import REQUIRED, missing
 
 SEED_TIMEOUT_MS = 600_000
@@ -237,7 +238,7 @@ def _on_dask(scheduler: str, seeds: range, time_s: float, progress: Progress) ->
         raise ConfigError(
             "a campaign on Dask needs the package distributed",
             why=str(error),
-            try_="pip install 'zraft[dask]'; in a checkout: .venv/bin/pip install distributed",
+            try_=install_hint("dask"),
         ) from error
     return run_campaign_on_dask(scheduler, seeds, time_s=time_s, progress=progress)
 

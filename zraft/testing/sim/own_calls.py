@@ -21,6 +21,7 @@ from zraft.machine.base import StateMachine
 from zraft.machine.objects import calls
 from zraft.machine.objects.classes import newest_methods
 from zraft.machine.objects.machine import ObjectMachine
+from zraft.machine.objects.values import MISFITS, to_bytes
 from zraft.testing.sim.draws import Draws
 
 WORDS = ("ada", "bob", "cy", "dee", "eve", "")
@@ -59,8 +60,12 @@ class Requests:
                 if name in signature.required or self._draws.chance(0.5)
             }
             try:
-                return calls.encode_call(self._kind, method, **arguments), method.writes
-            except TypeError as error:
+                typed = {
+                    name: signature.parameters[name].decode(to_bytes(data))
+                    for name, data in arguments.items()
+                }
+                return calls.encode_call(self._kind, method, **typed), method.writes
+            except MISFITS as error:
                 why = str(error)
         raise ConfigError(
             f"the simulator cannot make up arguments for {method.name}",
