@@ -28,7 +28,7 @@ REPLACEMENTS = [
         (r"\banext\b", "next"),
         (r"\bAsync([A-Z]\w*)", r"\1"),
         (r"\bAwaitable, ", ""),
-        (r"\bAwaitable\[(\w+)\]", r"\1"),
+        (r"\bAwaitable\[([\w |]+)\]", r"\1"),
         (r"^import asyncio$", "import threading"),
         (r"\basyncio\.Event\b", "threading.Event"),
         (r"\bzraft\.client\.aio\b", "zraft.client.sync"),
