@@ -100,6 +100,26 @@ EVENTS: dict[str, EventSpec] = {
         "The second one runs on a copy of the data directory, or on one that was restored from a"
         " copy. It exits with code 75, unless it is at another address than the member's.",
     ),
+    "connections.full": _log(
+        "warning",
+        "socket connections limit",
+        "{socket} has {connections} connections and refuses more: the limit on open files is"
+        " {limit}",
+        "Reported at most once a minute. The process keeps the other descriptors for its peers and"
+        " files. Close unused clients, or raise the hard limit (`ulimit -Hn`, `LimitNOFILE`).",
+    ),
+    "socket.restored": _log(
+        "warning",
+        "path",
+        "{path} was deleted; listening there again",
+        "Something removed the run directory, as systemd does at a user's last logout.",
+    ),
+    "socket.lost": _log(
+        "error",
+        "path reason",
+        "{path} was deleted and cannot be made again: {reason}",
+        "Existing connections still work. The process tries again twice a second.",
+    ),
     "peer.garbage": _log(
         "warning",
         "socket reason count",
