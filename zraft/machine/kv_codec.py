@@ -298,6 +298,11 @@ def prefix_end(prefix: bytes) -> bytes:
     return head[:-1] + bytes([head[-1] + 1]) if head else b""
 
 
+def key_after(key: bytes) -> bytes:
+    """Return the smallest possible key after one that is not the largest possible key."""
+    return key + b"\x00" if len(key) < MAX_KEY_BYTES else prefix_end(key)
+
+
 # Encoding, in the client: what is too large or makes no sense is refused before it is sent.
 
 

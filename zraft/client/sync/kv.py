@@ -52,6 +52,7 @@ from zraft.machine.kv_codec import (
     encode_revoke,
     encode_set,
     encode_txn,
+    key_after,
     prefix_end,
 )
 from zraft.machine.kv_results import (
@@ -439,7 +440,7 @@ class KvClient:
             if not page.more or not (page.items or page.rest):
                 break
             found += len(page.items)
-            start = page.rest or page.items[-1].key + b"\x00"
+            start = page.rest or key_after(page.items[-1].key)
             if pinned:
                 revision = revision or page.revision
 
