@@ -40,7 +40,7 @@ def has_history():
 
 def unpack(version, directory):
     """Put the source of a version into `directory`, and return it. It uses today's libraries."""
-    words = ["git", "archive", version.commit, "zraft", "supervisor"]
+    words = ["git", "archive", version.commit, "zraft", "supervisor", "examples"]
     with tarfile.open(fileobj=io.BytesIO(subprocess.check_output(words, cwd=ROOT))) as archive:
         archive.extractall(directory, filter="data")
     return directory

@@ -1,0 +1,103 @@
+"""A user's program, written for the releases: `KIND fill ROUND`, `KIND read`, `KIND history`.
+
+It runs with each release and with today's zraft, so it uses only what the releases offered.
+"""
+
+import json
+import sys
+from pathlib import Path
+
+import zraft
+
+HAS_LEASES = zraft.__version__ != "0.1.0"
+REQUESTS = Path("requests")  # of exactly-once writes, which have to stay applied once
+
+
+def remember(session):
+    with REQUESTS.open("a") as file:
+        file.write(f"{session.session_id:x}-1\n")
+
+
+def fill_store(client, turn):
+    kv = client.kv
+    for number in range(40):
+        kv.put(f"user/{number % 25}", f"{turn}: größe {number}")
+    kv.put(b"\x00\xff binary %d" % turn, bytes(range(256)))
+    kv.put(f"empty/{turn}", b"")
+    kv.put("large", bytes([turn]) * 300_000)
+    kv.delete(f"user/{turn}")
+    assert kv.cas(f"cas/{turn}", expect=None, set="first")
+    session = client.session()
+    session.kv.put(f"once/{turn}", "applied")
+    remember(session)
+    if HAS_LEASES:
+        kv.put(f"ttl/{turn}", "x", ttl=3600)
+        lease = kv.grant(7200).lease
+        kv.put(f"leased/{turn}/a", "1", lease=lease)
+        kv.put(f"leased/{turn}/b", "2", lease=lease)
+        kv.incr(f"leased/{turn}/b")  # before level 5, this takes the key off its lease
+        with kv.txn() as t:
+            t.then.put(f"txn/{turn}", "1")
+            t.then.delete_prefix(f"user/{turn}")
+        client.queue("jobs").put({"turn": turn})
+
+
+def read_store(client):
+    for request in REQUESTS.read_text().split():
+        client.repeat(request).kv.put("repeated", "must not be applied")
+    items = client.kv.scan("")
+    leases = [client.kv.lease(item.lease).facts for item in items if item.lease]
+    return [[tuple(item) for item in items], [(one.ttl_ms, one.keys) for one in leases]]
+
+
+def history_store(client):
+    now = client.kv.entry("large").revision
+    past = [client.kv.scan("user/", revision=revision) for revision in range(2, now, 9)]
+    events = client.kv.watch("", from_revision=2, within=1)
+    return [now, [[tuple(item) for item in items] for items in past], [tuple(e) for e in events]]
+
+
+def order(**fields):
+    return json.dumps(fields).encode()
+
+
+def fill_bank(client, turn):
+    for number in range(20):
+        client.command(order(type="deposit", account=f"a{number % 7}", amount=number + turn))
+    client.command(order(type="transfer", source="a1", target="a2", amount=3))
+    session = client.session()
+    session.command(order(type="deposit", account="a0", amount=1000))
+    remember(session)
+
+
+def read_bank(client):
+    again = order(type="deposit", account="a0", amount=1000)
+    results = [client.repeat(request).command(again) for request in REQUESTS.read_text().split()]
+    return [results, [client.query(b"a%d" % number) for number in range(7)]]
+
+
+def fill_inventory(client, turn):
+    from examples.inventory import Inventory, OutOfStock
+
+    inventory = client.proxy(Inventory)
+    for number in range(20):
+        inventory.add(f"sku{number % 7}", number + turn)
+    inventory.cancel(inventory.reserve({"sku1": 2}))
+    inventory.reserve({"sku1": 1, "sku2": 3})
+    try:
+        inventory.reserve({"sku3": 1, "missing": 1})
+    except OutOfStock:
+        return
+    raise AssertionError("reserved what is not in stock")
+
+
+def read_inventory(client):
+    from examples.inventory import Inventory
+
+    return [client.proxy(Inventory).count(f"sku{number}") for number in range(7)]
+
+
+if __name__ == "__main__":
+    kind, verb, *numbers = sys.argv[1:]
+    with zraft.Client() as connected:
+        sys.stdout.write(ascii(globals()[f"{verb}_{kind}"](connected, *map(int, numbers))))

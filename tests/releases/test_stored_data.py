@@ -1,0 +1,126 @@
+"""The second promise: a stopped cluster and a backup that a release wrote open, whole."""
+
+import contextlib
+import json
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from tests.cluster.harness import wait_until
+from tests.cluster.supervised import NAME, home
+from tests.releases.programs import COMMAND, RELEASES, ROOT, python, unpack
+from zraft.machine.levels import NEWEST, WITH_HISTORY
+
+pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("history")]
+
+PROGRAM = Path(__file__).with_name("old_program.py")
+MACHINES = {
+    "store": (),
+    "bank": ("--state-machine", "examples.bank:Bank"),
+    "inventory": ("--state-machine", "examples.inventory:Inventory"),
+}
+DOCUMENTS = (
+    "cluster status",
+    "node list",
+    "node inspect n1 meta",
+    "node inspect n1 wal",
+    "kv get large",
+    "kv scan user/",
+    "fault list",
+    "snapshot list",
+    "snapshot show n1",
+    "backup verify saved.zbak",
+    "config show",
+    "version",
+)
+"""Commands that change nothing. Their JSON has to keep its keys."""
+
+
+class User:
+    """Types commands and runs the program, with one version of zraft."""
+
+    def __init__(self, source, directory, environ):
+        self._python = python(source)
+        self._how = {"cwd": directory, "env": environ | {"ZRAFT_CLUSTER": NAME}, "text": True}
+
+    def run(self, *words):
+        command = [*self._python, *words]
+        return subprocess.check_output(command, stdin=subprocess.DEVNULL, **self._how)
+
+    def zraft(self, line, *more):
+        return json.loads(self.run("-c", COMMAND, *line.split(), *more, "--json"))
+
+    def program(self, line):
+        # The user's classes lie in the working directory, and are the release's in both runs.
+        start = "import sys; sys.path.insert(0, '')"
+        return self.run("-c", f"{start}\n{PROGRAM.read_text()}", *line.split())
+
+
+def key_paths(document, path=""):
+    if isinstance(document, dict):
+        for key, value in document.items():
+            yield f"{path}.{key}"
+            yield from key_paths(value, f"{path}.{key}")
+    elif isinstance(document, list):
+        for item in document:
+            yield from key_paths(item, path)
+
+
+def json_keys(user):
+    user.zraft("cluster wait --for converged")
+    return {path for line in DOCUMENTS for path in key_paths(user.zraft(line), line)}
+
+
+def cases():
+    for release in RELEASES:
+        for kind in MACHINES:
+            if kind != "inventory" or release.level >= WITH_HISTORY:
+                marks = () if (release, kind) == (RELEASES[-1], "store") else pytest.mark.thorough
+                yield pytest.param(release, kind, id=f"{release}-{kind}", marks=marks)
+
+
+@pytest.mark.parametrize(("release", "kind"), [*cases()])
+def test_what_a_release_stored_opens_whole(release, kind, tmp_path):
+    source, work = unpack(release, tmp_path / "release"), tmp_path / "work"
+    shutil.copytree(source / "examples", work / "examples")
+    has_history = kind == "store" and release.level >= WITH_HISTORY
+    with home() as place:
+        old, new = (User(one, work, place.environ) for one in (source, ROOT))
+        old.zraft("cluster up -n 3", *MACHINES[kind])
+        old.program(f"{kind} fill 1")
+        old.zraft("snapshot take all")
+        old.zraft("node add n4")
+        old.program(f"{kind} fill 2")  # this half is only in the log
+        saved = old.zraft("backup save saved.zbak")
+        data = old.program(f"{kind} read")
+        history = has_history and old.program("store history")
+        keys = json_keys(old) if kind == "store" else set()
+        old.zraft("cluster down")
+
+        new.zraft("cluster up")
+        with contextlib.closing(place.cluster()) as cluster:
+
+            def levels():
+                return {name: one and one.level for name, one in cluster.statuses().items()}
+
+            risen = dict.fromkeys(("n1", "n2", "n3", "n4"), NEWEST.number)
+            wait_until("the level rises", lambda: levels() == risen or None, timeout_ms=30_000)
+        assert new.program(f"{kind} read") == data
+        assert (has_history and new.program("store history")) == history
+        assert not keys or keys - json_keys(new) == set()
+        new.program(f"{kind} fill 3")
+        more = new.program(f"{kind} read")
+        assert more != data
+        new.zraft("snapshot take all")
+        new.zraft("cluster restart")
+        assert new.program(f"{kind} read") == more
+        new.zraft("cluster down --purge --yes")
+
+        requests = work / "requests"
+        if requests.exists():  # the backup does not know the session of the third round
+            requests.write_text("".join(requests.read_text().splitlines(keepends=True)[:2]))
+        assert new.zraft("backup verify saved.zbak")["digest"] == saved["digest"]
+        new.zraft("backup restore saved.zbak -n 1 --yes")
+        assert new.program(f"{kind} read") == data
