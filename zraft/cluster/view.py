@@ -38,6 +38,9 @@ from zraft.cluster.conditions import (
     who_leads,
 )
 from zraft.cluster.contexts import is_context, is_old, learn
+from zraft.cluster.deadlines import Deadline as Deadline  # noqa: PLC0414  # its first home
+from zraft.cluster.deadlines import IdleTimeout, ProgressMeter
+from zraft.cluster.failures import with_reason
 from zraft.cluster.files import HostFiles
 from zraft.cluster.hosts import TABLE_MS, host_of, other_hosts, silent_row
 from zraft.cluster.launch import greet
@@ -55,36 +58,12 @@ from zraft.control_api import (
 from zraft.errors import ControlError, NotRunning, Unavailable
 from zraft.paths import ClusterFile, cluster_dir, read_cluster
 
-DEFAULT_TIMEOUT_MS = 30_000
+DEFAULT_TIMEOUT_MS = IdleTimeout(30_000)
 TABLE_TIMEOUT_MS = 2_000
 ASK_MS = 500  # how long a node may take to answer before the others' answers are looked at
 LOOK_MS = 20  # between two looks
 
 T = TypeVar("T")
-
-
-class Deadline:
-    """When the time that a caller gave is up, however many waits it is for."""
-
-    def __init__(self, timeout_ms: int) -> None:
-        """Begin now."""
-        self.timeout_ms = timeout_ms
-        self._began_ms = clock.now_ms()
-
-    @property
-    def elapsed_ms(self) -> int:
-        """Return how long this lasts."""
-        return clock.now_ms() - self._began_ms
-
-    @property
-    def left_ms(self) -> int:
-        """Return how much time is left, at least 1."""
-        return max(1, self.timeout_ms - self.elapsed_ms)
-
-    @property
-    def over(self) -> bool:
-        """Return whether the time is up."""
-        return self.elapsed_ms >= self.timeout_ms
 
 
 class NotYet(NamedTuple):
@@ -343,9 +322,10 @@ class ClusterView:
             down = self.need_help(statuses, deadline)
             why = lost_quorum(statuses, {*statuses} - down)
             if why:
+                why = f"{', '.join(sorted(down))} will not come back without help: {why}"
                 raise Unavailable(
                     "there is no leader, and there can be none without a quorum",
-                    why=f"{', '.join(sorted(down))} will not come back without help: {why}",
+                    why=with_reason(why, self.table().values()),
                     try_=f"zraft node start {','.join(sorted(down))} -C {self.name}",
                 )
             return NotYet(unmet("leader", statuses))
@@ -382,15 +362,19 @@ class ClusterView:
         Raises:
             Unavailable: the time is up (exit 6).
         """
+        meter = ProgressMeter(deadline, self.table)
         while True:
             self.reload()  # nodes come and go
-            found = until(self.statuses(timeout_ms=min(ASK_MS, max(50, deadline.left_ms))))
+            statuses = self.statuses(timeout_ms=min(ASK_MS, max(50, deadline.left_ms)))
+            found = until(statuses)
             if not isinstance(found, NotYet):
                 return found
+            meter.observe(statuses)
             if deadline.over:
+                own_rows = rows_without_supervisor(self.directory, self.file)  # asks no process
                 raise Unavailable(
                     f"{failure} within {deadline.timeout_ms} ms",
-                    why=found.why,
+                    why=with_reason(found.why, own_rows.values()),
                     try_=(*try_,) or f"zraft cluster status -C {self.name}",
                 )
             if waiting is not None:
