@@ -17,9 +17,9 @@ from zraft.cli.durations import format_ms
 from zraft.cli.fault_words import cut_off, fault_document, one_line
 from zraft.cli.output import Cell, Output, join_and, plural, printable
 from zraft.cli.voters import weak_spot
-from zraft.cluster.conditions import electorates, majority
 from zraft.cluster.faults import faults_of
 from zraft.cluster.hosts import NOWHERE
+from zraft.cluster.quorum import Quorum, Statuses, judge_quorum
 from zraft.control_api import LastExit, NodeRow
 
 SCHEMA = "zraft.cluster.status/1"
@@ -49,8 +49,7 @@ ROLE_STYLES = {
     "down": "red",
     "paused": "yellow",
 }
-
-Statuses = Mapping[str, NodeStatus | None]
+VERDICT_STYLES = {"ok": "green", "unconfirmed": "bold yellow", "lost": "bold red"}
 
 
 def status_document(
@@ -86,6 +85,7 @@ def status_document(
     opinions = _opinions(
         {name: status for name, status in statuses.items() if _kind(name, knows) != "none"}
     )
+    quorum = judge_quorum(statuses, leader)
     document: dict[str, Any] = {
         "schema": SCHEMA,
         "ok": bool(answers),
@@ -94,7 +94,8 @@ def status_document(
         "term": followed[1] if followed else max((s.term for s in answers), default=None),
         "leader": followed[0] if followed else None,
         "leader_since_s": None,
-        "quorum": _quorum(statuses, knows),
+        "quorum": _quorum(quorum),
+        "contact": _contact(quorum),
         "commit": leader.commit if leader else max((s.commit for s in answers), default=None),
         "agree": len(opinions) <= 1,
         "opinions": opinions,
@@ -119,13 +120,19 @@ def status_document(
     return document
 
 
-def _quorum(statuses: Statuses, knows: NodeStatus | None) -> dict[str, Any]:
-    """Count the voters that answer. With two configurations in force, use the worse one."""
-    up = {name for name, status in statuses.items() if status is not None}
-    groups = [[*statuses]] if knows is None else electorates(knows, statuses)
-    counts = [(len(up & {*group}), majority(group), len(group)) for group in groups]
-    have, need, voters = min(counts, key=lambda count: count[0] - count[1])
-    return {"have": have, "need": need, "voters": voters, "ok": have >= need}
+def _quorum(quorum: Quorum) -> dict[str, Any]:
+    have, is_ok = len(quorum.group), quorum.verdict == "ok"
+    return {"have": have, "need": quorum.need, "voters": quorum.voters, "ok": is_ok}
+
+
+def _contact(quorum: Quorum) -> dict[str, Any]:
+    """Return what the numbers of the quorum rest on."""
+    return {
+        "verdict": quorum.verdict,
+        "why": quorum.why,
+        "answering": quorum.answering,
+        "apart": [name for name in quorum.answering if name not in quorum.group],
+    }
 
 
 def _kind(name: str, knows: NodeStatus | None) -> str | None:
@@ -163,7 +170,8 @@ def _verdict(document: Mapping[str, Any]) -> str:
     if not document["quorum"]["ok"] or document["leader"] is None:
         return "no_quorum"
     sound = document["agree"] and not document["faults"] and document["state"]["equal"]
-    return "ok" if sound and all(node["up"] for node in nodes) else "degraded"
+    whole = all(node["up"] for node in nodes) and not document["contact"]["apart"]
+    return "ok" if sound and whole else "degraded"
 
 
 def _node(
@@ -343,7 +351,8 @@ def headline(document: Mapping[str, Any], out: Output) -> str:
     """Return the first line: everything at a glance."""
     quorum = document["quorum"]
     have = f"quorum {quorum['have']}/{quorum['voters']}"
-    ok = out.paint("OK", "green") if quorum["ok"] else out.paint("LOST", "bold red")
+    verdict = document["contact"]["verdict"]
+    ok = out.paint(verdict.upper(), VERDICT_STYLES[verdict])
     leader = document["leader"]
     since = document["leader_since_s"]
     parts = [document["cluster"], plural(len(document["nodes"]), "node")]
@@ -385,6 +394,8 @@ def print_status(document: Mapping[str, Any], out: Output) -> None:
         return
     if not document["agree"]:
         out.line(out.paint("DISAGREE", "bold red") + " " + disagreement(document))
+    if (text := contact_text(document)) is not None:
+        out.line(text)
     for fault in document["faults"]:
         out.line(f"faults  {one_line(fault)}")
     for node in document["nodes"]:
@@ -479,6 +490,16 @@ def disagreement(document: Mapping[str, Any]) -> str:
     verb = "is" if len(cut) == 1 else "are"
     tail = f"  ← {join_and(cut)} {verb} cut off" if cut else ""
     return "; ".join(parts) + tail
+
+
+def contact_text(document: Mapping[str, Any]) -> str | None:
+    """Return a sentence about voters that answer but cannot talk; None if the table says it all."""
+    contact = document["contact"]
+    if contact["why"] and len(contact["answering"]) >= document["quorum"]["need"]:
+        return f"quorum  {contact['why']}"
+    if contact["apart"] and document["quorum"]["ok"] and document["agree"]:
+        return f"quorum  the leader has no contact with {join_and(contact['apart'])}"
+    return None
 
 
 def state_text(state: Mapping[str, Any]) -> str | None:

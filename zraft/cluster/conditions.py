@@ -7,15 +7,31 @@ the members change. A view without a configuration counts every node as a voter.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Sequence
 
 import msgspec
 
 from zraft.api import NodeStatus
+from zraft.cluster.quorum import Statuses, electorates, judge_quorum, majority
 from zraft.control_api import NodeRow, ProcessState
 from zraft.errors import ControlError
 
-Statuses = Mapping[str, NodeStatus | None]
+__all__ = [
+    "WORDS",
+    "Leadership",
+    "Statuses",
+    "check_conditions",
+    "comes_back",
+    "electorates",
+    "is_settled",
+    "last_heard",
+    "leadership",
+    "lost_quorum",
+    "majority",
+    "members",
+    "unmet",
+    "who_leads",
+]
 
 
 class Leadership(msgspec.Struct, frozen=True):
@@ -55,17 +71,6 @@ def who_leads(statuses: Statuses) -> NodeStatus | None:
     """Return what the leader says that a majority of its voters follows, None without one."""
     found = leadership(statuses)
     return statuses[found.leader] if found is not None else None
-
-
-def majority(voters: Collection[object]) -> int:
-    """Return how many voters a decision needs."""
-    return len(voters) // 2 + 1
-
-
-def electorates(leader: NodeStatus, statuses: Statuses) -> list[list[str]]:
-    """Return the sets of voters that each need a majority: one, or two during a change."""
-    found = [voters for voters in (leader.voters, leader.outgoing) if voters]
-    return found or [[*statuses]]
 
 
 def members(leader: NodeStatus, statuses: Statuses) -> set[str]:
@@ -159,7 +164,7 @@ def _another_leader(statuses: Statuses, wanted: str) -> str:
 
 
 def _quorum(statuses: Statuses, _wanted: str) -> str:
-    return lost_quorum(statuses, _answering(statuses))
+    return judge_quorum(statuses, who_leads(statuses)).why
 
 
 def lost_quorum(statuses: Statuses, up: Collection[str]) -> str:

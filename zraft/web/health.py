@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from zraft.api import NodeStatus
+from zraft.cluster.quorum import is_in_contact
 from zraft.web.watch import Host
 
 MAX_BEHIND = 1000
@@ -47,5 +48,7 @@ def node_trouble(status: NodeStatus | None) -> str:
         return "does not answer"
     if status.leader is None:
         return "knows no leader"
+    if not is_in_contact(status):
+        return "hears no majority" if status.role == "leader" else "does not hear its leader"
     behind = status.told_commit - status.applied
     return f"{behind} entries behind" if behind > MAX_BEHIND else ""

@@ -20,6 +20,7 @@ from prometheus_client.core import (
 from prometheus_client.registry import Collector
 
 from zraft.api import NodeStatus, PeerStatus
+from zraft.cluster.quorum import is_in_contact
 from zraft.durations import SYNC_LIMITS_MS
 from zraft.web.watch import Host
 
@@ -50,8 +51,8 @@ NUMBERS = (
     Number(
         GaugeMetricFamily,
         "zraft_server_has_leader",
-        "Whether the node knows a leader.",
-        lambda status: status.leader is not None,
+        "Whether the node hears a leader, or leads and hears a majority.",
+        is_in_contact,
     ),
     Number(
         GaugeMetricFamily,
