@@ -421,3 +421,13 @@ test("every text has its Chinese", () => {
     [],
   );
 });
+
+test("a live picture knows how far it is behind the cluster; a recording never is", () => {
+  const history = told(all);
+  const player = new Player(history, { live: true });
+  player.seek(history.time.toShown(200.5));
+  assert.ok(Math.abs(player.lag - (history.time.now - 200.5)) < 0.01, `${player.lag}`);
+  player.now();
+  assert.ok(player.lag < 1, `${player.lag}`);
+  assert.equal(new Player(history).lag, 0);
+});

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -137,3 +138,14 @@ def test_with_reduced_motion_nothing_flies(page: Page, tmp_path: Path) -> None:
     place = "document.querySelector('.message').getAttribute('transform')"
     assert page.evaluate(place) == page.evaluate(f"{FRAME}.then(() => {place})")
     expect(page.locator(".disc").first).to_have_css("transition-duration", "0s")
+
+
+@pytest.mark.thorough
+def test_a_live_page_says_how_far_it_lags_also_on_a_phone(page, tmp_path):
+    """A click on those words jumps to now, and they go."""
+    page.set_viewport_size({"width": 390, "height": 800})
+    with live_page(page, tmp_path):
+        page.keyboard.press("Home")
+        expect(page.locator("#lag")).to_have_text(re.compile(r"^[1-9]\d* s behind$"))
+        page.click("#lag")
+        expect(page.locator("#lag")).to_be_hidden()

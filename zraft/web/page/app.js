@@ -175,6 +175,8 @@ async function copy() {
 function listen() {
   addEventListener("keydown", onKey);
   $("play").onclick = toggle;
+  $("lag").onclick = () => player.now();
+  $("lag").title = $("lag-help").textContent;
   $("back").onclick = () => move(() => player.jump(-1));
   $("next").onclick = () => move(() => player.jump(1));
   $("pace").onclick = () => {

@@ -33,6 +33,12 @@ export class Player {
     return this.live && this.running && this.end - this.at < 100;
   }
 
+  // How many real milliseconds the picture is behind a live cluster.
+  get lag() {
+    const { time } = this.history;
+    return this.live ? time.now - time.toReal(this.at) : 0;
+  }
+
   tick(passed) {
     if (!this.running || this.waits) return;
     if (this.still) this.step(passed);

@@ -50,6 +50,7 @@ export class Screen {
     this.drawRing(state, t);
     this.drawTimeline();
     $("clock").textContent = this.clock(t);
+    this.drawLag();
     document.body.classList.toggle("playing", player.running);
     this.speak();
     const calm = this.calm(state, t);
@@ -109,6 +110,13 @@ export class Screen {
     const end = history.time.end || 1;
     $("timeline").setAttribute("aria-valuenow", ((100 * player.at) / end).toFixed(0));
     $("timeline").setAttribute("aria-valuetext", $("clock").textContent);
+  }
+
+  // The picture may show a leader that the cluster lost long ago, so the page says how old it is.
+  drawLag() {
+    const seconds = Math.floor(this.player.lag / 1000);
+    const text = seconds ? pick([`${seconds} s behind`, `落后 ${seconds} 秒`]) : "";
+    if ($("lag").textContent !== text) $("lag").textContent = text;
   }
 
   drawLogs(state, lost) {
