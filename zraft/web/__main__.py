@@ -25,6 +25,7 @@ from zraft.errors import (
     ZraftError,
     say_last_words,
 )
+from zraft.inputs.text import install_hint
 from zraft.node.signals import end_with_parent, reset_inherited
 
 NICE = 5  # nodes go first
@@ -58,7 +59,7 @@ def _serve(directory: Path, listen: str) -> None:
         raise ConfigError(
             "this zraft was installed without its web part",
             why=str(error),
-            try_="pip install 'zraft[web]'",
+            try_=install_hint("web"),
         ) from error
     from zraft.web.door import make_door
     from zraft.web.page import Page
