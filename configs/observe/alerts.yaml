@@ -14,6 +14,28 @@ groups:
           summary: Cluster {{ $labels.cluster }} has no leader, so it takes no writes.
           description: "Too few voters run or reach each other. Try: zraft cluster status -C {{ $labels.cluster }}"
 
+      # The other rules need zraft's own series, which end when no host answers a scrape.
+      - alert: ZraftClusterUnreachable
+        # Whatever the job is called, and also if service discovery has dropped the targets.
+        # A cluster that you delete fires for a day: silence it.
+        expr: count by (cluster) (last_over_time(zraft_up[1d])) unless count by (cluster) (zraft_up)
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: No host of cluster {{ $labels.cluster }} answers Prometheus.
+          description: "All hosts are down or cut off, or the cluster was stopped. Try: zraft cluster status -C {{ $labels.cluster }}"
+
+      - alert: ZraftTargetsDown
+        # For hosts that never answered, or not within a day. It needs "zraft" in the job's name.
+        expr: max by (job) (up{job=~".*zraft.*"}) == 0 unless on (job) last_over_time(zraft_up[1d])
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: No target of job {{ $labels.job }} answers Prometheus.
+          description: "Check the hosts, the address of --http and the firewall."
+
       - alert: ZraftVoterDown
         # The leader's view: it also counts nodes whose whole host is gone.
         expr: max by (cluster, to) (zraft_network_voter_silence_seconds) > 1

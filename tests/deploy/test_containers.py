@@ -15,7 +15,7 @@ import yaml
 
 from tests.cluster.harness import wait_until
 from tests.hosts.network import PROGRAM, Host, hosts
-from zraft.addresses import read_known
+from zraft.addresses import FIRST_PORT, read_known
 
 pytestmark = [
     pytest.mark.cluster,
@@ -36,18 +36,24 @@ class Pod:
             "containers"
         ]
         self.host = host
-        for volume in ("state", "run"):
-            (host.directory / volume).chmod(0o2777)  # what `fsGroup` makes of a volume
+        self.name = f"{host.name}.zraft.prod.svc"
+        self.volume = host.directory / "state" / "zraft"
+        self.volume.mkdir(exist_ok=True)
+        self.volume.chmod(0o2775)  # what `fsGroup` makes of a volume
         self._process: subprocess.Popen[str]
         self._first_pid = ""
 
-    def start(self, stack: ExitStack) -> None:
-        """Start its first process, and wait until that serves."""
-        words = " ".join(self._container["args"]).replace("$(POD_NAME)", self.host.name)
+    def start(self, stack: ExitStack, flags: str = "") -> None:
+        """Start its first process, and wait until that has handlers for signals."""
+        words = " ".join([*self._container["args"], flags]).replace("$(POD_NAME)", self.host.name)
+        words = words.replace("$(POD_NAMESPACE)", "prod")
         assert words.startswith("zraft ")
         line = f"unshare --pid --mount --fork --mount-proc --kill-child {PROGRAM} {words[6:]}"
         self._process = stack.enter_context(self.host.running(line))
         self._first_pid = wait_until("the pod runs", self._find, timeout_ms=20_000)
+        if "--hosts" not in flags:
+            lock = self.host.cluster_directory() / "supervisor" / "lock"
+            wait_until("it serves", lambda: lock.exists() or None, timeout_ms=20_000)
 
     def stop(self) -> int:
         """Ask the first process to end, as a kubelet does; return its exit code."""
@@ -72,18 +78,28 @@ class Pod:
             connection.sendall(f"GET {probe['path']} HTTP/1.0\r\n\r\n".encode())
             return int(connection.recv(64).split()[1])
 
+    def listens(self, port: int) -> bool:
+        """Return whether a port takes connections."""
+        with self.host.socket() as connection:
+            return connection.connect_ex((self.host.address, port)) == 0
+
     def wait_for(self, kind: str) -> None:
         """Wait until a probe succeeds."""
         wait_until(kind, lambda: self.probe(kind) == 200 or None, timeout_ms=20_000)
 
     def _find(self) -> str | None:
-        return self.host.run("sh -c 'pgrep -f [z]raft_supervisor || true'").strip() or None
+        pid = self.host.run("sh -c 'pgrep -P $(pgrep -x unshare || echo 9999) || true'").strip()
+        if not pid:
+            return None
+        caught = self.host.run(f"grep SigCgt /proc/{pid}/status").split()[1]
+        return pid if int(caught, 16) >> signal.SIGTERM - 1 & 1 else None
 
 
 def tell_names(pods: Sequence[Pod]) -> None:
     """Do what the Service does: every pod has a name, wherever it is."""
+    names = {f"{pod.name} {pod.host.name}.zraft": pod.host.address for pod in pods}
     for pod in pods:
-        pod.host.know({f"{other.host.name}.zraft": other.host.address for other in pods})
+        pod.host.know(names)
 
 
 def test_three_pods_are_a_cluster_and_may_move() -> None:
@@ -119,4 +135,46 @@ def test_three_pods_are_a_cluster_and_may_move() -> None:
             pod.wait_for("readiness")
         known = read_known(a.host.cluster_directory())
         assert known is not None
-        assert [member.host for member in known.members] == ["a.zraft", "b.zraft", "c.zraft"]
+        assert [member.host for member in known.members] == [pod.name for pod in pods]
+
+
+def test_pods_with_a_hosts_file_end_while_they_wait_and_get_ready() -> None:
+    """On volumes that anyone may write, as kind, k3s and minikube hand them out."""
+    with hosts(2) as machines, ExitStack() as stack:
+        pods = a, b = [Pod(host) for host in machines]
+        tell_names(pods)
+        file = a.host.directory / "hosts.toml"
+        file.write_text(a.host.zraft(f"host keys {a.name} {b.name}"))
+        for pod in pods:
+            pod.volume.chmod(0o777)
+            pod.host.run(f"mount --bind {pod.volume} {pod.volume}")
+            pod.start(stack, f"--hosts {file}")
+        assert b.stop() == 0
+        b.start(stack, f"--hosts {file}")
+        wait_until("b waits", lambda: b.listens(FIRST_PORT) or None, timeout_ms=20_000)
+        a.zraft(f"cluster up --hosts {file} --host {a.name}")
+        for pod in pods:
+            pod.wait_for("readiness")
+
+
+def test_a_volume_with_short_names_keeps_its_data_after_the_kubelet_opened_it() -> None:
+    """Up to 0.4.3 the names had no namespace. The kubelet's change reaches every file."""
+    with hosts(2) as machines, ExitStack() as stack:
+        pods = a, b = [Pod(host) for host in machines]
+        tell_names(pods)
+        code = a.host.json("cluster up --host a.zraft")["join"]
+        b.host.zraft(f"cluster join {code} --host b.zraft")
+        a.host.zraft("kv put color blue")
+        for pod in pods:
+            pod.host.zraft("cluster down --here")
+            pod.host.run(f"chmod -R g+rwXs {pod.volume}")
+            pod.start(stack)
+        for pod in pods:
+            pod.wait_for("readiness")
+        assert b.zraft("kv get color")["value"] == "blue"
+
+        def moved() -> bool | None:
+            known = read_known(a.host.cluster_directory())
+            return [member.host for member in known.members] == [a.name, b.name] or None
+
+        wait_until("the log has the new names", moved, timeout_ms=20_000)

@@ -13,7 +13,9 @@ import yaml
 
 from zraft import __version__
 from zraft.addresses import FIRST_PORT, PORTS_PER_CLUSTER, WEB_PORT, NodeAddress
+from zraft.cluster.launch import HELLO_TIMEOUT_MS
 from zraft.cluster.service import unit_for
+from zraft.cluster.view import TABLE_TIMEOUT_MS
 from zraft.config import load_config
 
 DEPLOY = Path(__file__).parents[2] / "configs" / "deploy"
@@ -85,10 +87,10 @@ def test_ports_are_those_of_the_first_node(pod: Any) -> None:
 
 
 def test_the_network_is_open_where_it_must_be() -> None:
-    """All ports among hosts, one for clients, one for whoever asks over HTTP."""
+    """All ports among hosts, two for clients, one for whoever asks over HTTP."""
     hosts, clients, everybody = read("network-policy.yaml")["spec"]["ingress"]
     assert hosts["ports"] == [{"port": FIRST_PORT, "endPort": LAST}]
-    assert clients["ports"] == [{"port": NODE.port("client")}]
+    assert clients["ports"] == [{"port": NODE.port("ctl")}, {"port": NODE.port("client")}]
     assert everybody == {"ports": [{"port": HTTP}]}
 
 
@@ -99,6 +101,24 @@ def test_probes_ask_what_the_host_answers(pod: Any, tmp_path: Path) -> None:
     assert {probe["port"] for probe in asked.values()} == {"http"}
     assert asked["liveness"]["path"] == "/live"
     assert asked["readiness"]["path"] == "/ready"
+
+
+def test_pods_have_names_that_resolve_in_every_namespace(pod):
+    """The policy admits clients of other namespaces, and they connect to the names in the log."""
+    (container,) = pod["containers"]
+    fields = {one["name"]: one["valueFrom"]["fieldRef"]["fieldPath"] for one in container["env"]}
+    name = container["args"][container["args"].index("--host") + 1]
+    service = read("service.yaml")["metadata"]["name"]
+    expanded = re.sub(r"\$\((\w+)\)", lambda found: f"<{fields[found[1]]}>", name)
+    assert expanded == f"<metadata.name>.{service}.<metadata.namespace>.svc"
+
+
+def test_probes_wait_as_long_as_an_answer_may_take(pod):
+    """The kubelet's default is one second, and the supervisor alone is given longer than that."""
+    (container,) = pod["containers"]
+    for kind in ("startup", "liveness", "readiness"):
+        timeout_ms = 1000 * container[f"{kind}Probe"].get("timeoutSeconds", 1)
+        assert timeout_ms > HELLO_TIMEOUT_MS + TABLE_TIMEOUT_MS
 
 
 def test_one_label_selects_the_pods() -> None:

@@ -30,7 +30,7 @@ def reaches(source: Host, target: Host, port: int) -> bool:
         return True
 
 
-def test_hosts_reach_all_ports_clients_one_and_strangers_none(tmp_path: Path) -> None:
+def test_hosts_reach_all_ports_clients_two_and_strangers_none(tmp_path: Path) -> None:
     """What is not let in gets no answer: a refused connection would look like a dead node."""
     node = NodeAddress("", FIRST_PORT, 0)
     ports = [FIRST_PORT, *map(node.port, ENDPOINT_KINDS), FIRST_PORT + WEB_PORT]
@@ -48,6 +48,10 @@ def test_hosts_reach_all_ports_clients_one_and_strangers_none(tmp_path: Path) ->
             server.run(f"nft -f {file}")
         assert [port for port in ports if reaches(server, server, port)] == ports
         assert [port for port in ports if reaches(other, server, port)] == ports
-        assert [port for port in ports if reaches(client, server, port)] == [node.port("client")]
+        for_clients = [node.port("ctl"), node.port("client")]
+        assert [port for port in ports if reaches(client, server, port)] == for_clients
         assert [port for port in ports if reaches(stranger, server, port)] == []
         assert reaches(stranger, server, FIRST_PORT + WEB_PORT + 1)
+        server.run(f"nft add element inet zraft monitors {{ {stranger.address} }}")
+        assert reaches(stranger, server, FIRST_PORT + WEB_PORT)
+        assert not reaches(stranger, server, node.port("client"))

@@ -129,3 +129,44 @@ tests:
         exp_samples:
           - labels: ALERTS{alertname="ZraftManyElections", alertstate="firing", cluster="c", severity="warning"}
             value: 1
+
+  - name: no host of cluster c answers from 20 s on, while those of d in the same job do
+    interval: 5s
+    input_series:
+      - series: zraft_up{cluster="c", node="n1", job="raft"}
+        values: 1x3 stale
+      - series: zraft_up{cluster="d", node="n1", job="raft"}
+        values: 1x3 stale
+      - series: zraft_up{cluster="d", node="n2", job="raft"}
+        values: 1x800
+      - series: zraft_server_has_leader{cluster="d", node="n2", job="raft"}
+        values: 1x800
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 45s
+      - expr: ALERTS
+        eval_time: 50s
+        exp_samples: &unreachable
+          - labels: ALERTS{alertname="ZraftClusterUnreachable", alertstate="firing", cluster="c", severity="critical"}
+            value: 1
+      - expr: ALERTS
+        eval_time: 1h
+        exp_samples: *unreachable
+
+  - name: the targets of one job never answered; another job has one that does
+    interval: 5s
+    input_series:
+      - series: up{job="zraft", instance="a"}
+        values: 0x20
+      - series: up{job="zraft-test", instance="a"}
+        values: 0x20
+      - series: up{job="zraft-test", instance="b"}
+        values: 1x20
+      - series: up{job="nginx", instance="a"}
+        values: 0x20
+    promql_expr_test:
+      - expr: ALERTS
+        eval_time: 1m
+        exp_samples:
+          - labels: ALERTS{alertname="ZraftTargetsDown", alertstate="firing", job="zraft", severity="critical"}
+            value: 1

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import os
+import re
+import shlex
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
-from zraft.cluster.service import install, unit_for
-from zraft.errors import SupervisorError
+from zraft.cluster.service import install, is_stop_after_reload, unit_for
+from zraft.errors import ControlError, SupervisorError
 
 PROGRAM = Path("/opt/my tools/zraft")
 
@@ -47,6 +50,80 @@ def test_systemd_understands_it(tmp_path: Path) -> None:
         check=False,
     )
     assert (done.returncode, done.stderr) == (0, "")
+
+
+def setting(unit, name):
+    """Return the value of a setting."""
+    return next(line for line in unit.text.splitlines() if line.startswith(name)).partition("=")[2]
+
+
+@pytest.mark.needs("systemd")
+@pytest.mark.parametrize(
+    "odd", ["a$b", "${HOME}", "a b", "100%h", "it's", 'q"', "b\\n", "é;#", "x\\"]
+)
+def test_systemd_reads_paths_back_as_they_are(tmp_path, odd):
+    """At the level `debug` it shows what it has read. It undoes `$$` later, in commands alone."""
+    program = tmp_path / odd / "zraft"
+    program.parent.mkdir()
+    fake(program.parent, "zraft", "")
+    unit = unit_for("default", program, {"HOME": str(tmp_path), "ZRAFT_HOME": f"/data/{odd}"})
+    path = tmp_path / unit.name
+    path.write_text(unit.text)
+    done = subprocess.run(
+        ["systemd-analyze", "verify", "--user", str(path)],
+        env={**os.environ, "XDG_RUNTIME_DIR": str(tmp_path), "SYSTEMD_LOG_LEVEL": "debug"},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert done.returncode == 0, done.stderr[-2000:]
+    assert f"Environment: ZRAFT_HOME=/data/{odd}\n" in done.stdout
+    commands = re.findall(r"Command Line: (.* -C default)$", done.stdout, re.MULTILINE)
+    assert len(commands) == 2
+    for command in commands:
+        words = [word.replace("\\$", "$").replace("$$", "$") for word in shlex.split(command)]
+        assert str(program) in words
+
+
+def test_paths_are_absolute_and_impossible_ones_are_refused(tmp_path, monkeypatch):
+    """A service starts in another directory, and a line break would begin another setting."""
+    monkeypatch.chdir(tmp_path)
+    unit = unit_for("default", PROGRAM, {"HOME": "/h", "ZRAFT_HOME": "d", "XDG_CONFIG_HOME": "c"})
+    assert setting(unit, "Environment=ZRAFT_HOME") == f"ZRAFT_HOME={tmp_path}/d"
+    assert unit.path == Path("/h/.config/systemd/user/zraft.service")
+    for home in ("/a\nExecStartPre=/bin/false", "/caf\udce9"):
+        with pytest.raises(ControlError, match="cannot be written into a systemd unit"):
+            unit_for("default", PROGRAM, {"ZRAFT_HOME": home})
+
+
+def test_python_dash_m_gives_a_unit_that_can_start():
+    """`__main__.py` is no program."""
+    unit = unit_for("default", Path("/lib/zraft/__main__.py"), {"HOME": "/h"})
+    assert shlex.split(setting(unit, "ExecStart="))[:4] == [sys.executable, "-m", "zraft", "host"]
+
+
+@pytest.mark.parametrize(
+    ("environ", "output"),
+    [
+        ({"MAINPID": "7"}, "cluster down --here -C default\n"),
+        ({"EXIT_CODE": "exited", "EXIT_STATUS": "143"}, ""),
+        ({"EXIT_CODE": "killed", "EXIT_STATUS": "KILL"}, ""),
+    ],
+)
+def test_only_a_stop_stops_the_nodes(environ, output):
+    """ExecStop= also runs after the main process has ended by itself (systemd.service(5))."""
+    line = setting(unit_for("default", Path("/bin/echo"), {"HOME": "/h"}), "ExecStop=")
+    words = shlex.split(line.removeprefix("-").replace("$$", "$"))
+    assert subprocess.check_output(words, env=environ, text=True) == output
+
+
+def test_the_reload_of_an_older_unit_is_told_from_a_stop(tmp_path):
+    """Also from the stop of a unit that runs `cluster up` once and remains."""
+    reload = {"SERVICE_RESULT": "success", "EXIT_CODE": "exited", "EXIT_STATUS": "143"}
+    assert is_stop_after_reload(tmp_path, reload)
+    assert not is_stop_after_reload(tmp_path, {"SERVICE_RESULT": "success", "MAINPID": "7"})
+    assert not is_stop_after_reload(tmp_path, reload | {"EXIT_STATUS": "0"})
+    assert not is_stop_after_reload(tmp_path, {})
 
 
 def test_each_step_is_told(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

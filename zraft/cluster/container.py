@@ -30,10 +30,19 @@ def is_own_volume(path: Path) -> bool:
         return False
     if seen.st_uid not in {0, os.geteuid()}:
         return False
-    if is_first_process() and os.path.ismount(path):
+    if os.path.ismount(path) and _is_zraft_container():
         return True
     is_fs_group = bool(seen.st_mode & stat.S_ISGID) and seen.st_gid == os.getegid()
     return is_fs_group and not seen.st_mode & stat.S_IWOTH
+
+
+def _is_zraft_container() -> bool:
+    """Return whether PID 1 is `zraft host run`; a command of `kubectl exec` is not PID 1 itself."""
+    try:
+        words = Path("/proc/1/cmdline").read_bytes().split(b"\0")
+    except OSError:
+        return False
+    return any(word.rpartition(b"/")[2] in {b"zraft", b"zraft_supervisor"} for word in words)
 
 
 def close_to_group(directory: Path) -> None:

@@ -90,9 +90,10 @@
   become_user: zraft
   tasks:
     - name: Join, unless it has
-      ansible.builtin.command: >-
-        /opt/zraft/bin/zraft cluster join --host {{ address }} --json
-        {{ (hostvars[groups.zraft[0]].invitation.stdout | from_json).join }}
+      ansible.builtin.command:
+        cmd: /opt/zraft/bin/zraft cluster join - --host {{ address }} --json
+        # Not as an argument, which every user of the machine could read.
+        stdin: "{{ (hostvars[groups.zraft[0]].invitation.stdout | from_json).join }}"
       register: joined
       changed_when: (joined.stdout | from_json).changed
       no_log: true

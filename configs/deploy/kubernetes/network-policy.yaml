@@ -1,5 +1,5 @@
-# Hosts of the cluster reach each other. Pods with the label zraft-client: "true" reach the client
-# port, and everybody in the cluster the port for probes and metrics.
+# Hosts of the cluster reach each other. Pods of any namespace with the label zraft-client: "true"
+# reach the two ports that a client needs, and all pods reach the port for probes and metrics.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -25,6 +25,7 @@ spec:
               zraft-client: "true"
           namespaceSelector: {}
       ports:
-        - port: 21002
+        - port: 21001  # control: who the members are
+        - port: 21002  # requests
     - ports:
         - port: 21099

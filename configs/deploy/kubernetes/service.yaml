@@ -1,4 +1,4 @@
-# Names for the pods: zraft-0.zraft and so on.
+# Names for the pods: zraft-0.zraft.NAMESPACE.svc and so on.
 apiVersion: v1
 kind: Service
 metadata:

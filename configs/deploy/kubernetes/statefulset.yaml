@@ -33,20 +33,26 @@ spec:
         runAsUser: 10001
         runAsGroup: 10001
         fsGroup: 10001
-        # `Always` opens every file to the group at each start, and zraft refuses a key like that.
+        # `Always` opens every file to the group at each start, which `host run` has to undo.
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
       containers:
         - name: zraft
           image: zraft
-          # By name, because a pod that starts again has another address.
-          args: [zraft, host, run, --host, $(POD_NAME).zraft, --http, "0.0.0.0:21099"]
+          # By name, because a pod that starts again has another address. Clients learn
+          # this name, so it includes the namespace. For pods with IPv6 only: --http "[::]:21099".
+          args:
+            [zraft, host, run, --host, $(POD_NAME).zraft.$(POD_NAMESPACE).svc, --http, "0.0.0.0:21099"]
           env:
             - name: POD_NAME
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
+            - name: POD_NAMESPACE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.namespace
           ports:
             - name: supervisor
               containerPort: 21000
@@ -64,15 +70,19 @@ spec:
             httpGet:
               path: /ready
               port: http
+            timeoutSeconds: 5  # the default of 1 s is less than an answer may take
           startupProbe:  # nobody answers before there is a cluster: wait a day for it
             httpGet:
               path: /live
               port: http
+            timeoutSeconds: 5
+            periodSeconds: 10
             failureThreshold: 8640
           livenessProbe:  # it does not ask for a leader; a restart would not bring one
             httpGet:
               path: /live
               port: http
+            timeoutSeconds: 5
             periodSeconds: 10
             failureThreshold: 6
           resources:
