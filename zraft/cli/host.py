@@ -12,6 +12,7 @@ from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import Run, command, noun
 from zraft.cli.output import join_and
 from zraft.errors import ControlError, NotRunning, Unavailable
+from zraft.inputs.text import printable
 
 REKEY_TIMEOUT_MS = 60_000
 
@@ -47,12 +48,12 @@ def install(
 
     def human() -> None:
         if only_print:
-            run.out.message(f"# {unit.path}")
+            run.out.message(f"# {printable(str(unit.path))}")
             run.out.line(unit.text.rstrip("\n"))
             return
         tick = run.out.paint("✓", "green")
         for step in (f"wrote {unit.path}", *done):
-            run.out.line(f"  {tick} {step}")
+            run.out.line(f"  {tick} {printable(step)}")
         service = unit.path.stem
         run.out.line(f"After an upgrade: systemctl --user reload {service}")
 
@@ -101,31 +102,30 @@ def run_(
     if container.is_first_process():
         container.exit_on_stop_signals()
 
-    from zraft.addresses import host_and_port
     from zraft.cli.hosts import hosts_path
     from zraft.cluster.hosts_file import read_hosts_file
     from zraft.cluster.launch import become_supervisor
-    from zraft.cluster.ports import parse_host, parse_listen
+    from zraft.cluster.ports import parse_host, parse_http
     from zraft.cluster.standby import StandingBy
     from zraft.paths import runtime_root
 
     address, port = ("", 0) if host is None else parse_host(host, "--host")
-    if port:
-        raise ControlError(f"--host: {host} has a port", why="the cluster keeps its ports")
-    listen = None if http is None else host_and_port(*parse_listen(http, "--http"))
+    listen = parse_http(http)
     path = hosts_path(run, hosts)
     for directory in (run.directory, runtime_root(run.environ)):
         container.close_to_group(directory)
-    try:
-        run.cluster_file()
-    except NotRunning:
-        if path is not None:
-            file = read_hosts_file(path)
-            run.out.message(f"no cluster yet: zraft cluster up{run.suffix} on {file.hosts[0].name}")
-            StandingBy(run.cluster, file, address, run.environ, run.out.message).wait()
-    try:
-        run.cluster_file()
-    except NotRunning:
+    if path is not None and _first_port(run) is None:
+        file = read_hosts_file(path)
+        run.out.message(f"no cluster yet: zraft cluster up{run.suffix} on {file.hosts[0].name}")
+        StandingBy(run.cluster, file, address, run.environ, run.out.message, port).wait()
+    first_port = _first_port(run)
+    if port not in {0, first_port}:
+        raise ControlError(
+            f"--host: {address} has a port that is not the cluster's",
+            why="the cluster keeps the ports that cluster up, join or a hosts file chose",
+            try_=f"--host {address}",
+        )
+    if first_port is None:
         run.out.message(
             f"no cluster yet: zraft cluster up --host ADDRESS{run.suffix}, or zraft cluster join"
         )
@@ -133,6 +133,14 @@ def run_(
     if container.is_first_process():
         container.hold_stop_signals()
     become_supervisor(run.directory, run.environ, host=address, http=listen)
+
+
+def _first_port(run: Run) -> int | None:
+    """Return the first of the cluster's ports on this machine; None if there is no cluster."""
+    try:
+        return run.cluster_file().base_port
+    except NotRunning:
+        return None
 
 
 @command(app, "host find", examples=["zraft host find 10.0.0.2"])
@@ -147,11 +155,13 @@ def find_(
     One of them is enough: it tells the rest.
     """
     from zraft.cluster.finding import find_members
+    from zraft.cluster.ports import parse_host
     from zraft.cluster.view import ClusterView
 
+    hosts = [parse_host(place, "zraft host find", ours=False)[0] for place in places]
     cluster = ClusterView.open(run.cluster, run.environ)
     with run.out.working("looking"):
-        found = find_members(cluster, places)
+        found = find_members(cluster, hosts)
     if not found:
         raise Unavailable(
             f'no other machine of cluster "{run.cluster}" answers there',
@@ -181,7 +191,9 @@ def keys(
     run: Run,
     names: Annotated[
         list[str],
-        typer.Argument(metavar="NAME...", help="Names or numbers at which hosts will be reached."),
+        typer.Argument(
+            metavar="NAME...", help="Names or addresses at which hosts will be reached."
+        ),
     ],
     add: Annotated[
         Path | None, typer.Option("--add", metavar="FILE", help="Keep the hosts of this file.")

@@ -54,7 +54,7 @@ def gather(run: Run, hosts: HostsFile, absent: Sequence[str]) -> list[str]:
     cluster = Cluster.open(run.cluster, run.environ)
     timeout_ms = run.timeout_ms(LET_IN_TIMEOUT_MS)
     let_in(cluster, hosts, timeout_ms)
-    count = len(hosts.hosts) - len(absent)
+    count = len(hosts.without(absent))
     with run.out.working("waiting for the other hosts"):
         found = cluster.wait_for([f"voters={count}"], timeout_ms=timeout_ms)
     tick = run.out.paint("✓", "green")

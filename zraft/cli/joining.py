@@ -6,7 +6,6 @@ elsewhere.
 
 from __future__ import annotations
 
-import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -20,6 +19,8 @@ from zraft.cli.options import Run, command
 from zraft.cli.output import join_and, plural
 from zraft.cli.voters import may_fail
 from zraft.errors import ControlError
+from zraft.inputs.files import STDIN, name_of, read_text
+from zraft.inputs.text import printable, quoted
 
 if TYPE_CHECKING:
     from zraft.cluster.joining import JoinResult
@@ -73,8 +74,8 @@ def invite(
 
     def human() -> None:
         whom = f"up to {plural(uses, 'new machine')}" if uses and uses > 1 else "the new machine"
-        run.out.message(f"On {whom}, within {lasts}:")
-        run.out.line(f"  zraft cluster join {code}")
+        run.out.message(f"On {whom}, within {printable(lasts)}:")
+        run.out.line(f"  zraft cluster join {quoted(code)}")
 
     run.out.result(document, human)
     return EXIT_OK
@@ -91,7 +92,7 @@ def invite(
 def join(
     run: Run,
     code: Annotated[
-        str,
+        list[str],
         typer.Argument(
             metavar="CODE", help="What zraft cluster invite has printed; - reads it from stdin."
         ),
@@ -123,7 +124,7 @@ def join(
     address, port, bound = ("", 0, None) if host is None else parse_address(host, listen)
     spec = JoinSpec(
         name=run.cluster,
-        code=JoinCode.parse(_read(code)[0] if code == "-" else code),
+        code=JoinCode.parse(_read(STDIN, "the join code") if code == [STDIN] else " ".join(code)),
         host=address,
         port=port,
         replace=replace or "",
@@ -192,10 +193,9 @@ def use(
     from zraft.cluster.contexts import use_access
     from zraft.cluster.credentials import parse_access_file
 
-    text, source = _read(file)
-    access = parse_access_file(text, source)
+    access = parse_access_file(_read(file, "the access file"), name_of(file))
     named = run.given.get("cluster")
-    name = str(named) if named else (access.cluster if file == "-" else Path(file).stem)
+    name = str(named) if named else _name_after(file) or access.cluster
     directory = use_access(name, access, run.environ)
     hosts = sorted({NodeAddress.parse(member.address).host for member in access.members})
     document: dict[str, Any] = {
@@ -217,15 +217,24 @@ def use(
     return EXIT_OK
 
 
-def _read(file: str) -> tuple[str, str]:
-    """Return the text of a file that has a key, and what to call it in errors."""
+def _name_after(file: str) -> str:
+    """Return the name that a cluster gets from its access file; empty for a pipe."""
+    from zraft.paths import check_cluster_name
+
+    path = Path(file)
+    if file in {STDIN, "/dev/stdin"} or not path.is_file():
+        return ""
     try:
-        if file == "-":
-            return sys.stdin.read(), "the input"
-        return Path(file).read_text("utf-8"), file
-    except (OSError, UnicodeDecodeError) as error:
+        return check_cluster_name(path.stem.lower())
+    except ControlError as error:
         raise ControlError(
-            f"{file} cannot be read",
-            why=getattr(error, "strerror", None) or str(error),
-            try_="on a host of the cluster: zraft key add LABEL > prod.zraft",
-        ) from error
+            f'the cluster would be named after the file, but "{printable(path.stem)}" is no name',
+            why=error.why,
+            try_=f"zraft cluster use {quoted(file)} -C NAME",
+        ) from None
+
+
+def _read(file: str, what: str) -> str:
+    from zraft.cluster.pasted import LIMIT_BYTES
+
+    return read_text(file, what=what, limit_bytes=LIMIT_BYTES)

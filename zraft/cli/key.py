@@ -12,6 +12,7 @@ from zraft.cli.errors import EXIT_OK, usage_error
 from zraft.cli.options import Run, command, noun
 from zraft.cli.output import Cell
 from zraft.errors import ControlError
+from zraft.inputs.text import printable
 from zraft.keys import Role
 
 if TYPE_CHECKING:
@@ -30,7 +31,6 @@ app = noun(
 TIMEOUT_MS = 10_000
 ROLES = (Role.CLIENT, Role.READER, Role.ADMIN)
 MAY = {Role.CLIENT: "read and write", Role.READER: "read", Role.ADMIN: "do everything"}
-MAX_LABEL = 64
 
 
 @command(
@@ -54,14 +54,15 @@ def add(
     Move the file to the other machine and install it there: zraft cluster use prod.zraft.
     """
     from zraft.cluster.control import Cluster
-    from zraft.cluster.credentials import render_access_file
-    from zraft.cluster.keyring import add_key
+    from zraft.cluster.credentials import render_access_file, revoke_command
+    from zraft.cluster.keyring import MAX_LABEL, add_key
 
     if role not in ROLES:
-        raise usage_error(f'--role: no role "{role}"', ROLES, role)
+        raise usage_error(f'--role: no role "{printable(role)}"', ROLES, role)
     if not label.isprintable() or not 0 < len(label.encode()) <= MAX_LABEL or " " in label:
         raise ControlError(
-            f'"{label}" cannot name a key', why=f"a label is one word of up to {MAX_LABEL} bytes"
+            f'"{printable(label)}" cannot name a key',
+            why=f"a label is one word of up to {MAX_LABEL} bytes",
         )
     cluster = Cluster.open(run.cluster, run.environ)
     with run.out.working("adding a key"):
@@ -77,9 +78,8 @@ def add(
     }
     close_to_others(run)
     run.out.result(document, lambda: run.out.line(text.rstrip("\n")))
-    run.out.message(
-        f"Whoever has this file can {MAY[Role(role)]}. End it: zraft key revoke {label}{run.suffix}"
-    )
+    revoke_it = revoke_command(label, run.suffix)
+    run.out.message(f"Whoever has this file can {MAY[Role(role)]}. End it: {revoke_it}")
     return EXIT_OK
 
 
@@ -104,7 +104,12 @@ def list_(run: Run) -> int:
 
     def human() -> None:
         rows: list[list[Cell]] = [
-            [key["label"], key["role"], key["key"][:16] + "…", " ".join(key["nodes"]) or "–"]
+            [
+                printable(key["label"]),
+                key["role"],
+                key["key"][:16] + "…",
+                " ".join(key["nodes"]) or "–",
+            ]
             for key in document["keys"]
         ]
         run.out.table(("LABEL", "ROLE", "KEY", "NODES"), rows)
@@ -151,6 +156,6 @@ def revoke(
     }
     roles = ", ".join(sorted({one.role for one in gone}))
     count = "" if len(gone) == 1 else f", {len(gone)} keys"
-    text = f"revoked {gone[0].label} ({roles}{count})"
+    text = f"revoked {printable(gone[0].label)} ({roles}{count})"
     run.out.result(document, lambda: run.out.line(text))
     return EXIT_OK

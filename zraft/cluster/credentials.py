@@ -9,20 +9,28 @@ Whoever has one of them can do what its key may do, until that key is revoked or
 from __future__ import annotations
 
 import base64
-import binascii
-import tomllib
+import re
 from typing import NamedTuple, Self
 
 import msgspec
 
-from zraft.addresses import KnownMember, tcp_endpoint
+from zraft.addresses import KnownMember, NodeAddress, tcp_endpoint
+from zraft.cluster.pasted import load_toml, unquoted
+from zraft.cluster.ports import HIGHEST_STORED_PORT, split_host
 from zraft.errors import ControlError, ForeignDataError
+from zraft.inputs.text import printable, quoted
 from zraft.keys import KEY_BYTES, KeyPair, Role, pair_of
 from zraft.paths import HexId, toml_pairs
 
 CODE_PREFIX = "zr1"
 ACCESS_FORMAT = 1
-MAX_PORT = 65535
+
+# A blank may stand wherever a line was wrapped. Two keys are 86 characters of base64, and only four
+# characters can be the last: that tells most codes that lost their end from the words after them.
+_CODE = re.compile(
+    r"[zZ] ?[rR] ?1 ?:([][\w.: -]{1,400}?:(?: ?[\w+/-]){85} ?[AQgw])(?![\w+/-])", re.ASCII
+)
+_JOIN_FLAG = re.compile(r"(?<!\S)(?:--(?:host|listen|replace|cluster)|-C)\b")
 
 
 class JoinCode(NamedTuple):
@@ -35,24 +43,35 @@ class JoinCode(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        """Return the code in a text; ControlError if it is none, or not all of one."""
-        prefix, _, rest = text.strip().partition(":")
-        place, _, keys = rest.rpartition(":")
-        host, _, port = place.rpartition(":")
-        try:
-            both = base64.b64decode(keys + "=" * (-len(keys) % 4), altchars=b"-_", validate=True)
-        except (binascii.Error, ValueError):
-            both = b""
-        whole = len(both) == 2 * KEY_BYTES and port.isdecimal() and int(port) <= MAX_PORT
-        if prefix != CODE_PREFIX or not host or not whole:
+        """Return the code in a text, which may be wrapped, quoted, or a whole command.
+
+        Raises:
+            ControlError: there is none, not all of one, or more than one (exit 2).
+        """
+        words = re.sub(r"[\s\\]+", " ", unquoted(text))
+        found = {code[1].replace(" ", "") for code in _CODE.finditer(words)}
+        if len(found) > 1:
             raise ControlError(
-                "this is not a join code, or not all of it",
-                why=f"a code looks like {CODE_PREFIX}:10.0.0.1:21000: and 86 letters and digits",
-                try_="on a host of the cluster: zraft cluster invite",
+                f"this text has {len(found)} join codes", try_="paste only one of them"
             )
-        return cls(
-            host.removeprefix("[").removesuffix("]"), int(port), both[:KEY_BYTES], both[KEY_BYTES:]
-        )
+        if not found:
+            raise _no_code(
+                f"a code looks like {CODE_PREFIX}:10.0.0.1:21000: and 86 letters and digits"
+            )
+        if flag := _JOIN_FLAG.search(_CODE.sub("", words)):
+            raise ControlError(
+                f"the text with the join code also has {flag[0]}, which would have no effect there",
+                try_=f"zraft cluster join CODE {flag[0]} …",
+            )
+        place, _, keys = found.pop().rpartition(":")
+        try:
+            host, port = split_host(place, HIGHEST_STORED_PORT)
+        except ValueError as error:
+            raise _no_code(str(error)) from None
+        if not port:
+            raise _no_code("it has no port")
+        both = base64.urlsafe_b64decode(keys + "==")
+        return cls(host, port, both[:KEY_BYTES], both[KEY_BYTES:])
 
     def __str__(self) -> str:
         keys = base64.urlsafe_b64encode(self.key + self.secret).decode().rstrip("=")
@@ -68,6 +87,14 @@ class JoinCode(NamedTuple):
     def key_pair(self) -> KeyPair:
         """Return the key pair to ask with."""
         return pair_of(self.secret)
+
+
+def _no_code(why: str) -> ControlError:
+    return ControlError(
+        "this is not a join code, or not all of it",
+        why=why,
+        try_="on a host of the cluster: zraft cluster invite",
+    )
 
 
 class AccessFile(msgspec.Struct, frozen=True, kw_only=True):
@@ -88,13 +115,20 @@ class AccessFile(msgspec.Struct, frozen=True, kw_only=True):
         return pair_of(bytes.fromhex(self.secret))
 
 
+def revoke_command(label: str, suffix: str = "") -> str:
+    """Return the command that revokes the keys with a label; `suffix` names the cluster."""
+    if label.startswith("-"):
+        return f"zraft key revoke{suffix} -- {quoted(label)}"
+    return f"zraft key revoke {quoted(label)}{suffix}"
+
+
 def render_access_file(access: AccessFile) -> str:
     """Return the text that `parse_access_file` reads back."""
     plain = msgspec.to_builtins(access)
     members = plain.pop("members")
     lines = [
         f'# Access to the zraft cluster "{access.cluster}". Whoever has this file has it, too.',
-        f"# End it: zraft key revoke {access.label}",
+        f"# End it: {revoke_command(access.label)}",
         *toml_pairs(plain),
     ]
     for member in members:
@@ -103,7 +137,7 @@ def render_access_file(access: AccessFile) -> str:
 
 
 def parse_access_file(text: str, source: str) -> AccessFile:
-    """Return what an access file says.
+    """Return what an access file says, also a pasted one.
 
     Raises:
         ForeignDataError: `source` is no access file, or one of a newer version (exit 65).
@@ -114,7 +148,7 @@ def parse_access_file(text: str, source: str) -> AccessFile:
             f"{source} is empty", why="the command that was to write it failed", try_=again
         )
     try:
-        fields = tomllib.loads(text)
+        fields = load_toml(text)
         if isinstance(fields.get("format"), int) and fields["format"] > ACCESS_FORMAT:
             raise ForeignDataError(
                 f"{source} has format {fields['format']}",
@@ -124,8 +158,11 @@ def parse_access_file(text: str, source: str) -> AccessFile:
         access = msgspec.convert(fields, AccessFile)
         if len(bytes.fromhex(access.secret)) != KEY_BYTES or not access.members:
             raise ValueError("a key or the members are missing")
-    except (ValueError, msgspec.ValidationError) as error:
+        for member in access.members:
+            NodeAddress.parse(member.address)
+    except (ValueError, msgspec.ValidationError, ControlError) as error:
+        why = error.what if isinstance(error, ControlError) else str(error)
         raise ForeignDataError(
-            f"{source} is not an access file", why=str(error), try_=again
+            f"{source} is not an access file", why=printable(why), try_=again
         ) from error
     return access

@@ -8,19 +8,24 @@ file and finds itself by its name. Whoever has the file can be each of them.
 
 from __future__ import annotations
 
+import re
 import socket
-import tomllib
 from collections.abc import Iterable, Mapping
-from pathlib import Path
 
 import msgspec
 
-from zraft.addresses import FIRST_PORT, tcp_endpoint
+from zraft.addresses import FIRST_PORT, host_and_port, tcp_endpoint
+from zraft.cluster.pasted import LIMIT_BYTES, load_toml
+from zraft.cluster.ports import HIGHEST_STORED_PORT, HOST_FORMS, split_host
 from zraft.errors import ConfigError, ControlError
-from zraft.keys import KEY_BYTES, KeyPair, new_key_pair
+from zraft.inputs.files import Source, name_of, read_text
+from zraft.inputs.text import printable
+from zraft.keys import KEY_BYTES, KeyPair, new_key_pair, pair_of
+from zraft.names import is_name
 from zraft.paths import toml_pairs
 
 FORMAT = 1
+_KEY = re.compile(f"[0-9a-fA-F]{{{2 * KEY_BYTES}}}")
 
 
 class HostEntry(msgspec.Struct, frozen=True):
@@ -37,13 +42,13 @@ class HostEntry(msgspec.Struct, frozen=True):
 
     @property
     def place(self) -> str:
-        """Return its name or number, without the port."""
-        return self.name.partition(":")[0]
+        """Return its name or IP address, as `split_host` spells it."""
+        return split_host(self.name, HIGHEST_STORED_PORT)[0]
 
     @property
     def port(self) -> int:
         """Return the first port of the cluster there."""
-        return int(self.name.partition(":")[2] or FIRST_PORT)
+        return split_host(self.name, HIGHEST_STORED_PORT)[1] or FIRST_PORT
 
 
 class HostsFile(msgspec.Struct, frozen=True):
@@ -52,25 +57,54 @@ class HostsFile(msgspec.Struct, frozen=True):
     format: int
     hosts: list[HostEntry]
 
-    def find(self, address: str) -> HostEntry:
-        """Return the entry of this machine, which others reach at `address`.
+    def find(self, address: str, port: int = 0) -> HostEntry:
+        """Return the entry of this machine, which others reach at `address`, if that is known.
 
         Raises:
-            ControlError: there is none (exit 2).
+            ControlError: there is none, or its host name fits several (exit 2).
         """
-        own = socket.gethostname()
-        by_address = [host for host in self.hosts if host.place == address]
-        by_name = [h for h in self.hosts if h.place.partition(".")[0] == own.partition(".")[0]]
-        for host in by_address + by_name:
-            return host
+        own = socket.gethostname().lower()
+        hosts = [host for host in self.hosts if port in {0, host.port}]
+        for place in (address, own):
+            for host in hosts:
+                if host.place == place:
+                    return host
+        named = [host for host in hosts if is_name(host.place)]
+        found = [host for host in named if address.startswith(f"{host.place}.")] or [
+            host for host in named if host.place.partition(".")[0] == own.partition(".")[0]
+        ]
+        if len({host.place for host in found}) == 1:
+            return found[0]
+        problem = "fits several hosts of" if found else "is not in"
         raise ControlError(
-            f"this machine, {own}, is not in the hosts file",
-            why=f"it has {', '.join(host.name for host in self.hosts)}",
+            f"this machine, {address or printable(own)}, {problem} the hosts file",
+            why=f"it has {', '.join(host.name for host in found or self.hosts)}",
             try_=(
                 "--host NAME    as the file has it",
                 "zraft host keys --add FILE NAME    adds a host",
             ),
         )
+
+    def without(self, absent: Iterable[str]) -> list[HostEntry]:
+        """Return the hosts, except those that `--absent` names.
+
+        Raises:
+            ControlError: it names a host that is not in the file (exit 2).
+        """
+        left_out = []
+        for name in absent:
+            try:
+                place, port = split_host(name, HIGHEST_STORED_PORT)
+            except ValueError:
+                place, port = "", 0
+            found = [host for host in self.hosts if host.place == place and port in {0, host.port}]
+            if not found:
+                raise ControlError(
+                    f'--absent: "{printable(name)}" is not in the hosts file',
+                    why=f"it has {', '.join(host.name for host in self.hosts)}",
+                )
+            left_out += found
+        return [host for host in self.hosts if host not in left_out]
 
 
 def supervisors_of(
@@ -91,16 +125,22 @@ def new_entries(names: Iterable[str], known: HostsFile | None = None) -> HostsFi
         ControlError: a name is none, or stands there twice (exit 2).
     """
     hosts = [] if known is None else [*known.hosts]
+    taken = {(host.place, host.port) for host in hosts}
     for name in names:
-        place, _, port = name.partition(":")
-        if not place or (port and not port.isdecimal()) or name in {host.name for host in hosts}:
+        try:
+            place, port = split_host(name)
+            if (place, port or FIRST_PORT) in taken:
+                raise ValueError("it is there already")
+        except ValueError as error:
             raise ControlError(
-                f'"{name}" cannot be one more host',
-                why="a host is NAME or NAME:PORT, and stands there once",
+                f'"{printable(name)}" cannot be one more host',
+                why=f"{error}; {HOST_FORMS}, one in each argument",
                 try_="zraft host keys zraft-0.zraft zraft-1.zraft zraft-2.zraft",
-            )
+            ) from None
+        taken.add((place, port or FIRST_PORT))
         keys = new_key_pair()
-        hosts.append(HostEntry(name, keys.public.hex(), keys.secret.hex()))
+        spelled = host_and_port(place, port) if port else place
+        hosts.append(HostEntry(spelled, keys.public.hex(), keys.secret.hex()))
     return HostsFile(FORMAT, hosts)
 
 
@@ -115,19 +155,65 @@ def render_hosts_file(file: HostsFile) -> str:
     return "\n".join(lines) + "\n"
 
 
-def read_hosts_file(path: Path) -> HostsFile:
+def read_hosts_file(path: Source) -> HostsFile:
     """Return what a hosts file says; ConfigError if it cannot be read or is none (exit 78)."""
+    text = read_text(path, what="the hosts file", limit_bytes=LIMIT_BYTES, error=ConfigError)
+    return parse_hosts_file(text, name_of(path))
+
+
+def parse_hosts_file(text: str, source: str) -> HostsFile:
+    """Return what the text of a hosts file says, also a pasted one; ConfigError if it is none."""
     try:
-        file = msgspec.convert(tomllib.loads(path.read_text("utf-8")), HostsFile)
-        if file.format > FORMAT or not file.hosts:
-            raise ValueError(f"format {file.format}, {len(file.hosts)} hosts")
-        for host in file.hosts:
-            if {len(key) for key in host.key_pair} != {KEY_BYTES}:
-                raise ValueError(f"the key of {host.name} is none")
-    except (OSError, ValueError, msgspec.ValidationError) as error:
+        fields = load_toml(text)
+        _check_outline(fields)
+        file = msgspec.convert(fields, HostsFile)
+        return HostsFile(file.format, _checked_hosts(file.hosts, text))
+    except (ValueError, msgspec.ValidationError) as error:
         raise ConfigError(
-            f"{path} is not a hosts file",
-            why=str(error),
+            f"{source} is not a hosts file",
+            why=printable(str(error)),
             try_="zraft host keys NAME NAME NAME > hosts.toml    makes one",
         ) from error
-    return file
+
+
+def _check_outline(fields: Mapping[str, object]) -> None:
+    if not fields:
+        raise ValueError("it is empty; note that `> FILE` empties a file before --add reads it")
+    version = fields.get("format")
+    if isinstance(version, int) and version > FORMAT:
+        raise ValueError(f"it has format {version}, and this zraft reads formats up to {FORMAT}")
+    for key, value in fields.items():
+        if key != "hosts" and isinstance(value, list | dict):  # a host would go unnoticed
+            raise ValueError(f'it has a table "{key}"; each host begins with [[hosts]]')
+    if not fields.get("hosts"):
+        raise ValueError("it has no [[hosts]]")
+
+
+def _checked_hosts(hosts: Iterable[HostEntry], text: str) -> list[HostEntry]:
+    """Return the hosts with their keys in lower case. ValueError names the first wrong one."""
+    checked = []
+    seen: set[object] = set()
+    for number, host in enumerate(hosts, 1):
+        try:
+            place = (host.place, host.port)
+            if not (_KEY.fullmatch(host.key) and _KEY.fullmatch(host.secret)):
+                raise ValueError(f"key and secret are {2 * KEY_BYTES} hex digits each")
+            keys = host.key_pair
+            if pair_of(keys.secret) != keys:
+                raise ValueError("its key does not belong to its secret")
+            if place in seen or keys in seen:
+                raise ValueError("an earlier host has the same name or key")
+        except ValueError as error:
+            raise ValueError(f"{_position(text, number)}: {error}") from None
+        seen |= {place, keys}
+        checked.append(HostEntry(host.name.strip(), keys.public.hex(), keys.secret.hex()))
+    return checked
+
+
+def _position(text: str, number: int) -> str:
+    """Return where the host with this number is in the text of a file."""
+    starts = [found.start() for found in re.finditer(r"\[\[hosts\]\]", text)]
+    if number > len(starts):
+        return f"host {number}"
+    line = text.count("\n", 0, starts[number - 1]) + 1
+    return f"host {number}, at line {line}"

@@ -23,10 +23,13 @@ from zraft.cluster.ask import error_of
 from zraft.cluster.conditions import Statuses, unmet, who_leads
 from zraft.cluster.credentials import AccessFile
 from zraft.cluster.leadership import NOT_LEADER
+from zraft.cluster.pasted import QUOTES, unquoted
 from zraft.cluster.view import ClusterView, Deadline, NotYet
 from zraft.errors import ControlError, NotFound
+from zraft.inputs.text import printable
 from zraft.keys import KeyPair, Role, new_key_pair
 
+MAX_LABEL = 64  # bytes, as the replicated table has it
 SHORTEST_KEY = 8  # hex digits that select one
 
 
@@ -82,18 +85,19 @@ def revoke_keys(cluster: ClusterView, which: str, timeout_ms: int) -> list[Known
         Unavailable: no leader, or not in time (exit 6).
     """
     known = known_keys(cluster, timeout_ms)
-    is_key = len(which) >= SHORTEST_KEY
+    digits = "".join(unquoted(which).split()).strip(f"{QUOTES}….").lower()  # `key list` adds …
+    is_key = len(digits) >= SHORTEST_KEY
     found = [key for key in known.keys if key.label == which]
-    found = found or [key for key in known.keys if is_key and key.key.startswith(which)]
-    hosts = [member.name for member in known.members if is_key and member.key.startswith(which)]
+    found = found or [key for key in known.keys if is_key and key.key.startswith(digits)]
+    hosts = [member.name for member in known.members if is_key and member.key.startswith(digits)]
     if hosts:
         raise ControlError(
-            f"{which} is the key of the host of {', '.join(hosts)}",
+            f"{digits} is the key of the host of {', '.join(hosts)}",
             why="a host's key goes with its last node",
             try_=(f"zraft node remove {hosts[0]}", "on that machine: zraft host rekey"),
         )
     if not found:
-        raise NotFound(f'no key "{which}"', try_="zraft key list")
+        raise NotFound(f'no key "{printable(which)}"', try_="zraft key list")
     gone = {key.key for key in found}
     change_keys(
         cluster,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import ipaddress
+import re
 import socket
 
 from zraft.addresses import (
@@ -13,8 +14,10 @@ from zraft.addresses import (
     PORTS_PER_CLUSTER,
     WEB_PORT,
     NodeAddress,
+    host_and_port,
 )
 from zraft.errors import ControlError, SupervisorError, Unavailable
+from zraft.inputs.text import printable
 from zraft.lookups import FIRST_MS, look_up
 from zraft.names import is_name, is_number
 from zraft.paths import LOOPBACK, loopback_of
@@ -22,6 +25,9 @@ from zraft.paths import LOOPBACK, loopback_of
 LAST_FIRST_PORT = FIRST_PORT + (BLOCKS - 1) * PORTS_PER_CLUSTER
 LOWEST_PORT = 1024  # below it, only root may listen
 HIGHEST_PORT = 65535
+HIGHEST_STORED_PORT = HIGHEST_PORT + 1 - PORTS_PER_CLUSTER
+"""For first ports in files and codes: `host keys` took ephemeral ports before 0.5.0."""
+HOST_FORMS = "a host is NAME, ADDRESS, NAME:PORT, ADDRESS:PORT or [IPv6]:PORT"
 
 
 def parse_address(text: str, listen: str | None) -> tuple[str, int, str | None]:
@@ -34,47 +40,87 @@ def parse_address(text: str, listen: str | None) -> tuple[str, int, str | None]:
     """
     if listen is None:
         return *parse_host(text, "--host"), None
-    bound, _ = parse_listen(f"[{listen}]:0", "--listen")
+    bound = _number(listen.strip().removeprefix("[").removesuffix("]"))
+    if bound is None:
+        raise ControlError(
+            f'--listen: "{printable(listen)}" is no place to listen',
+            why="it is an IP address of this machine, without a port",
+            try_="--listen 0.0.0.0    listens on all of them",
+        )
+    if not _is_ours(bound):
+        raise _not_ours("--listen", bound)
     return *parse_host(text, "--host", ours=False), bound
 
 
+def split_host(text: str, highest_port: int = LAST_FIRST_PORT) -> tuple[str, int]:
+    """Return host and first port of `HOST`, `HOST:PORT` or `[IPv6]:PORT`; 0 without a port.
+
+    These are the rules for every host that a person names. The host comes back in its one spelling:
+    lower case, IPv6 compressed and without brackets, a name without its final dot.
+
+    Raises:
+        ValueError: others could not connect to it; the message says why.
+    """
+    text = text.strip()
+    given, port = text, "0"
+    if bracketed := re.fullmatch(r"\[([^]]*)\](?::(.*))?", text):
+        given, port = bracketed[1], bracketed[2] or "0"
+    elif text.count(":") == 1:
+        given, _, port = text.partition(":")
+    host = _number(given)
+    if host is None:
+        if not is_name(given.removesuffix(".")):
+            raise ValueError(
+                f'"{printable(given)}" is neither an IP address nor the name of a host'
+            )
+        host = given.removesuffix(".").lower()
+    elif ipaddress.ip_address(host).is_unspecified:
+        raise ValueError(f"{host} means all addresses; the others need one")
+    elif ipaddress.ip_address(host).is_multicast:
+        raise ValueError(f"{host} is a multicast address, not that of one machine")
+    elif "%" in host:
+        raise ValueError(f"{printable(host)} names an interface, which only this machine knows")
+    number = _port(port)
+    if number is None or not (number == 0 or LOWEST_PORT <= number <= highest_port):
+        raise ValueError(
+            f'"{printable(port)}" cannot be the first port: the cluster takes {PORTS_PER_CLUSTER}'
+            f" ports from there on, and the rule is {LOWEST_PORT} to {highest_port}"
+        )
+    return host, number
+
+
+def _number(text: str) -> str | None:
+    """Return an IP address in its one spelling; None if the text is none."""
+    try:
+        address = ipaddress.ip_address(text)
+    except ValueError:
+        return None
+    return str(getattr(address, "ipv4_mapped", None) or address)
+
+
+def _port(text: str) -> int | None:
+    return int(text) if re.fullmatch("[0-9]{1,5}", text) and int(text) <= HIGHEST_PORT else None
+
+
 def parse_host(text: str, flag: str, *, ours: bool = True) -> tuple[str, int]:
-    """Return address and first port of `ADDR` or `ADDR:PORT`, 0 without a port.
+    """Return address and first port of a flag, as `split_host` does.
 
     With `ours`, this machine must have the address.
 
     Raises:
         ControlError: it is no address of this machine that others could reach (exit 2).
     """
-    host, port = text, "0"
-    if text.startswith("["):
-        host, _, port = text[1:].partition("]")
-        port = port.removeprefix(":") or "0"
-    elif text.count(":") == 1:
-        host, _, port = text.partition(":")
-    if not is_name(host) and not is_number(host):
+    try:
+        host, port = split_host(text)
+    except ValueError as error:
         raise ControlError(
-            f'{flag}: "{host}" is neither an IP address nor the name of a host',
-            why="the others connect to it",
-            try_=f"{flag} {_example()}    the address at which they reach this machine",
-        )
-    if is_number(host) and ipaddress.ip_address(host).is_unspecified:
-        raise ControlError(
-            f"{flag}: {host} means all addresses; the others need one",
-            try_=f"{flag} {_example()}    the address at which they reach this machine",
-        )
-    if not port.isdecimal() or not (port == "0" or LOWEST_PORT <= int(port) <= LAST_FIRST_PORT):
-        raise ControlError(
-            f"{flag}: {port} cannot be the first port",
-            why=f"the cluster takes {PORTS_PER_CLUSTER} ports from there on; the rule is"
-            f" {LOWEST_PORT} to {LAST_FIRST_PORT}",
-            try_=f"{flag} {host}    takes the first free ones from {FIRST_PORT} on",
-        )
-    if is_number(host):
-        host = str(ipaddress.ip_address(host))
-        if ours and not _is_ours(host):
-            raise _not_ours(flag, host)
-    return host.lower(), int(port)
+            f"{flag}: {error}",
+            why=f"the other machines connect to it; {HOST_FORMS}",
+            try_=f"{flag} {_example()}    an address of this machine",
+        ) from None
+    if ours and is_number(host) and not _is_ours(host):
+        raise _not_ours(flag, host)
+    return host, port
 
 
 def check_own_name(host: str, *, ours: bool) -> None:
@@ -103,21 +149,42 @@ def parse_listen(text: str, flag: str) -> tuple[str, int]:
     Raises:
         ControlError: that is no place to listen (exit 2).
     """
-    host, _, port = text.rpartition(":")
-    host = host.removeprefix("[").removesuffix("]") or LOOPBACK
-    try:
-        ipaddress.ip_address(host)
-    except ValueError:
-        port = ""
-    if not port.isdecimal() or int(port) > HIGHEST_PORT:
+    given, _, digits = text.strip().rpartition(":")
+    host = _number(given.removeprefix("[").removesuffix("]") or LOOPBACK)
+    port = _port(digits)
+    if host is None or port is None:
         raise ControlError(
-            f'{flag}: "{text}" is no place to listen',
-            why="it is an IP address of this machine and a port",
+            f'{flag}: "{printable(text)}" is no place to listen',
+            why="it is PORT, ADDRESS:PORT or [IPv6]:PORT, with an address of this machine",
             try_=f"{flag} {LOOPBACK}:{FIRST_PORT + WEB_PORT}",
         )
     if not _is_ours(host):
         raise _not_ours(flag, host)
-    return host, int(port)
+    return host, port
+
+
+def parse_http(text: str | None) -> str | None:
+    """Return what `--http` says as the cluster file has it: `ADDR:PORT`, `off`, or None.
+
+    A name stands for the address of this machine to which it leads now.
+
+    Raises:
+        ControlError: that is no place to listen (exit 2).
+    """
+    if text is None:
+        return None
+    if text.strip().lower() == "off":
+        return "off"
+    name, _, port = text.strip().rpartition(":")
+    name = name.removesuffix(".")
+    if name.lower() == "localhost":  # it may lead to ::1 first, and clients try both
+        text = f"{LOOPBACK}:{port}"
+    elif is_name(name):
+        number = next(filter(_is_ours, look_up([name], FIRST_MS)[name]), None)
+        if number is None:
+            raise _not_ours("--http", name)
+        text = f"[{number}]:{port}"
+    return host_and_port(*parse_listen(text, "--http"))
 
 
 def _is_ours(number: str) -> bool:
@@ -126,7 +193,7 @@ def _is_ours(number: str) -> bool:
 
 def _not_ours(flag: str, host: str) -> ControlError:
     return ControlError(
-        f"{flag}: {host} is not an address of this machine",
+        f"{flag}: {printable(host)} is not an address of this machine",
         why=f"it reaches others from {_example()}",
         try_="hostname -I    shows all its addresses",
     )

@@ -22,11 +22,12 @@ from zraft.cluster.credentials import JoinCode
 from zraft.cluster.doorstep import LOOK_MS, Doorstep
 from zraft.cluster.hosts_file import HostEntry, HostsFile, supervisors_of
 from zraft.cluster.joining import Joining, JoinSpec
-from zraft.cluster.keyring import change_keys, known_keys
+from zraft.cluster.keyring import MAX_LABEL, change_keys, known_keys
 from zraft.cluster.record import find_supervisor
 from zraft.cluster.view import ClusterView
 from zraft.control_api import Hello, HelloReply, SupervisorReply
 from zraft.errors import ControlError, Unavailable, ZraftError
+from zraft.inputs.text import quoted
 from zraft.keys import Role, write_key_pair
 from zraft.lookups import Lookups, look_up
 from zraft.names import is_number
@@ -47,10 +48,11 @@ class StandingBy:
         address: str,
         environ: Mapping[str, str],
         tell: Callable[[str], None],
+        port: int = 0,
     ) -> None:
-        """Do nothing yet. `address`: where others reach this host; `tell` gets news for people."""
+        """Do nothing yet. Others reach this host at `address` and `port`; `tell` gets progress."""
         self._name = name
-        self._me = hosts.find(address)
+        self._me = hosts.find(address, port)
         self._others = [host for host in hosts.hosts if host is not self._me]
         self._address = address or self._me.place
         self._environ = environ
@@ -144,7 +146,7 @@ def may_give_birth(
             why="if two hosts could begin, there could be two clusters",
             try_=f"there: zraft cluster up -C {environ_name}",
         )
-    others = [host for host in hosts.hosts[1:] if host.name not in absent]
+    others = [host for host in hosts.without(absent) if host is not me]
     places = supervisors_of(others, look_up((host.place for host in others), ASK_MS))
     with ControlSockets(keys=me.key_pair) as sockets:
         question = sockets.ask_supervisors(dict.fromkeys(places, Hello(__version__)))
@@ -159,7 +161,7 @@ def may_give_birth(
             why="a cluster begins only when every host of the file says that it has none",
             try_=(
                 "start it: zraft host run --hosts FILE",
-                f"zraft cluster up --absent {silent[0]}    only if that host never existed",
+                f"zraft cluster up --absent {quoted(silent[0])}    only if that host never existed",
             ),
         )
     return True
@@ -170,7 +172,7 @@ def let_in(cluster: ClusterView, hosts: HostsFile, timeout_ms: int) -> None:
     known = known_keys(cluster, timeout_ms)
     have = {member.key for member in known.members} | {key.key for key in known.keys}
     new = [
-        NewKey(key=host.key, role=Role.JOIN, label=host.name)
+        NewKey(key=host.key, role=Role.JOIN, label=host.name[:MAX_LABEL])
         for host in hosts.hosts
         if host.key not in have
     ]

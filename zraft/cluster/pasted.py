@@ -1,0 +1,76 @@
+"""Text that zraft printed and a person brings back, through a terminal, a mail or a chat.
+
+On the way it gets indented, wrapped and quoted, and gains the prompt and the command before it.
+None of the values that zraft prints contains white space, so all of that can be undone without
+guessing. Damage inside the text is never passed over: it could hide a host or change a key.
+"""
+
+from __future__ import annotations
+
+import re
+import tomllib
+from typing import Any
+
+LIMIT_BYTES = 64 * 1024
+"""Of a join code, an access file or a hosts file; the last holds more than 300 hosts."""
+
+MAX_DOTS = 256  # in a line: tomllib's memory grows with the square of the parts of a dotted key
+QUOTES = "'\"`‘’“”"
+
+_INVISIBLE = re.compile("[\u00ad\u200b-\u200f\u2060\ufeff]")  # where a chat allows a line break
+_MAIL_QUOTE = re.compile(r"^[^\S\n]*(?:>[^\S\n]*)+", re.MULTILINE)
+_FIRST_STATEMENT = re.compile(r"\bformat\s*=")
+_ANY_STATEMENT = re.compile(r"\[\[|\s=\s")
+_STATEMENT = re.compile(
+    r"""(?:\s|\#[^\n]*)*+
+    (\[\[\w+\]\] | \w+\s*=\s*(?: [0-9]+(?![\w.]) | ["“”](?:\\.|[^"“”\\])*+["“”] ))""",
+    re.VERBOSE,
+)
+
+
+def unquoted(text: str) -> str:
+    """Return a text without invisible characters, and without the `>` of a mail's quotation."""
+    return _MAIL_QUOTE.sub("", _INVISIBLE.sub("", text))
+
+
+def load_toml(text: str) -> dict[str, Any]:
+    """Return the fields of a hosts file or an access file, as it was printed or as it was pasted.
+
+    Raises:
+        ValueError: it is neither; the message names the line.
+    """
+    text = _INVISIBLE.sub("", text)
+    try:
+        fields = _loads(text)
+    except ValueError as error:
+        try:
+            fields = _loads(_statements(text))
+        except ValueError:
+            fields = {}
+        if not fields:
+            raise error from None
+    return fields or _loads(_statements(text))  # pasted as one line, it is all one comment
+
+
+def _loads(text: str) -> dict[str, Any]:
+    for number, line in enumerate(text.split("\n"), 1):
+        if line.count(".") > MAX_DOTS:
+            raise ValueError(f"line {number} is too long")
+    try:
+        return tomllib.loads(text)
+    except RecursionError:
+        raise ValueError("its values are nested too deeply") from None
+
+
+def _statements(pasted: str) -> str:
+    """Return the statements of a pasted file, one on each line; empty if any of them is damaged."""
+    text = unquoted(pasted)
+    first = _FIRST_STATEMENT.search(text)
+    if first is None:
+        return ""
+    lines, position = [], first.start()
+    while found := _STATEMENT.match(text, position):
+        lines.append(re.sub("[“”]", '"', "".join(found[1].split())))
+        position = found.end()
+    around = text[: first.start()] + text[position:]
+    return "" if _ANY_STATEMENT.search(around) else "\n".join(lines)
