@@ -175,6 +175,24 @@ def test_crashed_node_shows_its_last_words() -> None:
     assert "n2      \\x1b[31mboom" in shown(doc)
 
 
+def test_a_node_that_gave_up_shows_the_whole_error():
+    """Its last line alone would be advice without a cause."""
+    tail = "noise\nthe class changed\nwhy: an argument is gone\ntry: put it back\n"
+    last = LastExit(pid=1, code=65, reason="crashed", stderr_tail=tail)
+    text = shown(document({"n2": None}, {"n2": row("n2", state="fatal", last_exit=last)}))
+    assert text.splitlines()[-3:] == [f"n2      {line}" for line in tail.splitlines()[1:]]
+    assert "noise" not in text
+
+
+def test_a_full_disk_and_a_long_start_are_said():
+    """A full disk also while the node still answers."""
+    doc = document(rows={"n1": row("n1", disk_free_bytes=0)})
+    assert (doc["status"], doc["nodes"][0]["note"]) == ("degraded", "disk full")
+    assert "disk    full on n1 (0" in shown(doc)
+    loading = row("n2", state="starting", progress="loading its snapshot, 40 %")
+    assert document({"n2": None}, {"n2": loading})["nodes"][1]["note"] == loading.progress
+
+
 def test_disagreement_names_both_sides_and_who_is_cut_off() -> None:
     """An isolated old leader still thinks it leads; the others follow somebody else."""
     until_ms = clock.now_ms() + 9_140

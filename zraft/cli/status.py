@@ -8,6 +8,7 @@ never a guess.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from itertools import takewhile
 from typing import Any
 
 import msgspec
@@ -21,6 +22,7 @@ from zraft.cluster.faults import faults_of
 from zraft.cluster.hosts import NOWHERE
 from zraft.cluster.quorum import Quorum, Statuses, judge_quorum
 from zraft.control_api import LastExit, NodeRow
+from zraft.inputs.units import format_size
 
 SCHEMA = "zraft.cluster.status/1"
 NOTHING = "–"
@@ -108,7 +110,8 @@ def status_document(
         "faults": [fault_document(fault) for fault in faults_of(dict(statuses))],
     }
     for node in nodes:
-        node["note"] = node["note"] or _host_note(node, rows.get(node["name"]), statuses)
+        note = node["note"] or _host_note(node, rows.get(node["name"]), statuses)
+        node["note"] = "; ".join(filter(None, [note, "disk full" if node["disk_full"] else ""]))
     document["weak_spot"] = weak_spot(knows.voters if knows else [], places)
     silent = {node["host"] for node in nodes if node["state"] == "unknown"}
     if silent and len({*places.values()} - silent) <= 1:
@@ -170,8 +173,8 @@ def _verdict(document: Mapping[str, Any]) -> str:
     if not document["quorum"]["ok"] or document["leader"] is None:
         return "no_quorum"
     sound = document["agree"] and not document["faults"] and document["state"]["equal"]
-    whole = all(node["up"] for node in nodes) and not document["contact"]["apart"]
-    return "ok" if sound and whole else "degraded"
+    whole = all(node["up"] and not node["disk_full"] for node in nodes)
+    return "ok" if sound and whole and not document["contact"]["apart"] else "degraded"
 
 
 def _node(
@@ -202,6 +205,9 @@ def _node(
         "desired": row.desired if row else None,
         "restarts": row.restarts if row else 0,
         "note": "" if status else _note(process, row, wall_ms),
+        "progress": (row.progress or None) if row else None,
+        "disk_free_bytes": row.disk_free_bytes if row else None,
+        "disk_full": row is not None and row.disk_is_full,
         "last_exit": msgspec.to_builtins(last_exit) if last_exit and not status else None,
         "member_id": status.member_id if status else None,
         "removed": status.removed if status else None,
@@ -241,6 +247,8 @@ def _note(process: str, row: NodeRow | None, wall_ms: int) -> str:
     """Return why a node does not answer."""
     if row is None:
         return "no answer"
+    if row.progress:
+        return row.progress
     left = "" if row.until_ms is None else f", {format_ms(row.until_ms)} left"
     match process:
         case "unknown":
@@ -406,6 +414,8 @@ def print_status(document: Mapping[str, Any], out: Output) -> None:
         out.line(f"hosts   {document['weak_spot']}")
     if (text := state_text(document["state"])) is not None:
         out.line(text if document["state"]["equal"] else out.paint(text, "bold red"))
+    if (text := disk_text(document["nodes"])) is not None:
+        out.line(out.paint(text, "bold red"))
     if (text := store_text(document["store"])) is not None:
         out.line(out.paint(text, "yellow"))
     if document.get("class") is not None:
@@ -514,6 +524,16 @@ def state_text(state: Mapping[str, Any]) -> str | None:
     return f"state   DIFFERENT at index {state['index']}: {differing}"
 
 
+def disk_text(nodes: Sequence[Mapping[str, Any]]) -> str | None:
+    """Return a warning about full disks, or None. A node cannot write its last words on one."""
+    full = [node for node in nodes if node["disk_full"]]
+    if not full:
+        return None
+    names = join_and([node["name"] for node in full])
+    free = format_size(min(node["disk_free_bytes"] for node in full))
+    return f"disk    full on {names} ({free} free); free some space, then: zraft cluster up"
+
+
 def store_text(store: Mapping[str, Any]) -> str | None:
     """Return a warning if the store is nearly full, or None."""
     if not store["nearly_full"]:
@@ -539,10 +559,11 @@ def level_text(level: Mapping[str, Any]) -> str | None:
 
 
 def _print_stderr(node: Mapping[str, Any], out: Output) -> None:
-    """Print the last line of a crashed node's stderr."""
+    """Print what a crashed node's stderr ends with: an exception, or an error and its advice."""
     last = node["last_exit"]
     if last is None or last["expected"]:
         return
     words = [line for line in last["stderr_tail"].splitlines() if line.strip()]
-    if words:
-        out.line(f"{node['name']:<7} {out.paint(printable(words[-1]), 'dim')}")
+    advice = len([*takewhile(lambda line: line.startswith(("why: ", "try: ")), reversed(words))])
+    for line in words[-advice - 1 :]:
+        out.line(f"{node['name']:<7} {out.paint(printable(line), 'dim')}")
