@@ -13,6 +13,9 @@ import os
 from collections.abc import Iterable
 from typing import NamedTuple
 
+from zraft.client.arguments import Text, as_bytes
+from zraft.errors import ControlError
+from zraft.inputs.text import printable
 from zraft.machine.kv_results import KeyValue
 
 
@@ -26,8 +29,23 @@ class Place(NamedTuple):
 
 def line_prefix(kind: str, name: str) -> bytes:
     """Return how the keys of a line start. No such text is the start of another one."""
-    escaped = name.replace("%", "%25").replace("/", "%2F")
-    return f"zraft/{kind}/{escaped}/".encode()
+    if not isinstance(name, str):
+        raise TypeError(f"the name of a {kind} is a str, not {type(name).__name__}")
+    escaped = encoded(name, f"the name of a {kind}").replace(b"%", b"%25").replace(b"/", b"%2F")
+    return b"zraft/%s/%s/" % (kind.encode(), escaped)
+
+
+def encoded(text: Text, what: str) -> bytes:
+    """Return text in UTF-8. Bytes of an argument or a file name that are no UTF-8 are restored."""
+    if not isinstance(text, str):
+        return as_bytes(text)
+    try:
+        return text.encode(errors="surrogateescape")
+    except UnicodeEncodeError:
+        raise ControlError(
+            f'{what} is not valid text: "{printable(text)}"',
+            why="it contains half of a UTF-16 surrogate pair",
+        ) from None
 
 
 def in_order(items: Iterable[KeyValue]) -> list[Place]:

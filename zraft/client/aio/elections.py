@@ -10,6 +10,7 @@ from functools import partial
 from typing import TypeVar
 
 from zraft.client.aio.locks import AsyncLock
+from zraft.client.keeping import OUTAGES
 from zraft.client.lines import Place
 from zraft.errors import LockLost
 
@@ -33,18 +34,26 @@ class AsyncElection(AsyncLock):
 
         If the leadership is lost before that, it has to end: with asyncio it is cancelled, without
         it has to look at `lost`. Then this client is a candidate again, and `work` runs again when
-        it is elected.
+        it is elected. A candidate outlasts any outage. Other errors of `work` end the run, also the
+        LockLost of another lock.
 
         Raises:
             LockBusy: others led for `timeout` seconds.
-            RequestError: no node could be reached while this client was a candidate.
+            Unavailable, OutcomeUnknown: `timeout` ended during an outage.
         """
         while True:
+            await self._enter(keep_waiting=True)
             try:
-                async with self:
-                    return await self._client.run_until(self.lost, partial(work, self))
-            except LockLost:
-                continue  # somebody else leads now
+                result = await self._client.run_until(self.lost, partial(work, self))
+                if not self._is_inherited():
+                    self.check()
+                return result
+            except (LockLost, *OUTAGES):
+                # Blocking work is not cancelled: an outage reaches it as an error of its own calls.
+                if self.left or self._is_inherited():
+                    raise
+            finally:
+                await self._exit()
 
     async def observe(self) -> AsyncIterator[Place | None]:
         """Yield who leads, now and after each change; None while nobody does.

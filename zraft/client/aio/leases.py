@@ -4,16 +4,20 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
+from functools import partial
 from types import TracebackType
 
 from zraft import clock
 from zraft.client.aio.requests import AsyncRequests
-from zraft.client.arguments import to_timeout_ms
-from zraft.client.keeping import Hold, Job
-from zraft.client.sockets import Process
-from zraft.errors import RequestError
+from zraft.client.arguments import to_ttl_ms
+from zraft.client.keeping import OUTAGES, POLL_S, Hold, Job
+from zraft.errors import ControlError, LockLost, NotHeld, RequestError
 
 END_TIMEOUT_S = 1.0
+WHY_LOST = (
+    "this process was paused, no node that has a leader could be reached, or another client"
+    " removed it"
+)
 
 
 class AsyncLease:
@@ -23,7 +27,8 @@ class AsyncLease:
             await client.kv.put("workers/w1", "10.0.0.1", lease=lease.id)
 
     Its keys go with it: at once when the block ends, and within `ttl`, a second and an election
-    when this process is killed, paused or cut off. The lease is lost then, and `lost` is set.
+    when this process is killed, paused or cut off. The lease is lost then, and `lost` is set. If
+    another client revokes it, `lost` is set within about a second.
     """
 
     def __init__(self, client: AsyncRequests, ttl: float) -> None:
@@ -33,36 +38,55 @@ class AsyncLease:
         """
         self.id = 0
         """With this, you put keys."""
-        self.lost = asyncio.Event()
-        """Set when the lease is over before its block is."""
         self._client = client
         self._ttl = ttl
-        self._process = Process.current
+        self._lost = client.make_event()
         self._hold: Hold | None = None
-        self._job: Job | None = None
+        self._renewal: Job | None = None
+        self._guard: Job | None = None
+
+    @property
+    def lost(self) -> asyncio.Event:
+        """Set when the lease is over before its block is."""
+        if self._hold is not None:
+            self._hold.left_ms()  # after a pause, the background may not have run yet
+        return self._lost
 
     @property
     def left(self) -> float:
         """For how many seconds you can count on the lease, if it is not renewed again."""
         return 0.0 if self._hold is None else self._hold.left_ms() / 1000
 
+    @property
+    def is_inherited(self) -> bool:
+        """Whether this process is a fork of the holder. It neither holds the lease nor ends it."""
+        return self._hold is not None and self._hold.is_inherited
+
+    def check(self) -> None:
+        """Raise LockLost unless you hold the lease."""
+        if self.left:
+            return
+        if not self._lost.is_set():
+            raise NotHeld("the lease is not held", try_="with client.lease(ttl=10) as lease:")
+        raise LockLost(
+            f"lease {self.id} is lost, and its keys with it",
+            why=WHY_LOST,
+            try_="take a new one, perhaps with a longer ttl",
+        )
+
     async def begin(self) -> None:
         """Do what the start of the block does."""
-        sent_ms = clock.now_ms()
-        self.id = (await self._client.idempotent().kv.grant(self._ttl)).lease
-        self._hold = Hold(self.id, to_timeout_ms(self._ttl), sent_ms, self.lost)
-        self._job = self._client.run_in_background(self._hold.renew)
+        try:
+            hold = await self._grant(None, reserve=False)
+            if self._ttl > 3 * POLL_S:  # otherwise it is renewed that often
+                self._guard = self._client.run_in_background(hold.poll)
+        except ControlError:  # nothing can run in the background
+            await self.end()
+            raise
 
     async def end(self) -> None:
-        """Do what the end of the block does. If no node can be reached, it ends by itself."""
-        if self._hold is None or self._job is None or self._process is not Process.current:
-            return  # it never began, or this is a fork, which does not hold it
-        self._hold.give_back()
-        self._job.cancel()
-        kv = self._client.idempotent().kv
-        with suppress(RequestError):
-            while (await kv.revoke(self.id, timeout=END_TIMEOUT_S)).more:
-                pass
+        """Do what the end of the block does. Without a cluster, it continues in the background."""
+        await self._release(waits=True)
 
     async def __aenter__(self) -> AsyncLease:
         await self.begin()
@@ -75,3 +99,95 @@ class AsyncLease:
         trace: TracebackType | None,
     ) -> None:
         await self.end()
+
+    async def _grant(self, timeout: float | None, *, reserve: bool) -> Hold:
+        ttl_ms, sent_ms = to_ttl_ms(self._ttl), clock.now_ms()
+        kv = self._client.idempotent().kv
+        self.id = (await kv.grant(self._ttl, reserve=reserve, timeout=timeout)).lease
+        if self._lost.is_set():  # by an earlier block, whose workers must still find it set
+            self._lost = self._client.make_event()
+        return self._start(Hold(self.id, ttl_ms, sent_ms, self._lost))
+
+    def _start(self, hold: Hold) -> Hold:
+        self._hold = hold  # first: if the renewal cannot start, the lease is still to be revoked
+        self._renewal = self._client.run_in_background(hold.renew)
+        return hold
+
+    def _stop(self, hold: Hold) -> None:
+        hold.give_back()
+        for job in (self._renewal, self._guard):
+            if job is not None:
+                job.cancel()
+        self._renewal = self._guard = None
+
+    async def _release(self, *, waits: bool) -> None:
+        hold = self._hold
+        if hold is None or hold.is_inherited:
+            return
+        self._stop(hold)
+        self._hold, is_revoked = None, False
+        try:
+            is_revoked = waits and await self._revoke()
+        finally:
+            if not is_revoked:  # also if this task was cancelled meanwhile
+                with suppress(ControlError):  # the client is closed, so the lease has to expire
+                    self._client.run_in_background(hold.revoke)
+
+    async def _revoke(self) -> bool:
+        """Return False if it is worth another try."""
+        kv = self._client.idempotent().kv
+        try:
+            while (await kv.revoke(self.id, timeout=END_TIMEOUT_S)).more:
+                pass
+        except RequestError as error:
+            return not isinstance(error, OUTAGES)
+        return True
+
+
+class AsyncKeyLease(AsyncLease):
+    """The lease of one key of a recipe: a place in a wait queue, or the claim on a job."""
+
+    _guarded: tuple[bytes, int, int, asyncio.Event]
+
+    async def grant(self, *, timeout: float) -> None:
+        """Begin the lease, also in a full store, and renew it from now on."""
+        await self._grant(timeout, reserve=True)
+
+    async def is_over(self, *, timeout: float) -> bool:
+        """Return whether the lease has ended, here or in the store."""
+        return not self.left or not (await self._client.kv.lease(self.id, timeout=timeout)).facts
+
+    def guard(self, key: bytes, token: int, revision: int, lost: asyncio.Event) -> None:
+        """Count the lease as lost once its key is gone; set `lost` when it is lost in any way.
+
+        Args:
+            token: the revision that created the key.
+            revision: one at which the key was still there.
+        """
+        assert self._hold is not None, "the key was put with this lease"
+        self._guarded = key, token, revision, lost
+        self._hold.also_set(lost)
+        watch = partial(self._hold.watch, key, token, revision)
+        self._guard = self._client.run_in_background(watch)
+
+    def unguard(self) -> None:
+        """Stop watching the key, because the holder is about to delete it."""
+        if self._guard is not None:
+            self._guard.cancel()
+
+    def hand_over(self) -> int:
+        """Leave the renewals to another process; return when the lease ends, by `clock.now_ms`."""
+        assert self._hold is not None, "only a holder hands over"
+        ends_ms = clock.now_ms() + self._hold.left_ms()
+        self._stop(self._hold)
+        return ends_ms
+
+    def take_back(self, ends_ms: int) -> None:
+        """Renew the lease again. `ends_ms`: how far the other process has got."""
+        ttl_ms = to_ttl_ms(self._ttl)
+        self._start(Hold(self.id, ttl_ms, ends_ms - ttl_ms, self._lost))
+        self.guard(*self._guarded)
+
+    async def abandon(self, *, is_cut_off: bool) -> None:
+        """End the lease. During an outage, do not spend the caller's time on that."""
+        await self._release(waits=not is_cut_off)

@@ -7,9 +7,12 @@ order in which they came, and only one of them wakes up each time.
 
 from __future__ import annotations
 
+from zraft.client.aio.leases import WHY_LOST
 from zraft.client.aio.places import AsyncInLine
+from zraft.client.aio.prefixes import AsyncWait
 from zraft.client.lines import Place
 from zraft.errors import LockBusy, LockLost
+from zraft.inputs.text import printable
 
 
 class AsyncLock(AsyncInLine):
@@ -21,10 +24,11 @@ class AsyncLock(AsyncInLine):
 
     What it promises, as long as clocks are equally fast, whatever time they show:
 
-    - Nobody else gets the lock while `lock.check()` passes.
+    - Nobody else gets the lock while `lock.check()` passes. It fails while you only wait.
     - If the holder is killed, the next one gets it after `ttl` seconds, and at most a second and an
       election later. The same holds if the holder is paused or cut off.
     - Then `lock.lost` is set, `check` raises LockLost, and so does the end of the block.
+    - The same happens, within a round trip, if another client deletes its key or revokes its lease.
 
     What it cannot promise: a process can be paused between a `check` and what it does next, and a
     message can be late. When the holder wakes up, somebody else may have the lock. Only the `token`
@@ -37,32 +41,27 @@ class AsyncLock(AsyncInLine):
 
     kind = "lock"
 
-    def check(self) -> None:
-        """Raise LockLost unless you still hold the lock."""
-        if not self.left:
-            raise LockLost(
-                f'the {self.kind} "{self.name}" is lost; somebody else may have it now',
-                why=f"it was not renewed for {self.ttl:g} s: this process was paused, or no node"
-                " that has a leader could be reached",
-                try_="stop what it protects, then get it again, perhaps with a longer ttl",
-            )
-
     async def holder(self) -> Place | None:
         """Return who holds the lock now; None: nobody."""
         _, line = await self._line()
         return line[0] if line else None
 
-    async def _blocked_by(self, line: list[Place], position: int) -> bytes | None:
+    async def _blocked_by(self, line: list[Place], position: int, wait: AsyncWait) -> bytes | None:
         return line[position - 1].key if position else None
 
-    async def _finish(self) -> None:
-        self.check()
+    def _lost_error(self) -> LockLost:
+        return LockLost(
+            f"{self._title} is lost; somebody else may have it now",
+            why=f"it was not renewed for {self.ttl:g} s, or its key is gone: {WHY_LOST}",
+            try_="stop what it protects, then get it again, perhaps with a longer ttl",
+        )
 
     def _gave_up(self, line: list[Place]) -> LockBusy:
+        owner = line[0].owner if line else ""
         error = LockBusy(
-            f'the {self.kind} "{self.name}" is taken by {line[0].owner}',
+            f"{self._title} is taken by {printable(owner)}",
             why=f"waited for it for {self._timeout:g} s" if self._timeout else "",
             try_="wait longer, or ask its owner",
         )
-        error.owner = line[0].owner
+        error.owner = owner
         return error

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 
 from zraft.client.aio.places import AsyncInLine
+from zraft.client.aio.prefixes import AsyncWait
 from zraft.client.lines import Place
 
 
@@ -33,13 +34,10 @@ class AsyncParty(AsyncInLine):
 
     async def observe(self) -> AsyncIterator[list[str]]:
         """Yield the members, now and after each change. Changes in quick succession come as one."""
-        told = None
         async for line in self._lines():
-            if line != told:
-                yield [place.owner for place in line]
-            told = line
+            yield [place.owner for place in line]
 
-    async def _blocked_by(self, line: list[Place], position: int) -> bytes | None:
+    async def _blocked_by(self, line: list[Place], position: int, wait: AsyncWait) -> bytes | None:
         return None
 
     async def _finish(self) -> None:

@@ -6,6 +6,9 @@
 An id is the priority, a revision and a random number, so the order of the keys is that of the
 queue. A job without a claim is visible. One transaction claims it, and another one deletes job and
 claim, provided that the claim is still the same.
+
+A job that keeps failing would stay first, and keep a worker from all others. So after a few
+attempts it yields to every job that was put or tried before its last attempt.
 """
 
 from __future__ import annotations
@@ -14,40 +17,61 @@ import asyncio
 import secrets
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from functools import cached_property, partial
 from typing import Any
 
 import msgspec
 
-from zraft import clock
-from zraft.client.aio.leases import AsyncLease
-from zraft.client.aio.prefixes import deadline_ms, read_all, wait_for_change
+from zraft.client.aio.leases import WHY_LOST, AsyncKeyLease
+from zraft.client.aio.prefixes import AsyncWait, Blocked, read_all
 from zraft.client.aio.requests import AsyncRequests
-from zraft.client.lines import line_prefix, this_process
+from zraft.client.keeping import OUTAGES
+from zraft.client.lines import encoded, line_prefix, this_process
 from zraft.client.transactions import Branch
-from zraft.errors import ControlError, InvalidCommand, LockLost, TimedOut
+from zraft.errors import ControlError, DecodeError, InvalidCommand, LockLost, TimedOut
+from zraft.inputs.text import printable
 from zraft.machine.kv_codec import Set
 from zraft.machine.kv_results import KeyValue
 
 MAX_PRIORITY = (1 << 31) - 1
 CANDIDATES = 8  # how many jobs a worker tries to claim before it reads the queue again
+ATTEMPTS_IN_PLACE = 3  # then a job goes behind the others
+
+_UNDECODABLE = (msgspec.DecodeError, ValueError, TypeError, OverflowError, RecursionError)
 
 
 class AsyncDelivery:
     """A job in the hands of one worker."""
 
-    def __init__(self, job_id: str, job: KeyValue, lease: AsyncLease) -> None:
+    def __init__(self, job_id: str, job: KeyValue, lease: AsyncKeyLease) -> None:
         self.id = job_id
         """What `put` returned: the same for each delivery of this job."""
-        self.value: Any = msgspec.msgpack.decode(job.value)
+        self.data = job.value
+        """The value as it is stored, in MessagePack."""
         self.attempt = job.version - 1
         """How often the job was claimed, this time included."""
         self.token = job.mod_revision
         """Larger than that of every delivery before."""
         self.on_ack = Branch()
         """Writes that take effect together with the acknowledgement, and so exactly once."""
-        self.lost: asyncio.Event = lease.lost
-        """Set when the job may have gone to another worker."""
         self._lease = lease
+
+    @cached_property
+    def value(self) -> Any:
+        """What was put. DecodeError if it was stored in another way, and cannot be read."""
+        try:
+            return msgspec.msgpack.decode(self.data)
+        except _UNDECODABLE as error:
+            raise DecodeError(
+                f"the value of job {printable(self.id)} cannot be decoded",
+                why=str(error),
+                try_="catch this inside the block to drop the job; job.data has its bytes",
+            ) from error
+
+    @property
+    def lost(self) -> asyncio.Event:
+        """Set when the job may have gone to another worker."""
+        return self._lease.lost
 
     @property
     def left(self) -> float:
@@ -87,11 +111,12 @@ class AsyncQueue:
     async def put(self, value: object, *, priority: int = 0, timeout: float | None = None) -> str:
         """Add a job, once; return its id. Higher priorities go first, then older jobs.
 
-        `value` is anything that MessagePack can hold: bytes, text, numbers, lists, dicts.
+        `value` is anything that MessagePack can hold: bytes, text, numbers, lists, dicts. For
+        another one, or one that a worker could not decode, this raises TypeError.
         """
         if abs(priority) > MAX_PRIORITY:
             raise ControlError(f"priority {priority} is beyond ±{MAX_PRIORITY}")
-        data = msgspec.msgpack.encode(value)
+        data = _encoded(value)
         revision = (await self._client.kv.entry(self._prefix, timeout=timeout)).revision
         job_id = f"{MAX_PRIORITY - priority:08x}-{revision:016x}-{secrets.token_hex(8)}"
         await self._client.once().kv.put(self._jobs + job_id.encode(), data, timeout=timeout)
@@ -107,76 +132,142 @@ class AsyncQueue:
         *,
         visibility: float = 30.0,
         timeout: float | None = None,
+        keep_waiting: bool = False,
     ) -> AsyncIterator[AsyncDelivery]:
         """Wait for a job. The end of the block acknowledges it; an exception gives it back.
+
+        After three attempts, a job goes behind those that are waiting, whatever their priority.
 
         Args:
             visibility: how long the job stays hidden after this worker fell silent, in seconds.
                 The work may take longer: the claim is renewed in the background.
             timeout: how long to wait for a job, in seconds; None: for as long as it takes.
+            keep_waiting: wait through outages instead of raising Unavailable, until `timeout`.
 
         Raises:
             TimedOut: no job came.
             LockLost: the claim had ended, so the job was not acknowledged.
         """
-        until_ms = deadline_ms(timeout)
-        while True:
-            candidates = await self._wait_for_jobs(until_ms)
-            async with AsyncLease(self._client, visibility) as lease:
-                delivery = await self._claim(candidates, lease)
-                if delivery is not None:
-                    yield delivery
-                    await self._acknowledge(delivery)
-                    return
+        wait = AsyncWait(self._client, timeout, keep_waiting=keep_waiting)
+        delivery = await wait.repeat(partial(self._take, visibility, wait))
+        lease = delivery._lease
+        try:
+            yield delivery
+            if not lease.is_inherited:
+                await self._acknowledge(delivery, lease)
+        finally:
+            await lease.end()
 
-    async def _wait_for_jobs(self, until_ms: int) -> list[bytes]:
-        """Return the ids of the first jobs that nobody has claimed."""
+    async def _take(self, visibility: float, wait: AsyncWait) -> AsyncDelivery | Blocked:
+        """Claim a job. As long as other workers are faster, there is progress: try the next."""
+        lease, delivery, is_cut_off = AsyncKeyLease(self._client, visibility), None, False
+        title = f'the queue "{printable(self.name)}"'
+        try:
+            while delivery is None:
+                revision, candidates = await self._candidates(wait)
+                if not candidates:
+                    error = TimedOut(f"{title} has no job for you", try_="wait longer")
+                    return Blocked(error, self._prefix, revision)
+                if not lease.id:
+                    await lease.grant(timeout=wait.request_timeout())
+                if not lease.left:
+                    why = (
+                        f"a visibility of {visibility:g} s expires before the cluster has answered"
+                    )
+                    return Blocked(TimedOut(f"no job of {title} could be claimed", why=why))
+                delivery = await self._claim(candidates, lease, wait)
+            return delivery
+        except OUTAGES:
+            is_cut_off = True
+            raise
+        finally:
+            if delivery is None:
+                await lease.abandon(is_cut_off=is_cut_off)
+
+    async def _candidates(self, wait: AsyncWait) -> tuple[int, list[bytes]]:
+        """Return a revision, and the ids of the next jobs that were unclaimed then."""
         kv = self._client.kv
+        revision, claims = await read_all(kv, self._claims, timeout=wait.request_timeout())
+        claimed = {self._jobs + claim.key.removeprefix(self._claims) for claim in claims}
+        limit = len(claimed) + CANDIDATES
         while True:
-            revision, claims = await read_all(kv, self._claims)
-            claimed = {claim.key.removeprefix(self._claims) for claim in claims}
-            jobs = await kv.scan(self._jobs, limit=len(claimed) + CANDIDATES, keys_only=True)
-            visible = {job.key.removeprefix(self._jobs) for job in jobs} - claimed
-            if visible:
-                return sorted(visible)
-            if clock.now_ms() >= until_ms:
-                raise TimedOut(f'the queue "{self.name}" has no job for you', try_="wait longer")
-            await wait_for_change(kv, self._prefix, after=revision, until_ms=until_ms)
+            timeout = wait.request_timeout()
+            jobs = await kv.scan(self._jobs, limit=limit, keys_only=True, timeout=timeout)
+            visible = [job for job in jobs if job.key not in claimed]
+            if len(jobs) < limit or not all(map(_keeps_failing, visible)):
+                chosen = _in_turn(visible)[:CANDIDATES]
+                return revision, [job.key.removeprefix(self._jobs) for job in chosen]
+            limit *= CANDIDATES
 
-    async def _claim(self, candidates: list[bytes], lease: AsyncLease) -> AsyncDelivery | None:
+    async def _claim(
+        self,
+        candidates: list[bytes],
+        lease: AsyncKeyLease,
+        wait: AsyncWait,
+    ) -> AsyncDelivery | None:
         """Claim the first of these jobs that is still free."""
         for job_id in candidates:
             job, claim = self._jobs + job_id, self._claims + job_id
             try:
-                async with self._client.once().kv.txn() as t:
+                async with self._client.once().kv.txn(timeout=wait.request_timeout()) as t:
                     t.check(t.version(job) > 0, t.version(claim) == 0)
                     t.then.put(claim, this_process(), lease=lease.id)
                     t.then.operations.append(Set(job, None))  # its version counts the attempts
                     t.then.get(job)
             except InvalidCommand:
-                if lease.left:
+                if not await lease.is_over(timeout=wait.request_timeout()):
                     raise
-                return None  # this process was paused, and its lease has ended
+                lease.lost.set()
+                return None
             if t.result.succeeded:
                 item = t.result.responses[-1]
                 assert isinstance(item, KeyValue)
-                return AsyncDelivery(job_id.decode(), item, lease)
+                lease.guard(claim, item.mod_revision, item.mod_revision, lease.lost)
+                return AsyncDelivery(job_id.decode(errors="surrogateescape"), item, lease)
         return None
 
-    async def _acknowledge(self, delivery: AsyncDelivery) -> None:
-        job, claim = self._jobs + delivery.id.encode(), self._claims + delivery.id.encode()
+    async def _acknowledge(self, delivery: AsyncDelivery, lease: AsyncKeyLease) -> None:
+        job_id = encoded(delivery.id, "the id of a job")
+        job, claim = self._jobs + job_id, self._claims + job_id
+        lease.unguard()
         async with self._client.once().kv.txn() as t:
             t.check(t.created(claim) == delivery.token)
             t.then.delete(job)
             t.then.delete(claim)
             t.then.operations += delivery.on_ack.operations
         if not t.result.succeeded:
+            lease.lost.set()
             raise _lost(delivery.id)
+
+
+def _encoded(value: object) -> bytes:
+    """Return a job's value as it is stored; TypeError if a worker could not decode it."""
+    data = msgspec.msgpack.encode(value)
+    try:
+        msgspec.msgpack.decode(data)
+    except _UNDECODABLE as error:
+        raise TypeError(
+            f"a worker could not decode this job ({error}); keys of dicts must be plain values"
+        ) from error
+    return data
+
+
+def _keeps_failing(job: KeyValue) -> bool:
+    return job.version > ATTEMPTS_IN_PLACE  # the put is the first version
+
+
+def _in_turn(visible: list[KeyValue]) -> list[KeyValue]:
+    """Return jobs, which are in the order of their keys, in the order in which to try them."""
+    others = [job for job in visible if not _keeps_failing(job)]
+    failing = sorted(filter(_keeps_failing, visible), key=lambda job: job.mod_revision)
+    if not others:
+        return failing
+    return [job for job in failing if job.mod_revision < others[0].create_revision] + others
 
 
 def _lost(job_id: str) -> LockLost:
     return LockLost(
-        f"job {job_id} is no longer yours; another worker may have it now",
-        why="its claim was not renewed in time: this process was paused or cut off",
+        f"job {printable(job_id)} is no longer yours; another worker may have it now",
+        why=f"its claim has ended: {WHY_LOST}",
         try_="go on with the next job; a longer visibility survives longer pauses",
     )

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from zraft.client.aio.locks import AsyncLock
+from zraft.client.aio.prefixes import AsyncWait
 from zraft.client.aio.requests import AsyncRequests
 from zraft.client.lines import Place
 from zraft.errors import ControlError
@@ -30,13 +31,16 @@ class AsyncSemaphore(AsyncLock):
         ttl: float,
         timeout: float | None,
         owner: str | None,
+        keep_waiting: bool = False,
     ) -> None:
         if limit < 1:
             raise ControlError(f"a semaphore needs a limit of at least 1, not {limit}")
-        super().__init__(client, name, ttl=ttl, timeout=timeout, owner=owner)
+        super().__init__(
+            client, name, ttl=ttl, timeout=timeout, owner=owner, keep_waiting=keep_waiting
+        )
         self.limit = limit
 
-    async def _blocked_by(self, line: list[Place], position: int) -> bytes | None:
+    async def _blocked_by(self, line: list[Place], position: int, wait: AsyncWait) -> bytes | None:
         return None if position < self.limit else self._prefix  # any holder may leave first
 
 
@@ -49,7 +53,7 @@ class _ReadLock(AsyncLock):
     kind = "rwlock"
     key_suffix = b"-read"
 
-    async def _blocked_by(self, line: list[Place], position: int) -> bytes | None:
+    async def _blocked_by(self, line: list[Place], position: int, wait: AsyncWait) -> bytes | None:
         ahead = (place.key for place in reversed(line[:position]))
         return next((key for key in ahead if key.endswith(_WriteLock.key_suffix)), None)
 
@@ -71,10 +75,20 @@ class AsyncReadWriteLock:
     ttl: float
     owner: str | None
 
-    def read(self, *, timeout: float | None = None) -> AsyncLock:
+    def read(self, *, timeout: float | None = None, keep_waiting: bool = False) -> AsyncLock:
         """Return a lock that keeps writers out."""
-        return _ReadLock(self.client, self.name, ttl=self.ttl, timeout=timeout, owner=self.owner)
+        return self._side(_ReadLock, timeout, keep_waiting)
 
-    def write(self, *, timeout: float | None = None) -> AsyncLock:
+    def write(self, *, timeout: float | None = None, keep_waiting: bool = False) -> AsyncLock:
         """Return a lock that keeps everybody else out."""
-        return _WriteLock(self.client, self.name, ttl=self.ttl, timeout=timeout, owner=self.owner)
+        return self._side(_WriteLock, timeout, keep_waiting)
+
+    def _side(self, kind: type[AsyncLock], timeout: float | None, keep_waiting: bool) -> AsyncLock:
+        return kind(
+            self.client,
+            self.name,
+            ttl=self.ttl,
+            timeout=timeout,
+            owner=self.owner,
+            keep_waiting=keep_waiting,
+        )

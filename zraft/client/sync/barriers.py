@@ -3,12 +3,13 @@
 
 from __future__ import annotations
 
-from zraft import clock
+from zraft.client.sync.leases import WHY_LOST
 from zraft.client.sync.places import InLine
-from zraft.client.sync.prefixes import deadline_ms, wait_for_change
+from zraft.client.sync.prefixes import Wait, Blocked
 from zraft.client.sync.requests import Requests
 from zraft.client.lines import Place, line_prefix, this_process
 from zraft.errors import ControlError, LockLost, TimedOut
+from zraft.inputs.text import printable
 
 
 class Barrier:
@@ -31,20 +32,28 @@ class Barrier:
         """Open the barrier. Everybody who waits goes on, even if it is closed again at once."""
         self._client.once().kv.delete(self._key, timeout=timeout)
 
-    def wait(self, *, timeout: float | None = None) -> None:
-        """Return when the barrier is open; TimedOut after `timeout` seconds, unless it is None."""
-        kv, until_ms = self._client.kv, deadline_ms(timeout)
-        found = kv.entry(self._key)
-        closed_at = found.item.create_revision if found.item else 0
-        while found.item and found.item.create_revision == closed_at:
-            if clock.now_ms() >= until_ms:
-                raise TimedOut(
-                    f'the barrier "{self.name}" is still closed',
-                    why=f"{found.item.value.decode(errors='replace')} closed it",
-                    try_=f'wait longer, or client.barrier("{self.name}").release()',
-                )
-            wait_for_change(kv, self._key, after=found.revision, until_ms=until_ms)
-            found = kv.entry(self._key)
+    def wait(self, *, timeout: float | None = None, keep_waiting: bool = False) -> None:
+        """Return when the barrier is open; TimedOut after `timeout` seconds, unless it is None.
+
+        `keep_waiting`: wait through outages instead of raising Unavailable.
+        """
+        wait = Wait(self._client, timeout, keep_waiting=keep_waiting)
+        closed_at = 0
+
+        def attempt() -> Blocked | None:
+            nonlocal closed_at
+            found = self._client.kv.entry(self._key, timeout=wait.request_timeout())
+            if found.item is None or closed_at not in {0, found.item.create_revision}:
+                return None
+            closed_at = found.item.create_revision
+            error = TimedOut(
+                f'the barrier "{printable(self.name)}" is still closed',
+                why=f"{printable(found.item.value.decode(errors='replace'))} closed it",
+                try_=f"wait longer, or client.barrier({self.name!r}).release()",
+            )
+            return Blocked(error, self._key, found.revision)
+
+        wait.repeat(attempt)
 
 
 class DoubleBarrier(InLine):
@@ -71,36 +80,41 @@ class DoubleBarrier(InLine):
         ttl: float,
         timeout: float | None,
         owner: str | None,
+        keep_waiting: bool = False,
     ) -> None:
         if size < 1:
             raise ControlError(f"a barrier needs at least 1 client, not {size}")
-        super().__init__(client, name, ttl=ttl, timeout=timeout, owner=owner)
+        super().__init__(
+            client, name, ttl=ttl, timeout=timeout, owner=owner, keep_waiting=keep_waiting
+        )
         self.size = size
         # The newest token that may enter. Counting the line would not do: a fast client may have
         # left it again before a slow one looks.
         self._gate = self._prefix + b"admitted"
         self._admitted = 0
 
-    def _blocked_by(self, line: list[Place], position: int) -> bytes | None:
+    def _blocked_by(self, line: list[Place], position: int, wait: Wait) -> bytes | None:
         kv = self._client.idempotent().kv
         while True:
-            gate = kv.get(self._gate)
+            gate = kv.get(self._gate, timeout=wait.request_timeout())
             self._admitted = int(gate or 0)
             if line[position].token <= self._admitted:
                 return None
             waiting = [place.token for place in line if place.token > self._admitted]
             if len(waiting) < self.size:
                 return self._prefix
-            kv.cas(self._gate, expect=gate, set=str(waiting[self.size - 1]))
+            newest = str(waiting[self.size - 1])
+            kv.cas(self._gate, expect=gate, set=newest, timeout=wait.request_timeout())
+
+    def _lost_error(self) -> LockLost:
+        return LockLost(
+            f'the others may have left the barrier "{printable(self.name)}" without you',
+            why=f"your place is lost: {WHY_LOST}",
+            try_="a longer ttl survives longer pauses",
+        )
 
     def _finish(self) -> None:
-        if not self.left:
-            raise LockLost(
-                f'the others may have left the barrier "{self.name}" without you',
-                why=f"your place was not renewed for {self.ttl:g} s",
-                try_="a longer ttl survives longer pauses",
-            )
+        self.check()
+        wait = self._wait(self._timeout, keep_waiting=self._keep_waiting)
         self._leave()
-        for line in self._lines(self._timeout):
-            if all(place.token > self._admitted for place in line):
-                return
+        self._line_when(lambda line: all(one.token > self._admitted for one in line), wait)

@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from zraft.client.sync.places import InLine
+from zraft.client.sync.prefixes import Wait
 from zraft.client.lines import Place
 
 
@@ -34,13 +35,10 @@ class Party(InLine):
 
     def observe(self) -> Iterator[list[str]]:
         """Yield the members, now and after each change. Changes in quick succession come as one."""
-        told = None
         for line in self._lines():
-            if line != told:
-                yield [place.owner for place in line]
-            told = line
+            yield [place.owner for place in line]
 
-    def _blocked_by(self, line: list[Place], position: int) -> bytes | None:
+    def _blocked_by(self, line: list[Place], position: int, wait: Wait) -> bytes | None:
         return None
 
     def _finish(self) -> None:

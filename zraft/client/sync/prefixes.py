@@ -1,36 +1,145 @@
 # Generated from zraft/client/aio/prefixes.py by scripts/unasync.py: edit that file.
-"""The two steps of every recipe that waits: read the keys with a prefix, and wait for a change."""
+"""How recipes wait: read the keys with a prefix, wait for a change, and read them again.
+
+Each recipe supplies one attempt, which returns a result or says what blocks it. `Wait` repeats
+the attempt, and is the only place that decides about deadlines and outages.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
+from typing import NamedTuple, TypeVar
 
 from zraft import clock
 from zraft.client.sync.kv import KvClient
+from zraft.client.sync.requests import Requests
 from zraft.client.arguments import MAX_TIMEOUT_S, to_timeout_ms
-from zraft.errors import Compacted
+from zraft.client.keeping import OUTAGES, RETRY_S, Event
+from zraft.client.nodes import WATCH_MS
+from zraft.errors import Compacted, ZraftError
 from zraft.machine.kv_results import KeyValue
 
+MIN_WAIT_MS = 1_500  # for the requests of a wait, however short: enough to pass over a silent node
+MIN_REQUEST_MS = 500  # for a request near the deadline, or after it
 
-def deadline_ms(timeout: float | None) -> int:
-    """Return when a wait of `timeout` seconds ends; None waits for as long as it takes."""
-    return clock.now_ms() + to_timeout_ms(MAX_TIMEOUT_S if timeout is None else timeout)
+Result = TypeVar("Result")
 
 
-def read_all(kv: KvClient, prefix: bytes) -> tuple[int, list[KeyValue]]:
+def read_all(
+    kv: KvClient, prefix: bytes, *, timeout: float | None = None
+) -> tuple[int, list[KeyValue]]:
     """Return a current revision, and the keys with a prefix as they were at that revision."""
     while True:
-        page = next(kv.pages(prefix))
+        page = next(kv.pages(prefix, timeout=timeout))
         if not page.more:
             return page.revision, page.items
         with suppress(Compacted):  # between two pages: begin again with a newer revision
-            return page.revision, kv.scan(prefix, revision=page.revision)
+            return page.revision, kv.scan(prefix, revision=page.revision, timeout=timeout)
 
 
-def wait_for_change(kv: KvClient, prefix: bytes, *, after: int, until_ms: int) -> None:
-    """Wait until a key with the prefix may have changed after a revision, or the time is up."""
-    left_s = max(0, until_ms - clock.now_ms()) / 1000
-    with suppress(Compacted):  # the caller reads the keys again anyway
-        for changes in kv.changes(prefix, from_revision=after + 1, within=left_s):
-            if changes.events:
-                return
+class Blocked(NamedTuple):
+    """An attempt that may succeed once a key with `prefix` has changed after `revision`.
+
+    Without a prefix, the attempt's own lease expired. `error` is for when the time is up.
+    """
+
+    error: ZraftError
+    prefix: bytes | None = None
+    revision: int = 0
+    lost: Event | None = None
+    """Once this is set, attempt again without a change: the waiter has fallen out of the line."""
+
+
+class Wait:
+    """One wait for other clients: its deadline, and what it does during an outage."""
+
+    def __init__(
+        self,
+        client: Requests,
+        timeout: float | None,
+        *,
+        keep_waiting: bool,
+        on_wait: Callable[[ZraftError], object] | None = None,
+    ) -> None:
+        """Start the clock. `on_wait` is called whenever the reason for waiting changes."""
+        self.is_cut_off = False
+        """Whether the last request failed because of an outage."""
+        self._client = client
+        self._keep_waiting = keep_waiting
+        self._on_wait = on_wait
+        self._reported: object = None
+        self._heard_ms = now_ms = clock.now_ms()
+        self._until_ms = now_ms + to_timeout_ms(MAX_TIMEOUT_S if timeout is None else timeout)
+        # Zero means "do not wait for others": its one attempt is a call like any other.
+        self._limit_ms = None if timeout == 0 else max(self._until_ms, now_ms + MIN_WAIT_MS)
+
+    def request_timeout(self, after_ms: int = 0) -> float:
+        """Return the timeout for the next request, which first waits `after_ms` for a change."""
+        if self._limit_ms is None:
+            return self._client.timeout
+        left_ms = self._limit_ms - clock.now_ms() - after_ms
+        return min(self._client.timeout, max(left_ms, MIN_REQUEST_MS) / 1000)
+
+    def repeat(self, attempt: Callable[[], Result | Blocked]) -> Result:
+        """Repeat an attempt until it has a result.
+
+        Raises:
+            ZraftError: the time is up; the error of the last attempt.
+            Unavailable, OutcomeUnknown, Busy: an outage, unless the wait was to outlast it.
+        """
+        blocked: Blocked | None = None
+        while True:
+            try:
+                found = attempt()
+                self.is_cut_off, self._heard_ms = False, clock.now_ms()
+                if not isinstance(found, Blocked):
+                    return found
+                has_expired_before = blocked is not None and blocked.prefix is None
+                blocked = found
+                if found.prefix is None and not has_expired_before:
+                    continue  # a pause or an election can cost one lease; that is no answer yet
+                if self._left_ms() == 0:
+                    raise found.error
+                self._report(found.error.what, found.error)
+                if found.prefix is None:
+                    self._back_off()
+                else:
+                    self._wait_for_change(found.prefix, found.revision, found.lost)
+            except OUTAGES as outage:
+                self.is_cut_off = True
+                if self._left_ms() == 0 and blocked is not None and self._is_recent():
+                    raise blocked.error from outage  # the deadline merely fell into a fail-over
+                if self._left_ms() == 0 or not self._keep_waiting:
+                    raise
+                self._report(OUTAGES, outage)
+                self._back_off()
+
+    def _left_ms(self) -> int:
+        return max(0, self._until_ms - clock.now_ms())
+
+    def _is_recent(self) -> bool:
+        """Return whether the cluster has been silent for less than any other call would bear."""
+        return clock.now_ms() - self._heard_ms < 1000 * self._client.timeout
+
+    def _report(self, reason: object, error: ZraftError) -> None:
+        if self._on_wait is not None and reason != self._reported:
+            self._reported = reason
+            self._on_wait(error)
+
+    def _back_off(self) -> None:
+        self._client.sleep(min(RETRY_S, self._left_ms() / 1000))
+
+    def _wait_for_change(self, prefix: bytes, after: int, lost: Event | None) -> None:
+        """Wait until a key with the prefix may have changed after a revision, or the time is up."""
+        with suppress(Compacted):  # the next attempt reads the keys anyway
+            while within_ms := min(self._left_ms(), WATCH_MS):
+                for changes in self._client.kv.changes(
+                    prefix,
+                    from_revision=after + 1,
+                    within=within_ms / 1000,
+                    timeout=self.request_timeout(within_ms),
+                ):
+                    self._heard_ms, after = clock.now_ms(), max(after, changes.through)
+                    if changes.events or (lost is not None and lost.is_set()):
+                        return

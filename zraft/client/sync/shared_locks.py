@@ -6,6 +6,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from zraft.client.sync.locks import Lock
+from zraft.client.sync.prefixes import Wait
 from zraft.client.sync.requests import Requests
 from zraft.client.lines import Place
 from zraft.errors import ControlError
@@ -31,13 +32,16 @@ class Semaphore(Lock):
         ttl: float,
         timeout: float | None,
         owner: str | None,
+        keep_waiting: bool = False,
     ) -> None:
         if limit < 1:
             raise ControlError(f"a semaphore needs a limit of at least 1, not {limit}")
-        super().__init__(client, name, ttl=ttl, timeout=timeout, owner=owner)
+        super().__init__(
+            client, name, ttl=ttl, timeout=timeout, owner=owner, keep_waiting=keep_waiting
+        )
         self.limit = limit
 
-    def _blocked_by(self, line: list[Place], position: int) -> bytes | None:
+    def _blocked_by(self, line: list[Place], position: int, wait: Wait) -> bytes | None:
         return None if position < self.limit else self._prefix  # any holder may leave first
 
 
@@ -50,7 +54,7 @@ class _ReadLock(Lock):
     kind = "rwlock"
     key_suffix = b"-read"
 
-    def _blocked_by(self, line: list[Place], position: int) -> bytes | None:
+    def _blocked_by(self, line: list[Place], position: int, wait: Wait) -> bytes | None:
         ahead = (place.key for place in reversed(line[:position]))
         return next((key for key in ahead if key.endswith(_WriteLock.key_suffix)), None)
 
@@ -72,10 +76,20 @@ class ReadWriteLock:
     ttl: float
     owner: str | None
 
-    def read(self, *, timeout: float | None = None) -> Lock:
+    def read(self, *, timeout: float | None = None, keep_waiting: bool = False) -> Lock:
         """Return a lock that keeps writers out."""
-        return _ReadLock(self.client, self.name, ttl=self.ttl, timeout=timeout, owner=self.owner)
+        return self._side(_ReadLock, timeout, keep_waiting)
 
-    def write(self, *, timeout: float | None = None) -> Lock:
+    def write(self, *, timeout: float | None = None, keep_waiting: bool = False) -> Lock:
         """Return a lock that keeps everybody else out."""
-        return _WriteLock(self.client, self.name, ttl=self.ttl, timeout=timeout, owner=self.owner)
+        return self._side(_WriteLock, timeout, keep_waiting)
+
+    def _side(self, kind: type[Lock], timeout: float | None, keep_waiting: bool) -> Lock:
+        return kind(
+            self.client,
+            self.name,
+            ttl=self.ttl,
+            timeout=timeout,
+            owner=self.owner,
+            keep_waiting=keep_waiting,
+        )
