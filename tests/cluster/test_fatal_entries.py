@@ -37,7 +37,7 @@ class Jobs(zraft.Replicated):
 
 @pytest.fixture
 def jobs(tmp_path):
-    """Give a function that types a command, one that calls the class, and the cluster's directory."""
+    """Give a function that types a command, one that calls the class, and the directory."""
     (tmp_path / "jobs.py").write_text(MODULE)
     with home() as place:
         how = {"env": place.environ | {"ZRAFT_CLUSTER": NAME}, "cwd": tmp_path, "text": True}

@@ -56,6 +56,8 @@ def test_pipes_and_standard_input_are_read_once(monkeypatch):
     os.close(reader)
     monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(b"a\r\nb")))
     assert lines_of("-") == ["a", "b"]
+    monkeypatch.setattr(sys, "stdin", io.StringIO(TEXT))
+    assert text_of("-") == TEXT
 
 
 @pytest.mark.parametrize(

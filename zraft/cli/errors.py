@@ -6,6 +6,7 @@ command line uses. A bug in zraft writes a report to a file instead of printing 
 
 from __future__ import annotations
 
+import contextlib
 import os
 import sys
 import tempfile
@@ -82,10 +83,16 @@ def error_document(error: ZraftError) -> dict[str, Any]:
 
 def render_error(error: ZraftError, out: Output) -> int:
     """Write a failure to stderr and return the exit code of the program."""
+    with contextlib.suppress(OSError):  # the exit code has to arrive, even if the text cannot
+        _write_error(error, out)
+    return error.exit_code
+
+
+def _write_error(error: ZraftError, out: Output) -> None:
     out.clear_progress()
     if out.mode == "json":
         out.stderr.write(to_json(error_document(error)) + "\n")
-        return error.exit_code
+        return
     head = out.paint_err(f"error[{error.code}]:", "bold red")
     lines = [f"{head} {_spoken(error.what)}"]
     if error.why:
@@ -94,7 +101,6 @@ def render_error(error: ZraftError, out: Output) -> int:
         label = out.paint_err("try:", "bold") if place == 0 else "    "
         lines.append(f"  {label} {_spoken(suggestion)}")
     out.stderr.write("\n".join(lines) + "\n")
-    return error.exit_code
 
 
 def _spoken(text: str) -> str:

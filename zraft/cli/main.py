@@ -73,6 +73,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     try:
         if not given:
             return _welcome()
+        if given[0] == "help" and given[1:]:
+            given = [*given[1:], "--help"]
         if given[0] in {"-h", "--help", "help"}:
             sys.stdout.write(HELP)
             return 0
@@ -182,6 +184,7 @@ def _error_output(arguments: Sequence[str]) -> Any:
     """Return the output for an error, even if the flags themselves are wrong."""
     from zraft.cli.output import Output
 
+    arguments = _own(arguments)
     form = "json" if "--json" in arguments or _has_json_form(arguments) else "table"
     return Output(
         stdout=sys.stdout,
@@ -190,6 +193,11 @@ def _error_output(arguments: Sequence[str]) -> Any:
         mode="json" if form == "json" else "table",
         no_color="--no-color" in arguments,
     )
+
+
+def _own(arguments: Sequence[str]) -> list[str]:
+    """Return the arguments before `--`; what follows is data, or another program's command."""
+    return [*itertools.takewhile(lambda word: word != "--", arguments)]
 
 
 def _has_json_form(arguments: Sequence[str]) -> bool:
@@ -230,7 +238,7 @@ def _report_bug(
     from zraft.cli.errors import render_bug
 
     arguments = sys.argv[1:]
-    if {"-d", "--debug"}.intersection(arguments):
+    if {"-d", "--debug"}.intersection(_own(arguments)):
         sys.__excepthook__(kind, error, trace)
     render_bug(error, arguments, _error_output(arguments), _state_root())
 

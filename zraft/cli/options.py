@@ -21,6 +21,7 @@ from typer.main import get_command
 
 from zraft.cli.durations import parse_duration_ms
 from zraft.cli.errors import usage_error
+from zraft.cli.etcdctl import equivalent
 from zraft.cli.numbers import give_units
 from zraft.cli.output import MODES, Output
 from zraft.errors import ControlError, ZraftError, did_you_mean
@@ -205,12 +206,14 @@ class ZraftGroup(typer.core.TyperGroup):
         word = args[0]
         if self.get_command(ctx, word) is None:
             path = ctx.command_path
-            meant = self._guess(ctx, word)
+            ours = equivalent([*path.split()[1:], *args])
+            meant = (
+                [f"zraft {ours}"] if ours else [f"{path} {one}" for one in self._guess(ctx, word)]
+            )
             raise ControlError(
                 f'no such command "{path} {word}"',
                 why=f'the commands of "{path}" are {", ".join(self.list_commands(ctx))}',
-                try_=tuple(f'did you mean "{path} {guess}"?' for guess in meant)
-                or f"{path} --help",
+                try_=tuple(f'did you mean "{guess}"?' for guess in meant) or f"{path} --help",
             )
         return super().resolve_command(ctx, args)
 

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import codecs
 import contextlib
+import io
 import itertools
 import os
 import re
@@ -157,6 +158,8 @@ class _File:
             return open(self._path, "rb")
         if sys.stdin is None:
             raise self._unreadable("it is closed")
+        if isinstance(sys.stdin, io.StringIO):  # a program that calls `main` may put text there
+            return io.BytesIO(sys.stdin.read().encode(errors="surrogateescape"))
         return contextlib.nullcontext(sys.stdin.buffer)
 
     def _encoding(self, head: bytes) -> tuple[str, bytes]:

@@ -1,0 +1,42 @@
+"""The ways into the program that people try first."""
+
+import os
+import subprocess
+import sys
+
+import pytest
+
+from zraft import __version__
+from zraft.cli.etcdctl import _EQUIVALENTS
+from zraft.cli.main import main
+
+
+def test_the_package_runs_as_the_program():
+    printed = subprocess.check_output([sys.executable, "-m", "zraft", "--version"], text=True)
+    assert printed == f"zraft {__version__}\n"
+
+
+@pytest.mark.parametrize("words", ["kv", "kv put", "lock"])
+def test_help_takes_the_name_of_a_command(words, capsys):
+    assert main(["help", *words.split()]) == 0
+    assert f"Usage: zraft {words} " in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(("theirs", "ours"), [*_EQUIVALENTS.items(), ("put", "kv put")])
+def test_a_verb_of_etcdctl_points_to_a_command_that_exists(theirs, ours, capsys):
+    assert main(theirs.split()) == 2
+    assert f'did you mean "zraft {ours}"?' in capsys.readouterr().err
+    assert main([*ours.split(), "--help"]) == 0
+
+
+def test_flags_of_a_wrapped_command_do_not_shape_the_error(capsys):
+    assert main(["lock", "--nonsense", "--", "curl", "--json"]) == 2
+    assert capsys.readouterr().err.startswith("error[usage]")
+
+
+def test_an_error_keeps_its_exit_code_if_stderr_has_no_reader():
+    reader, writer = os.pipe()
+    os.close(reader)
+    code = subprocess.call([sys.executable, "-m", "zraft", "nonsense"], stderr=writer)
+    os.close(writer)
+    assert code == 2

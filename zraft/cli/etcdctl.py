@@ -1,0 +1,31 @@
+"""The commands that etcdctl's users type, and the commands of zraft that do the same."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+_EQUIVALENTS = {
+    "alarm": "cluster status",
+    "auth": "key",
+    "check perf": "bench run",
+    "compaction": "kv compact",
+    "defrag": "snapshot take all",
+    "del": "kv delete",
+    "endpoint": "cluster status",
+    "member add": "node add",
+    "member list": "node list",
+    "member promote": "node promote",
+    "member remove": "node remove",
+    "member": "node",
+    "move-leader": "node transfer-leadership",
+    "role": "key",
+    "snapshot restore": "backup restore",
+    "snapshot save": "backup save",
+    "snapshot status": "backup verify",
+    "user": "key",
+}
+
+
+def equivalent(words: Sequence[str]) -> str | None:
+    """Return zraft's command for the etcdctl command that `words` begin with."""
+    return _EQUIVALENTS.get(" ".join(words[:2])) or _EQUIVALENTS.get(words[0])
