@@ -47,7 +47,7 @@ class OwnHistory(History):
     def __init__(self, scene: Scene, reads: ReadChecks) -> None:
         super().__init__(scene, reads)
         self._name = scene.plan.machine
-        self._errors: list[Exception] = []
+        self._errors: list[BaseException] = []
         self._first = Replica(load_machine(self._name), lambda _, error: self._errors.append(error))
         self._twin = Replica(load_machine(self._name))
         self._restored = Replica(load_machine(self._name))
