@@ -338,8 +338,7 @@ class KV:
                 assert keys.history is not None, "it came with this command"
                 keys.history.bounds = command.bounds
             case Advance():
-                if self.awaits_advance:  # two leaders may propose it
-                    self._revision += min(command.by, MAX_ADVANCE)
+                self._advance(command.by)
             case _:
                 answer = self._run_lease(command, ctx)
         return encode_result((self._revision, *answer))
@@ -351,6 +350,13 @@ class KV:
             if self._level < WITH_KEY_TTL:
                 raise CommandError("the store is full: delete keys, then compact it")
             kv_quota.make_room(keys, keys.history, writes)
+
+    def _advance(self, by: int) -> None:
+        """Skip revisions after a restore, once: two leaders may propose it."""
+        if self.awaits_advance:
+            self._revision += min(by, MAX_ADVANCE)
+            if self._revision % LEAP < JUST_RESTORED:  # by chance, it would look restored again
+                self._revision += JUST_RESTORED
 
     def _number(self, key: bytes) -> int:
         """Return the number in a key, 0 for a missing key; CommandError for other text."""
