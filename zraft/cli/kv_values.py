@@ -1,0 +1,190 @@
+"""Keys, values and lease ids as text: how `zraft kv` and `zraft lease` read and show them."""
+
+from __future__ import annotations
+
+import base64
+import binascii
+import os
+import re
+from typing import TYPE_CHECKING, Any
+
+from zraft.cli.durations import format_ms
+from zraft.cli.errors import usage_error
+from zraft.errors import ControlError, TooLargeError
+from zraft.inputs.text import printable, quoted
+
+if TYPE_CHECKING:
+    from zraft.api import Answer
+    from zraft.cli.output import Output
+    from zraft.machine.kv_results import KeyValue
+
+ENCODINGS = ("utf8", "base64", "hex", "raw")
+MAX_VALUE_BYTES = 1 << 20
+MAX_ENCODED_BYTES = 8 << 20  # hex with spaces, saved as UTF-16, takes six bytes for one
+MAX_EXCERPT = 200
+
+_LEASE_ID = re.compile(r"(?:0[xX])?0*([0-9a-fA-F]{1,16})")
+
+
+def to_bytes(argument: str) -> bytes:
+    """Return the bytes that were typed."""
+    return os.fsencode(argument)
+
+
+def check_encoding(encoding: str | None) -> None:
+    """Raise ControlError unless `--encoding` names an encoding."""
+    if encoding is not None and encoding not in ENCODINGS:
+        raise usage_error(f'--encoding: no encoding "{encoding}"', ENCODINGS, encoding)
+
+
+def decode(data: bytes, encoding: str | None) -> bytes:
+    """Return the bytes that encoded text stands for; ValueError for bad base64 or hex."""
+    if encoding == "hex":
+        return binascii.unhexlify(b"".join(data.split()))
+    if encoding == "base64":
+        return base64.b64decode(b"".join(data.split()), validate=True)
+    return data
+
+
+def parse_value(argument: str, encoding: str | None) -> bytes:
+    """Return the value of an argument, or of stdin for `-`."""
+    check_encoding(encoding)
+    data = _read_value(encoding) if argument == "-" else to_bytes(argument)
+    try:
+        return decode(data, encoding)
+    except ValueError as error:
+        raise ControlError(f"the value is not {encoding}", why=str(error)) from None
+
+
+def _read_value(encoding: str | None) -> bytes:
+    from zraft.inputs.files import STDIN, read_bytes, read_text
+
+    if encoding in {"hex", "base64"}:
+        return read_text(STDIN, what="the encoded value", limit_bytes=MAX_ENCODED_BYTES).encode()
+    return read_bytes(STDIN, what="the value", limit_bytes=MAX_VALUE_BYTES, error=TooLargeError)
+
+
+def lease_id(text: str) -> int | None:
+    """Return the lease that hexadecimal digits name, 0 for no lease; None for any other text."""
+    found = _LEASE_ID.fullmatch(text)
+    return int(found[1], 16) if found else None
+
+
+def parse_lease(argument: str) -> int:
+    """Return the lease that an argument names."""
+    lease = lease_id(argument.strip())
+    if lease is None:
+        raise ControlError(
+            f'"{excerpt(argument)}" is not a lease id',
+            why="a lease id has up to 16 hexadecimal digits",
+            try_="zraft lease list",
+        )
+    return lease
+
+
+def format_lease(lease: int) -> str:
+    """Return a lease id as all commands print it. JSON has this text too, never a number."""
+    return f"{lease:016x}"
+
+
+def format_left(left_ms: int) -> str:
+    """Return what is left of a lease, which the store knows to within a second."""
+    return f"{left_ms // 1000}s" if left_ms < 60_000 else format_ms(left_ms)
+
+
+def spell(data: bytes, encoding: str | None) -> tuple[str, str]:
+    """Return a value as text and the name of the encoding: UTF-8 if it is that, else base64."""
+    if encoding == "hex":
+        return data.hex(), "hex"
+    if encoding != "base64":
+        try:
+            return data.decode(), "utf8"
+        except UnicodeDecodeError:
+            pass
+    return base64.b64encode(data).decode(), "base64"
+
+
+def shown(data: bytes, encoding: str | None = None) -> str:
+    """Return a key or a value as one line of printable text."""
+    if encoding in {"hex", "base64"}:
+        return spell(data, encoding)[0]
+    return printable(data.decode(errors="backslashreplace"))
+
+
+def excerpt(text: str | bytes) -> str:
+    """Return the start of a user's text, for a message."""
+    start = text[:MAX_EXCERPT]
+    more = "…" if len(text) > MAX_EXCERPT else ""
+    return (shown(start) if isinstance(start, bytes) else printable(start)) + more
+
+
+def write_value(out: Output, data: bytes, encoding: str | None) -> None:
+    """Write a value to stdout, and a newline unless the encoding is `raw`."""
+    if encoding in {"hex", "base64"}:
+        out.line(spell(data, encoding)[0])
+        return
+    if out.stdout.isatty() and encoding != "raw":
+        # Another client wrote this value, so it must not steer the terminal.
+        text = data.decode(errors="backslashreplace")
+        data = re.sub(r"[\0-\b\v\f\x0e-\x1f\x7f-\x9f]|\r(?!\n)", _escaped, text).encode()
+    write_bytes(out, data if encoding == "raw" else data + b"\n")
+
+
+def _escaped(control: re.Match[str]) -> str:
+    return printable(control[0])
+
+
+def write_bytes(out: Output, data: bytes) -> None:
+    """Write bytes to stdout as they are, whatever the locale."""
+    out.stdout.flush()
+    binary = getattr(out.stdout, "buffer", None)
+    if binary is None:
+        out.stdout.write(data.decode(errors="backslashreplace"))
+    else:
+        binary.write(data)
+        binary.flush()
+
+
+def command_line(verb: str, *arguments: str, **flags: object) -> str:
+    """Return a `zraft` command that can be pasted. A flag that is None or False is left out."""
+    options = []
+    for name, value in flags.items():
+        if value is not None and value is not False:
+            flag = "--" + name.replace("_", "-")
+            options += [flag] if value is True else [flag, str(value)]
+    if any(argument.startswith("-") and argument != "-" for argument in arguments):
+        words = [*options, "--", *arguments]
+    else:
+        words = [*arguments, *options]
+    return " ".join(["zraft", verb, *map(quoted, words)])
+
+
+def served_fields(answer: Answer) -> dict[str, Any]:
+    """Return the JSON fields about the node that answered."""
+    return {
+        "served_by": answer.node,
+        "via": answer.via,
+        "term": answer.term,
+        "index": answer.index,
+    }
+
+
+def key_fields(data: bytes) -> dict[str, Any]:
+    """Return the JSON fields of a key; they name the encoding if it is not UTF-8."""
+    key, encoding = spell(data, None)
+    return {"key": key} if encoding == "utf8" else {"key": key, "key_encoding": encoding}
+
+
+def item_fields(item: KeyValue, encoding: str | None, keys_only: bool = False) -> dict[str, Any]:
+    """Return the JSON fields of a key with its value, revisions and lease."""
+    fields = key_fields(item.key)
+    if not keys_only:
+        fields["value"], fields["encoding"] = spell(item.value, encoding)
+    fields |= {
+        "rev": item.mod_revision,
+        "create_rev": item.create_revision,
+        "version": item.version,
+    }
+    if item.lease:
+        fields["lease"] = format_lease(item.lease)
+    return fields
