@@ -2,88 +2,93 @@
 
 stdout carries only values, byte for byte. Everything else goes to stderr and into the exit code:
 4 no such key, 5 the condition was false, 6 certainly not applied, 7 perhaps applied.
+
+This module has the verbs for one key. The others are loaded on first use, so that `kv get` starts
+quickly.
 """
 
 from __future__ import annotations
 
-import base64
-import binascii
-import os
-import shlex
-import sys
-from collections.abc import Iterator
 from contextlib import AbstractContextManager, nullcontext
-from functools import partial
-from typing import TYPE_CHECKING, Annotated, Any, cast
+from typing import TYPE_CHECKING, Annotated, Any, ClassVar
 
 import typer
 
-from zraft.cli.durations import parse_duration_ms
-from zraft.cli.errors import EXIT_OK, CasConflict, usage_error
-from zraft.cli.kv_clients import connected, writing
+from zraft.cli.errors import EXIT_OK, CasConflict
+from zraft.cli.kv_clients import connected, needing_lease, writing
+from zraft.cli.kv_options import (
+    At,
+    Bound,
+    Encoding,
+    Key,
+    KeysOnly,
+    Level,
+    Limit,
+    RequestId,
+    Revision,
+    StoreGroup,
+    parse_ttl_ms,
+    read_options,
+)
+from zraft.cli.kv_values import (
+    check_encoding,
+    command_line,
+    excerpt,
+    item_fields,
+    key_fields,
+    parse_lease,
+    parse_value,
+    served_fields,
+    to_bytes,
+    write_value,
+)
 from zraft.cli.options import Run, command, noun
-from zraft.cli.output import Cell, Output, printable
 from zraft.errors import ControlError, NotFound
 
 if TYPE_CHECKING:
     from zraft.api import Answer
-    from zraft.client.arguments import ReadConsistency
-    from zraft.machine.kv_results import Event, KeyValue, TxnResult
+    from zraft.machine.kv_results import CasResult, DeleteResult, KeyValue, PutResult
+
+
+class KvGroup(StoreGroup):
+    """All verbs of `zraft kv`."""
+
+    modules: ClassVar = {
+        "scan": "kv_prefix",
+        "ls": "kv_prefix",
+        "count": "kv_prefix",
+        "ttl": "kv_ttl",
+        "txn": "kv_txn",
+        "watch": "kv_watch",
+        "export": "kv_export",
+        "import": "kv_import",
+        "compact": "kv_admin",
+        "resolve": "kv_admin",
+    }
+    foreign: ClassVar = {
+        "del": "kv delete KEY",
+        "delete-prefix": "kv delete --prefix PREFIX",
+        "compaction": "kv compact REVISION",
+        "set": "kv put KEY VALUE",
+        "mk": "kv cas KEY --expect-absent --set VALUE",
+        "list": "kv ls PREFIX",
+        "range": "kv scan PREFIX",
+        "exec-watch": "kv watch PREFIX -- COMMAND",
+        "lease": "lease --help",
+        "lock": "lock NAME -- COMMAND",
+        "elect": "elect NAME -- COMMAND",
+    }
 
 
 app = noun(
     "kv",
     "Read and write the replicated key-value store.",
     ["zraft kv put hello world", "zraft kv get hello", "zraft kv scan user/"],
+    KvGroup,
 )
 
-ENCODINGS = ("utf8", "base64", "hex", "raw")
-LEVELS = ("linearizable", "lease", "stale")
-
-Key = Annotated[str, typer.Argument(metavar="KEY")]
-At = Annotated[
-    str | None,
-    typer.Option("--at", "--from", metavar="NODE", help="Ask only this node, by name or role."),
-]
-RequestId = Annotated[
-    str | None,
-    typer.Option(
-        "--request-id",
-        metavar="ID",
-        help="Repeat the write with this id. It is applied at most once.",
-    ),
-]
-Encoding = Annotated[
-    str | None,
-    typer.Option(
-        "--encoding", metavar="KIND", help="Encoding of values: utf8, base64, hex or raw."
-    ),
-]
-Level = Annotated[
-    str,
-    typer.Option(
-        "--consistency",
-        metavar="LEVEL",
-        help="linearizable: the latest value. lease: the same, faster, but trusts clocks. stale: "
-        "whatever the node has.",
-    ),
-]
 Explain = Annotated[
     bool, typer.Option("--explain", help="Show what each node did with the request, and when.")
-]
-Revision = Annotated[
-    int,
-    typer.Option(
-        "--revision", metavar="N", min=0, help="Read what the store was at this revision."
-    ),
-]
-Bound = Annotated[
-    str | None,
-    typer.Option(
-        "--max-staleness",
-        metavar="TIME",
-        help="With stale: fail if the value may be older, e.g. 500ms.",
-    ),
 ]
 
 
@@ -105,122 +110,20 @@ def _explained(run: Run, explain: bool, answer: Answer) -> dict[str, Any]:
     return explained(run, answer.request_id)
 
 
-def _level(name: str) -> ReadConsistency:
-    if name not in LEVELS:
-        raise usage_error(f'--consistency: no level "{name}"', LEVELS, name)
-    return cast("ReadConsistency", name)
-
-
-def _bound_s(text: str | None, level: str) -> float | None:
-    """Return `--max-staleness` in seconds, or None."""
-    if text is None:
-        return None
-    if level != "stale":
-        raise ControlError(
-            f"--max-staleness does not work with --consistency {level}",
-            why="it limits the age of stale reads; other reads always return the latest value",
-            try_="--consistency stale --max-staleness 2s",
-        )
-    return parse_duration_ms(text, "--max-staleness") / 1000
-
-
-def _age(level: str, answer: Answer) -> dict[str, Any]:
-    """Return the field with the age of a stale read; null if the node cannot know it."""
-    return {"staleness_ms": answer.staleness_ms} if level == "stale" else {}
-
-
-# ------------------------------------------------------------------------------- values as text
-
-
-def to_bytes(text: str) -> bytes:
-    """Return the bytes that were typed."""
-    return os.fsencode(text)
-
-
-def parse_value(text: str, encoding: str | None) -> bytes:
-    """Return the value of an argument, or of stdin for `-`; ControlError for bad base64 or hex."""
-    data = sys.stdin.buffer.read() if text == "-" else to_bytes(text)
-    match _checked_encoding(encoding):
-        case "base64" | "hex" as kind:
-            try:
-                compact = b"".join(data.split())
-                if kind == "hex":
-                    return binascii.unhexlify(compact)
-                return base64.b64decode(compact, validate=True)
-            except binascii.Error as error:
-                raise ControlError(f"the value is not {kind}", why=str(error)) from None
-        case _:
-            return data
-
-
-def _checked_encoding(encoding: str | None) -> str | None:
-    if encoding is not None and encoding not in ENCODINGS:
-        raise usage_error(f'--encoding: no encoding "{encoding}"', ENCODINGS, encoding)
-    return encoding
-
-
-def spell(data: bytes, encoding: str | None) -> tuple[str, str]:
-    """Return a value as text and the name of the encoding: UTF-8 if it is that, else base64."""
-    if encoding == "hex":
-        return data.hex(), "hex"
-    if encoding != "base64":
-        try:
-            return data.decode(), "utf8"
-        except UnicodeDecodeError:
-            pass
-    return base64.b64encode(data).decode(), "base64"
-
-
-def write_value(out: Output, data: bytes, encoding: str | None) -> None:
-    """Write a value to stdout, and a newline unless the encoding is `raw`."""
-    if encoding in {"hex", "base64"}:
-        out.line(spell(data, encoding)[0])
-        return
-    out.stdout.flush()
-    binary = getattr(out.stdout, "buffer", None)
-    ending = b"" if encoding == "raw" else b"\n"
-    if binary is None:
-        out.stdout.write((data + ending).decode(errors="backslashreplace"))
-        return
-    if out.stdout.isatty() and spell(data, None)[1] != "utf8":
-        data = data.decode(errors="backslashreplace").encode()
-    binary.write(data + ending)
-    binary.flush()
-
-
-def _shown(data: bytes) -> str:
-    return printable(data.decode(errors="backslashreplace"))
-
-
-def _served(answer: Answer) -> dict[str, Any]:
-    """Return the fields about the node that answered."""
-    return {
-        "served_by": answer.node,
-        "via": answer.via,
-        "term": answer.term,
-        "index": answer.index,
+def _written(
+    run: Run, verb: str, key: str, result: PutResult | DeleteResult | CasResult, **more: Any
+) -> int:
+    """Print that a key was changed."""
+    document = {
+        "schema": f"zraft.kv.{verb}/1",
+        "ok": True,
+        **key_fields(to_bytes(key)),
+        "rev": result.revision,
+        **served_fields(result),
+        **more,
     }
-
-
-def _key(data: bytes) -> dict[str, Any]:
-    """Return the fields of a key; the encoding is said when it is not UTF-8."""
-    key, encoding = spell(data, None)
-    return {"key": key} if encoding == "utf8" else {"key": key, "key_encoding": encoding}
-
-
-def _item(item: KeyValue, encoding: str | None, keys_only: bool = False) -> dict[str, Any]:
-    fields = _key(item.key)
-    if not keys_only:
-        fields["value"], fields["encoding"] = spell(item.value, encoding)
-    fields |= {
-        "rev": item.mod_revision,
-        "create_rev": item.create_revision,
-        "version": item.version,
-    }
-    return fields
-
-
-# --------------------------------------------------------------------------------------- verbs
+    run.out.result(document, lambda: run.out.line(f"OK  rev {result.revision}"))
+    return EXIT_OK
 
 
 @command(
@@ -230,6 +133,7 @@ def _item(item: KeyValue, encoding: str | None, keys_only: bool = False) -> dict
         "zraft kv put hello world",
         "zraft kv put hello world --explain",
         "zraft kv put config - < config.json",
+        "zraft kv put session/7 alive --ttl 30s",
     ],
 )
 def put(
@@ -242,6 +146,10 @@ def put(
         str | None,
         typer.Option("--ttl", metavar="TIME", help="Delete the key after this time, e.g. 30s."),
     ] = None,
+    lease: Annotated[
+        str | None,
+        typer.Option("--lease", metavar="LEASE", help="Delete the key when this lease ends."),
+    ] = None,
     at: At = None,
     encoding: Encoding = None,
     request_id: RequestId = None,
@@ -251,31 +159,40 @@ def put(
 
     When the command succeeds, a majority of the nodes has the write on disk.
     """
+    if ttl is not None and lease is not None:
+        raise ControlError(
+            "--ttl and --lease cannot be combined", why="--ttl gives the key a lease of its own"
+        )
+    ttl_s = None if ttl is None else parse_ttl_ms(ttl, "--ttl") / 1000
+    lease_id = 0 if lease is None else parse_lease(lease)
     data = parse_value(value, encoding)
-    ttl_s = None if ttl is None else parse_duration_ms(ttl, "--ttl") / 1000
-    again = f"zraft kv put {shlex.quote(key)} {shlex.quote(value)}{f' --ttl {ttl}' if ttl else ''}"
-    with _watching(run, explain), writing(run, at, request_id, again) as (kv, target):
-        result = kv.put(to_bytes(key), data, ttl=ttl_s, at=target)
-    document = {
-        "schema": "zraft.kv.put/1",
-        "ok": True,
-        **_key(to_bytes(key)),
-        "rev": result.revision,
-        **_served(result),
-        **_explained(run, explain, result),
-    }
-    run.out.result(document, lambda: run.out.line(f"OK  rev {result.revision}"))
-    return EXIT_OK
+    again = command_line("kv put", key, value, ttl=ttl, lease=lease, encoding=encoding)
+    with (
+        _watching(run, explain),
+        writing(run, at, request_id, again) as (kv, target),
+        needing_lease(lease_id),
+    ):
+        result = kv.put(to_bytes(key), data, lease=lease_id, ttl=ttl_s, at=target)
+    return _written(run, "put", key, result, **_explained(run, explain, result))
 
 
 @command(
     app,
     "kv get",
-    examples=["zraft kv get hello", "zraft kv get hello --consistency stale --from n3 --json"],
+    examples=[
+        "zraft kv get hello",
+        "zraft kv get --prefix user/",
+        "zraft kv get hello --consistency stale --from n3 --json",
+    ],
 )
 def get(
     run: Run,
     key: Key,
+    prefix: Annotated[
+        bool, typer.Option("--prefix", help="List the keys that start with KEY, as kv scan does.")
+    ] = False,
+    limit: Limit = None,
+    keys_only: KeysOnly = False,
     revision: Revision = 0,
     consistency: Level = "linearizable",
     max_staleness: Bound = None,
@@ -284,29 +201,32 @@ def get(
     explain: Explain = False,
 ) -> int:
     """Print the value of a key. Exit 4 if there is no such key."""
-    level = _level(consistency)
-    bound_s = _bound_s(max_staleness, level)
-    _checked_encoding(encoding)
-    with _watching(run, explain), connected(run, at) as (client, target):
-        result = client.kv.entry(
-            to_bytes(key),
-            revision=revision,
-            consistency=level,
-            max_staleness=bound_s,
-            at=target,
+    if prefix:
+        if explain:
+            raise ControlError("--explain does not work with --prefix", why="it traces one request")
+        from zraft.cli.kv_prefix import scan
+
+        return scan(run, key, limit, keys_only, revision, consistency, max_staleness, at, encoding)
+    if limit or keys_only:
+        raise ControlError(
+            f"{'--limit' if limit else '--keys-only'} needs --prefix",
+            try_=command_line("kv get", key, prefix=True, limit=limit, keys_only=keys_only),
         )
+    options = read_options(revision, consistency, max_staleness)
+    check_encoding(encoding)
+    with _watching(run, explain), connected(run, at) as (client, target):
+        result = client.kv.entry(to_bytes(key), **options._asdict(), at=target)
     path = _explained(run, explain, result)
     item = result.item
     if item is None:
-        who = f"{level} read at index {result.index}, answered by {result.node}"
-        raise NotFound(f'no key "{printable(key)}" ({who})', try_=f"zraft kv scan{run.suffix}")
+        who = f"{consistency} read at index {result.index}, answered by {result.node}"
+        raise NotFound(f'no key "{excerpt(key)}" ({who})', try_=f"zraft kv scan{run.suffix}")
     document = {
         "schema": "zraft.kv.get/1",
         "ok": True,
-        **_item(item, encoding),
-        **_served(result),
-        "consistency": level,
-        **_age(level, result),
+        **item_fields(item, encoding),
+        **served_fields(result),
+        **options.fields(result),
         "read_index": result.index,
         "revision": result.revision,
         **path,
@@ -315,23 +235,35 @@ def get(
     return EXIT_OK
 
 
-@command(app, "kv delete", examples=["zraft kv delete hello"])
-def delete(run: Run, key: Key, at: At = None, request_id: RequestId = None) -> int:
-    """Delete a key. Exit 4 if there is no such key."""
-    again = f"zraft kv delete {shlex.quote(key)}"
-    with writing(run, at, request_id, again) as (kv, target):
+@command(app, "kv rm", examples=["zraft kv rm hello", "zraft kv rm --prefix tmp/"])
+@command(app, "kv delete", examples=["zraft kv delete hello", "zraft kv delete --prefix tmp/"])
+def delete(
+    run: Run,
+    key: Key,
+    prefix: Annotated[
+        bool, typer.Option("--prefix", help="Delete all keys that start with KEY, if any.")
+    ] = False,
+    yes: Annotated[
+        bool, typer.Option("--yes", "-y", help="With an empty prefix: delete all without asking.")
+    ] = False,
+    at: At = None,
+    request_id: RequestId = None,
+) -> int:
+    """Delete a key, or all keys with a prefix. Exit 4 if there is no such key."""
+    if prefix:
+        if request_id is not None:
+            raise ControlError(
+                "--request-id does not work with --prefix",
+                why="deleting a prefix may take many writes, and is safe to repeat without an id",
+            )
+        from zraft.cli.kv_prefix import delete_prefix
+
+        return delete_prefix(run, key, at, yes=yes)
+    with writing(run, at, request_id, command_line("kv delete", key)) as (kv, target):
         result = kv.delete_entry(to_bytes(key), at=target)
     if not result.deleted:
-        raise NotFound(f'no key "{printable(key)}"; nothing changed')
-    document = {
-        "schema": "zraft.kv.delete/1",
-        "ok": True,
-        **_key(to_bytes(key)),
-        "rev": result.revision,
-        **_served(result),
-    }
-    run.out.result(document, lambda: run.out.line(f"OK  rev {result.revision}"))
-    return EXIT_OK
+        raise NotFound(f'no key "{excerpt(key)}"; nothing changed')
+    return _written(run, "delete", key, result)
 
 
 @command(
@@ -357,27 +289,44 @@ def cas(
     """Write a key if it has the expected value. Otherwise show its value and exit 5."""
     if (expect is None) != absent:
         raise ControlError(
-            "no expected value given",
+            "--expect and --expect-absent cannot be combined"
+            if absent
+            else "no expected value given",
             why="this command needs either --expect VALUE or --expect-absent",
-            try_=f"zraft kv cas {key} --expect 2 --set 3",
+            try_=command_line("kv cas", key, expect=2, set=3),
         )
+    if expect == new == "-":
+        raise ControlError("--expect and --set cannot both be read from stdin")
     expected = None if expect is None else parse_value(expect, encoding)
     data = parse_value(new, encoding)
-    wanted = "--expect-absent" if expect is None else f"--expect {shlex.quote(expect)}"
-    again = f"zraft kv cas {shlex.quote(key)} {wanted} --set {shlex.quote(new)}"
+    again = command_line(
+        "kv cas", key, expect=expect, expect_absent=absent, set=new, encoding=encoding
+    )
     with writing(run, at, request_id, again) as (kv, target):
         result = kv.compare_and_set(to_bytes(key), expect=expected, set=data, at=target)
     if not result.succeeded:
         raise _conflict(key, expected, result.current, encoding)
-    document = {
-        "schema": "zraft.kv.cas/1",
-        "ok": True,
-        **_key(to_bytes(key)),
-        "rev": result.revision,
-        **_served(result),
-    }
-    run.out.result(document, lambda: run.out.line(f"OK  rev {result.revision}"))
-    return EXIT_OK
+    return _written(run, "cas", key, result)
+
+
+def _conflict(
+    key: str, expected: bytes | None, current: KeyValue | None, encoding: str | None
+) -> CasConflict:
+    name = excerpt(key)
+    details: dict[str, Any]
+    if current is None:
+        found = "there is no such key"
+        details = {**key_fields(to_bytes(key)), "actual": None}
+    else:
+        found = f'its value is "{excerpt(current.value)}" (rev {current.mod_revision})'
+        details = {**key_fields(to_bytes(key)), "actual": item_fields(current, encoding)}
+    wanted = "no key" if expected is None else f'"{excerpt(expected)}"'
+    return CasConflict(
+        f'"{name}" does not have the expected value; nothing changed',
+        why=f"expected {wanted}, but {found}",
+        try_=command_line("kv get", key),
+        details=details,
+    )
 
 
 @command(app, "kv incr", examples=["zraft kv incr hits", "zraft kv incr stock --by -3"])
@@ -389,309 +338,16 @@ def incr(
     request_id: RequestId = None,
 ) -> int:
     """Add to the number that a key holds, and print the sum. A missing key holds 0."""
-    again = f"zraft kv incr {shlex.quote(key)} --by {by}"
+    again = command_line("kv incr", key, by=by)
     with writing(run, at, request_id, again) as (kv, target):
         result = kv.incr(to_bytes(key), by, at=target)
     document = {
         "schema": "zraft.kv.incr/1",
         "ok": True,
-        **_key(to_bytes(key)),
+        **key_fields(to_bytes(key)),
         "value": result.value,
         "rev": result.revision,
-        **_served(result),
+        **served_fields(result),
     }
     run.out.result(document, lambda: run.out.line(str(result.value)))
-    return EXIT_OK
-
-
-def _conflict(
-    key: str, expected: bytes | None, current: KeyValue | None, encoding: str | None
-) -> CasConflict:
-    name = printable(key)
-    details: dict[str, Any]
-    if current is None:
-        found = "there is no such key"
-        details = {**_key(to_bytes(key)), "actual": None}
-    else:
-        found = f'its value is "{_shown(current.value)}" (rev {current.mod_revision})'
-        details = {**_key(to_bytes(key)), "actual": _item(current, encoding)}
-    wanted = "no key" if expected is None else f'"{_shown(expected)}"'
-    return CasConflict(
-        f'"{name}" does not have the expected value; nothing changed',
-        why=f"expected {wanted}, but {found}",
-        try_=f"zraft kv get {name}",
-        details=details,
-    )
-
-
-@command(
-    app,
-    "kv scan",
-    examples=["zraft kv scan user/ --limit 100", "zraft kv scan --keys-only"],
-)
-def scan(
-    run: Run,
-    prefix: Annotated[
-        str,
-        typer.Argument(
-            metavar="[PREFIX]", help="Show only keys that start with this (default: all)."
-        ),
-    ] = "",
-    limit: Annotated[
-        int | None, typer.Option("--limit", metavar="N", min=1, help="Show at most N keys.")
-    ] = None,
-    keys_only: Annotated[
-        bool, typer.Option("--keys-only", help="Show only the keys, without values.")
-    ] = False,
-    revision: Revision = 0,
-    consistency: Level = "linearizable",
-    max_staleness: Bound = None,
-    at: At = None,
-    encoding: Encoding = None,
-) -> int:
-    """List the keys that start with a prefix, in order."""
-    level = _level(consistency)
-    bound_s = _bound_s(max_staleness, level)
-    _checked_encoding(encoding)
-    with connected(run, at) as (client, target):
-        pages = list(
-            client.kv.pages(
-                to_bytes(prefix),
-                limit=limit,
-                keys_only=keys_only,
-                revision=revision,
-                consistency=level,
-                max_staleness=bound_s,
-                at=target,
-            )
-        )
-    items = [item for page in pages for item in page.items]
-    document = {
-        "schema": "zraft.kv.scan/1",
-        "ok": True,
-        "prefix": prefix,
-        "items": [_item(item, encoding, keys_only) for item in items],
-        "consistency": level,
-        **_age(level, pages[-1]),
-        **_served(pages[-1]),
-    }
-
-    def human() -> None:
-        if not items:
-            run.out.message("no keys")
-        elif keys_only:
-            for item in items:
-                run.out.line(_shown(item.key))
-        else:
-            rows: list[list[Cell]] = [
-                [_shown(item.key), str(item.mod_revision), _value_cell(item.value, encoding)]
-                for item in items
-            ]
-            run.out.table(("KEY", "REV", "VALUE"), rows)
-
-    run.out.result(document, human)
-    return EXIT_OK
-
-
-def _value_cell(value: bytes, encoding: str | None) -> str:
-    return spell(value, encoding)[0] if encoding in {"hex", "base64"} else _shown(value)
-
-
-@command(
-    app,
-    "kv txn",
-    examples=["zraft kv txn < transfer.txn", "printf 'put a 1\\nput b 2' | zraft kv txn"],
-)
-def txn(run: Run, at: At = None, encoding: Encoding = None, request_id: RequestId = None) -> int:
-    """Run a transaction from stdin: all of it, or nothing. Exit 5 if its conditions are false.
-
-    \b
-    if
-        version job/1 = 0       (or value, created, modified, lease; !=, <, >)
-        every version job/ < 9  (each key that starts with job/)
-    then
-        put job/1 mine          (or get, scan, take, delete, delete-prefix)
-    else
-        get job/1
-    """
-    from zraft.cli.txn_text import parse_txn
-
-    wanted = parse_txn(sys.stdin.read(), to_bytes)
-    with writing(run, at, request_id, "zraft kv txn < FILE") as (kv, target):
-        result = kv.transact(wanted, at=target)
-    document = {
-        "schema": "zraft.kv.txn/1",
-        "ok": True,
-        **_txn_document(result, encoding),
-        "rev": result.revision,
-        **_served(result),
-    }
-
-    def human() -> None:
-        run.out.message(f"{'then' if result.succeeded else 'else'}  rev {result.revision}")
-        for item in _found(result):
-            run.out.line(f"{_shown(item.key)}={_value_cell(item.value, encoding)}")
-
-    run.out.result(document, human)
-    return EXIT_OK if result.succeeded else CasConflict.exit_code
-
-
-def _found(result: TxnResult) -> Iterator[KeyValue]:
-    """Yield every key that a transaction read."""
-    from zraft.machine.kv_results import KeyValue, RangeResult, TxnResult
-
-    for response in result.responses:
-        if isinstance(response, KeyValue):
-            yield response
-        elif isinstance(response, RangeResult):
-            yield from response.items
-        elif isinstance(response, TxnResult):
-            yield from _found(response)
-
-
-def _txn_document(result: TxnResult, encoding: str | None) -> dict[str, Any]:
-    from zraft.machine.kv_results import KeyValue, RangeResult, TxnResult
-
-    responses: list[Any] = []
-    for response in result.responses:
-        if isinstance(response, KeyValue):
-            responses.append(_item(response, encoding))
-        elif isinstance(response, RangeResult):
-            items = [_item(item, encoding) for item in response.items]
-            responses.append({"items": items, "more": response.more})
-        elif isinstance(response, TxnResult):
-            responses.append(_txn_document(response, encoding))
-        else:
-            responses.append(response)
-    return {"succeeded": result.succeeded, "responses": responses, "more": result.more}
-
-
-@command(app, "kv compact", examples=["zraft kv compact 1042"])
-def compact(
-    run: Run,
-    revision: Annotated[
-        int, typer.Argument(metavar="REVISION", min=1, help="The oldest revision to keep.")
-    ],
-    at: At = None,
-    request_id: RequestId = None,
-) -> int:
-    """Forget what the store was before a revision, which frees its memory."""
-    with writing(run, at, request_id, f"zraft kv compact {revision}") as (kv, target):
-        result = kv.compact(revision, at=target)
-    document = {
-        "schema": "zraft.kv.compact/1",
-        "ok": True,
-        "oldest": revision,
-        "rev": result.revision,
-        **_served(result),
-    }
-    run.out.result(document, lambda: run.out.line(f"OK  the oldest revision is {revision}"))
-    return EXIT_OK
-
-
-@command(
-    app,
-    "kv watch",
-    examples=[
-        "zraft kv watch user/",
-        "zraft kv watch user/ --from-revision 12 --json",
-        "zraft kv watch user/ -- ./on-change.sh",
-    ],
-)
-def watch(
-    run: Run,
-    prefix: Annotated[
-        str,
-        typer.Argument(metavar="[PREFIX]", help="Only keys that start with this (default: all)."),
-    ] = "",
-    program: Annotated[
-        list[str] | None,
-        typer.Argument(metavar="[-- COMMAND…]", help="Run this for each revision."),
-    ] = None,
-    from_revision: Annotated[
-        int | None,
-        typer.Option(
-            "--from-revision", metavar="N", min=1, help="Begin with the changes of this revision."
-        ),
-    ] = None,
-    at: At = None,
-    encoding: Encoding = None,
-) -> int:
-    """Print each change of the keys that start with a prefix, until you press Ctrl-C.
-
-    With a command, run it once for each revision that changed such keys. It gets the changes on
-    stdin, as lines of JSON, and the revision as $ZRAFT_REVISION. If it fails, the watch ends.
-    """
-    from zraft.cli.kv_watch import follow, run_command
-
-    _checked_encoding(encoding)
-
-    def tell(revision: int, events: list[Event]) -> None:
-        documents = [_event(event, encoding) for event in events]
-        if program:
-            run_command(run, program, revision, documents)
-            return
-        for event, document in zip(events, documents, strict=True):
-            run.out.result(document, partial(_print_event, run.out, event, encoding))
-        run.out.stdout.flush()
-
-    def again(revision: int) -> str:
-        command = f" -- {shlex.join(program)}" if program else ""
-        return f"zraft kv watch {shlex.quote(prefix)} --from-revision {revision}{command}"
-
-    with connected(run, at) as (client, target):
-        changes = client.kv.changes(to_bytes(prefix), from_revision=from_revision, at=target)
-        follow(run, changes, tell, again, prefix, from_revision)
-    return EXIT_OK
-
-
-def _event(event: Event, encoding: str | None) -> dict[str, Any]:
-    """Return an event as JSON has it."""
-    document = {"schema": "zraft.kv.event/1", "type": event.type, **_key(event.key)}
-    if event.type == "put":
-        document["value"], document["encoding"] = spell(event.value, encoding)
-        document |= {"create_rev": event.create_revision, "version": event.version}
-    return {**document, "rev": event.revision}
-
-
-def _print_event(out: Output, event: Event, encoding: str | None) -> None:
-    value = f"={_value_cell(event.value, encoding)}" if event.type == "put" else ""
-    out.line(f"{event.revision}  {event.type:6}  {_shown(event.key)}{value}")
-
-
-FATES = {
-    "applied": "applied at index {index}",
-    "withdrawn": "not applied, and it never will be",
-    "forgotten": "answered earlier; the cluster no longer remembers the result",
-}
-
-
-@command(app, "kv resolve", examples=["zraft kv resolve 1f-3"])
-def resolve_request(
-    run: Run,
-    request_id: Annotated[
-        str,
-        typer.Argument(metavar="REQUEST_ID", help="The id of the write, from its error message."),
-    ],
-) -> int:
-    """Find out whether a write with an unknown outcome was applied.
-
-    If it was not, the cluster withdraws it, so that it never will be.
-    """
-    with connected(run, None) as (client, _):
-        found = client.resolve(request_id)
-    fate = found.fate.name.lower()
-    document = {
-        "schema": "zraft.kv.resolve/1",
-        "ok": True,
-        "request_id": request_id,
-        "fate": fate,
-        "applied_index": found.applied_index or None,
-        "refused": bool(found.code),
-        **_served(found),
-    }
-    refused = ", and refused by the state machine" if found.code else ""
-    run.out.result(
-        document, lambda: run.out.line(FATES[fate].format(index=found.applied_index) + refused)
-    )
     return EXIT_OK

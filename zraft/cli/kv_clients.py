@@ -3,21 +3,32 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from zraft.cli.kv_values import format_lease
 from zraft.cli.options import Run
 from zraft.cli.output import plural
-from zraft.errors import ControlError, NotRunning, OutcomeUnknown, Unavailable
+from zraft.errors import (
+    ControlError,
+    InvalidCommand,
+    NotFound,
+    NotRunning,
+    OutcomeUnknown,
+    RequestError,
+    Unavailable,
+)
 
 if TYPE_CHECKING:
+    from zraft.client.results import CallResult
     from zraft.client.sync.client import Client
     from zraft.client.sync.kv import KvClient
     from zraft.paths import ClusterFile
 
 DEFAULT_TIMEOUT_MS = 5_000
+MAX_IN_FLIGHT = 128
 
 
 @contextmanager
@@ -39,9 +50,70 @@ def writing(
                 with client.session() as session:
                     yield session.kv, target
         except OutcomeUnknown as error:
-            again = f"{repeat} --request-id {error.request_id}{run.suffix}"
-            error.try_ = (f"{again}     (safe: it is applied at most once)", *error.try_)
+            # Directly after the verb: the command may end with `--` and its arguments.
+            program, noun, verb, *rest = repeat.split(" ", 3)
+            again = [program, noun, verb, f"--request-id {error.request_id}{run.suffix}", *rest]
+            error.try_ = (f"{' '.join(again)}    # safe: it is applied at most once", *error.try_)
             raise
+
+
+@contextmanager
+def needing_lease(lease: int) -> Iterator[None]:
+    """Turn the store's refusal of a lease that it does not have into NotFound (exit 4)."""
+    try:
+        yield
+    except InvalidCommand as error:
+        if is_missing_lease(error):
+            raise no_such_lease(lease) from None
+        raise
+
+
+def is_missing_lease(error: InvalidCommand) -> bool:
+    """Return whether the store refused a write because it does not have the lease."""
+    from zraft.machine.kv_txn import no_lease
+
+    return str(no_lease()) in error.why
+
+
+def no_such_lease(lease: int) -> NotFound:
+    """Return the error for a lease that the store does not have."""
+    return NotFound(
+        f"no lease {format_lease(lease)}",
+        why="it has expired, was revoked, or never existed; lease ids are hexadecimal",
+        try_="zraft lease list",
+    )
+
+
+def call_each(client: Client, bodies: Sequence[bytes], *, is_write: bool) -> list[CallResult]:
+    """Send requests together, and return their answers in order. A write may be applied twice."""
+    from zraft.api import Consistency
+    from zraft.client.results import call_result
+
+    consistency = Consistency.WRITE if is_write else Consistency.LINEARIZABLE
+    answers: list[CallResult] = []
+    for start in range(0, len(bodies), MAX_IN_FLIGHT):
+        batch = bodies[start : start + MAX_IN_FLIGHT]
+        ids = [client.submit(body, consistency, idempotent=is_write) for body in batch]
+        ended: dict[int, CallResult] = {}
+        while len(ended) < len(ids):
+            ended |= {one.request_id: call_result(client.core, one) for one in client.wait()}
+        answers += [ended[request_id] for request_id in ids]
+    return answers
+
+
+@contextmanager
+def repeatable(progress: Callable[[], str], again: str) -> Iterator[None]:
+    """Make the failure of a job of many writes say how far it came, and how to finish it."""
+    try:
+        yield
+    except NotFound:
+        raise
+    except RequestError as error:
+        error.why = "; ".join(filter(None, (f"the last request: {error.what}", error.why)))
+        error.what = progress()
+        advice = () if error.maybe_applied else error.try_  # it is about one request's id
+        error.try_ = (*advice, f"{again}    # safe to repeat")
+        raise
 
 
 @contextmanager
@@ -113,14 +185,16 @@ def explain(run: Run, error: Unavailable | OutcomeUnknown) -> None:
         return
     if document["status"] == "stopped" and isinstance(error, Unavailable):
         raise _stopped(run) from None
-    quorum = document["quorum"]
+    quorum, contact = document["quorum"], document["contact"]
     facts = [error.why] if error.why else []
-    if not quorum["ok"]:
+    if (answering := len(contact["answering"])) < quorum["need"]:
         facts.append(
-            f"{quorum['have']} of {len(document['nodes'])} nodes answer, but a quorum needs "
+            f"{answering} of {len(document['nodes'])} nodes answer, but a quorum needs "
             f"{quorum['need']}"
         )
-    elif document["leader"] is None:
+    elif contact["verdict"] == "lost":
+        facts.append(contact["why"])
+    elif not quorum["ok"]:
         facts.append("no leader has a majority right now")
     if document["faults"]:
         told = ", ".join(one_line(fault) for fault in document["faults"])
