@@ -40,3 +40,9 @@ def test_an_error_keeps_its_exit_code_if_stderr_has_no_reader():
     code = subprocess.call([sys.executable, "-m", "zraft", "nonsense"], stderr=writer)
     os.close(writer)
     assert code == 2
+
+
+def test_a_name_that_is_not_text_is_a_usage_error(monkeypatch, capsys):
+    monkeypatch.setattr("zraft.cli.options.check_cluster_name", str.encode)
+    assert main(["cluster", "status", "-C", "caf\udce9"]) == 2
+    assert r'"caf\udce9" is not UTF-8' in capsys.readouterr().err

@@ -14,6 +14,7 @@ from zraft.cli.confirm import confirm
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import Run, command, noun
 from zraft.cli.output import Output, plural, printable
+from zraft.cluster.deadlines import IdleTimeout
 from zraft.inputs.text import quoted
 
 if TYPE_CHECKING:
@@ -21,7 +22,7 @@ if TYPE_CHECKING:
     from zraft.paths import ClusterFile
     from zraft.storage.backups import Backup, Note
 
-UP_TIMEOUT_MS = 30_000
+UP_TIMEOUT_MS = IdleTimeout(30_000)
 
 app = noun(
     "backup",
@@ -56,7 +57,14 @@ def save(run: Run, path: File) -> int:
         with Client(run.cluster, environ=run.environ, timeout=timeout_s) as client:
             where = client.noop()
         with disk_of(view, where.node, "everything") as directory:
-            backup = save_backup(directory, path, note_of(cluster), index=where.index, writing=True)
+            backup = save_backup(
+                directory,
+                path,
+                note_of(cluster),
+                index=where.index,
+                writing=True,
+                progress=run.out.progress,
+            )
     document = {
         "schema": "zraft.backup.save/1",
         "ok": True,
@@ -93,7 +101,7 @@ def verify(run: Run, path: File) -> int:
     from zraft.cluster.backups import verify_backup
 
     with run.out.working("reading"):
-        backup = verify_backup(path.absolute())
+        backup = verify_backup(path.absolute(), run.out.progress)
     document = {"schema": "zraft.backup.verify/1", "ok": True, **backup_document(backup)}
     run.out.result(document, lambda: _print_backup(document, run.out))
     return EXIT_OK
@@ -150,7 +158,7 @@ def restore(
 
     path = path.absolute()
     with run.out.working("reading"):
-        backup = verify_backup(path)
+        backup = verify_backup(path, run.out.progress)
     if not yes:
         what = f'Create cluster "{run.cluster}" from {path}'
         confirm(run, what, flag="--yes", again=f"zraft backup restore {quoted(path)}")

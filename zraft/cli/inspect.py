@@ -27,6 +27,7 @@ from zraft.cluster.ownership import Owner, find_owner
 from zraft.cluster.targets import resolve, views
 from zraft.core.model import Configuration, Entries
 from zraft.errors import EXIT_DATA, ControlError
+from zraft.inputs.text import quoted
 from zraft.storage.directory import Member, open_member, read_incarnation
 from zraft.storage.inspection import Damage, LogFacts, inspect_log, newest_configuration
 
@@ -65,7 +66,7 @@ def inspect_node(run: Run, target: str, part: str, *, last: int | None, index: s
     if part != "wal" and (last is not None or index is not None):
         raise ControlError(
             f"--last and --index work only with wal, not with {part}",
-            try_=f"zraft node inspect {target} wal",
+            try_=f"zraft node inspect {quoted(target)} wal",
         )
     cluster = Cluster.open(run.cluster, run.environ)
     if part == "snapshot":
@@ -320,7 +321,7 @@ def parse_range(text: str) -> tuple[int, int]:
     """Return the first and last index of `A..B`, `A..`, `..B` or `A`; ControlError."""
     head, dots, tail = text.partition("..")
     numbers = [part for part in (head, tail) if part]
-    if not numbers or not all(part.isdecimal() for part in numbers):
+    if not numbers or not all(part.isdecimal() and len(part) <= 20 for part in numbers):
         raise ControlError(
             f'--index: "{text}" is not a range of indices',
             why="a range is A..B, A.., ..B or a single index; indices start at 1",

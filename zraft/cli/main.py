@@ -132,6 +132,13 @@ def _run(arguments: list[str]) -> int:
         code = end.exit_code
     except ZraftError as error:
         return render_error(error, _error_output(arguments))
+    except UnicodeEncodeError as error:
+        # Arguments may hold any byte. Keys and values take them; names and the like are text.
+        wrong = error.object[error.start]
+        if not ("\udc80" <= wrong <= "\udcff" and wrong in "".join(arguments)):
+            raise
+        failure = ControlError(f'"{error.object}" is not UTF-8', why="this argument has to be text")
+        return render_error(failure, _error_output(arguments))
     except typer.TyperException as error:
         what = error.message.replace("Missing command.", "no command given")
         return render_error(ControlError(what, try_="zraft --help"), _error_output(arguments))

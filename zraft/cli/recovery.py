@@ -77,7 +77,13 @@ def recover_cluster(
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     with run.out.working("saving the best log"):
         backup = save_backup(
-            best.member.directory, path, note, index=best.last_id.index, writing=False, skip=skip
+            best.member.directory,
+            path,
+            note,
+            index=best.last_id.index,
+            writing=False,
+            skip=skip,
+            progress=run.out.progress,
         )
     result = new_cluster(run, backup, nodes, like=old if skip else None)
     print_restored(run, backup, result)

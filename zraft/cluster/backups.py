@@ -22,7 +22,7 @@ from zraft.core.model import Configuration, SnapshotMeta
 from zraft.errors import CorruptLogError, DecodeError, StorageError
 from zraft.machine.base import CommandError, Ctx, StateMachine
 from zraft.machine.load import load_machine
-from zraft.machine.replica import Replica
+from zraft.machine.replica import Replica, Section
 from zraft.storage.backups import Backup, Note, blaming, open_backup, read_sections, write_backup
 from zraft.storage.directory import Member, open_member
 from zraft.storage.inspection import LogFacts, inspect_log
@@ -33,6 +33,13 @@ from zraft.wire_entry import EntryCodec
 
 LOOKS = 5  # at a disk on which snapshots are taken meanwhile
 
+Progress = Callable[[str], None]
+"""Takes a few words on how far the work is."""
+
+
+def _silent(text: str) -> None:
+    pass
+
 
 def save_backup(
     directory: Path,
@@ -42,6 +49,7 @@ def save_backup(
     index: int,
     writing: bool,
     skip: Collection[int] = (),
+    progress: Progress = _silent,
 ) -> Backup:
     """Write a backup of the state after entry `index`, from the member's disk in `directory`.
 
@@ -55,15 +63,24 @@ def save_backup(
         ConfigError: the state machine cannot be had.
     """
     member = open_member(directory)
-    replica, configuration = replay(member, note, index=index, writing=writing, skip=skip)
+
+    def before(position: int) -> None:
+        if position % 1024 == 0:
+            progress(f"replaying entry {position:,} of {index:,}")
+
+    replica, configuration = replay(
+        member, note, index=index, writing=writing, skip=skip, before=before, progress=progress
+    )
     applied = replica.applied
     meta = SnapshotMeta(
         applied.index, applied.term, configuration, applied.log_time_ms, replica.digest()
     )
-    return write_backup(path, member.cluster_id, meta, note, replica.snapshot())
+    return write_backup(
+        path, member.cluster_id, meta, note, _counted(replica.snapshot(), "written", progress)
+    )
 
 
-def verify_backup(path: Path) -> Backup:
+def verify_backup(path: Path, progress: Progress = _silent) -> Backup:
     """Read all of a backup and load it; return what it says of itself.
 
     Raises:
@@ -75,7 +92,7 @@ def verify_backup(path: Path) -> Backup:
     meta = backup.meta
     replica = Replica(load_machine(backup.note.machine, backup.note.directory))
     with blaming(path):
-        _restore(replica, meta, read_sections(backup), path)
+        _restore(replica, meta, _counted(read_sections(backup), "read", progress), path)
     return backup
 
 
@@ -87,6 +104,7 @@ def replay(
     writing: bool,
     skip: Collection[int] = (),
     before: Callable[[int], None] | None = None,
+    progress: Progress = _silent,
 ) -> tuple[Replica, Configuration]:
     """Return the state after entry `index`, and the configuration that counts there.
 
@@ -99,7 +117,7 @@ def replay(
             configuration = member.configuration
             if path is not None:
                 meta = read_snapshot_meta(path, member.identity)
-                _restore(replica, meta, read_chunks(path, meta), path)
+                _restore(replica, meta, _counted(read_chunks(path, meta), "read", progress), path)
                 configuration = meta.configuration
             log = inspect_log(member.wal_directory, writing=writing)
         except StorageError:
@@ -115,6 +133,14 @@ def replay(
         why="snapshots came faster than they could be read",
         try_=f"pause the node for it: zraft node pause {member.name}",
     )
+
+
+def _counted(sections: Iterator[Section], verb: str, progress: Progress) -> Iterator[Section]:
+    total_bytes = 0
+    for section in sections:
+        total_bytes += len(section[1])
+        progress(f"{total_bytes >> 20} MiB {verb}")
+        yield section
 
 
 def _snapshot_before(member: Member, index: int) -> Path | None:

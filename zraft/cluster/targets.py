@@ -161,7 +161,7 @@ def _need_leader(nodes: Sequence[NodeView]) -> str:
 
 
 def _count(word: str, digits: str) -> int:
-    if not digits.isdigit() or int(digits) == 0:
+    if not digits.isdecimal() or len(digits) > 20 or int(digits) == 0:
         raise ControlError(f'"{word}" needs a number of nodes', try_="random:2   or   leader+1")
     return int(digits)
 
