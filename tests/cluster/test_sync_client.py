@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import select
 import shutil
 import signal
 import tempfile
@@ -67,7 +68,8 @@ def client_of(nodes: FakeNodes, timeout_s: float = 5.0) -> Client:
 
 def see_loss(client: Client, key: int) -> None:
     """Wait until the loss of a connection is known to ZeroMQ, though not yet to the client."""
-    assert client._sockets.connections[key].monitor.poll(10_000)
+    descriptor = client._sockets.connections[key].monitor_descriptor
+    assert select.select([descriptor], [], [], 10)[0]
 
 
 # The store

@@ -34,7 +34,9 @@ class FakeSockets:
         self.news = asyncio.Event()
         self.closed = False
 
-    def send(self, now_ms: int) -> None:
+    is_connected = True
+
+    def send(self, now_ms):
         """Do what `Sockets.send` does."""
         for _ in range(2):
             for key, requests in self.core.outgoing(now_ms):
@@ -43,9 +45,14 @@ class FakeSockets:
                 self.news.set()
             for key in self.core.take_connects():
                 self.core.on_connected(key, now_ms)
+        return []
+
+    def look_for(self, name):
+        """The members never change."""
 
     def close(self) -> None:
         """Note that it was called."""
+        self.core.end_all()
         self.closed = True
 
 
@@ -189,7 +196,6 @@ def test_closing_ends_what_waits() -> None:
     async def scene(bench: Bench) -> None:
         sent = bench.write(b"sent")
         await bench.sees(b"sent")
-        bench.sockets.connections = dict.fromkeys(node.key for node in bench.client.core.nodes.ring)
         queued = bench.write(b"queued")
         read = asyncio.create_task(bench.client.call(b"read", READ))
         bench.client._pump_soon = lambda: None  # type: ignore[method-assign]  # they stay queued

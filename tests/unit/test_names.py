@@ -16,9 +16,10 @@ from tests.cluster_files import tcp_cluster_file
 from tests.server_bench import ServerBench
 from zraft import clock, lookups
 from zraft.addresses import KNOWN_FILE, Known, KnownMember
-from zraft.client.sockets import Reach
+from zraft.client.discovery import Discovery, Found
+from zraft.client.nodes import Member
 from zraft.core.model import MemberInfo
-from zraft.keys import new_key_pair
+from zraft.keys import new_key_pair, write_key_pair
 from zraft.lookups import fresh_numbers, look_up
 from zraft.names import NAMES_FILE, is_name, keep_numbers, read_numbers
 from zraft.node.address_book import NUMBERS_MS, AddressBook
@@ -136,13 +137,19 @@ def test_a_client_follows_names(resolver: Resolver, tmp_path: Path) -> None:
     key = "ab" * 32
     member = KnownMember("n2", f"{2:016x}", "h2.test:21000/0", key)
     known = Known(cluster_id=CLUSTER.cluster_id, index=1, members=[member])
-    (tmp_path / "cluster.toml").write_text(render_cluster_file(CLUSTER))
+    keys = new_key_pair()
+    write_key_pair(tmp_path, keys)
+    file = msgspec.structs.replace(CLUSTER, key=keys.public.hex())
+    (tmp_path / "cluster.toml").write_text(render_cluster_file(file))
     (tmp_path / KNOWN_FILE).write_bytes(msgspec.json.encode(known))
-    reach = Reach({2: "where it was"}, new_key_pair(), tmp_path)
-    resolver.numbers = {"h2.test": ["10.0.0.2"]}
-    assert reach.endpoint(2) == "where it was"
+    before = [Member(2, "n2", "where it was")]
+    discovery = Discovery(Found(before, file.cluster_bytes, keys, tmp_path, file))
+    resolver.numbers = {"h2.test": ["127.0.0.2"]}
+    assert discovery.refresh().members[-1].endpoint == "where it was"
+    discovery.renew_addresses()
     wait_until("it is looked up", lambda: read_numbers(tmp_path) or None, timeout_ms=5_000)
-    assert reach.endpoint(2) == f"tcp://10.0.0.2:21002/{key}"
+    assert discovery.refresh().members[-1].endpoint == f"tcp://127.0.0.2:21002/{key}"
+    discovery.close()
 
 
 def test_lanes_follow_names(tmp_path: Path) -> None:

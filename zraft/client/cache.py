@@ -7,20 +7,25 @@ hold, but replaces it. So readers in any thread need no lock, and never see half
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, ItemsView, Iterable, Iterator, Mapping, ValuesView
+import weakref
+from collections.abc import ItemsView, Iterable, Iterator, Mapping, ValuesView
 from contextlib import suppress
 from types import MappingProxyType
 from typing import TYPE_CHECKING, NamedTuple, Self
 
 from zraft import clock
 from zraft.client.aio.prefixes import read_all
-from zraft.client.keeping import Job, Work
-from zraft.errors import Compacted, RequestError
+from zraft.client.threads import Process
+from zraft.errors import Busy, Compacted, RequestError, Unavailable
 from zraft.machine.kv_results import ChangesResult, KeyValue
 
 if TYPE_CHECKING:
     from zraft.client.aio.kv import AsyncKvClient
     from zraft.client.aio.requests import AsyncRequests
+    from zraft.client.keeping import Job
+    from zraft.client.sync.requests import Requests
+
+    AnyClient = AsyncRequests | Requests
 
 RETRY_S = 0.25  # some refusals come at once, such as that of a revoked key
 
@@ -44,38 +49,48 @@ class Cache(Mapping[str, bytes]):
     up afterwards by itself. A clock that jumps changes nothing. Since it may be outdated, do not
     base a write on it unless a transaction checks the value again.
 
+    It keeps its client alive. In a fork, or after the client's event loop has ended, the first read
+    catches up with the store, and from then on a thread follows it.
+
     Each batch of changes copies the table: this is for thousands of keys, not for millions.
     """
 
     def __init__(
-        self,
-        prefix: bytes,
-        revision: int,
-        items: Iterable[KeyValue],
-        run_in_background: Callable[[Work], Job],
+        self, prefix: bytes, revision: int, items: Iterable[KeyValue], client: AnyClient
     ) -> None:
         """Begin with the keys as they were at a revision, and follow the store from there."""
         self._prefix = prefix
-        self._copy = self._copy_of(revision, items)
-        self._job = run_in_background(self._follow)
+        self._client = client
+        self._closed = False
+        self._follower = _Follower(self, prefix, _copy_of(prefix, revision, items))
+        self._job: Job | None = client.run_in_background(self._follower.run)
 
     @property
     def revision(self) -> int:
         """The revision of the store that the mapping shows."""
-        return self._copy.revision
+        return self._copy().revision
 
     @property
     def age(self) -> float:
         """Seconds since a node last answered: about two at most, while the cluster is in reach."""
-        return (clock.now_ms() - self._copy.heard_ms) / 1000
+        heard_ms = self._copy().heard_ms
+        return (clock.now_ms() - heard_ms) / 1000
+
+    @property
+    def closed(self) -> bool:
+        """Whether it or its client was closed. It keeps its last content then."""
+        return self._closed or self._client._closed
 
     def snapshot(self) -> Mapping[str, bytes]:
         """Return a mapping that no longer changes, to read several keys at one revision."""
-        return MappingProxyType(self._copy.values)
+        return MappingProxyType(self._copy().values)
 
     def close(self) -> None:
         """Stop following the store. Closing the client does that, too."""
-        self._job.cancel()
+        self._closed = True
+        job, self._job = self._job, None
+        if job is not None and self._follower.process is Process.current:
+            job.cancel()
 
     def __enter__(self) -> Self:
         return self
@@ -84,50 +99,91 @@ class Cache(Mapping[str, bytes]):
         self.close()
 
     def __getitem__(self, key: str) -> bytes:
-        return self._copy.values[key]
+        return self._copy().values[key]
 
     def __iter__(self) -> Iterator[str]:
-        return iter(self._copy.values)
+        return iter(self._copy().values)
 
     def __len__(self) -> int:
-        return len(self._copy.values)
+        return len(self._copy().values)
 
     def __repr__(self) -> str:
-        return f"<zraft cache at revision {self.revision}: {self._copy.values!r}>"
+        copy = self._follower.copy
+        return f"<zraft cache at revision {copy.revision}: {copy.values!r}>"
 
     def items(self) -> ItemsView[str, bytes]:
         """Return the keys and values of one revision."""
-        return self._copy.values.items()
+        return self._copy().values.items()
 
     def values(self) -> ValuesView[bytes]:
         """Return the values of one revision."""
-        return self._copy.values.values()
+        return self._copy().values.values()
 
-    async def _follow(self, client: AsyncRequests) -> None:
-        while True:
-            with suppress(RequestError):  # `age` tells the program
-                await self._listen(client.kv)
-            await asyncio.sleep(RETRY_S)
+    def _copy(self) -> _Copy:
+        if self._follower.process is not Process.current and not self.closed:
+            self._resume()
+        return self._follower.copy
+
+    def _resume(self) -> None:
+        """Catch up, and follow in a new thread: this is a fork, or the event loop has ended."""
+        from zraft.client.sync.background import Background
+        from zraft.client.sync.client import Client
+        from zraft.client.sync.prefixes import read_all as read_blocking
+
+        copy, found, timeout = self._follower.copy, self._client._found, self._client.timeout
+        with Client(found=found, timeout=timeout) as client, suppress(Unavailable, Busy):
+            copy = _copy_of(self._prefix, *read_blocking(client.kv, self._prefix))
+        follower = _Follower(self, self._prefix, copy)
+        self._job = Background(found, timeout).start(follower.run)
+        self._follower = follower
+
+
+class _Follower:
+    """The background work of a cache. It ends when the cache is closed or no longer referenced."""
+
+    def __init__(self, cache: Cache, prefix: bytes, copy: _Copy) -> None:
+        self.copy = copy
+        self.process: object = Process.current
+        """In which the copy is kept up to date; None once the work has ended."""
+        self._cache = weakref.ref(cache)
+        self._prefix = prefix
+
+    async def run(self, client: AsyncRequests) -> None:
+        try:
+            while self._is_needed():
+                with suppress(RequestError):  # `age` tells the program
+                    await self._listen(client.kv)
+                await asyncio.sleep(RETRY_S)
+        finally:
+            self.process = None
+
+    def _is_needed(self) -> bool:
+        cache = self._cache()
+        return cache is not None and not cache.closed
 
     async def _listen(self, kv: AsyncKvClient) -> None:
         try:
-            async for changes in kv.changes(self._prefix, from_revision=self.revision + 1):
-                self._copy = self._changed(changes)
+            async for changes in kv.changes(self._prefix, from_revision=self.copy.revision + 1):
+                if not self._is_needed():
+                    return
+                self.copy = self._changed(changes)
         except Compacted:
-            self._copy = self._copy_of(*await read_all(kv, self._prefix))
-
-    def _copy_of(self, revision: int, items: Iterable[KeyValue]) -> _Copy:
-        values = {self._name(item.key): item.value for item in items}
-        return _Copy(values, revision, clock.now_ms())
+            self.copy = _copy_of(self._prefix, *await read_all(kv, self._prefix))
 
     def _changed(self, changes: ChangesResult) -> _Copy:
-        values = dict(self._copy.values) if changes.events else self._copy.values
+        values = dict(self.copy.values) if changes.events else self.copy.values
         for event in changes.events:
             if event.type == "put":
-                values[self._name(event.key)] = event.value
+                values[_name(self._prefix, event.key)] = event.value
             else:
-                values.pop(self._name(event.key), None)
-        return _Copy(values, max(self.revision, changes.through), clock.now_ms())
+                values.pop(_name(self._prefix, event.key), None)
+        return _Copy(values, max(self.copy.revision, changes.through), clock.now_ms())
 
-    def _name(self, key: bytes) -> str:
-        return key.removeprefix(self._prefix).decode(errors="surrogateescape")
+
+def _copy_of(prefix: bytes, revision: int, items: Iterable[KeyValue]) -> _Copy:
+    values = {_name(prefix, item.key): item.value for item in items}
+    return _Copy(values, revision, clock.now_ms())
+
+
+def _name(prefix: bytes, key: bytes) -> str:
+    return key.removeprefix(prefix).decode(errors="surrogateescape")

@@ -29,6 +29,10 @@ changed. It has that much more time, and until then the node's silence proves no
 
 A subscription is such a question with many replies. Once it has had one, the question is out of
 date: where another read would be sent again, it just ends, and its owner subscribes anew.
+
+A pause of this process (SIGSTOP, a sleeping machine, a blocked event loop) says nothing about the
+cluster. When the shell wakes much later than it was told to, requests that would now run out of
+time get back what they had left.
 """
 
 from __future__ import annotations
@@ -41,7 +45,7 @@ from weakref import WeakValueDictionary
 
 from zraft.api import Code, Consistency, Flag, Reply, Request
 from zraft.client import outcomes
-from zraft.client.nodes import WATCH_MS, Member, NodeTable, Random
+from zraft.client.nodes import SILENCE_MS, WATCH_MS, Member, NodeTable, Random
 from zraft.client.pending import Finished, Node, Pending, State, Subscription
 from zraft.client.sessions import ClientSession
 from zraft.errors import ControlError, DecodeError, OutcomeUnknown, Withdrawn, ZraftError
@@ -55,6 +59,9 @@ BACKOFF_MIN_MS = 20
 BACKOFF_MAX_MS = 500
 MAX_FRAME_REQUESTS = 1000
 MARGIN_MAX_MS = 100  # a node is told that much less time, or a tenth if that is shorter
+STALL_MS = 50  # waking that much too late means that this process did not run
+OVERDUE_MS = 500  # after the end of a wait, until a client in a hurry asks another node
+NEVER_MS = 1 << 62
 REQUEST_OVERHEAD_BYTES = 80  # at most, around a body in a frame
 
 _WAIT = int(Flag.WAIT)
@@ -75,7 +82,7 @@ class _Opening:
 
 
 class ClientCore:
-    """See the module. `cluster` is the cluster's id, zeros until an answer tells it."""
+    """The request table. `cluster` is the cluster's id, zeros until an answer tells it."""
 
     def __init__(
         self, members: Sequence[Member], *, rng: Random, cluster: bytes = ANY_CLUSTER
@@ -91,6 +98,8 @@ class ClientCore:
         self._queue: deque[Pending] = deque()
         self._later: list[tuple[int, int, Pending]] = []  # (when, request id, …)
         self._deadlines: list[tuple[int, int, Pending]] = []
+        self._overdue: list[tuple[int, int, Pending]] = []  # (when, wire id, …)
+        self._wake_ms = NEVER_MS  # what `next_deadline_ms` said last
         self._finished: list[Finished] = []
         self._openings: dict[ClientSession, _Opening] = {}
         self._sessions: WeakValueDictionary[int, ClientSession] = WeakValueDictionary()  # open ones
@@ -141,7 +150,14 @@ class ClientCore:
         )
         pending.max_staleness_ms, pending.wait_ms = max_staleness_ms, wait_ms  # keywords are slow
         pending.idempotent, pending.session, pending.name = idempotent, session, name
+        pending.wait_ends_ms = now_ms + wait_ms
         self._enter(pending)
+        self._begin(pending, now_ms)
+        return request_id
+
+    def _begin(self, pending: Pending, now_ms: int) -> None:
+        """Queue a request; a write of a session once it has its name."""
+        session = pending.session
         if session is None or not pending.is_write:
             self._queue.append(pending)
         elif session.is_open(now_ms):
@@ -149,7 +165,6 @@ class ClientCore:
             self._queue.append(pending)
         else:
             self._wait_for_session(session, pending)
-        return request_id
 
     def subscribe(
         self,
@@ -218,6 +233,8 @@ class ClientCore:
         pending = self._table.get(request_id)
         if pending is not None:
             self._close(pending)
+            if pending.session is not None:
+                pending.session.abandon(pending.name)
 
     def _new_id(self) -> int:
         self._count += 1
@@ -230,15 +247,41 @@ class ClientCore:
     def outgoing(self, now_ms: int) -> list[tuple[int, list[Request]]]:
         """Let time pass, and return what to send now: one frame per item, in order."""
         self._now_ms = now_ms
+        while self._overdue and self._overdue[0][0] <= now_ms:
+            _, wire_id, pending = heappop(self._overdue)
+            if pending.node is not None and pending.wire_id == wire_id:
+                pending.node.waiting_since_ms = min(
+                    pending.node.waiting_since_ms, now_ms - SILENCE_MS - WATCH_MS
+                )
         self._expire(now_ms)
         while self._later and self._later[0][0] <= now_ms:
             pending = heappop(self._later)[2]
-            if not pending.done:
+            if now_ms < self._last_call_ms(pending):
                 self._queue.append(pending)
+            elif not pending.done:  # it ends as refused, unless its deadline is postponed
+                heappush(self._later, (pending.deadline_ms, pending.request_id, pending))
         for node in self.nodes.newly_silent(now_ms):
             self.counters["nodes_silent"] += 1
             self._move_repeatable(node)
         return self._send_queued(now_ms) if self._queue else []
+
+    def notice_stall(self, now_ms: int) -> None:
+        """Postpone deadlines if this process was paused. Call it first after each wait.
+
+        A request gets back the time that it had left, but no more than four times the delay, and
+        half as much with each further stall: a loop that is always late still sees its timeouts.
+        """
+        wake_ms = min(self._wake_ms, self._deadlines[0][0]) if self._deadlines else NEVER_MS
+        if now_ms - wake_ms < STALL_MS:
+            return
+        self._wake_ms = NEVER_MS
+        for pending in list(self._table.values()):
+            late_ms = now_ms - max(wake_ms, pending.submitted_ms)
+            left_ms = pending.deadline_ms - max(self._now_ms, pending.submitted_ms)
+            deadline_ms = now_ms + (min(left_ms, 4 * late_ms) >> pending.stalls)
+            if pending.deadline_ms < min(deadline_ms, now_ms + SILENCE_MS) and late_ms >= STALL_MS:
+                pending.deadline_ms, pending.stalls = deadline_ms, pending.stalls + 1
+                self._enter(pending)
 
     def _send_queued(self, now_ms: int) -> list[tuple[int, list[Request]]]:
         queue, self._queue = self._queue, deque()
@@ -284,7 +327,9 @@ class ClientCore:
         left_ms = pending.deadline_ms - now_ms
         told_ms = max(1, left_ms - min(left_ms // 10, MARGIN_MAX_MS))
         if pending.wait_ms:
-            told_ms = min(told_ms, pending.wait_ms)
+            told_ms = max(1, min(told_ms, pending.wait_ends_ms - now_ms))
+            if left_ms < WATCH_MS + 2 * SILENCE_MS:  # silence would be noticed too late
+                heappush(self._overdue, (now_ms + told_ms + OVERDUE_MS, pending.wire_id, pending))
         session_id, sequence = pending.name
         fields = (
             pending.wire_id,
@@ -305,13 +350,14 @@ class ClientCore:
 
     def next_deadline_ms(self) -> int | None:
         """Return the latest time to call `outgoing`; None: nothing is under way."""
-        while self._deadlines and self._deadlines[0][2].done:
-            heappop(self._deadlines)
-        while self._later and self._later[0][2].done:
-            heappop(self._later)
+        times = []
+        for heap in (self._deadlines, self._later, self._overdue):
+            while heap and heap[0][2].done:
+                heappop(heap)
+            if heap:
+                times.append(heap[0][0])
         if not self._table:
             return None
-        times = [heap[0][0] for heap in (self._deadlines, self._later) if heap]
         silence_ms = self.nodes.next_silence_ms()
         if silence_ms is not None:
             times.append(silence_ms)
@@ -319,7 +365,8 @@ class ClientCore:
             connect_ms = self.nodes.next_connect_ms(self._now_ms)
             if connect_ms is not None:
                 times.append(connect_ms)
-        return min(times)
+        self._wake_ms = min(times)
+        return self._wake_ms
 
     # What the shell learns
 
@@ -327,14 +374,25 @@ class ClientCore:
         """The handshake with a node is done: requests can be sent there."""
         self.nodes.on_connected(self.nodes[key], now_ms)
 
-    def on_disconnected(self, key: int, now_ms: int) -> None:
+    def on_members(self, members: Sequence[Member]) -> list[int]:
+        """Take the present members; return the nodes whose connections the shell is to close."""
+        former = self.nodes.update(members)
+        for pending in list(self._table.values()) if former else ():
+            node = pending.target
+            if node is not None and node in former:
+                pending.target = self.nodes.named(node.name)  # its replacement
+                if pending.target is None:
+                    self._lose_target(pending, node, "was removed from the cluster")
+        return [node.key for node in former]
+
+    def on_disconnected(self, key: int, now_ms: int, problem: str = "") -> None:
         """A connection was lost, or refused; the shell has handed in all that had arrived on it.
 
         Writes that were in flight there are OutcomeUnknown; requests that may be repeated go to
-        another node at once.
+        another node at once. `problem` tells people why, unless the node just refused.
         """
         node = self.nodes[key]
-        was = node.state
+        was, node.problem = node.state, problem
         self.nodes.on_disconnected(node, now_ms)
         lost = node.take_all()
         self.counters["connections_lost"] += was is State.UP
@@ -351,7 +409,7 @@ class ClientCore:
                 self._queue.append(pending)
         if was is not State.UP:
             for pending in [pending for pending in self._queue if pending.target is node]:
-                self._lose_target(pending, node, State.DOWN.value)
+                self._lose_target(pending, node, node.condition)
 
     def on_send_failed(self, key: int, wire_ids: Sequence[int], now_ms: int) -> None:
         """These could not be sent, so they were not applied. Try them again after a moment."""
@@ -392,6 +450,44 @@ class ClientCore:
         finished, self._finished = self._finished, []
         return finished
 
+    def restart(self, now_ms: int) -> None:
+        """Go on after the shell has closed all connections, whatever state this object is in.
+
+        An exception from a signal handler, such as KeyboardInterrupt, can strike between any two
+        statements. Only the table is trusted then; everything else is built from it again.
+        """
+        requests = [p for p in self._table.values() if not p.done and p.opens is None]
+        self.nodes.reset()
+        self._table, self._openings = {}, {}
+        self._queue, self._later, self._deadlines, self._overdue = deque(), [], [], []
+        for pending in requests:
+            self._enter(pending)
+            node, pending.node = pending.node, None
+            pending.unsure = pending.unsure or (pending.is_write and pending.attempts > 0)
+            if pending.unsure and not pending.repeatable:
+                name = "a node" if node is None else node.name
+                ago_ms = now_ms - pending.sent_ms
+                self._finish(
+                    pending, outcomes.unknown_by_loss(self._case(pending), name, ago_ms), ""
+                )
+            elif pending.name == UNNAMED:
+                self._begin(pending, now_ms)
+            else:
+                self._queue.append(pending)
+        names = {pending.name for pending in self._table.values()}
+        for session in self._sessions.values():
+            session.abandon_all_but(names)
+
+    def end_all(self) -> None:
+        """End every request, because the client is closed."""
+        for pending in list(self._table.values()):
+            if pending.opens is not None or pending.subscription is not None:
+                self._close(pending)
+            elif not pending.done:
+                pending.unsure = pending.unsure or (pending.is_write and pending.node is not None)
+                self._finish(pending, outcomes.client_closed(self._case(pending)), "")
+        self._openings.clear()
+
     # How requests go on, and end
 
     def _on_part(
@@ -429,9 +525,14 @@ class ClientCore:
         is_last = pending.target is not None or now_ms >= self._last_call_ms(pending)
         if is_last and reply.code in _RETRIED and self._ends_quietly(pending):
             return
+        if reply.code == Code.SESSION_EXPIRED and pending.session is not None:
+            pending.session.expire(pending.name[0])
+            if pending.session.is_managed and not pending.unsure:  # so it was never applied
+                pending.name, pending.attempts, pending.refusal = UNNAMED, 0, None
+                pending.wire_id = self._new_id()
+                self._begin(pending, now_ms)
+                return
         if reply.code in _REFUSED or (certain and is_last):
-            if reply.code == Code.SESSION_EXPIRED and pending.session is not None:
-                pending.session.expire(pending.name[0])
             error = outcomes.refused(self._case(pending), name, reply)
             self._finish(pending, error, node.name)
             return
@@ -463,8 +564,7 @@ class ClientCore:
         """Try again after a random pause: full jitter, doubling from 20 to 500 ms."""
         ceiling_ms = min(BACKOFF_MAX_MS, BACKOFF_MIN_MS << min(pending.refusals, 10))
         due_ms = now_ms + 1 + least_ms + int(self._rng.random() * ceiling_ms)
-        if due_ms < self._last_call_ms(pending):  # else it ends at its deadline, as refused
-            heappush(self._later, (due_ms, pending.request_id, pending))
+        heappush(self._later, (due_ms, pending.request_id, pending))
 
     def _last_call_ms(self, pending: Pending) -> int:
         """Return from when on a refused request is not sent again.
@@ -518,7 +618,7 @@ class ClientCore:
         if opening is not None and opening.request.attempts:
             return outcomes.no_session(case, str(self._too_late(opening.request, now_ms).why))
         nodes = self.nodes.ring if pending.target is None else [pending.target]
-        states = ", ".join(f"{node.name} {node.state.value}" for node in nodes)
+        states = ", ".join(f"{node.name} {node.condition}" for node in nodes)
         return outcomes.not_reached(case, waited_ms, states)
 
     def _lose_target(self, pending: Pending, node: Node, state: str) -> None:
@@ -575,7 +675,7 @@ class ClientCore:
     def _close(self, pending: Pending) -> None:
         """Remove a request from the table and from its node; queues skip requests that are done."""
         pending.done, pending.body = True, b""
-        del self._table[pending.request_id]
+        self._table.pop(pending.request_id, None)
         if pending.node is not None:
             pending.node.take(pending.wire_id)
             pending.node = None

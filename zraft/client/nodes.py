@@ -68,6 +68,8 @@ class NodeTable:
         self._connects: list[int] = []
         self.leader: Node | None = None
         self._leader_term = 0
+        self.has_former = False
+        """Whether the last `update` had to keep a node that is no member any more."""
 
     def __getitem__(self, key: int) -> Node:
         return self._by_key[key]
@@ -76,12 +78,40 @@ class NodeTable:
         return key in self._by_key
 
     def named(self, name: str) -> Node | None:
-        """Return the node with a name, None if there is none."""
-        return next((node for node in self.ring if node.name == name), None)
+        """Return the newest node with a name, None if there is none."""
+        return next((node for node in reversed(self.ring) if node.name == name), None)
 
     def of_member(self, member_id: int) -> Node | None:
         """Return the node with a member id, None if the client does not know it."""
         return self._by_member.get(member_id)
+
+    def update(self, members: Sequence[Member]) -> list[Node]:
+        """Add new members; remove and return the former ones that have no request in flight."""
+        for member in members:
+            if member.key not in self._by_key:
+                node = Node(member.key, member.name)
+                self._by_key[node.key] = self._by_member[node.key] = node
+        keys = {member.key for member in members}
+        former = [n for n in self._by_key.values() if n.key not in keys and not n.in_flight]
+        self.has_former = len(self._by_key) > len(keys) + len(former)
+        current = self.ring[self._current]
+        for node in former:
+            self.leave(node)
+            del self._by_key[node.key], self._by_member[node.key]
+        self.ring = list(self._by_key.values())
+        self._connects = [key for key in self._connects if key in self._by_key]
+        is_kept = current.key in self._by_key
+        self._current = (
+            self.ring.index(current) if is_kept else int(self._rng.random() * len(self.ring))
+        )
+        return former
+
+    def reset(self) -> None:
+        """Forget all connections, and what was in flight on them."""
+        self.ring, self._current, self._connects = list(self._by_key.values()), 0, []
+        for node in self.ring:
+            node.take_all()
+            node.state, node.slow, node.silent = State.IDLE, False, False
 
     def learn_member(self, node: Node, member_id: int) -> None:
         """Note the member id that a node said it has."""

@@ -30,6 +30,8 @@ from zraft.machine.kv_results import COMPACTED, FULL
 _NOTHING_CHANGED = "the write was not accepted; nothing changed"
 _NOT_READ = "the read was not answered"
 _MAYBE = "The write may or may not have been applied"
+_CLOSED = "the client was closed"
+_NEW_CLIENT = "make a new client"
 _STATUS = "zraft cluster status"
 _COMPACT = "zraft kv compact REVISION    with the newest revision, as kv delete prints it"
 _VERSION = "zraft version  (of client and nodes)"
@@ -72,8 +74,7 @@ def refused(case: Case, node: str, reply: Reply) -> ZraftError:
             if _text(reply).startswith(COMPACTED):
                 return _compacted(_text(reply), rest)
             if _text(reply).startswith(FULL):
-                tries = ("zraft kv delete KEY", _COMPACT, "or raise store.max_bytes")
-                return Full(_NOTHING_CHANGED, why="the store is full", try_=tries, **rest)
+                return _full(_text(reply), rest)
             kind = "command" if case.is_write else "query"
             if _text(reply).startswith(DEFECT):  # it raised during its work, or after it
                 changed = "; it may have changed something before" if case.is_write else ""
@@ -96,6 +97,18 @@ def refused(case: Case, node: str, reply: Reply) -> ZraftError:
             return Unsupported(what, why=why, try_=(*other, _VERSION), **rest)
         case _:
             return Unavailable(what, why=why, try_=_tries(case), **rest)
+
+
+def _full(text: str, rest: dict[str, str | None]) -> Full:
+    """Return the error for a full store. Below level 5, deleted values stay until a compaction."""
+    needs_compaction = text.endswith("compact it")
+    tries = (
+        "zraft kv delete KEY    or all keys with a prefix: zraft kv delete --prefix PREFIX",
+        "zraft lease list    then end those that you do not need: zraft lease revoke ID",
+        *([_COMPACT] if needs_compaction else []),
+        "or raise store.max_bytes",
+    )
+    return Full(_NOTHING_CHANGED, why=FULL if needs_compaction else text, try_=tries, **rest)
 
 
 def _compacted(text: str, rest: dict[str, str | None]) -> Compacted:
@@ -169,6 +182,19 @@ def target_lost(case: Case, node: str, state: str) -> RequestError:
         return _unknown(case, "sent, but not answered", f"{node} {state}")
     what = _NOTHING_CHANGED if case.is_write else _NOT_READ
     return _unavailable(case, what, f"{node} {state}, and the request was for {node} only")
+
+
+def client_closed(case: Case) -> RequestError:
+    """Return the error for a request that was under way when its client was closed."""
+    if case.unsure:
+        return _unknown(case, "sent, but not answered", _CLOSED)
+    what = "nothing was sent, nothing changed" if case.is_write else _NOT_READ
+    return Unavailable(what, why=_CLOSED, try_=_NEW_CLIENT, request_id=case.request_id)
+
+
+def watch_closed() -> Unavailable:
+    """Return the error for a watch whose client was closed."""
+    return Unavailable("the watch has ended", why=_CLOSED, try_=_NEW_CLIENT)
 
 
 def _unavailable(case: Case, what: str, why: str) -> Unavailable:

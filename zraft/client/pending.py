@@ -38,9 +38,15 @@ class Node:
     failures: int = 0  # in a row
     slow: bool = False  # CONNECTING for longer than patience
     silent: bool = False
+    problem: str = ""  # when DOWN: why, if it did not simply refuse the connection
     waiting_since_ms: int = 0  # no answer since this, while something is in flight
     in_flight: dict[int, Pending] = field(default_factory=dict)
     urgent: int = 0  # of those in flight, the ones that do not wait for a change
+
+    @property
+    def condition(self) -> str:
+        """The state, for people."""
+        return (self.state is State.DOWN and self.problem) or self.state.value
 
     def give(self, pending: Pending, now_ms: int) -> None:
         """Note that a request is in flight here."""
@@ -77,6 +83,8 @@ class Pending:
     target: Node | None = None  # the only node to ask
     max_staleness_ms: int = 0
     wait_ms: int = 0  # for a change: so long a healthy node may say nothing
+    wait_ends_ms: int = 0  # a later attempt waits only for the rest
+    stalls: int = 0  # how often a pause of this process postponed the deadline
     idempotent: bool = False  # a write that may be applied twice
     session: ClientSession | None = None  # names the request, and hears how it ended
     name: Name = UNNAMED

@@ -10,28 +10,48 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from zraft.api import STALENESS_UNKNOWN_MS, Answer
+from zraft.api import STALENESS_UNKNOWN_MS, Answer, Code, Reply
 from zraft.client.core import ClientCore
 from zraft.client.pending import Finished
 from zraft.errors import DecodeError, NotFound, ZraftError
 from zraft.machine.session_ops import Fate, decode_resolution
+from zraft.machine.tuples import TupleResult
 from zraft.request_ids import shown_id
 
 Result = TypeVar("Result", bound=Answer)
 
 
-class CallResult(Answer, frozen=True):
-    """The state machine's answer, as bytes."""
+class CallResult(TupleResult, frozen=True):
+    """The state machine's answer, as bytes.
+
+    `member_id` is that of the node that answered, and `leader` that of the leader; 0 if unknown.
+    """
+
+    _tuple_fields = Reply._fields
 
     body: bytes
+    member_id: int = 0
+    leader: int = 0
+
+    @property
+    def code(self) -> int:
+        """Always OK: any other reply raises an error."""
+        return Code.OK
+
+    @property
+    def delay_ms(self) -> int:
+        """Always 0: only a refusal says when to try again."""
+        return 0
 
 
-class ResolveResult(Answer, frozen=True):
+class ResolveResult(TupleResult, frozen=True):
     """What became of a write.
 
     Of one that was applied, `applied_index` is the index of its log entry, `result` what the state
     machine answered, and `code` OK, or INVALID if the machine refused it.
     """
+
+    _tuple_fields = ("fate", "applied_index", "code", "result")
 
     fate: Fate
     applied_index: int
@@ -48,6 +68,8 @@ def call_result(core: ClientCore, finished: Finished) -> CallResult:
     age_ms = reply.staleness_ms
     return CallResult(
         reply.body,
+        reply.member_id,
+        reply.leader,
         node=via if member is None else member.name,
         via=via,
         term=reply.term,

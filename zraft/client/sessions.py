@@ -11,10 +11,16 @@ not need the result any more.
 
 A session that was idle for half its time to live is not used again: the next write opens a new one.
 Only the log decides whether a session has expired; this clock just keeps away from the edge.
+
+A *managed* session is one that the library opens, for proxies and recipes. The program never sees
+it, so its end must not fail a write: the client replaces it and sends the write again, unless an
+earlier attempt may have been applied. It is also replaced after an unknown outcome, because from
+then on it would keep every result.
 """
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from dataclasses import dataclass, field
 
 from zraft.request_ids import Name
@@ -25,7 +31,7 @@ MAX_UNKNOWN = 1000
 
 @dataclass(slots=True, eq=False, weakref_slot=True)
 class ClientSession:
-    """See the module. `session_id` is 0 until it is open."""
+    """The client's side of a session. `session_id` is 0 until it is open."""
 
     session_id: int = 0
     ttl_ms: int = 0
@@ -33,19 +39,21 @@ class ClientSession:
     next_sequence: int = 1
     wanted: dict[int, None] = field(default_factory=dict)  # sequences of wanted results, in order
     unknown: dict[int, None] = field(default_factory=dict)  # those of them with unknown outcomes
+    is_managed: bool = False
 
     def is_open(self, now_ms: int) -> bool:
         """Return whether a new write may be named in this session."""
         if not self.session_id:
             return False
         idle_ms = now_ms - self.used_ms
-        if not self.wanted and idle_ms > self.ttl_ms // 2:
+        if (not self.wanted and idle_ms > self.ttl_ms // 2) or (self.is_managed and self.unknown):
             self.close()
         return self.session_id != 0
 
     def open(self, session_id: int, ttl_ms: int, now_ms: int) -> None:
         """The cluster opened it."""
-        self.session_id, self.ttl_ms, self.used_ms = session_id, ttl_ms, now_ms
+        self.close()
+        self.ttl_ms, self.used_ms, self.session_id = ttl_ms, now_ms, session_id
 
     def close(self) -> None:
         """Forget it: the next write opens a new one."""
@@ -94,6 +102,17 @@ class ClientSession:
         if len(self.unknown) > MAX_UNKNOWN:
             oldest = next(iter(self.unknown))
             del self.unknown[oldest], self.wanted[oldest]
+
+    def abandon(self, name: Name) -> None:
+        """A write was cancelled. Once that is acknowledged, a late copy of it is refused."""
+        if name[0] == self.session_id:
+            self.wanted.pop(name[1], None)
+
+    def abandon_all_but(self, names: Collection[Name]) -> None:
+        """Give up the results of writes that are neither under way nor unknown."""
+        for sequence in [*self.wanted]:
+            if sequence not in self.unknown and (self.session_id, sequence) not in names:
+                del self.wanted[sequence]
 
     def learn(self, name: Name, now_ms: int) -> None:
         """The outcome of a write became known: by asking, or by repeating the write."""

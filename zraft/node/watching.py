@@ -118,6 +118,8 @@ class Watching:
     def expire(self, ticket: Ticket) -> None:
         """Answer a question soon, also if nothing has changed."""
         self._late[ticket] = None
+        if ticket.taken_ms > self._asked_ms:  # a short wait: its client has little time left
+            self._asked_ms = ticket.taken_ms - self._patience_ms
 
     def _file(self, ticket: Ticket, watch: Watch) -> None:
         length, text = _common_text(watch)

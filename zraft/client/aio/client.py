@@ -21,18 +21,19 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequenc
 from threading import get_ident
 from types import TracebackType
 
-import zmq
-
 from zraft import clock
 from zraft.api import Consistency, Flag
 from zraft.client.aio.requests import AsyncRequests, Result
 from zraft.client.arguments import to_timeout_ms
+from zraft.client.deprecated import old_timeout
+from zraft.client.discovery import Found, find_nodes
 from zraft.client.keeping import Job, Work
+from zraft.client.outcomes import watch_closed
 from zraft.client.pending import Finished
 from zraft.client.results import CallResult, call_result
 from zraft.client.sessions import ClientSession
-from zraft.client.sockets import FRAMES_PER_TURN, Connection, Process, Sockets, make_core
-from zraft.errors import ControlError, LockLost, Unavailable
+from zraft.client.sockets import FRAMES_PER_TURN, Connection, Process, Sockets
+from zraft.errors import ControlError, LockLost
 from zraft.request_ids import UNNAMED, Name
 
 
@@ -53,13 +54,15 @@ class AsyncClient(AsyncRequests):
         endpoints: str | Sequence[str] | None = None,
         timeout: float = 5.0,
         environ: Mapping[str, str] | None = None,
+        found: Found | None = None,
+        timeout_s: float | None = None,
     ) -> None:
         super().__init__()
-        self.core, reach = make_core(cluster, endpoints, environ)
-        self.timeout = timeout
-        self._sockets = Sockets(self.core, reach, self._watch, self._unwatch)
+        self.timeout = timeout if timeout_s is None else old_timeout(timeout_s)
+        found = found or find_nodes(cluster, endpoints, environ)
+        self._sockets = Sockets(found, self._watch, self._unwatch)
+        self.core = self._sockets.core
         self._waiting: dict[int, asyncio.Future[Finished]] = {}
-        self._subscribed: set[int] = set()
         self._loop: asyncio.AbstractEventLoop | None = None
         self._thread = 0  # in which that loop was last seen to run
         self._process = Process.current
@@ -78,39 +81,45 @@ class AsyncClient(AsyncRequests):
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        try:
-            if error is None and not self._closed and self._process is Process.current:
-                await self._own_session.close()  # otherwise it expires by itself
-        finally:
-            await self.close()
+        await self.close()
 
     async def close(self) -> None:
-        """Close all connections.
+        """Close the client's own session, and all connections.
 
         Calls that are waiting end: writes that were sent with OutcomeUnknown, all others with
         Unavailable.
         """
         if self._closed or self._process is not Process.current:
             return
+        is_at_home = self._loop is asyncio.get_running_loop()
+        try:
+            if is_at_home and self._own_session.session_id and self._sockets.is_connected:
+                await self._own_session.close()
+            if is_at_home and self._jobs:
+                await asyncio.sleep(0)  # a task that never began would skip its `finally`
+        finally:
+            self._abort()
+        if is_at_home and self._jobs:
+            await asyncio.wait(self._jobs)
+
+    def _abort(self) -> None:
+        """Do what `close` does, without waiting for anything. The session expires by itself."""
+        if self._closed or self._process is not Process.current:
+            return
         self._closed = True
-        for key in self._sockets.connections:
-            self.core.on_disconnected(key, clock.now_ms())
-        self._collect()
-        for request_id, future in self._waiting.items():
-            self.core.cancel(request_id)
-            if not future.done():
-                error = _was_closed("nothing was sent, nothing changed")
-                future.set_result(Finished(request_id, error, ""))
-        for request_id in self._subscribed:
-            self.core.cancel(request_id)
         for handle in (self._next_pump, self._alarm):
             if handle is not None:
                 handle.cancel()
         self._sockets.close()
-        for job in self._jobs:
-            job.cancel()
-        if self._jobs:
-            await asyncio.wait(self._jobs)
+        if self._loop is not None and not self._loop.is_closed():
+            self._collect()
+            for job in self._jobs:
+                job.cancel()
+
+    @property
+    def _found(self) -> Found:
+        """The nodes as this client knows them, to make another client of the same cluster."""
+        return self._sockets.discovery.found
 
     @property
     def outstanding(self) -> int:
@@ -132,12 +141,17 @@ class AsyncClient(AsyncRequests):
         idempotent: bool = False,
         session: ClientSession | None = None,
         name: Name = UNNAMED,
+        timeout_s: float | None = None,
     ) -> CallResult:
         """Send a request, wait until it ends, and return the state machine's answer.
 
         Arguments and errors are those of `AsyncRequests.call`.
         """
+        if timeout_s is not None:
+            timeout = old_timeout(timeout_s)
         loop = self._running_loop()
+        if at is not None:
+            self._sockets.look_for(at)
         request_id = self.core.submit(
             body,
             consistency,
@@ -159,7 +173,9 @@ class AsyncClient(AsyncRequests):
         finally:
             del self._waiting[request_id]
             self.core.cancel(request_id)  # when the caller was cancelled, nobody waits for it
-        return call_result(self.core, finished)
+        result = call_result(self.core, finished)
+        self._last, self._revision = result, 0
+        return result
 
     async def subscribe(
         self,
@@ -171,6 +187,8 @@ class AsyncClient(AsyncRequests):
     ) -> AsyncIterator[CallResult]:
         """Yield the answers to a question about changes; see `AsyncRequests.subscribe`."""
         self._running_loop()
+        if at is not None:
+            self._sockets.look_for(at)
         woken = asyncio.Event()
         subscription = self.core.subscribe(
             body,
@@ -180,7 +198,6 @@ class AsyncClient(AsyncRequests):
             target=at,
             on_news=woken.set,
         )
-        self._subscribed.add(subscription.request_id)
         self._pump_soon()
         try:
             while not self._closed:
@@ -191,9 +208,8 @@ class AsyncClient(AsyncRequests):
                 else:
                     woken.clear()
                     await woken.wait()
-            raise _was_closed("the watch has ended")
+            raise watch_closed()
         finally:
-            self._subscribed.remove(subscription.request_id)
             self.core.cancel(subscription.request_id)
 
     async def run_until(self, lost: asyncio.Event, work: Callable[[], Awaitable[Result]]) -> Result:
@@ -256,16 +272,19 @@ class AsyncClient(AsyncRequests):
         if self._alarm is not None:
             self._alarm.cancel()
             self._alarm = None
-        now_ms = clock.now_ms()
-        self._sockets.send(now_ms)
-        for connection in self._sockets.connections.values():
-            if connection.has_frames():  # the sending may have taken in the change
-                self._loop.call_soon(self._read, connection)
-        self._collect()
-        deadline_ms = self.core.next_deadline_ms()
-        if deadline_ms is not None:
-            wait_s = max(1, deadline_ms - now_ms) / 1000
-            self._alarm = self._loop.call_later(wait_s, self._pump)
+        try:
+            now_ms = clock.now_ms()
+            for connection in self._sockets.send(now_ms):
+                if connection.has_frames():  # the sending may have taken in the change
+                    self._loop.call_soon(self._read, connection)
+            self._collect()
+            deadline_ms = self.core.next_deadline_ms()
+            if deadline_ms is not None:
+                wait_s = max(1, deadline_ms - now_ms) / 1000
+                self._alarm = self._loop.call_later(wait_s, self._pump)
+        except BaseException:
+            self._repair()
+            raise
 
     def _collect(self) -> None:
         for finished in self.core.results():
@@ -273,46 +292,40 @@ class AsyncClient(AsyncRequests):
             if future is not None and not future.done():
                 future.set_result(finished)
 
-    def _read(self, connection: Connection) -> None:
-        """Take in what a node said; the rest of a flood in the next turn."""
-        if self._is_open(connection):
-            self._sockets.receive(connection, FRAMES_PER_TURN)
-            if connection.has_frames():
-                assert self._loop is not None
+    def _read(self, connection: Connection, *, of_monitor: bool = False) -> None:
+        """Take in what a node said, or what became of its connection; a flood in several turns."""
+        if not self._sockets.is_open(connection):
+            return
+        assert self._loop is not None
+        try:
+            if of_monitor:
+                self._sockets.take_events(connection)
+            elif self._sockets.receive(connection, FRAMES_PER_TURN):
                 self._loop.call_soon(self._read, connection)
             self._collect()
             self._pump_soon()
+        except BaseException:
+            self._repair()
+            raise
 
     def _see(self, connection: Connection) -> None:
-        """Take in what became of a connection."""
-        if self._is_open(connection):
-            self._sockets.take_events(connection)
-            self._collect()
-            self._pump_soon()
+        self._read(connection, of_monitor=True)
 
-    def _is_open(self, connection: Connection) -> bool:
-        return self._sockets.connections.get(connection.key) is connection
+    def _repair(self) -> None:
+        """Go on after Ctrl-C has interrupted a callback: the program may run the loop again."""
+        self._sockets.repair()
+        self._pump_soon()
 
     def _watch(self, connection: Connection) -> None:
         loop = self._loop
         assert loop is not None
-        callbacks: list[tuple[zmq.Socket[bytes], Callable[[Connection], None]]]
-        callbacks = [(connection.socket, self._read), (connection.monitor, self._see)]
-        for socket, callback in callbacks:
-            loop.add_reader(_descriptor(socket), callback, connection)
-            loop.call_soon(callback, connection)  # for what changed before the loop watched
+        loop.add_reader(connection.socket_descriptor, self._read, connection)
+        loop.add_reader(connection.monitor_descriptor, self._see, connection)
+        loop.call_soon(self._read, connection)  # for what changed before the loop watched
+        loop.call_soon(self._see, connection)
 
     def _unwatch(self, connection: Connection) -> None:
         assert self._loop is not None
         if not self._loop.is_closed():
-            for socket in (connection.socket, connection.monitor):
-                self._loop.remove_reader(_descriptor(socket))
-
-
-def _was_closed(what: str) -> Unavailable:
-    return Unavailable(what, why="the client was closed", try_="make a new zraft.AsyncClient")
-
-
-def _descriptor(socket: zmq.Socket[bytes]) -> int:
-    """Return the descriptor that becomes readable when something changes on a socket."""
-    return int(socket.getsockopt(zmq.FD))
+            self._loop.remove_reader(connection.socket_descriptor)
+            self._loop.remove_reader(connection.monitor_descriptor)

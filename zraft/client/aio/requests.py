@@ -11,11 +11,12 @@ from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import suppress
 from types import TracebackType
-from typing import TYPE_CHECKING, TypeVar, Unpack, cast
+from typing import TYPE_CHECKING, TypeVar, Unpack, cast, overload
 
 from zraft.api import Answer, Consistency, Flag
 from zraft.client.aio.kv import AsyncKvClient
 from zraft.client.arguments import ProxyOptions, ReadConsistency, Text, as_bytes, read_level
+from zraft.client.deprecated import Info, info_of, old_timeout, warn
 from zraft.client.results import CallResult, ResolveResult, resolve_result
 from zraft.client.sessions import ClientSession
 from zraft.errors import ProtocolError, RequestError
@@ -32,10 +33,13 @@ if TYPE_CHECKING:
     from zraft.client.aio.queues import AsyncQueue
     from zraft.client.aio.shared_locks import AsyncReadWriteLock, AsyncSemaphore
     from zraft.client.cache import Cache
+    from zraft.client.core import ClientCore
+    from zraft.client.discovery import Found
     from zraft.client.keeping import Job, Work
     from zraft.machine.objects.classes import AsyncProxy, Object
 
 CLOSE_TIMEOUT_S = 1.0
+_INSTEAD_OF_INFO = "the attributes of a result, such as kv.entry(key).node"
 Result = TypeVar("Result")
 
 
@@ -45,11 +49,44 @@ class AsyncRequests(ABC):
     timeout: float
     """How long a request may take if a call does not say otherwise, in seconds."""
 
+    core: ClientCore
+    _closed: bool
+
     def __init__(self) -> None:
-        self._revision = 0
         self.kv = AsyncKvClient(self)
-        self._proxy_session = ClientSession()
-        self._own_session = AsyncSession(self)
+        self._own_session = AsyncSession(self, is_managed=True)
+        self._last: CallResult | Info | None = None  # answer, and its revision: for `info`
+        self._revision = 0
+
+    @property
+    @abstractmethod
+    def _found(self) -> Found:
+        """The nodes as this client knows them, to make another client of the same cluster."""
+
+    @property
+    def timeout_s(self) -> float:
+        """Deprecated: use `timeout`."""
+        warn("timeout_s", "timeout")
+        return self.timeout
+
+    @timeout_s.setter
+    def timeout_s(self, timeout_s: float) -> None:
+        self.timeout = old_timeout(timeout_s)
+
+    @property
+    def info(self) -> Info | None:
+        """Deprecated: where the last answer came from. Each result says that of itself."""
+        warn("info", _INSTEAD_OF_INFO)
+        return self._info()
+
+    @info.setter
+    def info(self, info: Info | None) -> None:
+        self._last = info
+
+    def _info(self) -> Info | None:
+        if isinstance(self._last, CallResult):
+            return info_of(self._last, self.core.cluster, self._revision)
+        return self._last
 
     @abstractmethod
     async def call(
@@ -65,6 +102,7 @@ class AsyncRequests(ABC):
         idempotent: bool = False,
         session: ClientSession | None = None,
         name: Name = UNNAMED,
+        timeout_s: float | None = None,
     ) -> CallResult:
         """Send a request, wait until it ends, and return the state machine's answer.
 
@@ -79,6 +117,7 @@ class AsyncRequests(ABC):
                 again until it is answered.
             session: the session in which a write gets its name.
             name: the name that a write has already; instead of `session`.
+            timeout_s: the deprecated name of `timeout`, here and in other calls.
 
         Raises:
             RequestError, TooLargeError: the request failed; see `zraft.errors`.
@@ -130,6 +169,7 @@ class AsyncRequests(ABC):
         *,
         timeout: float | None = None,
         at: str | None = None,
+        timeout_s: float | None = None,
     ) -> bytes:
         """Have the cluster's own state machine apply a command; return what `apply` returned.
 
@@ -137,6 +177,8 @@ class AsyncRequests(ABC):
             InvalidCommand: the machine refused it, with the machine's words.
             RequestError, TooLargeError: as `call`.
         """
+        if timeout_s is not None:
+            timeout = old_timeout(timeout_s)
         return (await self.call(body, Consistency.WRITE, timeout=timeout, at=at)).body
 
     async def query(
@@ -147,8 +189,11 @@ class AsyncRequests(ABC):
         max_staleness: float | None = None,
         timeout: float | None = None,
         at: str | None = None,
+        timeout_s: float | None = None,
     ) -> bytes:
         """Ask the cluster's own state machine; return what its `query` returned."""
+        if timeout_s is not None:
+            timeout = old_timeout(timeout_s)
         level = read_level(consistency, max_staleness)
         answer = await self.call(
             body,
@@ -179,9 +224,6 @@ class AsyncRequests(ABC):
 
     def once(self) -> AsyncRepeat:
         """Return what applies each write exactly once, in a session that this client keeps."""
-        if self._own_session.has_unknown_outcome:
-            # That session keeps all results from then on, for `resolve`, until it expires.
-            self._own_session = AsyncSession(self)
         return self._own_session
 
     def idempotent(self) -> AsyncRepeat:
@@ -212,11 +254,19 @@ class AsyncRequests(ABC):
         ttl: float = 10.0,
         timeout: float | None = None,
         owner: str | None = None,
+        keep_waiting: bool = False,
     ) -> AsyncLock:
         """Return a lock that one client of the cluster holds at a time; see `AsyncLock`."""
         from zraft.client.aio.locks import AsyncLock
 
-        return AsyncLock(self, name, ttl=ttl, timeout=timeout, owner=owner)
+        return AsyncLock(
+            self,
+            name,
+            ttl=ttl,
+            timeout=timeout,
+            owner=owner,
+            keep_waiting=keep_waiting,
+        )
 
     def election(
         self,
@@ -225,11 +275,19 @@ class AsyncRequests(ABC):
         ttl: float = 10.0,
         timeout: float | None = None,
         owner: str | None = None,
+        keep_waiting: bool = False,
     ) -> AsyncElection:
         """Return an election, of which one client is the leader; see `AsyncElection`."""
         from zraft.client.aio.elections import AsyncElection
 
-        return AsyncElection(self, name, ttl=ttl, timeout=timeout, owner=owner)
+        return AsyncElection(
+            self,
+            name,
+            ttl=ttl,
+            timeout=timeout,
+            owner=owner,
+            keep_waiting=keep_waiting,
+        )
 
     async def cache(self, prefix: Text) -> Cache:
         """Return the keys with a prefix as a mapping that follows the store; see `Cache`."""
@@ -237,7 +295,7 @@ class AsyncRequests(ABC):
         from zraft.client.cache import Cache
 
         revision, items = await read_all(self.kv, as_bytes(prefix))
-        return Cache(as_bytes(prefix), revision, items, self.run_in_background)
+        return Cache(as_bytes(prefix), revision, items, self)
 
     def queue(self, name: str) -> AsyncQueue:
         """Return a queue whose jobs stay until a worker has finished them; see `AsyncQueue`."""
@@ -253,11 +311,20 @@ class AsyncRequests(ABC):
         ttl: float = 10.0,
         timeout: float | None = None,
         owner: str | None = None,
+        keep_waiting: bool = False,
     ) -> AsyncSemaphore:
         """Return a lock that up to `limit` clients hold at a time; see `AsyncSemaphore`."""
         from zraft.client.aio.shared_locks import AsyncSemaphore
 
-        return AsyncSemaphore(self, name, limit, ttl=ttl, timeout=timeout, owner=owner)
+        return AsyncSemaphore(
+            self,
+            name,
+            limit,
+            ttl=ttl,
+            timeout=timeout,
+            owner=owner,
+            keep_waiting=keep_waiting,
+        )
 
     def rwlock(
         self,
@@ -277,11 +344,40 @@ class AsyncRequests(ABC):
 
         return AsyncCounter(self, name)
 
-    def barrier(self, name: str) -> AsyncBarrier:
-        """Return a gate at which clients wait until one opens it; see `AsyncBarrier`."""
+    @overload
+    def barrier(self, name: str) -> AsyncBarrier: ...
+
+    @overload
+    def barrier(
+        self,
+        *,
+        timeout_s: float | None = None,
+        at: str | None = None,
+    ) -> Awaitable[Info]: ...
+
+    def barrier(
+        self,
+        name: str | None = None,
+        *,
+        timeout_s: float | None = None,
+        at: str | None = None,
+    ) -> AsyncBarrier | Awaitable[Info]:
+        """Return a gate at which clients wait until one opens it; see `AsyncBarrier`.
+
+        Without a name, this is the deprecated form of `noop`, and only that takes the options.
+        """
+        if name is None:
+            warn("barrier() without a name", "noop()")
+            return self._old_barrier(timeout_s, at)
+        if timeout_s is not None or at is not None:
+            raise TypeError("a barrier with a name has no options; its `wait` takes a timeout")
         from zraft.client.aio.barriers import AsyncBarrier
 
         return AsyncBarrier(self, name)
+
+    async def _old_barrier(self, timeout: float | None, at: str | None) -> Info:
+        answer = await self.call(b"", Consistency.WRITE, flags=Flag.BARRIER, timeout=timeout, at=at)
+        return info_of(answer, self.core.cluster, 0)
 
     def double_barrier(
         self,
@@ -291,27 +387,56 @@ class AsyncRequests(ABC):
         ttl: float = 10.0,
         timeout: float | None = None,
         owner: str | None = None,
+        keep_waiting: bool = False,
     ) -> AsyncDoubleBarrier:
         """Return a block that `size` clients enter and leave together; see `AsyncDoubleBarrier`."""
         from zraft.client.aio.barriers import AsyncDoubleBarrier
 
-        return AsyncDoubleBarrier(self, name, size, ttl=ttl, timeout=timeout, owner=owner)
+        return AsyncDoubleBarrier(
+            self,
+            name,
+            size,
+            ttl=ttl,
+            timeout=timeout,
+            owner=owner,
+            keep_waiting=keep_waiting,
+        )
 
-    def party(self, name: str, owner: str | None = None, *, ttl: float = 10.0) -> AsyncParty:
+    def party(
+        self,
+        name: str,
+        owner: str | None = None,
+        *,
+        ttl: float = 10.0,
+        keep_waiting: bool = False,
+    ) -> AsyncParty:
         """Return a group that you can list, or join as `owner`; see `AsyncParty`."""
         from zraft.client.aio.parties import AsyncParty
 
-        return AsyncParty(self, name, ttl=ttl, timeout=None, owner=owner)
+        return AsyncParty(
+            self,
+            name,
+            ttl=ttl,
+            timeout=None,
+            owner=owner,
+            keep_waiting=keep_waiting,
+        )
 
     def proxy(self, kind: type[Object], **options: Unpack[ProxyOptions]) -> AsyncProxy[Object]:
         """Return an object with the commands and queries of the class that the cluster replicates.
 
         A command is sent again until its outcome is certain, and applied once. All proxies of a
-        client share a session for that, which ends by expiring.
+        client share the session of `once` for that, which ends when the client is closed.
         """
-        return AsyncRepeat(self, session=self._proxy_session).proxy(kind, **options)
+        return self._own_session.proxy(kind, **options)
 
-    async def resolve(self, request_id: str, *, timeout: float | None = None) -> ResolveResult:
+    async def resolve(
+        self,
+        request_id: str,
+        *,
+        timeout: float | None = None,
+        timeout_s: float | None = None,
+    ) -> ResolveResult:
         """Find out what became of a write in a session. The answer is final.
 
         A write that was not applied is withdrawn: it never will be, not even by a copy that is
@@ -323,6 +448,8 @@ class AsyncRequests(ABC):
             ControlError: this is not the request id of a write in a session.
             RequestError: the cluster could not be asked.
         """
+        if timeout_s is not None:
+            timeout = old_timeout(timeout_s)
         answer = await self.call(
             encode_op(SessionOp.RESOLVE),
             Consistency.WRITE,
@@ -357,6 +484,22 @@ class AsyncRepeat:
         self._idempotent = idempotent
 
     @property
+    def client(self) -> AsyncRequests:
+        """The client that sends the requests."""
+        return self._client
+
+    @property
+    def session_id(self) -> int:
+        """The session's id; 0 while it is not open."""
+        return self._name[0] if self._session is None else self._session.session_id
+
+    @property
+    def info(self) -> Info | None:
+        """Deprecated: the client's `info`."""
+        warn("info", _INSTEAD_OF_INFO)
+        return self._client._info()
+
+    @property
     def timeout(self) -> float:
         """The client's timeout."""
         return self._client.timeout
@@ -378,6 +521,8 @@ class AsyncRepeat:
         at: str | None = None,
         max_staleness_ms: int = 0,
         wait_ms: int = 0,
+        flags: Flag = Flag.NONE,
+        timeout_s: float | None = None,
     ) -> CallResult:
         """Do what the client's `call` does; a write has its name.
 
@@ -386,10 +531,13 @@ class AsyncRepeat:
             Withdrawn: somebody resolved the write before it was applied, so it never will be.
             RequestError, TooLargeError: as the client's; OutcomeUnknown carries the request id.
         """
+        if timeout_s is not None:
+            timeout = old_timeout(timeout_s)
         is_write = consistency is Consistency.WRITE
         return await self._client.call(
             body,
             consistency,
+            flags=flags,
             timeout=timeout,
             at=at,
             max_staleness_ms=max_staleness_ms,
@@ -416,8 +564,11 @@ class AsyncRepeat:
         *,
         timeout: float | None = None,
         at: str | None = None,
+        timeout_s: float | None = None,
     ) -> bytes:
         """Have the cluster's own state machine apply a command, once."""
+        if timeout_s is not None:
+            timeout = old_timeout(timeout_s)
         return (await self.call(body, Consistency.WRITE, timeout=timeout, at=at)).body
 
     def proxy(self, kind: type[Object], **options: Unpack[ProxyOptions]) -> AsyncProxy[Object]:
@@ -434,8 +585,9 @@ class AsyncSession(AsyncRepeat):
     repeat the write or resolve it.
     """
 
-    def __init__(self, client: AsyncRequests) -> None:
-        self._state = ClientSession()
+    def __init__(self, client: AsyncRequests, *, is_managed: bool = False) -> None:
+        """`is_managed`: the library's own, which is replaced when it ends; see `ClientSession`."""
+        self._state = ClientSession(is_managed=is_managed)
         super().__init__(client, session=self._state)
 
     async def __aenter__(self) -> AsyncSession:
@@ -451,17 +603,19 @@ class AsyncSession(AsyncRepeat):
             await self.close()
 
     @property
-    def session_id(self) -> int:
-        """The session's id; 0 while it is not open."""
-        return self._state.session_id
-
-    @property
     def has_unknown_outcome(self) -> bool:
         """Whether one of its writes ended without a definite answer, and was not resolved."""
         return bool(self._state.unknown)
 
-    async def close(self, *, timeout: float = CLOSE_TIMEOUT_S) -> None:
+    async def close(
+        self,
+        *,
+        timeout: float = CLOSE_TIMEOUT_S,
+        timeout_s: float | None = None,
+    ) -> None:
         """End the session, unless an outcome is unknown. If that fails, it expires by itself."""
+        if timeout_s is not None:
+            timeout = old_timeout(timeout_s)
         name = self._state.end()
         if name is not None:
             with suppress(RequestError, ProtocolError):

@@ -8,56 +8,128 @@ runs an event loop with an `AsyncClient` of its own. The two threads share no so
                                 │                            │                  │
     this thread     AsyncClient.run_in_background(work)      ▼                  ▼
 
-It starts with the first work, ends with `close`, with the client, or with the program, and takes no
-signals: those are for your thread. A fork has a copy of this object but no thread, so there it does
-nothing, and the client refuses to be used.
+It starts with the first work, and takes no signals: those are for your thread. It ends with
+`close`, or when neither the client nor a job is referenced any more. At exit it runs to the very
+end, since the program's `atexit` handlers may still hold locks. A fork has a copy of this object
+but no thread, so there it does nothing, and the client refuses to be used.
 """
 
 from __future__ import annotations
 
 import asyncio
-import signal
-from threading import Thread, current_thread
+import select
+import selectors
+import sys
+import weakref
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
 
 from zraft.client.aio.client import AsyncClient
+from zraft.client.discovery import Found
 from zraft.client.keeping import Job, Work
-from zraft.client.sockets import Process
+from zraft.client.threads import Process, original, start_thread
+from zraft.errors import ControlError
 
 
 class Background:
-    """See the module. `client` is what the work uses; nobody else may."""
+    """Runs work in a thread, with a client that nothing else uses."""
 
-    def __init__(self, client: AsyncClient) -> None:
-        """Start the thread."""
-        self._client = client
-        self._process = Process.current
-        self._runner = asyncio.Runner(loop_factory=asyncio.new_event_loop)
-        self._loop = self._runner.get_loop()
-        self._closing = asyncio.Event()
-        self._thread = Thread(target=self._run, name="zraft-background", daemon=True)
-        before = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
+    def __init__(self, found: Found, timeout: float) -> None:
+        """Start the thread; ControlError if that is impossible."""
+        self._worker = worker = _Worker(AsyncClient(timeout=timeout, found=found))
         try:
-            self._thread.start()  # it inherits what is blocked
-        finally:
-            signal.pthread_sigmask(signal.SIG_SETMASK, before)
+            self._join = start_thread("zraft-background", worker.run)
+        except ControlError:
+            worker.discard()
+            raise
+        weakref.finalize(self, worker.stop).atexit = False  # it never waits: any thread may collect
 
     def start(self, work: Work) -> Job:
         """Begin work."""
-        job = asyncio.run_coroutine_threadsafe(work(self._client), self._loop)
-        job.add_done_callback(lambda ended: ended.cancelled() or ended.result())  # logs a defect
-        return job
+        started: list[Job] = []
+        self._worker.call_soon(partial(self._worker.start, work, started))
+        return _Job(self, partial(self._worker.call_soon, partial(self._worker.cancel, started)))
 
     def close(self) -> None:
         """End all work, and the thread."""
-        if self._process is Process.current and self._thread.is_alive():
-            self._loop.call_soon_threadsafe(self._closing.set)
-            if self._thread is not current_thread():  # the collector may run anywhere
-                self._thread.join()
+        self._worker.stop()
+        if self._worker.can_be_joined():
+            self._join()
 
-    def _run(self) -> None:
-        with self._runner as runner:
-            runner.run(self._wait_for_close())
 
-    async def _wait_for_close(self) -> None:
+class _Job:
+    """Work in the thread. It keeps the thread alive, even if the client is not referenced."""
+
+    def __init__(self, background: Background, cancel: Callable[[], None]) -> None:
+        self._background = background
+        self._cancel = cancel
+
+    def cancel(self) -> None:
+        self._cancel()
+
+
+class _Worker:
+    """The event loop. It shares no lock with its callers, which may be greenlets."""
+
+    def __init__(self, client: AsyncClient) -> None:
+        self._client = client
+        self._process = Process.current
+        self._loop = asyncio.SelectorEventLoop(_PollSelector())
+        self._stopping = asyncio.Event()
+        self._get_ident = original("_thread", "get_ident")
+        self._thread = 0
+
+    def run(self) -> None:
+        self._thread = self._get_ident()
+        with asyncio.Runner(loop_factory=lambda: self._loop) as runner:
+            runner.run(self._serve())
+
+    async def _serve(self) -> None:
         async with self._client:
-            await self._closing.wait()
+            await self._stopping.wait()
+
+    def call_soon(self, callback: Callable[[], object]) -> None:
+        """Have the thread call something, unless it has ended or this is a fork."""
+        if self._process is Process.current:
+            with suppress(RuntimeError):  # the loop is closed
+                self._loop.call_soon_threadsafe(callback)
+
+    def start(self, work: Work, started: list[Job]) -> None:
+        started.append(self._client.run_in_background(work))
+
+    def cancel(self, started: list[Job]) -> None:
+        for job in started:
+            self._loop.call_soon(job.cancel)  # after its first step, so that its `finally` runs
+
+    def stop(self) -> None:
+        self.call_soon(self._stopping.set)
+
+    def discard(self) -> None:
+        """Close what the thread would have closed."""
+        self._client._abort()
+        self._loop.close()
+
+    def can_be_joined(self) -> bool:
+        """Return False in a fork, in the thread itself, and once Python has frozen its threads."""
+        is_other = self._process is Process.current and self._thread != self._get_ident()
+        return is_other and not sys.is_finalizing()
+
+
+class _PollSelector(selectors.SelectSelector):
+    """Waits with the real poll(2).
+
+    gevent and eventlet replace the standard selectors by ones that switch greenlets. And a fork
+    would share an epoll object, and change it for its parent when it drops its copy of the loop.
+    """
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._make_poll = original("select", "poll")
+
+    def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
+        keys, poll = self.get_map(), self._make_poll()
+        for descriptor in keys:
+            poll.register(descriptor, select.POLLIN)  # this loop never waits to write
+        ready = poll.poll(None if timeout is None else max(0, 1000 * timeout))
+        return [(keys[descriptor], selectors.EVENT_READ) for descriptor, _ in ready]

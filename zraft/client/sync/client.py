@@ -4,29 +4,32 @@ It owns a ZeroMQ context and the sockets of `zraft.client.sockets`. A call sends
 send, waits for the first thing that happens, takes it in, and repeats that until its request has
 ended. Nothing happens between two calls, unless you hold a lease: then `background` renews it.
 
-A client belongs to the thread and the process that made it.
+A client belongs to the thread and the process that made it. Greenlets of that thread and signal
+handlers may use it while another call waits (`zraft.client.polling`).
 """
 
 from __future__ import annotations
 
-import weakref
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from threading import Event, get_ident
 from types import TracebackType
-from typing import TYPE_CHECKING, Any
-
-import zmq
+from typing import TYPE_CHECKING
 
 from zraft import clock
 from zraft.api import Consistency, Flag
 from zraft.client.arguments import to_timeout_ms
-from zraft.request_ids import UNNAMED, Name
+from zraft.client.core import NEVER_MS
+from zraft.client.deprecated import old_timeout
+from zraft.client.discovery import Found, find_nodes
+from zraft.client.outcomes import watch_closed
 from zraft.client.pending import Finished
+from zraft.client.polling import Poller
 from zraft.client.results import CallResult, call_result
 from zraft.client.sessions import ClientSession
-from zraft.client.sockets import FRAMES_PER_TURN, Connection, Process, Sockets, make_core
+from zraft.client.sockets import FRAMES_PER_TURN, Connection, Process, Sockets
 from zraft.client.sync.requests import Requests, Result
+from zraft.client.threads import Event, make_event, original
 from zraft.errors import ControlError
+from zraft.request_ids import UNNAMED, Name
 
 if TYPE_CHECKING:
     from zraft.client.keeping import Job, Work
@@ -43,11 +46,13 @@ class Client(Requests):
         cluster: the name of a cluster of this user and host; default `$ZRAFT_CLUSTER`, then
             `default`. A text with `://` in it is taken for `endpoints`.
         endpoints: the client endpoints of the nodes instead (ipc://PATH), as a list or separated by
-            commas. The
-            client learns the cluster's id from the first answer; until then its requests carry
-            eight zero bytes, which any cluster accepts. Nodes are then named by their endpoints.
+            commas. The client learns the cluster's id from the first answer; until then its
+            requests carry eight zero bytes, which any cluster accepts. Nodes are then named by
+            their endpoints, and the client does not follow changes of membership.
         timeout: how long a request may take if a call does not say otherwise, in seconds.
         environ: instead of the process's environment.
+        found: for zraft's own use: the nodes that another client knows.
+        timeout_s: the deprecated name of `timeout`.
 
     Raises:
         NotRunning: there is no such cluster.
@@ -62,22 +67,22 @@ class Client(Requests):
         endpoints: str | Sequence[str] | None = None,
         timeout: float = 5.0,
         environ: Mapping[str, str] | None = None,
+        found: Found | None = None,
+        timeout_s: float | None = None,
     ) -> None:
         super().__init__()
-        self.core, reach = make_core(cluster, endpoints, environ)
-        self.timeout = timeout
+        self.timeout = timeout if timeout_s is None else old_timeout(timeout_s)
+        found = found or find_nodes(cluster, endpoints, environ)
         self._process = Process.current
-        self._thread = get_ident()
-        self._poller = zmq.Poller()
-        self._by_socket: dict[object, tuple[Connection, bool]] = {}
-        self._sockets = Sockets(self.core, reach, self._watch, self._unwatch)
+        self._get_ident = original("_thread", "get_ident")  # greenlets of a thread share a client
+        self._thread = self._get_ident()
+        self._in_use = original("_thread", "RLock")()  # `close` may come from any thread
+        self._poller = Poller()
+        self._by_descriptor: dict[int, Connection] = {}
+        self._unchecked: list[int] = []  # descriptors whose signal may have been consumed
+        self._sockets = Sockets(found, self._watch, self._unwatch)
+        self.core = self._sockets.core
         self._finished: dict[int, Finished] = {}
-        self._options: dict[str, Any] = {
-            "cluster": cluster,
-            "endpoints": endpoints,
-            "timeout": timeout,
-            "environ": environ,
-        }
         self._background: Background | None = None
         self._closed = False
 
@@ -90,20 +95,36 @@ class Client(Requests):
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        try:
-            if error is None and not self._closed and self._process is Process.current:
-                self._own_session.close()  # otherwise it expires by itself
-        finally:
-            self.close()
+        self.close()
 
     def close(self) -> None:
-        """Close all connections. Requests that have not ended may still be applied."""
+        """Close the client's own session, and all connections.
+
+        Any thread and any signal handler may do this. A call that is waiting then ends: a write
+        that was sent with OutcomeUnknown, all others with Unavailable.
+        """
         if self._closed or self._process is not Process.current:
             return
-        self._closed = True
-        if self._background is not None:
-            self._background.close()
+        try:
+            if self._thread == self._get_ident() and self._sockets.is_connected:
+                self._own_session.close()  # otherwise it expires by itself
+        finally:
+            self._closed = True
+            self._poller.wake(always=True)
+            with self._in_use:
+                self._end_requests()
+                self._poller.close()
+            if self._background is not None:
+                self._background.close()
+
+    def _end_requests(self) -> None:
         self._sockets.close()
+        self._collect()
+
+    @property
+    def _found(self) -> Found:
+        """The nodes as this client knows them, to make another client of the same cluster."""
+        return self._sockets.discovery.found
 
     # Requests
 
@@ -120,32 +141,36 @@ class Client(Requests):
         idempotent: bool = False,
         session: ClientSession | None = None,
         name: Name = UNNAMED,
+        timeout_s: float | None = None,
     ) -> CallResult:
         """Send a request, wait until it ends, and return the state machine's answer.
 
         Arguments and errors are those of `Requests.call`.
         """
-        request_id = self.submit(
-            body,
-            consistency,
-            flags=flags,
-            timeout=timeout,
-            at=at,
-            max_staleness_ms=max_staleness_ms,
-            wait_ms=wait_ms,
-            idempotent=idempotent,
-            session=session,
-            name=name,
-        )
+        if timeout_s is not None:
+            timeout = old_timeout(timeout_s)
+        request_id = 0
         try:
-            self._take_in(0)  # what happened since the last call: a lost connection, above all
-            while request_id not in self._finished:
-                self._turn(None)
-        finally:
-            self.core.cancel(request_id)  # after an interrupt nobody waits for it
-            finished = self._finished.pop(request_id, None)
-        assert finished is not None
-        return call_result(self.core, finished)
+            request_id = self.submit(
+                body,
+                consistency,
+                flags=flags,
+                timeout=timeout,
+                at=at,
+                max_staleness_ms=max_staleness_ms,
+                wait_ms=wait_ms,
+                idempotent=idempotent,
+                session=session,
+                name=name,
+            )
+            self._run(lambda: request_id in self._finished)
+            result = call_result(self.core, self._finished.pop(request_id))
+        except BaseException:
+            if request_id:
+                self._cancel(request_id)
+            raise
+        self._last, self._revision = result, 0
+        return result
 
     def subscribe(
         self,
@@ -157,26 +182,29 @@ class Client(Requests):
     ) -> Iterator[CallResult]:
         """Yield the answers to a question about changes; see `Requests.subscribe`."""
         self._check_owner()
-        subscription = self.core.subscribe(
-            body,
-            wait_ms=wait_ms,
-            timeout_ms=to_timeout_ms(self.timeout if timeout is None else timeout),
-            now_ms=clock.now_ms(),
-            target=at,
-        )
+        timeout_ms = to_timeout_ms(self.timeout if timeout is None else timeout)
+        with self._in_use:
+            try:
+                if at is not None:
+                    self._sockets.look_for(at)
+                subscription = self.core.subscribe(
+                    body, wait_ms=wait_ms, timeout_ms=timeout_ms, now_ms=clock.now_ms(), target=at
+                )
+            except BaseException as error:
+                self._repair(error)
+                raise
         try:
-            while subscription.news or not subscription.has_ended:
-                if subscription.news:
-                    yield call_result(self.core, subscription.news.popleft())
-                    self._check_owner()
-                    self._take_in(0)  # what came meanwhile, before the node is taken for silent
-                    continue
-                self._sockets.send(clock.now_ms())
-                deadline_ms = self.core.next_deadline_ms()
-                if deadline_ms is not None and not subscription.has_ended:
-                    self._take_in(max(0, deadline_ms - clock.now_ms()))
+            while True:
+                self._run(lambda: bool(subscription.news) or subscription.has_ended)
+                if self._closed:
+                    raise watch_closed()
+                if not subscription.news:
+                    return
+                yield call_result(self.core, subscription.news.popleft())
+                self._check_owner()
         finally:
-            self.core.cancel(subscription.request_id)
+            if self._thread == self._get_ident():  # the collector may close this generator anywhere
+                self._cancel(subscription.request_id)
 
     def submit(
         self,
@@ -191,6 +219,7 @@ class Client(Requests):
         idempotent: bool = False,
         session: ClientSession | None = None,
         name: Name = UNNAMED,
+        timeout_s: float | None = None,
     ) -> int:
         """Take a request without waiting, and return its id. `wait` sends it and returns its end.
 
@@ -199,35 +228,44 @@ class Client(Requests):
         Raises:
             ControlError: there is no node `at`, or this is not the client's thread.
         """
+        if timeout_s is not None:
+            timeout = old_timeout(timeout_s)
         self._check_owner()
         timeout_ms = to_timeout_ms(self.timeout if timeout is None else timeout)
-        return self.core.submit(
-            body,
-            consistency,
-            flags,
-            timeout_ms=timeout_ms,
-            now_ms=clock.now_ms(),
-            target=at,
-            max_staleness_ms=max_staleness_ms,
-            wait_ms=wait_ms,
-            idempotent=idempotent,
-            session=session,
-            name=name,
-        )
+        with self._in_use:
+            try:
+                if at is not None:
+                    self._sockets.look_for(at)
+                return self.core.submit(
+                    body,
+                    consistency,
+                    flags,
+                    timeout_ms=timeout_ms,
+                    now_ms=clock.now_ms(),
+                    target=at,
+                    max_staleness_ms=max_staleness_ms,
+                    wait_ms=wait_ms,
+                    idempotent=idempotent,
+                    session=session,
+                    name=name,
+                )
+            except BaseException as error:
+                self._repair(error)
+                raise
 
-    def wait(self, *, timeout: float | None = None) -> list[Finished]:
+    def wait(
+        self, *, timeout: float | None = None, timeout_s: float | None = None
+    ) -> list[Finished]:
         """Send what was submitted, wait until at least one request ends, and return all that ended.
 
         Returns an empty list if nothing is outstanding, or nothing ended within `timeout` seconds
         (None: requests have deadlines of their own).
         """
+        if timeout_s is not None:
+            timeout = old_timeout(timeout_s)
         self._check_owner()
-        until_ms = None if timeout is None else clock.now_ms() + to_timeout_ms(timeout)
-        self._take_in(0)  # as `call` does: nothing is sent on a connection that has ended
-        while not self._finished and self.core.outstanding:
-            self._turn(until_ms)
-            if until_ms is not None and clock.now_ms() >= until_ms:
-                break
+        until_ms = NEVER_MS if timeout is None else clock.now_ms() + to_timeout_ms(timeout)
+        self._run(lambda: bool(self._finished), until_ms)
         finished, self._finished = list(self._finished.values()), {}
         return finished
 
@@ -244,16 +282,14 @@ class Client(Requests):
         """Begin what goes on between the calls of this client, in a thread with its own sockets."""
         self._check_owner()
         if self._background is None:
-            from zraft.client.aio.client import AsyncClient
             from zraft.client.sync.background import Background
 
-            self._background = Background(AsyncClient(**self._options))
-            weakref.finalize(self, self._background.close)
+            self._background = Background(self._found, self.timeout)
         return self._background.start(work)
 
     def make_event(self) -> Event:
         """Return an event that background work can set, and that the program can wait for."""
-        return Event()
+        return make_event()
 
     def sleep(self, seconds: float) -> None:
         """Wait; under gevent and eventlet, other greenlets run meanwhile."""
@@ -262,7 +298,7 @@ class Client(Requests):
     def _check_owner(self) -> None:
         if self._closed:
             raise ControlError("this client is closed", try_="make a new zraft.Client")
-        if self._process is not Process.current or self._thread != get_ident():
+        if self._process is not Process.current or self._thread != self._get_ident():
             raise ControlError(
                 "this client belongs to another thread or process",
                 why="its sockets cannot be shared between threads, nor used after a fork",
@@ -271,43 +307,87 @@ class Client(Requests):
 
     # Sockets
 
-    def _turn(self, until_ms: int | None) -> None:
-        """Send what can be sent, wait for the first thing that happens, and take it in."""
-        core, now_ms = self.core, clock.now_ms()
-        self._sockets.send(now_ms)
-        self._collect()
-        if not self._finished:
-            deadline_ms = core.next_deadline_ms()
-            if deadline_ms is None or (until_ms is not None and until_ms < deadline_ms):
-                deadline_ms = until_ms
-            assert deadline_ms is not None, "nothing is under way, and nothing to wait for"
-            self._take_in(max(0, deadline_ms - now_ms))
+    def _run(self, is_done: Callable[[], bool], until_ms: int = NEVER_MS) -> None:
+        """Send, wait and take in, until the caller is done, time is up or nothing is under way."""
+        with self._in_use:
+            try:
+                if not self._closed:
+                    self._take_in(0)  # what happened since the last call, above all a lost node
+                while not self._closed and not is_done():
+                    now_ms = clock.now_ms()
+                    for connection in self._sockets.send(now_ms):
+                        self._unchecked.append(connection.socket_descriptor)
+                    self._collect()
+                    deadline_ms = self.core.next_deadline_ms()
+                    if deadline_ms is None or is_done():
+                        break
+                    self._take_in(max(0, min(deadline_ms, until_ms) - now_ms))
+                    if until_ms != NEVER_MS and clock.now_ms() >= until_ms:
+                        break
+                if self._closed:
+                    self._end_requests()
+            except BaseException as error:
+                self._repair(error)
+                raise
+
+    def _cancel(self, request_id: int) -> None:
+        with self._in_use:
+            try:
+                self.core.cancel(request_id)
+                self._finished.pop(request_id, None)
+            except BaseException as error:
+                self._repair(error)
+                raise
+
+    def _repair(self, error: BaseException) -> None:
+        """Let no exception cost a later call. A signal handler may raise one at any point."""
+        was_waiting, self._poller.was_interrupted = self._poller.was_interrupted, False
+        if not (was_waiting or self._closed or isinstance(error, ControlError | TypeError)):
+            self._sockets.repair()
+            self._collect()
 
     def _take_in(self, timeout_ms: int) -> None:
         """Wait for sockets and hand in what they have: answers first, then lost connections."""
-        ready = self._poller.poll(timeout_ms)
+        unchecked, self._unchecked = self._unchecked, []
+        if unchecked and self._read(unchecked):
+            timeout_ms = 0
+        self._read(self._poller.wait(timeout_ms))
+
+    def _read(self, descriptors: list[int]) -> bool:
+        """Read the sockets of these descriptors; return whether there may have been anything."""
         monitors: list[Connection] = []
-        for socket, _ in ready:
-            connection, is_monitor = self._by_socket[socket]
-            if is_monitor:
+        has_read = False
+        for descriptor in descriptors:
+            connection = self._by_descriptor.get(descriptor)
+            if connection is None:
+                continue
+            if descriptor == connection.monitor_descriptor:
                 monitors.append(connection)
-            else:
-                self._sockets.receive(connection, FRAMES_PER_TURN)
+            elif connection.has_frames():
+                has_read = True
+                if self._sockets.receive(connection, FRAMES_PER_TURN):
+                    self._unchecked.append(descriptor)
         for connection in monitors:
             self._sockets.take_events(connection)
-        if ready:
+        if has_read or monitors:
             self._collect()
+            self._poller.wake()
+            return True
+        return False
 
     def _collect(self) -> None:
         for finished in self.core.results():
             self._finished[finished.request_id] = finished
+            self._poller.wake()
 
     def _watch(self, connection: Connection) -> None:
-        for socket, is_monitor in ((connection.socket, False), (connection.monitor, True)):
-            self._poller.register(socket, zmq.POLLIN)
-            self._by_socket[socket] = (connection, is_monitor)
+        for descriptor in (connection.socket_descriptor, connection.monitor_descriptor):
+            self._by_descriptor[descriptor] = connection
+            self._poller.register(descriptor)
+            self._unchecked.append(descriptor)
 
     def _unwatch(self, connection: Connection) -> None:
-        for socket in (connection.socket, connection.monitor):
-            self._poller.unregister(socket)
-            del self._by_socket[socket]
+        for descriptor in (connection.socket_descriptor, connection.monitor_descriptor):
+            if descriptor in self._by_descriptor:
+                self._poller.unregister(descriptor)
+                del self._by_descriptor[descriptor]

@@ -1,0 +1,165 @@
+"""Which nodes a client may ask: at first, and after the members have changed.
+
+The cluster's directory is the source. The supervisor and the nodes of this host keep it up to date,
+so a client only has to notice that a file has changed. Of nodes on other hosts, `Tracker` may know
+more. A client never follows the name to another cluster: its leases mean nothing there.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple
+
+from zraft.addresses import KNOWN_FILE
+from zraft.client.core import ANY_CLUSTER
+from zraft.client.nodes import Member
+from zraft.errors import ConfigError, ControlError, Unavailable, ZraftError
+from zraft.keys import KeyPair
+from zraft.names import NAMES_FILE
+from zraft.paths import (
+    DEFAULT_CLUSTER,
+    ClusterFile,
+    cluster_dir,
+    read_cluster,
+    read_keys,
+    renew_numbers,
+)
+from zraft.transport.tcp import is_tcp, leads_nowhere
+
+if TYPE_CHECKING:
+    from zraft.client.tracking import Tracker
+
+_FILES = ("cluster.toml", KNOWN_FILE, NAMES_FILE)
+
+
+class Found(NamedTuple):
+    """The nodes that a client is to ask. `keys`: with which it does, over tcp."""
+
+    members: list[Member]
+    cluster_id: bytes
+    keys: KeyPair | None = None
+    directory: Path | None = None
+    file: ClusterFile | None = None
+
+
+class Discovery:
+    """Keeps a `Found` up to date. Nothing here waits for the network."""
+
+    def __init__(self, found: Found) -> None:
+        self.found = found
+        self._version: object = None
+        self._tracker: Tracker | None = None
+
+    def refresh(self) -> Found:
+        """Return the nodes as they are known now: the same object if nothing has changed."""
+        directory, file = self.found.directory, self.found.file
+        if directory is None or file is None:
+            return self.found
+        if self._tracker is None and file.elsewhere:
+            from zraft.client.tracking import tracker_of  # only for clusters on several hosts
+
+            self._tracker = tracker_of(directory, file)
+        tracker = self._tracker
+        version = [_stamp(f"{directory}/{name}") for name in _FILES], tracker and tracker.known
+        if version != self._version:
+            with suppress(ZraftError):  # the last nodes may still be right
+                file = read_cluster(directory) if tracker is None else tracker.read()
+                self._adopt(directory, file)
+                self._version = version
+        return self.found
+
+    def _adopt(self, directory: Path, file: ClusterFile) -> None:
+        members = _reachable(file, self.found.members)
+        if file.cluster_bytes == self.found.cluster_id and members:
+            keys = read_keys(directory, file)
+            self.found = Found(members, file.cluster_bytes, keys, directory, file)
+
+    def renew_addresses(self) -> None:
+        """Have the names of hosts looked up, for a later `refresh`."""
+        if self.found.directory is not None and self.found.file is not None:
+            renew_numbers(self.found.directory, self.found.file)
+
+    def close(self) -> None:
+        """Stop asking other hosts."""
+        self._tracker = None
+
+
+def _stamp(path: str) -> tuple[int, int, int] | None:
+    try:
+        status = os.stat(path)
+    except OSError:
+        return None
+    return status.st_ino, status.st_mtime_ns, status.st_size
+
+
+def _reachable(file: ClusterFile, before: Sequence[Member] = ()) -> list[Member]:
+    """Return the members with an IP address or a path. One that lost it keeps the last one."""
+    last = {member.key: member for member in before}
+    members = []
+    for name in file.names:
+        member = Member(file.member_id(name), name, file.endpoint(name, "client"))
+        if not leads_nowhere(member.endpoint):
+            members.append(member)
+        elif member.key in last:
+            members.append(last[member.key])
+    return members
+
+
+def find_nodes(
+    cluster: str | None, endpoints: str | Sequence[str] | None, environ: Mapping[str, str] | None
+) -> Found:
+    """Return the nodes that a new client is to ask.
+
+    Args:
+        cluster: a name, or a text with `://` in it, which is taken for `endpoints`.
+        endpoints: instead of the name.
+        environ: the variables to use; None: those of the process.
+
+    Raises:
+        NotRunning: there is no such cluster.
+        ControlError: an endpoint or name is malformed.
+        ConfigError: the nodes are reached over tcp, and keys are missing.
+    """
+    if cluster is not None and "://" in cluster:
+        cluster, endpoints = None, cluster
+    if endpoints is not None:
+        return Found(_members_at(endpoints), ANY_CLUSTER)
+    environ = os.environ if environ is None else environ
+    name = cluster or environ.get("ZRAFT_CLUSTER") or DEFAULT_CLUSTER
+    directory = cluster_dir(name, environ).absolute()  # the program may change its directory
+    file = read_cluster(directory, look_up=True)
+    members = _reachable(file)
+    if not members:
+        hosts = ", ".join({*file.hosts.values()})
+        raise Unavailable(
+            f'no node of cluster "{name}" can be found',
+            why=f"no name server says where {hosts} are" if hosts else f"{directory} lists none",
+            try_="check the network, then the same again",
+        )
+    return Found(members, file.cluster_bytes, read_keys(directory, file), directory, file)
+
+
+def _members_at(endpoints: str | Sequence[str]) -> list[Member]:
+    """Return nodes of which only the endpoints are known."""
+    listed = endpoints.split(",") if isinstance(endpoints, str) else endpoints
+    found = [endpoint.strip() for endpoint in listed if endpoint.strip()]
+    bad = [endpoint for endpoint in found if not endpoint.startswith(("ipc://", "tcp://"))]
+    if bad or not found:
+        raise ControlError(
+            f'"{bad[0]}" is not an endpoint' if bad else "no endpoint is given",
+            why="an endpoint is ipc://PATH",
+            try_='zraft.Client("NAME") finds the nodes of a cluster by its name',
+        )
+    if any(is_tcp(endpoint) for endpoint in found):
+        raise ConfigError(
+            "a client needs keys to reach a cluster over tcp",
+            why="since 0.3.0 there is no tcp without keys, and an endpoint alone has none",
+            try_=(
+                'where the nodes run: zraft.Client("NAME"), zraft kv get KEY -C NAME',
+                "elsewhere, get access first: zraft key add, on a host of the cluster",
+            ),
+        )
+    return [Member(-number, endpoint, endpoint) for number, endpoint in enumerate(found, 1)]

@@ -1,0 +1,95 @@
+"""Where the blocking client waits: for its descriptors, or until another caller wakes it.
+
+One call is not always alone in a client. A signal handler may call it or close it, another thread
+may close it, and under gevent or eventlet many greenlets share it. Any of them may take in the
+answer that another one waits for, so each calls `wake` when it has changed something.
+
+Of several greenlets, the first lets the hub watch the epoll descriptor, and the others wait for the
+first: eventlet allows only one reader of a descriptor.
+"""
+
+from __future__ import annotations
+
+import os
+import select
+import weakref
+from contextlib import suppress
+
+from zraft.client.threads import Event, Eventlet, Gevent, green_library, original
+
+MAX_EVENTS = 32  # of one wait; the others stay readable
+MAX_WAIT_MS = 3_600_000  # epoll takes no more than 24 days
+
+
+class Poller:
+    """An epoll object that can be woken, and that lets other greenlets run."""
+
+    def __init__(self) -> None:
+        self._epoll: select.epoll = original("select", "epoll")()
+        self._wakeup = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
+        self._close_wakeup = weakref.finalize(self, original("os", "close"), self._wakeup)
+        self._close_wakeup.atexit = False  # the program's own handlers may come later
+        self.register(self._wakeup)
+        self._waiters = 0
+        self._first_returned: Event | None = None  # while a greenlet watches the descriptor
+        self._closed = False
+        self.was_interrupted = False
+        """Set when an exception ends a wait; the caller resets it."""
+
+    def register(self, descriptor: int) -> None:
+        """Watch a descriptor for reading."""
+        self._epoll.register(descriptor, select.POLLIN)
+
+    def unregister(self, descriptor: int) -> None:
+        """Stop watching a descriptor, if it is watched."""
+        with suppress(FileNotFoundError):
+            self._epoll.unregister(descriptor)
+
+    def wait(self, timeout_ms: int) -> list[int]:
+        """Return the readable descriptors, after waiting up to `timeout_ms` for one or a `wake`."""
+        if not timeout_ms:
+            return [descriptor for descriptor, _ in self._epoll.poll(0, MAX_EVENTS)]
+        timeout_s = min(timeout_ms, MAX_WAIT_MS) / 1000
+        green = green_library()
+        try:
+            self._waiters += 1
+            if green is not None and green.can_switch():
+                if self._first_returned is not None:
+                    self._first_returned.wait(timeout_s)
+                    return []
+                self._watch_as_first(green, timeout_s)
+                timeout_s = 0
+            ready = [descriptor for descriptor, _ in self._epoll.poll(timeout_s, MAX_EVENTS)]
+            if self._wakeup in ready:
+                with suppress(BlockingIOError):
+                    os.eventfd_read(self._wakeup)
+            return ready
+        except BaseException:
+            self.was_interrupted = True
+            raise
+        finally:
+            self._waiters -= 1
+            if self._closed:
+                self.close()
+
+    def _watch_as_first(self, green: Gevent | Eventlet, timeout_s: float) -> None:
+        returned = self._first_returned = green.make_event()
+        try:
+            green.wait_readable(self._epoll.fileno(), timeout_s)
+        finally:
+            self._first_returned = None
+            returned.set()
+
+    def wake(self, *, always: bool = False) -> None:
+        """End the waits that are under way; with `always`, also the next one."""
+        if (always or self._waiters) and self._close_wakeup.alive:
+            os.eventfd_write(self._wakeup, 1)
+
+    def close(self) -> None:
+        """Close the descriptors, as soon as the last wait has returned."""
+        self._closed = True
+        if self._waiters:
+            self.wake()
+        else:
+            self._epoll.close()
+            self._close_wakeup()
