@@ -79,13 +79,14 @@ class Raft:
         codec: EntryCodec,
         random: Random,
         now_ms: int,
+        incarnation: int = 1,
         thorough: bool = False,
     ) -> None:
         """Start as a follower with what is on disk.
 
         What the snapshot covers is committed and applied: the node restores it before it applies
         anything. Nothing else counts as committed. `thorough` checks every invariant after every
-        step, for tests and the simulator.
+        step, for tests and the simulator. `incarnation` counts the starts of this member.
         """
         invariants.check_settings(settings)
         hard_state = recovered.hard_state
@@ -109,6 +110,7 @@ class Raft:
             commit_index=covered,
             handed_index=covered,
             applied_index=covered,
+            next_read_id=reads.first_id(incarnation),
         )
         self._outstanding: Ready | None = None
         self._changed = True  # something arrived since `ready` returned None

@@ -10,6 +10,8 @@ A follower asks its leader for the index (ReadIndex) and answers the read itself
 bound to leader and term. If either changes, if the leader refuses, or if no answer arrives within a
 minimal election timeout, the attempt ends (`Ready.aborted_reads`), and its id is never used again.
 Otherwise a late answer to an old attempt could answer a read that began after it (etcd #20418).
+For the same reason, each incarnation of a member has its own range of ids: leader and term may
+outlast its restart.
 """
 
 from __future__ import annotations
@@ -42,6 +44,11 @@ def read(st: RaftState) -> int | None:
     if st.open_ask_id is None:
         st.open_ask_id = _next_id(st)
     return st.open_ask_id
+
+
+def first_id(incarnation: int) -> int:
+    """Return the first read id of an incarnation; they count from 1."""
+    return ((incarnation - 1) % (1 << 20) << 40) + 1
 
 
 def _next_id(st: RaftState) -> int:

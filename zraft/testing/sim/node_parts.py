@@ -37,6 +37,7 @@ def make_core(node: SimNode, recovered: Recovered) -> WatchedRaft:
         codec=EntryCodec(),
         random=node.draws,
         now_ms=node.clock.local_ms(node.local_us),
+        incarnation=node.incarnation,
     )
     raft.node = node
     return raft
