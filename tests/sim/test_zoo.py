@@ -80,6 +80,14 @@ STORE = {
 }
 """Found in one small world, much faster than by a search; and the rules that each one breaks."""
 
+RECOVERY = {
+    "expiry-waits-for-a-lost-entry": "the expiry of all due leases",
+    "only-leaders-free-leases": "values, the leader only",
+    "ttl-leaves-its-lease": "refused a second key after it was emptied",
+    "history-fills-the-store": "of one key after it was emptied",
+}
+"""Found by the last phase of that small world; and what it says."""
+
 RARE = {"snapshot-drops-suffix", "refusal-ends-promise", "idle-leader-keeps-news"}
 """Fifty seeds may not find these; the files lead to them.
 
@@ -89,8 +97,8 @@ leader that has a lease: `test_hosts.py` makes it do so. The third breaks no pro
 watchers of a quiet cluster wait.
 """
 
-QUICK = {"quorum-off-by-one", "watch-repeats-a-revision"}
-"""Found soon: one by the invariants, one by the judge of the store."""
+QUICK = {"quorum-off-by-one", "watch-repeats-a-revision", "only-leaders-free-leases"}
+"""Found soon: by the invariants, by the checker of the store, and by the last phase."""
 
 FOUND_BY = {
     "vote-before-sync": 5,
@@ -147,7 +155,7 @@ def first_violation(bug: str) -> str | None:
     [
         pytest.param(bug, marks=[] if bug in QUICK else pytest.mark.thorough)
         for bug in ZOO
-        if bug not in RARE and bug not in STORE
+        if bug not in {*RARE, *STORE, *RECOVERY}
     ],
 )
 def test_random_search_finds_the_planted_bug(bug: str) -> None:
@@ -262,6 +270,7 @@ def violations_of_the_store(seed: int) -> str:
         lockers=3,
         think_us=30_000,
         timeout_ms=500,
+        heals_all=True,
     )
     return "".join(Simulation(plan, time_s=4.0).run().violations)
 
@@ -282,9 +291,22 @@ def test_the_judge_of_the_store_finds_the_planted_bug(bug: str) -> None:
     assert violations_without_a_bug(seed) == ""
 
 
+@pytest.mark.parametrize(
+    "bug",
+    [pytest.param(bug, marks=[] if bug in QUICK else pytest.mark.thorough) for bug in RECOVERY],
+)
+def test_the_last_phase_finds_the_planted_bug(bug):
+    """It names what does not recover, in a world that is sound without the bug."""
+    with planted(bug):
+        seeds = (seed for seed in seeds_for(bug) if RECOVERY[bug] in violations_of_the_store(seed))
+        seed = next(seeds, None)
+    assert seed is not None, f"{bug} was not found"
+    assert violations_without_a_bug(seed) == ""
+
+
 def test_zoo_names_a_real_system_for_each_bug() -> None:
     """A bug that nobody ever had proves less."""
     assert len(ZOO) >= 10
     assert [name for name, bug in ZOO.items() if not (bug.what and bug.known_from)] == []
-    assert sorted([*DIRECTED, *SCENES, *COMPARED, *WORLDS, *STORE]) == sorted(ZOO)
+    assert sorted([*DIRECTED, *SCENES, *COMPARED, *WORLDS, *STORE, *RECOVERY]) == sorted(ZOO)
     assert {*DIRECTED} >= RARE

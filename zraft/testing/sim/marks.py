@@ -90,6 +90,7 @@ REQUIRED = {
     "sleeper_found_back": "a member slept while one left and two came, and found back to them",
     "watcher_moved": "a watcher went on at another node",
     "watcher_too_late": "the store had forgotten what a watcher wanted to hear",
+    "leader_returned": "a leader was cut off with entries of its own, and then led again",
     "lock_taken": "a client got a lock",
     "lock_holder_fenced": "a write was refused because its client had lost the lock",
     "lease_behind_firewall": "a leader's connections were refused while it held its lease",

@@ -158,7 +158,7 @@ class SimNode:
         is_spare = self.member_id not in self.base.voters and self.finding is None
         upgrade_us = self.plan.upgrade_us + (SPARES_LATER_US if is_spare else 0)
         is_newest = self.level == NEWEST.number or self._agenda.now_us >= upgrade_us
-        self.level = NEWEST.number if is_newest else NEWEST.number - 1
+        self.level = NEWEST.number if is_newest else self.plan.old_level
         self.local_us = self._agenda.now_us + self.draws.between(1_000, 20_000)
         storage, store = open_disk(self, self.report)
         try:

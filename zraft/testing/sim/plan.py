@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 
 from zraft.core.model import Settings
 from zraft.machine.kv_history import Bounds
+from zraft.machine.levels import NEWEST, WITH_KEYS
 from zraft.node.ports import Limits, SnapshotLimits
 from zraft.node.setup import STEADY_MS
 from zraft.testing.sim.draws import Draws
@@ -100,7 +101,8 @@ class Plan:
     spares: int = 0  # nodes that are not members at first
     change_gap_us: int = 0  # mean time between changes of membership; 0: none
 
-    upgrade_us: int = 0  # nodes that start earlier run the version before
+    upgrade_us: int = 0  # nodes that start earlier run an older version
+    old_level: int = NEWEST.number - 1  # the highest that this version can run
     turn_us: int = 50  # how long a turn of a node takes, besides its disk
 
     hosts: tuple[int, ...] = ()  # the host of each member; none: all share one
@@ -174,6 +176,8 @@ def draw_plan(seed: int, *, nodes: int | None = None) -> Plan:
     plan = _draw_endings(plan, Draws(seed, "plan of endings"))
     plan = replace(plan, watchers=Draws(seed, "plan of the store").pick((0, 0, 2, 3)))
     plan = replace(plan, turn_us=Draws(seed, "plan of turns").pick((100, 300, 1000, 2000)))
+    old_level = Draws(seed, "plan of versions").pick(range(WITH_KEYS, NEWEST.number))
+    plan = replace(plan, old_level=old_level)
     upgrade_us = Draws(seed, "plan of upgrades").pick((0, 300_000, 1_000_000, 3_000_000))
     plan = _draw_hosts(replace(plan, upgrade_us=upgrade_us), Draws(seed, "plan of hosts"))
     # Locks need level 4, and their leases are too short for distant hosts.

@@ -4,6 +4,8 @@
     progress   a quorum, or everything, is healed; a leader within ten election timeouts, then a
                write through every healed node, and all logs equal
     rest       no requests: for twenty timeouts no term increases
+    history    the clients' answers go to the checkers
+    store      due leases expire, an emptied store takes writes, followers hold no more than leaders
 
 Members that are not healed in the second phase stay as they are: cut off, paused, down.
 """
@@ -12,7 +14,9 @@ from __future__ import annotations
 
 import gc
 import platform
+from collections.abc import Callable
 from dataclasses import dataclass, field, replace
+from functools import partial
 
 from zraft import clock
 from zraft._version import __version__
@@ -20,13 +24,14 @@ from zraft.api import Code, Consistency, Flag, Reply, Request
 from zraft.core.model import MemberId, Role
 from zraft.errors import ConfigError, ZraftError
 from zraft.machine.kv_codec import encode_put
-from zraft.machine.levels import WITH_HISTORY
+from zraft.machine.levels import WITH_HISTORY, WITH_KEY_TTL
 from zraft.testing.sim.draws import Draws
 from zraft.testing.sim.judge import judge, judge_store
 from zraft.testing.sim.listener import Listener
 from zraft.testing.sim.node import SimNode
 from zraft.testing.sim.operators import is_settled
 from zraft.testing.sim.plan import Plan, draw_plan
+from zraft.testing.sim.store_checks import StoreChecks
 from zraft.testing.sim.trace import STEPS_KEPT, Violation
 from zraft.testing.sim.world import World
 
@@ -163,6 +168,8 @@ class Simulation:
             if world.lock_client is not None:
                 lines += world.lock_client.holds
             judge_store(lines, times_leases=not has_jumps)
+        outcome.phase = "store"
+        self._check_store(healed)
 
     # The second phase
 
@@ -301,19 +308,26 @@ class Simulation:
         )
         world.on_probe_reply = self._on_answer
         for node in healed:
-            answer = self._write_through(node)
-            end_us = self._agenda.now_us + PROBE_DEADLINE_MS * 1000 + self._missing_us(healed)
-            while answer.code != Code.OK and self._agenda.now_us < end_us:
-                # It is busy with requests whose clients are gone, or a slow disk cost a leader its
-                # role, or the quorum needs a node that is still receiving a snapshot.
-                self._agenda.run_until(self._agenda.now_us + 100_000)
-                answer = self._write_through(node)
+            answer = self._write(healed, node, encode_put(b"probe", b"%d" % node.member_id))
             if answer.code != Code.OK:
                 raise Violation(f"no progress: a write was answered {answer.code} {answer.body!r}")
 
-    def _write_through(self, node: SimNode) -> Reply:
+    def _write(self, healed: list[SimNode], node: SimNode, body: bytes) -> Reply:
+        """Send a write to a node until the state machine has taken or refused it."""
+        answer = self._write_through(node, body)
+        end_us = self._agenda.now_us + PROBE_DEADLINE_MS * 1000 + self._missing_us(healed)
+        while answer.code not in {Code.OK, Code.INVALID}:
+            if self._agenda.now_us >= end_us:
+                raise Violation(f"no progress: a write was answered {answer.code} {answer.body!r}")
+            # It is busy with requests whose clients are gone, or a slow disk cost a leader its
+            # role, or the quorum needs a node that is still receiving a snapshot.
+            self._agenda.run_until(self._agenda.now_us + 100_000)
+            answer = self._write_through(node, body)
+        return answer
+
+    def _write_through(self, node: SimNode, body: bytes) -> Reply:
         """Send a write to a node; return the answer."""
-        body, flags = encode_put(b"probe", b"%d" % node.member_id), Flag.NONE
+        flags = Flag.NONE
         if self.plan.machine:
             body, flags = b"", Flag.BARRIER
         request = Request(
@@ -321,11 +335,8 @@ class Simulation:
         )
         self._answers.clear()
         node.on_requests(b"p%d.%d" % (node.member_id, node.incarnation), [request])
-        self._wait("a write", PROBE_DEADLINE_MS * 2000, self._is_answered)
+        self._wait("a write", PROBE_DEADLINE_MS * 2000, lambda: node.member_id in self._answers)
         return self._answers[node.member_id]
-
-    def _is_answered(self) -> bool:
-        return bool(self._answers)
 
     def _on_answer(self, member_id: MemberId, replies: list[Reply]) -> None:
         self._answers[member_id] = replies[0]
@@ -376,6 +387,21 @@ class Simulation:
         """Whether a remaining fault may legitimately replace a leader."""
         plan = self.plan
         return plan.slow_sync > 0
+
+    def _check_store(self, healed: list[SimNode]) -> None:
+        """Check what the level in force promises; an old member may keep it low."""
+
+        def wait(what: str, done: Callable[[], bool]) -> None:
+            limit_us = self._timeouts_us(LEADER_TIMEOUTS) + self._busy_us(healed)
+            self._wait(what, limit_us + self._missing_us(healed), done)
+
+        checks = StoreChecks(self.world, healed, partial(self._write, healed, healed[0]), wait)
+        if self.world.history.level >= WITH_HISTORY:
+            checks.lose_entries_and_lead_again()
+            checks.check_expiry()
+        if self.world.history.level >= WITH_KEY_TTL:
+            checks.check_quota()
+        checks.check_memory()
 
 
 def _are_equal(healed: list[SimNode]) -> bool:

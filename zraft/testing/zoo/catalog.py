@@ -40,14 +40,16 @@ from zraft.core.progress import Progress
 from zraft.core.raft import Raft
 from zraft.core.ready import ReadState
 from zraft.core.state import Leadership, RaftState
-from zraft.machine import kv, kv_txn
+from zraft.machine import kv, kv_quota, kv_txn
 from zraft.machine.kv import KV
+from zraft.machine.kv_keys import Keys
 from zraft.machine.kv_leases import Leases
 from zraft.machine.replica import Replica
 from zraft.machine.sessions import Sessions
 from zraft.node.digests import DigestWatch
 from zraft.node.moves import Moves
 from zraft.node.server import Server
+from zraft.node.upkeep import Upkeep
 from zraft.testing.bare.core_disk import Disk
 from zraft.testing.sim import node as sim_node
 from zraft.testing.zoo import store_bugs
@@ -491,6 +493,29 @@ ZOO = {
         "a lease ends although its renewal was acknowledged",
         "etcd #15247: an old leader revoked renewed leases",
         (Patch(Leases, "renew", store_bugs.renew_nothing),),
+    ),
+    "expiry-waits-for-a-lost-entry": Bug(
+        "a node that leads again waits for an index of its old term, and expires no lease",
+        "zraft 0.4.3; etcd #9935 also kept the keys of expired leases",
+        (Patch(Upkeep, "_awaits_own_entry", store_bugs.await_index_of_any_term),),
+    ),
+    "only-leaders-free-leases": Bug(
+        "followers keep a timer for every lease that has ended",
+        "zraft 0.4.3",
+        (
+            Patch(Leases, "add", store_bugs.add_with_timer),
+            Patch(Leases, "next_end_ms", store_bugs.pop_timers_when_asked),
+        ),
+    ),
+    "ttl-leaves-its-lease": Bug(
+        "each put with a ttl leaves the key's former lease behind, until leases fill the store",
+        "zraft 0.4.3",
+        (Patch(Keys, "end_vacated", store_bugs.keep_vacated),),
+    ),
+    "history-fills-the-store": Bug(
+        "a store without keys refuses writes, because its history takes all the room",
+        "zraft 0.4.3; etcd #7986, by design",
+        (Patch(kv_quota, "make_room", store_bugs.refuse_before_trimming),),
     ),
     "transaction-half-applied": Bug(
         "a transaction that is refused at a later step keeps its earlier ones",

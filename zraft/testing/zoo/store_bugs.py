@@ -1,23 +1,29 @@
 """The bugs of the zoo in the key-value store: watches, leases, transactions and locks.
 
-All nodes have them alike, so comparing states finds none of them; only the judge of the store does.
+All nodes have them alike, so comparing states finds none of them; only the checker of the store's
+history does, or the last phase of a simulation (`zraft.testing.sim.store_checks`).
 See `zraft.testing.zoo.catalog`, which names them.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from heapq import heappop, heappush
 
 from zraft.client.lines import Place, in_order
 from zraft.core.roles import _last_log_time_ms
 from zraft.core.state import RaftState
 from zraft.machine import kv_watch
+from zraft.machine.base import CommandError
 from zraft.machine.kv import KV
 from zraft.machine.kv_codec import Set, Watch
+from zraft.machine.kv_history import History
 from zraft.machine.kv_keys import Keys
-from zraft.machine.kv_leases import Leases
-from zraft.machine.kv_results import KeyValue
+from zraft.machine.kv_leases import LeaseKind, Leases
+from zraft.machine.kv_quota import Write
+from zraft.machine.kv_results import FULL, KeyValue
 from zraft.machine.kv_txn import Fields, Path, check_set, do_set
+from zraft.node.upkeep import Upkeep
 
 # Watches
 
@@ -70,6 +76,41 @@ def log_time_of_a_fast_clock(st: RaftState) -> int:
 def renew_nothing(self: Leases, lease_ids: Iterable[int], log_time_ms: int) -> list[int]:
     """Acknowledge renewals that do not reach the state which decides about expiry."""
     return [lease_id for lease_id in lease_ids if lease_id not in self]
+
+
+def await_index_of_any_term(self: Upkeep) -> bool:
+    """Wait for the index of the last expiry, although another leader may have cut it off."""
+    return self._proposed.index > self._replica.applied.index
+
+
+_add_lease, _next_end_ms = Leases.add, Leases.next_end_ms
+
+
+def add_with_timer(self: Leases, lease_id: int, ttl_ms: int, ends_ms: int, kind: LeaseKind) -> None:
+    """Put each lease into a heap of timers, on every node."""
+    _add_lease(self, lease_id, ttl_ms, ends_ms, kind)
+    heappush(vars(self).setdefault("timers", []), (ends_ms, lease_id))
+
+
+def pop_timers_when_asked(self: Leases) -> int:
+    """Drop the timers of ended leases when asked for the next one. Only a leader asks."""
+    timers = vars(self).get("timers", [])
+    while timers and timers[0][1] not in self:
+        heappop(timers)
+    return _next_end_ms(self)
+
+
+def keep_vacated(self: Keys) -> None:
+    """Leave the lease of a ttl behind when its key is put again."""
+    self.vacated.clear()
+
+
+# The quota
+
+
+def refuse_before_trimming(keys: Keys, history: History, writes: Sequence[Write]) -> None:
+    """Count the history against the quota, and never compact it for a write."""
+    raise CommandError(FULL)
 
 
 # Transactions
