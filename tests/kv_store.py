@@ -36,9 +36,9 @@ from zraft.machine.levels import NEWEST
 class Store:
     """A KV and its index."""
 
-    def __init__(self) -> None:
+    def __init__(self, level: int = NEWEST.number) -> None:
         self.kv = KV()
-        self.kv.level = NEWEST.number
+        self.kv.level = level
         self.index = 0
 
     def apply(self, command: bytes) -> bytes:

@@ -6,6 +6,7 @@ import pytest
 
 from tests.kv_store import Store
 from tests.server_bench import ServerBench
+from zraft import clock
 from zraft.api import Code, Consistency, Reply
 from zraft.client.outcomes import Case, refused
 from zraft.core.model import Command, EntryType, Settings
@@ -22,6 +23,8 @@ from zraft.machine.kv_codec import (
     RangeFlag,
     Set,
     Txn,
+    Watch,
+    encode_advance,
     encode_bounds,
     encode_cas,
     encode_compact,
@@ -32,11 +35,13 @@ from zraft.machine.kv_codec import (
     encode_range,
     encode_set,
     encode_txn,
+    encode_watch,
 )
 from zraft.machine.kv_history import CHANGE_BYTES, Bounds
 from zraft.machine.kv_results import (
     COMPACTED,
     RangeResult,
+    decode_changes_result,
     decode_get_result,
     decode_put_result,
     decode_range_result,
@@ -184,6 +189,50 @@ def test_a_restored_cluster_never_repeats_a_revision() -> None:
     third.restore(new.applied, new.snapshot())
     apply(third, Command(b"", EntryType.NOOP))
     assert third.machine.digest() == new.machine.digest(), "it leaps once"
+
+
+def restored_store():
+    """Return a store as it is before the first entry of a cluster that began with a backup."""
+    store = Store()
+    store.put(b"k", b"old")
+    store.kv.on_new_cluster(0)
+    return store
+
+
+def test_a_later_restore_of_one_backup_begins_above_the_earlier_one(monkeypatch):
+    """Even if that one wrote 50,000 times a second in between."""
+    firsts = []
+    for wall_s in (1_800_000_000, 1_800_000_060):
+        monkeypatch.setattr(clock, "wall_time_ns", lambda wall_s=wall_s: wall_s * 10**9)
+        settings = Settings(level=NEWEST.number)
+        bench = ServerBench(3, settings=settings, machine=lambda: restored_store().kv)
+        bench.run_for(2000)
+        put = bench.request(bench.leader(), encode_put(b"k", b"new"))
+        bench.run_for(100)
+        firsts.append(decode_put_result(bench.only_answer(put).body).revision)
+        assert len({server.replica.digest() for server in bench.servers.values()}) == 1
+    assert LEAP < firsts[0] < firsts[1] - 60 * 50_000
+    assert firsts[1] < 2**53, "exact in JSON"
+
+
+def test_revisions_are_skipped_once_and_watchers_miss_nothing():
+    """Clients may write before the leader's entry, and two leaders may propose it."""
+    store = restored_store()
+    store.put(b"k", b"early")
+    for _ in range(2):
+        store.apply(encode_advance(10**14 + 10**6))
+    late = [store.put(b"k", b"late") for _ in range(2)]
+    assert late == [LEAP + 10**14 + 10**6 + more for more in (2, 3)]
+    heard, after = [], LEAP
+    while after < store.kv.revision:
+        changes = decode_changes_result(store.query(encode_watch(Watch(b"k", None, after))))
+        heard, after = heard + [event.revision for event in changes.events], changes.through
+    assert heard == [LEAP + 1, *late]
+
+
+def test_a_store_that_was_not_restored_skips_nothing(store):
+    store.apply(encode_advance(1000))
+    assert store.kv.revision == 1
 
 
 def test_the_leader_writes_its_bounds_into_the_log() -> None:

@@ -12,7 +12,14 @@ from zraft.core.model import EntryType, Settings
 from zraft.machine.base import CommandError, Ctx
 from zraft.machine.kv import MAX_EXPIRED_KEYS
 from zraft.machine.kv_codec import (
+    Delete,
+    DeleteRange,
+    Put,
     Set,
+    Take,
+    Txn,
+    encode_cas,
+    encode_delete,
     encode_expire,
     encode_get,
     encode_grant,
@@ -21,7 +28,9 @@ from zraft.machine.kv_codec import (
     encode_renew,
     encode_revoke,
     encode_set,
+    encode_txn,
 )
+from zraft.machine.kv_history import Bounds
 from zraft.machine.kv_results import (
     LeaseFacts,
     decode_get_result,
@@ -30,7 +39,8 @@ from zraft.machine.kv_results import (
     decode_renew_result,
     decode_revoke_result,
 )
-from zraft.machine.levels import NEWEST
+from zraft.machine.levels import NEWEST, WITH_HISTORY, WITH_KEY_TTL
+from zraft.testing.sim.store_checks import count_values
 from zraft.wire_entry import decode_entry, pack
 
 
@@ -129,6 +139,90 @@ def test_a_snapshot_has_the_leases_of_its_moment(store: Timed) -> None:
     assert b"".join(frozen) == expected != b"".join(store.kv.snapshot())
 
 
+def put_with_ttl(store, key, value=b"1"):
+    store.apply(encode_set(Set(key, value, ttl_ms=1000)))
+    return store.get(key).lease
+
+
+@pytest.mark.parametrize(("level", "keeps"), [(WITH_HISTORY, False), (WITH_KEY_TTL, True)])
+def test_incr_keeps_the_ttl_from_level_5_on(level, keeps):
+    store = Timed(level)
+    lease = put_with_ttl(store, b"rate")
+    store.now_ms = 600
+    assert store.incr(b"rate").value == 2
+    assert store.get(b"rate").lease == (lease if keeps else 0)
+    store.now_ms = 1000
+    store.apply(encode_expire([lease]))
+    assert (store.get(b"rate") is None) == keeps
+
+
+LEAVING = {
+    "put": encode_put(b"k", b""),
+    "ttl": encode_set(Set(b"k", b"", ttl_ms=5)),
+    "cas": encode_cas(b"k", b"1", b""),
+    "delete": encode_delete(b"k"),
+    "txn": encode_txn(Txn([], [Txn([], [Put(b"k", b"")])])),
+    "range": encode_txn(Txn([], [DeleteRange(b"", b"")])),
+    "take": encode_txn(Txn([], [Take(b"", b"")])),
+}
+
+
+@pytest.mark.parametrize("how", LEAVING)
+@pytest.mark.parametrize(("level", "ends"), [(WITH_HISTORY, False), (WITH_KEY_TTL, True)])
+def test_the_lease_of_a_ttl_ends_when_its_key_leaves_it(how, level, ends):
+    """Also on a node that was restored from a snapshot in between."""
+    store, copy = Timed(level), Timed(level)
+    lease = put_with_ttl(store, b"k")
+    copy.kv.restore([*store.kv.snapshot()])
+    copy.index = store.index
+    for one in (store, copy):
+        one.apply(LEAVING[how])
+        assert (one.facts(lease) is None) == ends
+    assert store.kv.digest() == copy.kv.digest()
+
+
+def test_the_lease_of_a_ttl_stays_while_any_key_has_it(store):
+    """A transaction may delete the key first, and then put another one with its lease."""
+    lease = put_with_ttl(store, b"a")
+    store.apply(encode_set(Set(b"a", b"2", lease)))
+    store.txn(Txn([], [Delete(b"a"), Set(b"b", b"", lease), Set(b"c", b"", lease)]))
+    store.delete(b"b")
+    assert store.facts(lease).keys == [b"c"]
+    store.delete(b"c")
+    assert store.facts(lease) is None
+
+
+def test_a_granted_lease_outlives_its_keys(store):
+    store.apply(encode_grant(1000, 7))
+    store.apply(encode_set(Set(b"a", b"", 7)))
+    store.delete(b"a")
+    assert store.facts(7) == LeaseFacts(1000, 1000, 0, [])
+
+
+def test_a_follower_keeps_nothing_of_ended_leases(store):
+    """Only a leader asks which lease is next, so applying entries has to free them."""
+    before = count_values(store.kv)
+    for lease in range(1, 301):
+        store.apply(encode_grant(1000, lease))
+    store.now_ms = 500
+    store.apply(encode_renew(range(1, 301, 2)))
+    for lease in range(1, 101):
+        store.apply(encode_revoke(lease))
+    store.now_ms = 1500
+    store.apply(encode_expire(range(101, 301)))
+    assert count_values(store.kv) == before
+
+
+def test_leases_are_due_in_the_order_of_their_last_renewal(store):
+    for lease, ttl_ms in ((1, 1000), (2, 1200), (3, 1300), (4, 9000)):
+        store.apply(encode_grant(ttl_ms, lease))
+    store.now_ms = 250
+    store.apply(encode_renew([1]))
+    assert store.kv.duty(1199, Bounds()) is None
+    assert store.kv.duty(1200, Bounds()) == encode_expire([2])
+    assert store.kv.duty(8999, Bounds()) == encode_expire([2, 1, 3])
+
+
 def test_node_inspect_spells_out_the_commands() -> None:
     assert describe_command(encode_grant(1000)) == "begin a lease for 1.0s"
     assert describe_command(encode_set(Set(b"a", b"1", 7))) == "put a=1 with lease 7"
@@ -183,6 +277,36 @@ def test_a_new_leader_counts_on_from_the_last_second(bench: ServerBench) -> None
     while has_key(bench, b"k"):
         bench.run_for(50)
     assert 20_000 <= bench.now_ms - began_ms <= 20_000 + 1000 + 2 * 300 + 100
+
+
+def test_a_leader_that_lost_its_entries_expires_leases_when_it_leads_again(bench):
+    """Its last expiry had an index that the log will not reach for a long time."""
+    old = bench.leader()
+    put_for(bench, b"first", 50)
+    bench.cut.add(old)
+    for _ in range(100):
+        bench.request(old, encode_put(b"lost", b""))
+    bench.run_for(1000)
+    bench.cut.clear()
+    bench.run_for(1000)
+    assert bench.servers[bench.leader()].transfer(old, now_ms=bench.now_ms) is None
+    bench.run_for(500)
+    assert bench.leader() == old
+    put_for(bench, b"k", 1000)
+    bench.run_for(1010)
+    assert not has_key(bench, b"k")
+
+
+@pytest.mark.parametrize("term_ms", [60, 190, 390, 900])
+def test_leases_expire_although_leaders_change_all_the_time(bench, term_ms):
+    """On an idle cluster, at least half of each term counts."""
+    put_for(bench, b"k", 2000)
+    began_ms = bench.now_ms
+    while has_key(bench, b"k"):
+        assert bench.now_ms - began_ms <= 2 * 2000 + term_ms
+        assert bench.servers[bench.leader()].transfer(now_ms=bench.now_ms) is None
+        bench.run_for(term_ms)
+    assert bench.now_ms - began_ms >= 2000
 
 
 def test_renewals_share_an_entry(bench: ServerBench) -> None:
