@@ -33,6 +33,7 @@ from zraft.client.sockets import Process
 from zraft.client.sync.client import Client
 from zraft.cluster.ask import error_of
 from zraft.cluster.control import Cluster, Settings, UpSpec
+from zraft.cluster.deadlines import IdleTimeout
 from zraft.cluster.logfiles import LogFiles
 from zraft.cluster.merge import Merger
 from zraft.cluster.targets import needs_roles, resolve, views
@@ -228,17 +229,18 @@ class LocalCluster:
         """The names of all nodes."""
         return self.up().file.names
 
-    def leader(self, *, timeout: float = TIMEOUT_S) -> str:
+    def leader(self, *, timeout: float | None = None) -> str:
         """Wait until a majority follows a leader, and return its name."""
         leader = self.up().wait_for(["leader"], timeout_ms=_ms(timeout)).leader
         assert leader is not None, "that was the condition"
         return leader
 
-    def wait(self, *conditions: str, timeout: float = TIMEOUT_S) -> None:
+    def wait(self, *conditions: str, timeout: float | None = None) -> None:
         """Wait until all conditions hold at once: those of `zraft cluster wait`.
 
         The most useful ones: `leader`, `no-leader`, `leader!=n1`, `up=3`, and `converged`: all
-        nodes that answer have applied the same log.
+        nodes that answer have applied the same log. Without a `timeout`, it gives up after 30
+        seconds in which no node got further with its snapshot or its log.
 
         Raises:
             Unavailable: not in time; `why` says what is missing.
@@ -380,5 +382,5 @@ def _import_path() -> list[str]:
     return [str(Path(entry).absolute()) for entry in before if Path(entry).is_dir()]
 
 
-def _ms(seconds: float) -> int:
-    return round(seconds * 1000)
+def _ms(seconds: float | None) -> int:
+    return IdleTimeout(TIMEOUT_S * 1000) if seconds is None else round(seconds * 1000)

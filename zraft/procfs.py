@@ -53,12 +53,23 @@ def boot_id() -> str:
 
 def read_stat(pid: int) -> ProcessStat | None:
     """Return state and start of a process, or None if it does not exist."""
+    fields = _stat_fields(f"/proc/{pid}/stat")
+    return ProcessStat(state=fields[0], start_ticks=int(fields[19])) if fields else None
+
+
+def cpu_ticks(pid: int) -> int:
+    """Return the CPU time of a process's main thread; 0 if the process does not exist."""
+    fields = _stat_fields(f"/proc/{pid}/task/{pid}/stat")
+    return int(fields[11]) + int(fields[12]) if fields else 0
+
+
+def _stat_fields(path: str) -> list[str]:
+    """Return the fields after the name, which may contain anything; none without a process."""
     try:
-        text = Path(f"/proc/{pid}/stat").read_text()
+        data = Path(path).read_bytes()
     except (FileNotFoundError, ProcessLookupError):
-        return None
-    fields = text[text.rindex(")") + 2 :].split()  # the name may contain anything, even ")"
-    return ProcessStat(state=fields[0], start_ticks=int(fields[19]))
+        return []
+    return data.rpartition(b")")[2].decode().split()
 
 
 def read_command(pid: int) -> list[str]:

@@ -49,7 +49,7 @@ class Serving(NamedTuple):
 
 
 class StillRecovering(NamedTuple):
-    """The node reads its log; `text` says how far it is."""
+    """The node loads its data; `text` says how far it is."""
 
     text: str
 

@@ -22,10 +22,11 @@ from typing import Any
 
 import msgspec
 
+from zraft import clock
 from zraft.cluster.ports import free_block
 from zraft.cluster.refusals import DEFAULT_NODES, check_nodes
 from zraft.config import Config, to_jsonable
-from zraft.control_api import Up
+from zraft.control_api import Progress, Up
 from zraft.errors import ConfigError, ControlError
 from zraft.keys import KEY_FILE, new_key_pair, read_key_pair, write_key_pair
 from zraft.paths import (
@@ -38,10 +39,28 @@ from zraft.paths import (
 )
 from zraft.storage.backups import open_backup, seed_member
 from zraft.storage.directory import Member, NamedMember, create_member, new_id
-from zraft.storage.files import OS_FILES, replace_file
+from zraft.storage.files import OS_FILES, OsFiles, replace_file
 from zraft_supervisor.layout import Place, disk_errors, make_socket_dir
 
 Settings = dict[str, dict[str, Any]]
+COPY_REPORT_MS = 250
+
+
+class _CopyingFiles(OsFiles):
+    """The real file system. It reports how much of a backup was read for a new member."""
+
+    def __init__(self, name: str, size_bytes: int, tell: Callable[[Progress], None]) -> None:
+        self._name = name
+        self._size_bytes = size_bytes
+        self._tell = tell
+        self._due_ms = clock.now_ms() + COPY_REPORT_MS
+
+    def pread(self, fd: int, count: int, offset: int, /) -> bytes:
+        if clock.now_ms() >= self._due_ms:
+            self._due_ms = clock.now_ms() + COPY_REPORT_MS
+            message = f"copying the backup, {100 * offset // self._size_bytes} %"
+            self._tell(Progress(step="recovering", name=self._name, message=message))
+        return os.pread(fd, count, offset)
 
 
 def new_cluster(place: Place, up: Up, environ: Mapping[str, str]) -> ClusterFile:
@@ -129,12 +148,12 @@ def with_place(place: Place, up: Up, cluster: ClusterFile, *, alive: bool) -> Cl
     )
 
 
-def moved(place: Place, cluster: ClusterFile, host: str, http: str | None) -> ClusterFile:
+def moved(place: Place, cluster: ClusterFile, host: str | None, http: str | None) -> ClusterFile:
     """Return the cluster file, rewritten if this host is somewhere else now. Raises as `with_keys`.
 
-    Nodes that start after this tell the others.
+    Nodes that start after this tell the others. With `host` None, address and ports stay.
     """
-    wanted = with_keys(place, cluster, host, cluster.base_port)
+    wanted = cluster if host is None else with_keys(place, cluster, host, cluster.base_port)
     if http is not None:
         wanted = msgspec.structs.replace(wanted, http=http)
     if wanted != cluster:
@@ -150,10 +169,16 @@ def checked_settings(settings: Mapping[str, Mapping[str, object]]) -> Settings:
         raise ConfigError("impossible settings", why=str(error)) from error
 
 
-def make_members(place: Place, cluster: ClusterFile, on_step: Callable[[str], None]) -> ClusterFile:
+def make_members(
+    place: Place,
+    cluster: ClusterFile,
+    on_step: Callable[[str], None],
+    tell: Callable[[Progress], None] = lambda _progress: None,
+) -> ClusterFile:
     """Make the directories of all new members and return the cluster file with none new.
 
-    Repeatable: what an interrupted call left is completed.
+    Repeatable: what an interrupted call left is completed. `tell` hears how far the copy of a
+    backup is.
 
     Raises:
         StorageError: the disk refused (exit 74).
@@ -168,7 +193,8 @@ def make_members(place: Place, cluster: ClusterFile, on_step: Callable[[str], No
 
         assert backup is not None
         start = in_new_cluster(backup.meta)._replace(configuration=member.configuration)
-        seed_member(directory, member.identity, start, backup, mark=MARK)
+        files = _CopyingFiles(member.name, backup.meta.size_bytes, tell)
+        seed_member(directory, member.identity, start, backup, mark=MARK, files=files)
 
     base = [NamedMember(name, member_id) for name, member_id in cluster.base]
     for member in cluster.members:

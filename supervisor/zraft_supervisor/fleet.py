@@ -14,7 +14,7 @@ import random
 import signal
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 import msgspec
@@ -22,7 +22,8 @@ import zmq
 
 from zraft import clock
 from zraft.api import Stop
-from zraft.cluster.ownership import Owner, find_owner, find_starting
+from zraft.cluster.ownership import LoadState, Owner, find_owner, find_starting, read_load_state
+from zraft.cluster.record import free_bytes
 from zraft.config import Config
 from zraft.config import Supervisor as SupervisorConfig
 from zraft.control_api import ALIVE, NodeRecord, NodeRow, Progress
@@ -47,6 +48,7 @@ from zraft_supervisor.state import StateStore
 
 HOLD_MS = 1_000  # after a start without a request, what is wanted and missing is started anyway
 PAUSE_LOOK_MS = 1  # how often a process that was sent SIGSTOP is looked at
+LOAD_POLL_MS = 250  # how often a node that starts is asked how far it is
 
 
 @dataclass(slots=True)
@@ -58,6 +60,7 @@ class Node:
     control: str  # the endpoint of its control socket
     child: Child | None = None
     asker: zmq.Socket[bytes] | None = None  # carries `stop`; closed when the process has ended
+    loading: LoadState = field(default_factory=LoadState)  # as last seen, while it starts
 
     @property
     def name(self) -> str:
@@ -104,6 +107,7 @@ class Fleet:
         self._queue: deque[tuple[Node, Effect]] = deque()
         self._absent: set[str] = set()
         self._hold_until_ms: int | None = None
+        self._load_poll_ms = 0
 
     # --------------------------------------------------------------------------- coming to be
 
@@ -209,6 +213,8 @@ class Fleet:
         """Return when `run` must be called next, None when only a descriptor can need it."""
         times = [node.process.next_deadline_ms() for node in self.nodes.values()]
         times.append(self._hold_until_ms)
+        if any(node.process.state == "starting" for node in self):
+            times.append(clock.now_ms() + LOAD_POLL_MS)
         if any(node.process.pausing for node in self.nodes.values()):
             times.append(clock.now_ms() + PAUSE_LOOK_MS)
         return min((time for time in times if time is not None), default=None)
@@ -224,6 +230,10 @@ class Fleet:
 
     def on_timers(self) -> None:
         """Do what is due."""
+        if clock.now_ms() >= self._load_poll_ms:
+            self._load_poll_ms = clock.now_ms() + LOAD_POLL_MS
+            for node in self:
+                self._poll_loading(node)
         for node in self.nodes.values():
             now_ms = clock.now_ms()
             deadline_ms = node.process.next_deadline_ms()
@@ -231,6 +241,18 @@ class Fleet:
                 self.do(node, node.process.on_timer(now_ms))
         if self._hold_until_ms is not None and self._hold_until_ms <= clock.now_ms():
             self.end_hold()
+
+    def _poll_loading(self, node: Node) -> None:
+        """Extend the deadline of a start for as long as the node reads or computes."""
+        before, node.loading = node.loading, LoadState()
+        if node.child is None or node.process.state != "starting":
+            return
+        now_ms = clock.now_ms()
+        node.loading = read_load_state(node.directory, node.child.pid)
+        if node.loading.mark > before.mark:
+            self.do(node, node.process.on_progress(now_ms))
+        if node.loading.text:
+            self._report(node, "recovering", now_ms - node.child.spawned_ms, node.loading.text)
 
     def do(self, node: Node, effects: Iterable[Effect]) -> None:
         """Note effects for the next `commit`."""
@@ -422,6 +444,11 @@ class Fleet:
         """Return the nodes that have a process of ours."""
         return [node for node in self.nodes.values() if node.process.state in ALIVE]
 
+    def is_loading(self, names: Iterable[str]) -> bool:
+        """Return whether one of these nodes loads its data, in its first attempt to start."""
+        nodes = (self.nodes[name] for name in names if name in self.nodes)
+        return any(node.loading.text and not node.process.restarts for node in nodes)
+
     def idle(self) -> bool:
         """Return whether there is nothing to watch and nothing to wait for."""
         return not self._absent and all(
@@ -442,6 +469,7 @@ class Fleet:
             process.incarnation = find_owner(node.directory).incarnation
         now_ms = clock.now_ms()
         deadline_ms = process.next_deadline_ms() if process.state == "backoff" else None
+        loading = read_load_state(node.directory, process.pid)
         return NodeRow(
             name=node.name,
             desired=process.desired,
@@ -454,6 +482,9 @@ class Fleet:
             retry_ms=None if deadline_ms is None else max(0, deadline_ms - now_ms),
             message=self.why_failed(node) if process.state in {"fatal", "foreign"} else "",
             last_exit=process.last_exit,
+            progress=loading.text,
+            progress_mark=loading.mark,
+            disk_free_bytes=free_bytes(node.directory),
         )
 
     def why_failed(self, node: Node) -> str:

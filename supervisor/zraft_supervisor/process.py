@@ -239,7 +239,7 @@ class Process:
         return []
 
     def on_progress(self, now_ms: int) -> list[Effect]:
-        """It still reads its log: the deadline is armed anew."""
+        """It still loads its data: the deadline is armed anew."""
         if self.state == "starting":
             self._deadline_ms = now_ms + self.policy.start_timeout_ms
         return []

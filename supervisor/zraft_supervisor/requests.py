@@ -86,6 +86,8 @@ class PendingAct:
 
     def poll(self) -> SupervisorReply | None:
         """See `Pending`."""
+        if self._act.extends and self._fleet.is_loading(self._act.names):
+            self.deadline_ms = clock.now_ms() + self._act.timeout_ms
         late = clock.now_ms() >= self.deadline_ms
         for watch in self._watches:
             if watch.result is None:
@@ -315,6 +317,7 @@ class PendingUp:
         """State the wishes."""
         self.deadline_ms = clock.now_ms() + up.timeout_ms
         self._fleet = fleet
+        self._up = up
         self._created = created
         self._warnings = warnings
         self._before = {node.name for node in fleet if node.process.state in ALIVE}
@@ -327,6 +330,8 @@ class PendingUp:
 
     def poll(self) -> SupervisorReply | None:
         """See `Pending`."""
+        if self._up.extends and self._fleet.is_loading(self._fleet.nodes):
+            self.deadline_ms = clock.now_ms() + self._up.timeout_ms
         settled = SETTLED | {"running", "paused"}
         late = clock.now_ms() >= self.deadline_ms
         if not late and not all(node.process.state in settled for node in self._fleet):

@@ -17,6 +17,7 @@ import signal
 from collections import deque
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -220,8 +221,9 @@ class Supervisor:
             return []
         self._cluster = settle(self.place, self._cluster, self._on_step)
         names = self._fleet.load(self._cluster)
-        if (self._host or self._http) and not self._fleet.alive():
-            self._cluster = creation.moved(self.place, self._cluster, self._host, self._http)
+        if self._host or self._http:
+            host = None if self._fleet.alive() else self._host  # no node has to stop for --http
+            self._cluster = creation.moved(self.place, self._cluster, host, self._http)
         return names
 
     def _look_again(self) -> None:
@@ -454,7 +456,10 @@ class Supervisor:
                     self._listen()
                 # an addition that a crash cut short may lack its directory
                 self._cluster = creation.make_members(
-                    self.place, self._known_cluster(), self._on_step
+                    self.place,
+                    self._known_cluster(),
+                    self._on_step,
+                    partial(self._control.send, asker),
                 )
                 self._waiting.append(Waiting(asker, PendingAct(self._fleet, request)))
                 self._fleet.end_hold()
@@ -499,7 +504,9 @@ class Supervisor:
                     creation.write_cluster_file(self.place.directory, wanted)
                     self._cluster = wanted
             fresh = any(member.new for member in self._cluster.members)
-            self._cluster = creation.make_members(self.place, self._cluster, self._on_step)
+            self._cluster = creation.make_members(
+                self.place, self._cluster, self._on_step, partial(self._control.send, asker)
+            )
         except ZraftError:
             if self._cluster is None:
                 self._leave = "" if self._stay else "nothing was created"
@@ -613,7 +620,7 @@ class Supervisor:
 
     def _tell(self, progress: Progress) -> None:
         for waiting in self._waiting:
-            if isinstance(waiting.pending, PendingUp):
+            if isinstance(waiting.pending, PendingUp | PendingAct):
                 self._control.send(waiting.asker, progress)
 
     # ------------------------------------------------------------------------------- the end

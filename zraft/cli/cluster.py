@@ -19,7 +19,9 @@ from zraft.cli.durations import format_ms
 from zraft.cli.errors import EXIT_DEGRADED, EXIT_NO_QUORUM, EXIT_OK
 from zraft.cli.options import Run, command, noun
 from zraft.cli.output import Cell, Output, join_and, plural
+from zraft.cluster.deadlines import IdleTimeout
 from zraft.errors import ControlError, NotRunning
+from zraft.inputs.text import quoted
 
 if TYPE_CHECKING:
     from zraft.cluster.control import Cluster, UpEvent, UpResult
@@ -44,7 +46,7 @@ Listen = Annotated[
     ),
 ]
 
-UP_TIMEOUT_MS = 30_000
+UP_TIMEOUT_MS = IdleTimeout(30_000)
 INVITE_TIMEOUT_MS = 10_000
 WATCH_MS = 1_000
 
@@ -240,7 +242,7 @@ def up(
     )
     try:
         with run.out.working("starting"):
-            result = Cluster.up(spec, run.environ, lambda event: _up_progress(run.out, event))
+            result = Cluster.up(spec, run.environ, lambda event: show_progress(run.out, event))
     except KeyboardInterrupt:
         run.out.message(
             f"\nnodes that have started keep running; continue: zraft cluster up{run.suffix}"
@@ -311,12 +313,13 @@ def _first_invitation(run: Run) -> str:
         return ""
 
 
-def _up_progress(out: Output, event: UpEvent) -> None:
+def show_progress(out: Output, event: UpEvent) -> None:
+    """Show a step of `up` on the terminal."""
     match event.kind:
         case "failed":
             out.message(out.paint_err(f"  ✗ {event.name} {event.message}", "red"))
         case "recovering":
-            out.progress(f"{event.name} is reading its log {event.message}")
+            out.progress(f"{event.name} is {event.message}")
         case "ready":
             out.progress("waiting for a leader")
         case "warning":
@@ -408,7 +411,7 @@ def _print_invitation(run: Run, result: UpResult, invitation: str) -> None:
             f"{' '.join(names)} now listen on {run.cluster_file().host}, encrypted"
             f" · all on one machine: join others, then remove {spare}"
         )
-    run.out.line(f"  zraft cluster join {invitation}")
+    run.out.line(f"  zraft cluster join {quoted(invitation)}")
 
 
 def _print_next(run: Run, result: UpResult, file: ClusterFile) -> None:

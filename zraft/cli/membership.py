@@ -18,12 +18,13 @@ from zraft.cli.errors import EXIT_OK
 from zraft.cli.node import app
 from zraft.cli.options import Run, command
 from zraft.cli.output import join_and
+from zraft.cluster.deadlines import IdleTimeout
 from zraft.errors import ControlError
 
 if TYPE_CHECKING:
     from zraft.cluster.control import MemberEvent, MemberResult
 
-TIMEOUT_MS = 120_000
+TIMEOUT_MS = IdleTimeout(120_000)
 TOLD_EVERY_MS = 1_000
 
 Target = Annotated[

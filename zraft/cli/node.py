@@ -19,6 +19,7 @@ from zraft.cli.durations import format_ms, parse_duration_ms
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import Run, command, noun
 from zraft.cli.output import printable
+from zraft.cluster.deadlines import IdleTimeout
 from zraft.errors import Unavailable, ZraftError
 
 if TYPE_CHECKING:
@@ -36,9 +37,9 @@ app = noun(
     ],
 )
 
-ACTION_TIMEOUT_MS = 30_000
+ACTION_TIMEOUT_MS = IdleTimeout(30_000)
 FAILOVER_TIMEOUT_MS = 10_000
-CAUGHT_UP_TIMEOUT_MS = 10_000
+CAUGHT_UP_TIMEOUT_MS = IdleTimeout(10_000)
 
 Wait = Annotated[
     bool, typer.Option("--wait", help="Wait for the failover and report how long it took.")

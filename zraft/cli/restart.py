@@ -11,12 +11,13 @@ from zraft.cli.durations import format_ms
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.node import raise_failures
 from zraft.cli.options import Run, command
+from zraft.cluster.deadlines import IdleTimeout
 from zraft.errors import ControlError
 
 if TYPE_CHECKING:
     from zraft.cluster.control import RestartEvent, RestartResult
 
-TIMEOUT_MS = 300_000
+TIMEOUT_MS = IdleTimeout(300_000)
 
 
 @command(

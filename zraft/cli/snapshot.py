@@ -19,6 +19,7 @@ from zraft.cli.entries import Names, configuration_document, describe_configurat
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import Run, command, noun
 from zraft.cli.output import join_and, printable
+from zraft.cluster.deadlines import IdleTimeout
 from zraft.cluster.targets import resolve, views
 from zraft.errors import (
     EXIT_DATA,
@@ -36,7 +37,7 @@ if TYPE_CHECKING:
     from zraft.cluster.view import ClusterView, Deadline
     from zraft.core.model import SnapshotMeta
 
-TAKE_TIMEOUT_MS = 60_000
+TAKE_TIMEOUT_MS = IdleTimeout(60_000)
 
 app = noun(
     "snapshot",

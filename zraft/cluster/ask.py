@@ -21,6 +21,7 @@ import zmq
 
 from zraft import clock
 from zraft.api import ControlFailure, NodeReply, NodeRequest, NodeStatus
+from zraft.cluster.deadlines import Deadline
 from zraft.control_api import HelloReply, Progress, SupervisorReply, SupervisorRequest
 from zraft.errors import ControlError, RequestError, SupervisorError, ZraftError
 from zraft.interrupts import interrupt_later
@@ -162,7 +163,7 @@ class ControlSockets:
             SupervisorGone: it ended without an answer.
             ZraftError: it refused; the class and the exit code are those of its error.
         """
-        deadline_ms = clock.now_ms() + timeout_ms
+        deadline = Deadline(timeout_ms)
         reply: SupervisorReply | None = None
         try:
             pidfd = open_pidfd(running.pid)
@@ -174,9 +175,11 @@ class ControlSockets:
             poller = zmq.Poller()
             poller.register(dealer, zmq.POLLIN)
             poller.register(pidfd, zmq.POLLIN)
-            while reply is None and (left_ms := deadline_ms - clock.now_ms()) > 0:
+            while reply is None and not deadline.over:
+                left_ms = deadline.left_ms
                 ready = dict(poller.poll(left_ms))
                 if dealer in ready:
+                    deadline.on_progress()
                     reply = _final(dealer.recv(zmq.NOBLOCK), on_progress)
                 elif pidfd in ready and not dealer.poll(min(left_ms, LAST_ANSWER_MS)):
                     raise _gone(running)
@@ -236,16 +239,19 @@ class Question(Generic[R]):
         """
         answers: dict[str, R] = {}
         probes: dict[str, Probe] = {}
-        deadline_ms = clock.now_ms() + timeout_ms
+        deadline = Deadline(timeout_ms)
         look_ms = clock.now_ms() + LOOK_AFTER_MS
         try:
-            while self.waiting and (left_ms := deadline_ms - clock.now_ms()) > 0:
+            while self.waiting and not deadline.over:
+                left_ms = deadline.left_ms
                 looks = not probes and any(is_tcp(endpoint) for endpoint in self.waiting)
                 if looks and clock.now_ms() >= look_ms:
-                    probes = {e: Probe(e, deadline_ms) for e in self.waiting if is_tcp(e)}
+                    ends_ms = clock.now_ms() + left_ms
+                    probes = {e: Probe(e, ends_ms) for e in self.waiting if is_tcp(e)}
                     looks = False
                 self._poll(probes, min(left_ms, LOOK_AFTER_MS) if looks else left_ms)
-                self._receive(answers)
+                if self._receive(answers):
+                    deadline.on_progress()
                 for endpoint in [e for e, probe in probes.items() if probe.refused]:
                     self._give_up(endpoint)
         finally:
@@ -274,7 +280,9 @@ class Question(Generic[R]):
             if ready in looked_at:
                 looked_at[ready].on_ready()
 
-    def _receive(self, answers: dict[str, R]) -> None:
+    def _receive(self, answers: dict[str, R]) -> bool:
+        """Add the answers that came; return whether a process reported progress instead."""
+        has_progress = False
         for endpoint, dealer in [*self.waiting.items()]:
             with contextlib.suppress(zmq.Again):
                 frame = dealer.recv(zmq.NOBLOCK)
@@ -282,12 +290,14 @@ class Question(Generic[R]):
                 with contextlib.suppress(msgspec.MsgspecError, UnicodeDecodeError):
                     answer = self._decoder.decode(frame)
                 if isinstance(answer, Progress):
+                    has_progress = True
                     continue
                 del self.waiting[endpoint]
                 self._sockets.on_answer(endpoint)
                 self.heard_ns[endpoint] = clock.monotonic_ns()
                 if answer is not None:
                     answers[endpoint] = answer
+        return has_progress
 
     def _give_up(self, endpoint: str) -> None:
         if self.waiting.pop(endpoint, None) is not None:

@@ -23,6 +23,7 @@ from zraft import clock
 from zraft.api import Campaign, ControlFailure, StepDown
 from zraft.cluster.ask import SupervisorGone, error_of, failure_of
 from zraft.cluster.conditions import Leadership, check_conditions, leadership
+from zraft.cluster.deadlines import Deadline, IdleTimeout, with_margin
 from zraft.cluster.faults import Faults
 from zraft.cluster.hosts import Host, ask_hosts, host_of, other_hosts
 from zraft.cluster.launch import Wish, ensure_supervisor, wait_for_end
@@ -43,7 +44,7 @@ from zraft.cluster.up import (
     UpResult,
     UpSpec,
 )
-from zraft.cluster.view import DEFAULT_TIMEOUT_MS, ClusterView, Deadline, WaitResult
+from zraft.cluster.view import DEFAULT_TIMEOUT_MS, ClusterView, WaitResult
 from zraft.control_api import (
     STOPPING,
     Act,
@@ -88,7 +89,8 @@ __all__ = [
     "list_clusters",
 ]
 
-MEMBERS_TIMEOUT_MS = 120_000
+MEMBERS_TIMEOUT_MS = IdleTimeout(120_000)
+ROLLING_TIMEOUT_MS = IdleTimeout(120_000)
 ENDING_MS = 5_000  # how long the supervisor may take to end after its last answer
 
 
@@ -173,12 +175,17 @@ class Cluster(ClusterView):
         owners: dict[Host | None, list[str]] = {}
         for name in names:
             owners.setdefault(host_of(self.file, name), []).append(name)
-        requests = {
-            host: Act(action=action, names=n, for_ms=for_ms, signal=signal, timeout_ms=timeout_ms)
-            for host, n in owners.items()
-        }
+        request = Act(
+            action=action,
+            names=[],
+            for_ms=for_ms,
+            signal=signal,
+            timeout_ms=int(timeout_ms),
+            extends=isinstance(timeout_ms, IdleTimeout),
+        )
+        requests = {host: msgspec.structs.replace(request, names=n) for host, n in owners.items()}
         results: dict[str, ActionResult] = {}
-        for host, reply in self._ask_owners(requests, timeout_ms + 5_000).items():
+        for host, reply in self._ask_owners(requests, with_margin(timeout_ms, 5_000)).items():
             for one in _results(action, owners[host], reply):
                 results[one.name] = one
         return [results[name] for name in names]
@@ -194,7 +201,7 @@ class Cluster(ClusterView):
     def rolling_restart(
         self,
         *,
-        timeout_ms: int = 120_000,
+        timeout_ms: int = ROLLING_TIMEOUT_MS,
         progress: Callable[[RestartEvent], None] | None = None,
     ) -> RestartResult:
         """Restart one node after the other. The leader comes last, and transfers leadership first.
@@ -387,23 +394,27 @@ class Cluster(ClusterView):
                 if not others:
                     raise
                 own[None] = failure_of(error)
-        own.update(asked.finish(deadline.left_ms).items())
+        own.update(asked.finish(deadline.step_ms).items())
         return own
 
     def _verb(self, request: SupervisorRequest, timeout_ms: int) -> SupervisorReply:
         """Send a request to the supervisor of this host; start one if none runs."""
         check_platform()
-        deadline_ms = clock.now_ms() + timeout_ms
+        deadline = Deadline(timeout_ms)
         while True:
             wish = Wish(self.link, owned=self.owned)
             found = ensure_supervisor(self._sockets, wish, self._environ)
-            left_ms = max(1, deadline_ms - clock.now_ms())
             try:
-                reply = self._sockets.ask_supervisor(found.running, request, timeout_ms=left_ms)
+                reply = self._sockets.ask_supervisor(
+                    found.running,
+                    request,
+                    timeout_ms=deadline.step_ms,
+                    on_progress=lambda _step: deadline.on_progress(),
+                )
             except ZraftError as error:
-                late = clock.now_ms() >= deadline_ms
-                if not late and (error.code == STOPPING or self._may_repeat(request, error)):
-                    wait_for_end(found.running.pid, left_ms)
+                may_repeat = error.code == STOPPING or self._may_repeat(request, error)
+                if may_repeat and not deadline.over:
+                    wait_for_end(found.running.pid, deadline.left_ms)
                     if isinstance(request, Act):
                         self.reload()  # NotRunning when it was deleted
                     continue

@@ -55,6 +55,29 @@ class ExitFile(msgspec.Struct, frozen=True):
     reason: str = ""
 
 
+class ProgressFile(msgspec.Struct, frozen=True):
+    """`progress.json`, which a node keeps while it loads its data."""
+
+    pid: int
+    text: str
+    steps: int
+
+
+class LoadState(NamedTuple):
+    """What a node is loading, if anything. `mark` grows while it reads or computes."""
+
+    text: str = ""
+    mark: int = 0
+
+
+def read_load_state(directory: Path, pid: int | None) -> LoadState:
+    """Return how far the process `pid` is with loading a member's data."""
+    found = _read_json(directory / "progress.json", ProgressFile)
+    if found is None or found.pid != pid:
+        return LoadState()
+    return LoadState(found.text, found.steps + procfs.cpu_ticks(found.pid))
+
+
 def find_owner(directory: Path, *, program: str = NODE_PROGRAM) -> Owner:
     """Return who holds the lock of a member's directory. Disturbs nobody."""
     pid = lock_holder(directory / LOCK_FILE)

@@ -7,13 +7,14 @@ will next try to start a node.
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 from typing import NamedTuple
 
 import msgspec
 
 from zraft import clock, procfs
-from zraft.cluster.ownership import Owner, find_owner, last_exit_noted
+from zraft.cluster.ownership import Owner, find_owner, last_exit_noted, read_load_state
 from zraft.control_api import NodeRecord, NodeRow, ProcessState, StateFile
 from zraft.errors import ForeignDataError, StorageError, ZraftError
 from zraft.paths import ClusterFile
@@ -118,6 +119,7 @@ def row_without_supervisor(name: str, directory: Path, record: NodeRecord | None
     noted = last_exit_noted(directory) if owner.kind == "nobody" else None
     if noted is not None and (last_exit is None or last_exit.pid != noted.pid):
         last_exit = noted  # it ended after the record was written
+    loading = read_load_state(directory, owner.pid)
     return NodeRow(
         name=name,
         desired=record.desired,
@@ -129,7 +131,21 @@ def row_without_supervisor(name: str, directory: Path, record: NodeRecord | None
         until_ms=None if record.until_ms is None else max(0, record.until_ms - clock.now_ms()),
         message=_message(owner, record),
         last_exit=last_exit,
+        progress=loading.text,
+        progress_mark=loading.mark,
+        disk_free_bytes=free_bytes(directory),
     )
+
+
+def free_bytes(directory: Path) -> int | None:
+    """Return the room that this user has on a directory's disk; None if that is unknown."""
+    try:
+        disk = os.statvfs(directory)
+    except OSError:
+        return None
+    if not disk.f_blocks:  # ramfs, and some FUSE file systems
+        return None
+    return (disk.f_bfree if os.geteuid() == 0 else disk.f_bavail) * disk.f_frsize
 
 
 def _state(owner: Owner, record: NodeRecord) -> ProcessState:

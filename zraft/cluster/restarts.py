@@ -109,7 +109,8 @@ class Rolling:
             name = self._next()
             self._wait_until_dispensable(name)
             self._tell(RestartEvent(kind="stopping", name=name))
-            (result,) = self._act("restart", [name], timeout_ms=self._deadline.left_ms)
+            (result,) = self._act("restart", [name], timeout_ms=self._deadline.step_ms)
+            self._deadline.on_progress()
             self.results.append(result)
             self.left.remove(name)
             if result.failure is not None:
@@ -227,7 +228,8 @@ def all_at_once(cluster: ClusterView, act: Act, timeout_ms: int) -> RestartResul
     names = [name for name, row in cluster.table().items() if row.desired == "up"]
     killed = act("kill", names, for_ms=KILLED_FOR_MS, timeout_ms=timeout_ms)
     names = [result.name for result in killed if result.failure is None]
-    results = act("start", names, timeout_ms=deadline.left_ms) if names else []
+    results = act("start", names, timeout_ms=deadline.step_ms) if names else []
+    deadline.on_progress()
     failed = [result for result in [*killed, *results] if result.failure is not None]
     leader = None if failed else cluster.wait_for_leader(deadline)
     return RestartResult(

@@ -19,23 +19,27 @@ from typing import Literal
 
 import msgspec
 
-from zraft import clock
 from zraft.api import ControlFailure, NodeStatus
 from zraft.cluster.ask import ControlSockets, SupervisorGone
+from zraft.cluster.conditions import Statuses, who_leads
+from zraft.cluster.deadlines import Deadline, with_margin
+from zraft.cluster.failures import has_failed, why_not_serving
 from zraft.cluster.hosts import SILENT, Asked, ask_hosts, other_hosts
 from zraft.cluster.launch import Found, Wish, ensure_supervisor, greet, reap, wait_for_end
 from zraft.cluster.refusals import check_nodes, check_place, check_platform, check_same
-from zraft.cluster.view import DEFAULT_TIMEOUT_MS, ClusterView, Deadline
+from zraft.cluster.view import DEFAULT_TIMEOUT_MS, ClusterView, NotYet
 from zraft.control_api import STOPPING, Act, ActReply, NodeRow, Progress, Up, UpReply
 from zraft.core.model import quorum_size
 from zraft.errors import (
     EXIT_DATA,
     EXIT_LOCKED,
+    EXIT_SOFTWARE,
     NotRunning,
     SupervisorError,
     Unavailable,
     ZraftError,
 )
+from zraft.inputs.text import quoted
 from zraft.paths import ClusterFile, cluster_dir, read_cluster
 
 SILENT_MS = 5_000  # how long there may be no leader while other hosts are silent
@@ -75,7 +79,7 @@ class UpEvent(msgspec.Struct, frozen=True, kw_only=True):
         "supervisor",  # started (pid)
         "created",  # a new cluster
         "spawned",  # node `name` as `pid`
-        "recovering",  # node `name` reads a long log; `message` says how far
+        "recovering",  # node `name` loads its data; `message` says how far
         "ready",  # node `name` serves
         "failed",  # node `name` was given up; `message` says why
         "leader",  # `name` leads `term`
@@ -197,10 +201,11 @@ class ComingUp:
         self._spec = spec
         self._environ = environ
         self._progress = progress
-        self._began_ms = clock.now_ms()
+        self._deadline = Deadline(spec.timeout_ms)
         self._link = cluster_dir(spec.name, environ)
         self._sockets = ControlSockets(Path(os.path.realpath(self._link)))
         self._silent: list[str] = []
+        self._lost_nodes: set[str] = set()  # that did not answer at the end of the replay
         self._others: ClusterFile | None = None  # a cluster that has nodes elsewhere
         self._data = Path(spec.directory) if spec.directory is not None else None
         self._up = Up(
@@ -215,7 +220,8 @@ class ComingUp:
             port=spec.port,
             listen=spec.listen,
             http=spec.http,
-            timeout_ms=spec.timeout_ms,
+            timeout_ms=int(spec.timeout_ms),
+            extends=self._deadline.is_renewable,
         )
         if spec.nodes is not None:
             check_nodes(spec.nodes)
@@ -241,7 +247,12 @@ class ComingUp:
         if self._others is None:
             return None
         starts = {
-            host: Act(action="start", names=[*host.nodes], timeout_ms=self._spec.timeout_ms)
+            host: Act(
+                action="start",
+                names=[*host.nodes],
+                timeout_ms=self._up.timeout_ms,
+                extends=self._up.extends,
+            )
             for host in other_hosts(self._others)
         }
         return ask_hosts(self._sockets, starts)
@@ -251,7 +262,9 @@ class ComingUp:
         if asked is None or self._others is None:
             return reply
         started, warnings = [*reply.started], [*reply.warnings]
-        for host, answer in asked.finish(self._left_ms()).items():
+        answers = asked.finish(self._deadline.step_ms)
+        self._deadline.on_progress()
+        for host, answer in answers.items():
             if isinstance(answer, ActReply):
                 started += [result.name for result in answer.results if result.changed]
             elif isinstance(answer, ControlFailure) and answer.code == SILENT:
@@ -289,10 +302,10 @@ class ComingUp:
                     return self._ask_once(found), own
             except ZraftError as error:
                 retry = isinstance(error, SupervisorGone) or error.code == STOPPING
-                if not retry or self._left_ms() <= 0 or self._owned:
+                if not retry or self._deadline.over or self._owned:
                     self._wait_if_nothing_is_left(found)
                     raise
-                wait_for_end(found.running.pid, self._left_ms())
+                wait_for_end(found.running.pid, self._deadline.left_ms)
 
     @property
     def _owned(self) -> bool:
@@ -310,7 +323,7 @@ class ComingUp:
         reply = self._sockets.ask_supervisor(
             found.running,
             self._up,
-            timeout_ms=self._left_ms() + 5_000,
+            timeout_ms=with_margin(self._deadline.step_ms, 5_000),
             on_progress=self._on_progress,
         )
         if isinstance(reply, UpReply):
@@ -334,11 +347,19 @@ class ComingUp:
         leader, why = None, f"{running} of {len(reply.rows)} nodes run"
         if running + silent >= quorum_size([*range(len(reply.rows))]):
             view = ClusterView(self._link, cluster, self._environ)
-            patience_ms = min(self._left_ms(), SILENT_MS) if silent else self._left_ms()
+            timeout_ms = self._deadline.step_ms
+            if silent:
+                timeout_ms = min(self._deadline.left_ms, SILENT_MS)
             try:
-                leader = view.wait_for_leader(Deadline(patience_ms))
+                leader = view.wait_for_leader(Deadline(timeout_ms))
+                if reply.started:
+                    reply.warnings.extend(self._wait_for_replay(view, leader))
             except Unavailable as error:  # what there is comes with the failure
                 why = error.why
+            if not failed and (leader is None or self._lost_nodes):
+                failed = [row for row in view.table().values() if has_failed(row)]
+                if failed:
+                    leader = who_leads(view.statuses())
         result = self._result(cluster, reply, leader)
         result.foreground = own if isinstance(own, Foreground) else None
         if failed:
@@ -348,6 +369,33 @@ class ComingUp:
         if not result.already_running:
             self._tell("leader", name=leader.name, term=leader.term, elected_ms=result.elected_ms)
         return result
+
+    def _wait_for_replay(self, view: ClusterView, leader: NodeStatus) -> list[str]:
+        """Wait until the nodes have applied their logs; return a warning if they have not.
+
+        A node is ready before that, but serves no request. And a state machine that no longer fits
+        its log stops its node only now.
+        """
+        goal = max(leader.commit, min(leader.restored_index or 0, leader.last_index))
+
+        def replayed(statuses: Statuses) -> NotYet | None:
+            answers = {name: status for name, status in statuses.items() if status is not None}
+            self._lost_nodes = {*statuses} - {*answers}
+            if leader.name not in answers and view.need_help(statuses, self._deadline):
+                return None
+            for name, status in answers.items():
+                wanted = goal if name == leader.name else min(goal, status.commit)
+                if status.applied < min(wanted, status.last_index):
+                    why = f"replaying its log, entry {status.applied} of {goal}"
+                    self._tell("recovering", name=name, pid=status.pid, message=why)
+                    return NotYet(f"{name} is still {why}")
+            return None if leader.name in answers else NotYet(f"{leader.name} does not answer")
+
+        try:
+            view.watch(replayed, Deadline(self._deadline.step_ms), "the log was not applied")
+        except Unavailable as error:
+            return [error.why]
+        return []
 
     def _result(self, cluster: ClusterFile, reply: UpReply, leader: NodeStatus | None) -> UpResult:
         for warning in reply.warnings:
@@ -364,27 +412,30 @@ class ComingUp:
             leader=leader.name if leader is not None else None,
             term=leader.term if leader is not None else None,
             elected_ms=_elected_ms(leader),
-            elapsed_ms=self._elapsed_ms(),
+            elapsed_ms=self._deadline.elapsed_ms,
             warnings=list(reply.warnings),
             silent=self._silent,
         )
 
     def _some_failed(self, result: UpResult, failed: list[NodeRow]) -> UpFailed:
         first = failed[0]
-        last = first.last_exit
         codes = [row.last_exit.code for row in failed if row.last_exit and row.last_exit.code]
         code = EXIT_LOCKED if first.state == "foreign" else (codes[0] if codes else 1)
-        tail = last.stderr_tail if last is not None and first.state != "foreign" else ""
         names, total = ", ".join(row.name for row in failed), len(result.pids)
         rest = f"leader {result.leader}" if result.leader else "no leader without them"
         repair = f"zraft node start {first.name}"
         if code == EXIT_DATA:  # another start would fail in the same way
-            replace, rescue = f"zraft node replace {first.name}", f"zraft doctor {result.directory}"
+            replace, rescue = (
+                f"zraft node replace {first.name}",
+                f"zraft doctor {quoted(result.directory)}",
+            )
             repair = replace if result.leader else rescue
+        elif code in {1, EXIT_SOFTWARE} and first.last_exit is not None and not result.leader:
+            repair = f"zraft doctor {quoted(result.directory)} --replay"  # is it an entry?
         return UpFailed(
             f"{names} did not start; {total - len(failed)} of {total} nodes run, {rest}",
             result=result,
-            why=f"{first.name}: {first.message or first.state}" + (f"\n{tail}" if tail else ""),
+            why=why_not_serving(first),
             try_=()
             if self._owned
             else (f"zraft logs tail {first.name}", repair),  # else it is gone
@@ -406,6 +457,7 @@ class ComingUp:
         )
 
     def _on_progress(self, progress: Progress) -> None:
+        self._deadline.on_progress()
         if progress.step != "adopted":
             self._tell(
                 progress.step, name=progress.name, pid=progress.pid, message=progress.message
@@ -427,7 +479,7 @@ class ComingUp:
             self._progress(
                 UpEvent(
                     kind=kind,
-                    elapsed_ms=self._elapsed_ms(),
+                    elapsed_ms=self._deadline.elapsed_ms,
                     name=name,
                     pid=pid,
                     term=term,
@@ -435,12 +487,6 @@ class ComingUp:
                     message=message,
                 )
             )
-
-    def _elapsed_ms(self) -> int:
-        return clock.now_ms() - self._began_ms
-
-    def _left_ms(self) -> int:
-        return max(0, self._spec.timeout_ms - self._elapsed_ms())
 
 
 @contextlib.contextmanager

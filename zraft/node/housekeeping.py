@@ -6,6 +6,8 @@ arrived during a whole window, and the next deadline is far enough away.
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from zraft.node.address_book import AddressBook
 from zraft.node.change_keys import KeyVerbs
 from zraft.node.collector import Collector
@@ -40,6 +42,8 @@ class Housekeeping:
     ) -> None:
         """`known_file`: with tcp. `prealloc_bytes`: of the log, how much to prepare at a time."""
         self.idle = False
+        self.chores: list[Callable[[], None]] = []
+        """Short jobs of other parts of the process; they run every few milliseconds at most."""
         self._turn = turn
         self._storage = storage
         self._collector = collector
@@ -74,6 +78,8 @@ class Housekeeping:
         self._collector.on_turn(now_ms)
         self._keys.on_turn(now_ms)
         self._garbage.on_timer(now_ms)
+        for chore in self.chores:
+            chore()
 
     def _watch_load(self, now_ms: int) -> bool:
         """Decide whether the node is idle; return whether a window ended."""

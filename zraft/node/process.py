@@ -21,6 +21,7 @@ import contextlib
 import os
 import random
 import secrets
+import signal
 import traceback
 from collections.abc import Mapping
 from functools import partial
@@ -54,9 +55,10 @@ from zraft.node.joining import Joining
 from zraft.node.known_file import KnownFile
 from zraft.node.loop import Loop
 from zraft.node.moves import Moves
+from zraft.node.progress import LoadProgress, ReportingStore
 from zraft.node.server import Server
 from zraft.node.setup import Plan, raft_settings, server_limits
-from zraft.node.signals import Signals
+from zraft.node.signals import STOP_SIGNALS, Signals
 from zraft.node.status import StatusSources, node_status, timer_ms
 from zraft.node.tracing import PeerTrace, RequestTrace
 from zraft.node.turn import Turn
@@ -78,16 +80,20 @@ LINGER_MS = 100  # how long the last replies may take to leave
 
 
 class _ReadingFiles(OsFiles):
-    """The real file system. It tells the parent about each file that recovery reads."""
+    """The real file system. It reports each segment of the log that recovery reads."""
 
-    def __init__(self, ready_pipe: process_files.ReadyPipe) -> None:
-        self._ready_pipe = ready_pipe
+    def __init__(self, progress: LoadProgress) -> None:
+        self._progress = progress
         self._count = 0
 
     def read(self, path: Path) -> bytes:
         self._count += 1
-        self._ready_pipe.progress(f"reading {path.name}, file {self._count}")
+        self._progress.report(f"reading its log, file {self._count}")
         return path.read_bytes()
+
+
+class _StartAbandoned(BaseException):
+    """A signal ends a start. Not an Exception, because it passes through the state machine."""
 
 
 class Kept(NamedTuple):
@@ -152,6 +158,8 @@ class NodeProcess:
         )
         self.telemetry.label = plan.name_of
         self._stack.callback(self.telemetry.close)
+        self._progress = LoadProgress(directory, ready_pipe)
+        self._stack.callback(self._progress.clear)
 
     def run(self) -> None:
         """Recover, serve, and stop in order when told to. Exit code 0.
@@ -163,14 +171,31 @@ class NodeProcess:
         self._stack.callback(signals.close)
         collector = Collector(self.telemetry.emit)
         self._stack.callback(collector.close)
-        kept = self._recover()
-        collector.freeze()
-        loop = self._assemble(kept, signals, collector)
-        self._announce()
-        reason = loop.run()
+        try:
+            loop = self._start(signals, collector)
+        except _StartAbandoned as abandoned:
+            reason = str(abandoned)
+        else:
+            reason = loop.run()
         self.telemetry.emit("node.stopped", reason=reason, exit_code=0)
         process_files.write_exit_file(self.directory, code=0, reason=reason)
         self.close()
+
+    def _start(self, signals: Signals, collector: Collector) -> Loop:
+        """Do steps 5 to 8. Loading may take minutes, so a signal to stop ends it between steps."""
+
+        def obey_signals() -> None:
+            if stops := STOP_SIGNALS & signals.pending:
+                raise _StartAbandoned(signal.Signals(min(stops)).name)
+
+        self._progress.on_step = obey_signals
+        kept = self._recover()
+        collector.freeze()
+        loop = self._assemble(kept, signals, collector)
+        self._progress.on_step = None
+        self._progress.clear()
+        self._announce()
+        return loop
 
     def fail(self, error: Exception) -> None:
         """Record why this process ends, as far as the disk allows, and close.
@@ -197,17 +222,19 @@ class NodeProcess:
 
     def _recover(self) -> Kept:
         config, member = self.plan.config, self._member
-        files = _ReadingFiles(self._ready_pipe)
         storage = Wal(
             member.wal_directory,
             member.identity,
             segment_bytes=config.storage.segment_bytes,
-            files=files,
+            files=_ReadingFiles(self._progress),
             report=self.telemetry.emit,
         )
         self._stack.callback(storage.close)
-        store = SnapshotStore(
-            member.snapshot_directory, member.identity, files=files, report=self.telemetry.emit
+        store = ReportingStore(
+            member.snapshot_directory,
+            member.identity,
+            report=self.telemetry.emit,
+            progress=self._progress,
         )
         self._stack.callback(store.close)
         recovered = recover(storage, store)
@@ -301,6 +328,12 @@ class NodeProcess:
             prealloc_bytes=config.storage.prealloc_bytes,
             now_ms=clock.now_ms(),
         )
+
+        def end_progress() -> None:
+            if self._progress.is_shown and not server.snapshots.is_restoring:
+                self._progress.clear()
+
+        housekeeping.chores.append(end_progress)
         loop = Loop(
             turn,
             poller=poller,

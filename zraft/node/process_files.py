@@ -2,6 +2,7 @@
 
     readiness pipe   lines of progress while it recovers, then one line when it serves; then closed
     node.json        who runs here: pid, start ticks, boot id, incarnation, endpoints
+    progress.json    how far it is, while it loads its data
     exit.json        why it ended, if it ended by itself; no file means a crash
 
 Nothing here can stop a node: it ignores a parent that is gone, a full pipe and a full disk. Only
@@ -20,6 +21,7 @@ from zraft import clock, procfs
 
 NODE_FILE = "node.json"
 EXIT_FILE = "exit.json"
+PROGRESS_FILE = "progress.json"
 PROGRESS_EVERY_MS = 1000
 
 
@@ -86,6 +88,17 @@ def write_node_file(directory: Path, note: dict[str, object]) -> None:
     with contextlib.suppress(OSError):
         (directory / EXIT_FILE).unlink(missing_ok=True)
     _replace(directory / NODE_FILE, note)
+
+
+def write_progress_file(directory: Path, text: str, steps: int) -> None:
+    """Write to the directory what this process is busy with, and how many steps it has taken."""
+    _replace(directory / PROGRESS_FILE, {"pid": os.getpid(), "text": text, "steps": steps})
+
+
+def remove_progress_file(directory: Path) -> None:
+    """Delete the note of `write_progress_file`."""
+    with contextlib.suppress(OSError):
+        (directory / PROGRESS_FILE).unlink()
 
 
 def write_exit_file(

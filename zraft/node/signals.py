@@ -63,6 +63,11 @@ class Signals:
             number: signal.signal(number, self._note) for number in NOTED_SIGNALS
         }
 
+    @property
+    def pending(self) -> set[int]:
+        """The signals that arrived and were not taken yet."""
+        return {*self._noted}
+
     def take(self) -> set[int]:
         """Return the numbers of the signals that arrived since the last call.
 

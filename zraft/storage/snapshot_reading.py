@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from zraft.core.model import SnapshotMeta
@@ -30,11 +30,15 @@ READ_BYTES = 256 << 10
 
 
 def verify_snapshot(
-    path: Path, identity: Identity | None = None, *, files: Files = OS_FILES
+    path: Path,
+    identity: Identity | None = None,
+    *,
+    files: Files = OS_FILES,
+    on_chunk: Callable[[], None] | None = None,
 ) -> SnapshotMeta:
     """Read a whole snapshot, check every byte, and return what it says about itself.
 
-    `identity` says whose it must be.
+    `identity` says whose it must be. `on_chunk` is called after each chunk.
 
     Raises:
         CorruptLogError: the snapshot is damaged; names file and offset.
@@ -43,7 +47,8 @@ def verify_snapshot(
     """
     meta = read_snapshot_meta(path, identity, files=files)
     for _ in read_chunks(path, meta, files=files):
-        pass
+        if on_chunk is not None:
+            on_chunk()
     return meta
 
 

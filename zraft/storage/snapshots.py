@@ -74,7 +74,9 @@ class SnapshotStore:
         *,
         files: Files = OS_FILES,
         report: Report = no_report,
+        on_checked: Callable[[], None] | None = None,
     ) -> None:
+        """Touch nothing yet. `load` calls `on_checked` after each chunk that it has checked."""
         self.directory = directory
         self.identity = identity
         self.newest: SnapshotMeta | None = None
@@ -84,6 +86,7 @@ class SnapshotStore:
         self._directory = SnapshotDirectory(directory, files)
         self._files = files
         self._report = report
+        self._on_checked = on_checked
         self._writer: SnapshotWriter | None = None
         self._replaced: list[Path] = []  # set aside, to be freed
         self._readers: list[SnapshotReader] = []  # open ones, when last checked
@@ -106,7 +109,9 @@ class SnapshotStore:
         self._directory.sync()  # after kill -9, a name may exist only in the page cache
         for path in reversed(self._directory.snapshots()):
             try:
-                self.newest = verify_snapshot(path, self.identity, files=self._files)
+                self.newest = verify_snapshot(
+                    path, self.identity, files=self._files, on_chunk=self._on_checked
+                )
             except CorruptLogError as error:
                 self.damaged.append(error)
                 self._report(
