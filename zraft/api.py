@@ -503,6 +503,7 @@ class NodeStatus(msgspec.Struct, tag="status-reply", frozen=True):
     class_version: int = 0  # of a replicated class, in force
     newest_class_version: int = 0  # that this node has
     election_max_ms: int = 0  # the longest silence that it tolerates; 0 before 0.5.0
+    store_reclaimable_bytes: int = 0  # of store_bytes: what yields to writes, from level 5 on
 
 
 NodeReply = (

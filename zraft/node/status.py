@@ -87,6 +87,7 @@ def node_status(sources: StatusSources, now_ms: int) -> NodeStatus:
         revision=0 if store is None else store.revision,
         store_bytes=0 if store is None else store.size_bytes,
         store_max_bytes=0 if store is None else store.max_bytes,
+        store_reclaimable_bytes=0 if store is None else store.reclaimable_bytes,
         leader_since_mono_ns=(
             None if leadership is None else began_ns + leadership.started_ms * 1_000_000
         ),
