@@ -54,6 +54,7 @@ class StateStore:
             return
         state = StateFile(format=STATE_FORMAT, boot_id=procfs.boot_id(), nodes=dict(nodes))
         data = msgspec.json.format(msgspec.json.encode(state), indent=1) + b"\n"
+        self._saved = None  # after a failure the file may hold either content
         try:
             replace_file(OS_FILES, self.path, data)
         except OSError as error:

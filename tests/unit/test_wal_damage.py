@@ -176,7 +176,7 @@ def test_repaired_file_never_shows_old_bytes_again() -> None:
     log.disk.on_step = lambda step, path: steps.append(f"{step} {path.name}")
     wal, recovered = open_log(log.disk, segment_bytes=1 << 14)
     assert recovered == log.old
-    assert steps[:2] == ["write 00000001.wal", "sync 00000001.wal"]
+    assert steps[:3] == ["write 00000001.wal"] * 2 + ["sync 00000001.wal"]  # last batch, zeros
     log.disk.on_step = lambda step, path: None
     put(wal, 3, b"short", term=5)
     end_offset = batch_offsets(log.disk)[PATH][-1]

@@ -45,6 +45,7 @@ from zraft.storage.files import (
     remove_tree,
     replace_file,
     sync_directory,
+    sync_rename,
     write_new_file,
 )
 from zraft.storage.wal import Wal
@@ -174,7 +175,7 @@ def create_member(
             seed(member, temporary)
         sync_directory(files, temporary)
         files.rename(temporary, member.directory)  # replaces an empty directory too
-        sync_directory(files, parent)
+        sync_rename(files, temporary, member.directory)
     except OSError as error:
         raise _refused("make", member.directory, error) from error
     return member

@@ -221,6 +221,20 @@ def sync_directory(files: Files, directory: Path) -> None:
         files.close(fd)
 
 
+def sync_rename(files: Files, source: Path, target: Path) -> None:
+    """Make the rename of `source` to the new name `target` durable, or undo it.
+
+    After a failed sync the name would be visible without being durable, and whatever finds it later
+    would rely on it. Under its temporary name, the file is deleted and written anew.
+    """
+    try:
+        sync_directory(files, target.parent)
+    except OSError:
+        with contextlib.suppress(OSError):  # then the file system takes no changes at all
+            files.rename(target, source)
+        raise
+
+
 def write_new_file(files: Files, path: Path, data: bytes) -> None:
     """Create a file with `data` and sync it. Its name is durable only after `sync_directory`."""
     fd = files.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, PRIVATE_FILE)

@@ -256,6 +256,7 @@ def _sound_part(path: Path, data: bytes) -> Segment | None:
         size_bytes=len(data),
         torn_bytes=0,
         torn_why="",
+        last_offset=last.offset,
     )
 
 

@@ -12,7 +12,7 @@ import os
 from pathlib import Path
 
 from zraft.errors import ForeignDataError, StorageError
-from zraft.storage.files import PRIVATE_FILE, DiskStep, Files, refused, sync_directory, write_all
+from zraft.storage.files import PRIVATE_FILE, DiskStep, Files, refused, sync_directory, sync_rename, write_all
 from zraft.storage.segment import parse_segment_name, segment_name
 
 SLICE_BYTES = 256 << 10
@@ -126,6 +126,11 @@ class LogSteps:
         """Make the names in the directory durable."""
         with self._step("sync", self.directory):
             sync_directory(self._files, self.directory)
+
+    def sync_new_name(self, path: Path) -> None:
+        """Make `rename_next` durable; if that fails, the segment loses its name again."""
+        with self._step("sync", self.directory):
+            sync_rename(self._files, self.next_path, path)
 
     def delete(self, path: Path) -> None:
         """Delete a file, if it exists."""

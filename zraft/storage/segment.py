@@ -97,6 +97,7 @@ class Segment(NamedTuple):
     size_bytes: int
     torn_bytes: int  # after end_offset, to be zeroed before anything is appended
     torn_why: str
+    last_offset: int  # where the last sound batch begins
 
 
 def segment_name(number: int) -> str:
@@ -294,6 +295,7 @@ def read_segment(path: Path, data: bytes, *, is_last: bool) -> Segment:
         size_bytes=len(data),
         torn_bytes=0 if damage is None else used_bytes(data) - last.end_offset,
         torn_why="" if damage is None else damage.why,
+        last_offset=last.offset,
     )
 
 

@@ -16,6 +16,7 @@ from zraft.storage.files import (
     DiskStep,
     Files,
     sync_directory,
+    sync_rename,
     write_all,
 )
 from zraft.storage.snapshot_file import parse_snapshot_name
@@ -88,10 +89,15 @@ class SnapshotDirectory:
             self.files.unlink(path)
 
     def rename(self, source: Path, target: Path) -> None:
-        """Give a file its name, durably."""
+        """Give a file its name, durably; a name that is new does not stay if that fails."""
         with DiskStep("rename", source):
+            replaces = target.name in self.files.listdir(self.directory)
             self.files.rename(source, target)
-        self.sync()
+        if replaces:  # by the same state: whichever of the two is durable will do
+            self.sync()
+            return
+        with DiskStep("sync", self.directory):
+            sync_rename(self.files, source, target)
 
     def sync(self) -> None:
         """Make the names durable."""
@@ -112,6 +118,7 @@ class GrowingFile:
         self._directory = directory
         self._files = directory.files
         self._synced_bytes = 0
+        self._sync_failure: OSError | None = None
         with DiskStep("make", self.path):
             flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC
             self._fd: int | None = self._files.open(self.path, flags, PRIVATE_FILE)
@@ -156,7 +163,13 @@ class GrowingFile:
 
     def _sync(self, fd: int) -> None:
         with DiskStep("sync", self.path):
-            self._files.fdatasync(fd)
+            if self._sync_failure is not None:  # another attempt could falsely succeed
+                raise self._sync_failure
+            try:
+                self._files.fdatasync(fd)
+            except OSError as error:
+                self._sync_failure = error
+                raise
         self._synced_bytes = self.size_bytes
 
     def _close(self) -> None:

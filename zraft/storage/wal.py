@@ -1,7 +1,7 @@
 """The write-ahead log of one member: durable term, vote and entries (the contract: `storage.base`).
 
 It owns a member's directory `wal/`, one open segment, and the next one while it is filled with
-zeros. It never retries, never rewrites a synced byte, never reuses a segment, and never decides
+zeros. It never retries, never changes a synced byte, never reuses a segment, and never decides
 what to write.
 
 One `sync` is one batch, one write and one fdatasync, into space that was filled with zeros before.
@@ -17,8 +17,10 @@ sync; write the next one's header and sync; rename; sync the directory; only the
 The header holds the hard state that was *synced*, not the one in the current batch, so that a batch
 stays all or nothing.
 
-`load` syncs the last segment and the directory before it returns. After kill -9 it may have read
-bytes that only the page cache has, and it reports them as durable.
+`load` may read bytes that only the page cache has, and it reports them as durable. After kill -9,
+a sync would make that true. After a failed sync it would not: Linux marks the pages clean, keeps
+them readable, and lets the next sync succeed. So `load` writes everything again that may not be on
+the disk, which is the last batch and the zeros after it, and then syncs the file and the directory.
 
 Layout of a batch: `storage.batch`; of a segment: `storage.segment`; how they connect:
 `storage.replay`. For people: docs/PROTOCOL.md, "Disk".
@@ -150,13 +152,14 @@ class Wal:
         log = Replay(self._identity)
         paths = self._steps.list_segments()
         for path in paths:
-            segment = read_segment(path, self._steps.read(path), is_last=path == paths[-1])
+            data = self._steps.read(path)
+            segment = read_segment(path, data, is_last=path == paths[-1])
             log.on_segment(segment)
         self._segments = log.starts
         recovered = log.finish()
         self._adopt(log, recovered)
         self._steps.delete(self._steps.next_path)  # do not trust it: it never got its final name
-        self._reopen(segment)
+        self._reopen(segment, data)
         self._report(
             "storage.recovered",
             segments=len(paths),
@@ -174,7 +177,7 @@ class Wal:
         self._term_starts = [log.compacted]
         self._note_terms(entries)
 
-    def _reopen(self, segment: Segment) -> None:
+    def _reopen(self, segment: Segment, data: bytes) -> None:
         """Open the last segment for writing: repaired, synced, and not sealed."""
         identity, number = self._identity, segment.header.number
         seed = make_seed(identity.cluster_id, identity.member_id, number)
@@ -183,8 +186,10 @@ class Wal:
         self._number, self._chain = segment.next_number, segment.chain
         self._tail_offset, self._filled_bytes = segment.end_offset, segment.size_bytes
         self._repaired_bytes = segment.torn_bytes
-        if segment.torn_bytes:
-            self._steps.zero(fd, segment.path, segment.end_offset, segment.size_bytes)
+        if segment.last_offset:  # the header at 0 was synced before the file got its name
+            last_batch = data[segment.last_offset : segment.end_offset]
+            self._steps.write(fd, segment.path, last_batch, segment.last_offset)
+        self._steps.zero(fd, segment.path, segment.end_offset, segment.size_bytes)
         self._steps.sync_file(fd, segment.path)
         self._steps.sync_names()
         if segment.torn_bytes:
@@ -319,7 +324,7 @@ class Wal:
         crashpoints.reach("wal.segment.header-synced")
         self._steps.rename_next(path)
         crashpoints.reach("wal.segment.renamed")
-        self._steps.sync_names()
+        self._steps.sync_new_name(path)
         crashpoints.reach("wal.segment.ready")
         self._segments.append((number, header.first_index))
         self._chain = crc
