@@ -37,8 +37,9 @@ from zraft.node.signals import reset_inherited
 from zraft.procfs import open_pidfd
 from zraft.storage.directory import LOCK_FILE, lock_holder
 from zraft.storage.files import PRIVATE_FILE
+from zraft.storage.private import disk_errors
 from zraft_supervisor.children import DEFAULT_PROGRAM, ERR_ROTATE_BYTES, NodeProgram
-from zraft_supervisor.layout import Place, disk_errors, make_place
+from zraft_supervisor.layout import Place, make_place
 from zraft_supervisor.supervisor import Supervisor, no_step
 
 

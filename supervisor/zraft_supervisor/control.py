@@ -20,6 +20,7 @@ from zraft.control_api import STOPPING, SupervisorReply, SupervisorRequest
 from zraft.errors import EXIT_LOCKED, ControlError, SupervisorError
 from zraft.keys import Role
 from zraft.transport.bind import make_router
+from zraft.transport.listeners import Listeners
 from zraft_supervisor.door import Door, check_role
 
 MAX_REQUESTS = 64  # a turn
@@ -37,7 +38,13 @@ class Asker(NamedTuple):
 class ControlSocket:
     """See the module."""
 
-    def __init__(self, context: zmq.Context[zmq.Socket[bytes]], endpoint: str, door: Door) -> None:
+    def __init__(
+        self,
+        context: zmq.Context[zmq.Socket[bytes]],
+        endpoint: str,
+        door: Door,
+        listeners: Listeners,
+    ) -> None:
         """Bind. StorageError or SupervisorError when that is impossible."""
         self.endpoint = endpoint
         self.router = make_router(
@@ -46,6 +53,8 @@ class ControlSocket:
             max_frame_bytes=MAX_FRAME_BYTES,
             mandatory=True,
             now_ms=clock.now_ms,
+            listeners=listeners,
+            for_clients=True,
         )
         self.door = door
         self._decoder: msgspec.json.Decoder[SupervisorRequest] = msgspec.json.Decoder(

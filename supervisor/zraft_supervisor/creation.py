@@ -40,7 +40,8 @@ from zraft.paths import (
 from zraft.storage.backups import open_backup, seed_member
 from zraft.storage.directory import Member, NamedMember, create_member, new_id
 from zraft.storage.files import OS_FILES, OsFiles, replace_file
-from zraft_supervisor.layout import Place, disk_errors, make_socket_dir
+from zraft.storage.private import disk_errors, make_socket_dir
+from zraft_supervisor.layout import Place
 
 Settings = dict[str, dict[str, Any]]
 COPY_REPORT_MS = 250
@@ -231,7 +232,7 @@ def refresh_sockets(
         if wanted != cluster.socket_dir:
             cluster = msgspec.structs.replace(cluster, socket_dir=wanted)
             write_cluster_file(place.directory, cluster)
-        make_socket_dir(Path(cluster.socket_dir), environ)
+    make_socket_dir(Path(cluster.socket_dir))
     return cluster
 
 

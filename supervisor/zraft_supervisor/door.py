@@ -34,6 +34,7 @@ from zraft.keys import KeyPair, Role
 from zraft.names import is_number, read_numbers
 from zraft.transport.bind import make_router
 from zraft.transport.gate import Gate
+from zraft.transport.listeners import Listeners
 from zraft.transport.probe import tcp_address
 from zraft.transport.tcp import connect, leads_nowhere, receive
 
@@ -94,7 +95,11 @@ class Door:
     """See the module. It is shut at first; close it before its context."""
 
     def __init__(
-        self, context: zmq.Context[zmq.Socket[bytes]], poller: zmq.Poller, directory: Path
+        self,
+        context: zmq.Context[zmq.Socket[bytes]],
+        poller: zmq.Poller,
+        directory: Path,
+        listeners: Listeners,
     ) -> None:
         """Listen to nobody yet.
 
@@ -102,12 +107,14 @@ class Door:
             context: of the supervisor.
             poller: of its loop.
             directory: of the cluster.
+            listeners: of the supervisor; they limit the connections.
         """
         self.endpoint = ""  # where others reach it, with its key; empty while it is shut
         self.router: zmq.Socket[bytes] | None = None
         self._context = context
         self._poller = poller
         self._directory = directory
+        self._listeners = listeners
         self._access = KnownKeys(directory)
         self._gate: Gate | None = None
         self._early: list[Frames] = []  # what came while we called ourselves
@@ -147,6 +154,7 @@ class Door:
                 mandatory=True,
                 now_ms=clock.now_ms,
                 keys=keys,
+                listeners=self._listeners,
             )
         except (SupervisorError, StorageError):
             if self._call(endpoint, keys, None) is not None:
@@ -194,12 +202,14 @@ class Door:
         if self.router is not None and self._gate is not None:
             poller.register(self.router, zmq.POLLIN)
             poller.register(self._gate.socket, zmq.POLLIN)
+            poller.register(self._listeners[self.router].monitor, zmq.POLLIN)
         deadline_ms = clock.now_ms() + CALL_MS
         try:
             connect(dealer, endpoint, keys)
             dealer.send(msgspec.json.encode(Hello(__version__)), zmq.NOBLOCK)
             while (left_ms := deadline_ms - clock.now_ms()) > 0:
                 poller.poll(left_ms)
+                self._listeners.update()
                 if greeting is not None:
                     self._answer_calls(greeting)
                 with contextlib.suppress(zmq.Again):
@@ -226,6 +236,7 @@ class Door:
         """Stop listening; the last answers may take `linger_ms` to leave."""
         if self.router is not None:
             self._poller.unregister(self.router)
+            self._listeners.remove(self.router)
             self.router.close(linger_ms)
         self.router, self.endpoint = None, ""
 

@@ -172,6 +172,13 @@ class Fleet:
                 with contextlib.suppress(ProcessLookupError):
                     signal_pidfd(node.child.pidfd, signal.SIGHUP)
 
+    def retry_after_disk_errors(self) -> None:
+        """Start the nodes that were given up for exit code 74: they may have lacked sockets."""
+        for node in self:
+            last = node.process.last_exit
+            if node.process.state == "fatal" and last and last.code == StorageError.exit_code:
+                self.do(node, node.process.start())
+
     def leave_absent(self) -> None:
         """Start nothing of what is wanted and missing: only a verb does."""
         self._hold_until_ms = None

@@ -1,4 +1,4 @@
-"""The directories of a cluster. Only this module makes and removes them.
+"""The directories of a cluster. Only this module makes and removes those with data.
 
     STATE/<name>              the cluster's directory, or a link to where `--dir` or `--ephemeral`
     STATE/<name>/supervisor   put it
@@ -14,9 +14,7 @@ from __future__ import annotations
 import contextlib
 import os
 import shutil
-import stat
 import tempfile
-from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
@@ -25,18 +23,18 @@ import msgspec
 from zraft.addresses import ENDPOINT_KINDS, KNOWN_FILE, WEB_FILE
 from zraft.cluster.container import is_own_volume
 from zraft.cluster.record import LockFile, supervisor_dir
-from zraft.errors import ConfigError, ControlError, NotRunning, StorageError
+from zraft.errors import ControlError, NotRunning, StorageError
 from zraft.keys import KEY_FILE
 from zraft.names import NAMES_FILE
 from zraft.paths import (
     ClusterFile,
     check_cluster_name,
     read_cluster_file,
-    runtime_root,
 )
 from zraft.procfs import VOLATILE, file_system
 from zraft.storage.directory import LOCK_FILE
 from zraft.storage.files import OS_FILES, PRIVATE_DIRECTORY, write_new_file
+from zraft.storage.private import disk_errors, make_private, not_private
 
 EPHEMERAL_PREFIX = "zraft-ephemeral-"
 
@@ -53,52 +51,13 @@ class Place(NamedTuple):
         return self.link.name
 
 
-@contextlib.contextmanager
-def disk_errors(path: Path) -> Iterator[None]:
-    """Turn what the disk refuses into a StorageError that names the path."""
-    try:
-        yield
-    except OSError as error:
-        where = error.filename if isinstance(error.filename, str) else path
-        raise StorageError(
-            f"{where} cannot be used",
-            why=error.strerror or str(error),
-            try_="check disk, owner and permissions, or choose another place: --dir DIR",
-        ) from error
-
-
-def make_private(path: Path) -> None:
-    """Make a directory that is ours alone, or check that it is.
-
-    Raises:
-        ConfigError: it is a link, no directory, somebody else's, or open to others (exit 78).
-        StorageError: the disk refused (exit 74).
-    """
-    with disk_errors(path):
-        path.parent.mkdir(mode=PRIVATE_DIRECTORY, parents=True, exist_ok=True)
-        with contextlib.suppress(FileExistsError):
-            path.mkdir(mode=PRIVATE_DIRECTORY)
-        seen = path.lstat()
-    if stat.S_ISLNK(seen.st_mode) or not stat.S_ISDIR(seen.st_mode):
-        raise _not_private(path, "it is not a directory", f"move {path} away")
-    if seen.st_uid != os.getuid():
-        raise _not_private(path, f"it belongs to user {seen.st_uid}", "choose another place")
-    if seen.st_mode & 0o077:
-        mode = stat.S_IMODE(seen.st_mode)
-        raise _not_private(path, f"its mode {mode:04o} lets others in", f"chmod 700 {path}")
-
-
-def _not_private(path: Path, why: str, try_: str) -> ConfigError:
-    return ConfigError(f"{path} cannot hold a cluster's files", why=why, try_=try_)
-
-
 def _make_root(path: Path) -> None:
     """Make STATE, which may be a directory of the user's own making: nobody else may write it."""
     with disk_errors(path):
         path.mkdir(mode=PRIVATE_DIRECTORY, parents=True, exist_ok=True)
         seen = path.stat()
     if (seen.st_uid != os.getuid() or seen.st_mode & 0o022) and not is_own_volume(path):
-        raise _not_private(path, "others can write there", "set ZRAFT_HOME to a directory of yours")
+        raise not_private(path, "others can write there", "set ZRAFT_HOME to a directory of yours")
 
 
 def make_place(link: Path, *, data: Path | None, ephemeral: bool) -> Place:
@@ -191,12 +150,6 @@ def write_lock_file(place: Place, content: LockFile) -> None:
     """Say in the lock file how to reach us. Rewritten in place: its inode carries the lock."""
     path = supervisor_dir(place.directory) / LOCK_FILE
     write_new_file(OS_FILES, path, msgspec.json.encode(content) + b"\n")
-
-
-def make_socket_dir(path: Path, environ: Mapping[str, str]) -> None:
-    """Make the directory of the sockets, private, below the user's run directory."""
-    make_private(runtime_root(environ))
-    make_private(path)
 
 
 def remove_sockets(cluster: ClusterFile) -> None:

@@ -29,8 +29,9 @@ from zraft.control_api import AddMember, DropMember, ReplaceMember
 from zraft.errors import Conflict, ControlError, SupervisorError
 from zraft.paths import MAX_NODES, ClusterFile, FormerMember, MemberRecord, check_node_name
 from zraft.storage.files import OS_FILES, sync_directory
+from zraft.storage.private import disk_errors
 from zraft_supervisor.creation import write_cluster_file
-from zraft_supervisor.layout import Place, disk_errors
+from zraft_supervisor.layout import Place
 
 How = Literal["removed", "replaced"]
 _ASIDE: dict[How, str] = {"removed": "removed", "replaced": "quarantine"}

@@ -69,7 +69,9 @@ from zraft.errors import (
 from zraft.names import is_name
 from zraft.node.signals import Signals
 from zraft.paths import ClusterFile, read_cluster, read_keys, socket_dir
+from zraft.storage.private import make_socket_dir
 from zraft.telemetry import Telemetry
+from zraft.transport.listeners import Listeners, raise_limit
 from zraft_supervisor import creation
 from zraft_supervisor.children import DEFAULT_PROGRAM, NodeProgram
 from zraft_supervisor.control import Asker, ControlSocket, stopped_meanwhile, stopping
@@ -84,7 +86,6 @@ from zraft_supervisor.layout import (
     Place,
     durability_warning,
     find_cluster,
-    make_socket_dir,
     remove_data,
     remove_sockets,
     write_lock_file,
@@ -95,7 +96,6 @@ from zraft_supervisor.requests import Pending, PendingAct, PendingDown, PendingU
 from zraft_supervisor.state import StateStore
 
 IDLE_EXIT_MS = 10_000
-MAX_POLL_MS = 60_000
 LOOK_MS = 2_000
 """How long it may take to notice a host that joined elsewhere: nodes write its name down."""
 EXIT_LEFT = 128 + signal.SIGTERM
@@ -199,12 +199,17 @@ class Supervisor:
             place, self._fleet, self._telemetry.emit, keep=self._keep_cluster, on_step=on_step
         )
         names = self._take_over()
-        door = Door(self._context, self._poller, place.directory)
-        self._control = ControlSocket(self._context, self._prepare_sockets(), door)
+        self._listeners = Listeners(
+            raise_limit(), self._poller, self._telemetry.emit, make_socket_dir
+        )
+        door = Door(self._context, self._poller, place.directory, self._listeners)
+        self._control = ControlSocket(self._context, self._prepare_sockets(), door, self._listeners)
         self._poller.register(self._control.router, zmq.POLLIN)
         self._signals = Signals()
         self._poller.register(self._signals.fd, zmq.POLLIN)
-        self._patience = Patience(self._telemetry, (self._control.router, self._signals.fd))
+        router = self._control.router
+        sources = (router, self._listeners[router].monitor, self._signals.fd)
+        self._patience = Patience(self._telemetry, sources)
         write_lock_file(place, LockFile(os.getpid(), self.endpoint, version))
         self._announce(names)
         if stay:
@@ -248,7 +253,7 @@ class Supervisor:
                 node.control = self._cluster.endpoint(node.name, "ctl")
             return self._cluster.supervisor_endpoint()
         directory = socket_dir(self.place.directory, self._environ)
-        make_socket_dir(directory, self._environ)
+        make_socket_dir(directory)
         return f"ipc://{directory}/s.ctl"
 
     def _announce(self, names: list[str]) -> None:
@@ -371,7 +376,7 @@ class Supervisor:
 
     def _poll(self) -> set[int]:
         times = [self._fleet.next_deadline_ms(), self._telemetry.next_deadline_ms()]
-        times.append(self._faults.next_deadline_ms())
+        times += [self._faults.next_deadline_ms(), self._listeners.next_deadline_ms()]
         times += [waiting.pending.deadline_ms for waiting in self._waiting]
         if not self._is_starting():
             times.append(self._helpers.next_deadline_ms())
@@ -379,13 +384,16 @@ class Supervisor:
             times.append(clock.now_ms() + LOOK_MS)
         if self._is_idle():
             times.append(self._last_request_ms + IDLE_EXIT_MS)
-        wanted = [time for time in times if time is not None]
-        timeout_ms = min(wanted) - clock.now_ms() if wanted else MAX_POLL_MS
+        timeout_ms = min(time for time in times if time is not None) - clock.now_ms()
         if self._patience.waits:
             self._patience.poll()
             timeout_ms = 0
-        found = self._poller.poll(min(max(timeout_ms, 0), MAX_POLL_MS))
-        return {item for item, _ in found if isinstance(item, int)}
+        found = dict(self._poller.poll(max(timeout_ms, 0)))
+        restored = self._listeners.restored
+        self._listeners.run(found, clock.now_ms())
+        if self._listeners.restored > restored:
+            self._fleet.retry_after_disk_errors()
+        return {item for item in found if isinstance(item, int)}
 
     def _take_signals(self) -> None:
         for number in self._signals.take():
@@ -694,6 +702,7 @@ class Supervisor:
         self._faults.close()
         self._fleet.close()
         self._signals.close()
+        self._listeners.close()
         self._control.close()
         self._context.term()
         if self._parent_fd is not None:

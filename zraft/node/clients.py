@@ -23,6 +23,10 @@ before the handshake and nothing is kept after a loss. The next request gets a n
 inbound frames have no size limit: a connecting socket that refuses a frame never works again, and
 the leader splits its replies.
 
+When the socket has all the connections that it may keep (`transport/listeners`), each request on a
+further one is refused as UNAVAILABLE, so its client goes to another node. Members must still get
+in, to forward: they begin each connection with a frame without requests, which no client sends.
+
 A fault that cuts the link between two nodes also cuts forwarding. Otherwise an isolated node could
 reach the leader through a side door. Nothing is sent and answers vanish, so requests in flight get
 no answer until their deadlines, as in a real partition.
@@ -30,6 +34,7 @@ no answer until their deadlines, as in a real partition.
 
 from __future__ import annotations
 
+import contextlib
 import struct
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -39,7 +44,7 @@ from typing import Any, TypeVar
 import zmq
 
 from zraft import clock, crashpoints
-from zraft.api import Consistency, Flag, Reply, Request
+from zraft.api import Code, Consistency, Flag, Reply, Request
 from zraft.core.model import NOBODY, MemberId
 from zraft.errors import DecodeError, VersionError
 from zraft.keys import Role
@@ -47,6 +52,7 @@ from zraft.node.ports import ForwardBatch, RequestBatch
 from zraft.transport.bind import HANDSHAKE_MS, make_router
 from zraft.transport.gate import Trust
 from zraft.transport.links import Links
+from zraft.transport.listeners import REFUSED_MS, Listener, Listeners
 from zraft.transport.poller import Poller, has_message
 from zraft.transport.reports import Garbage
 from zraft.transport.tcp import connect, receive
@@ -66,6 +72,7 @@ MAX_REQUESTS = 1024  # per turn; the frame that exceeds it is still taken comple
 MAX_BYTES = 4 << 20  # per turn
 MAX_FORWARDED_FRAMES = 256  # from one leader, per turn
 RECONNECT_MS = 25  # between two attempts to reach the same leader
+REFUSED_DELAY_MS = 2 * REFUSED_MS  # so that no request is in flight when the connection is closed
 REPLY_FRAME_BYTES = 1 << 20  # a frame is closed if the next reply would exceed this
 _OVERHEAD_BYTES = 80  # in a request or reply besides its body, at most
 _FRAME_HEAD_BYTES = 64
@@ -101,6 +108,7 @@ class ClientSockets:
         garbage: Garbage,
         links: Links,
         trust: Trust | None = None,
+        me: MemberId = NOBODY,
     ) -> None:
         """Open nothing yet.
 
@@ -110,6 +118,7 @@ class ClientSockets:
             garbage: counts frames that are not requests or replies.
             links: the faults between this node and the others.
             trust: with tcp.
+            me: who signs the refusals of connections.
         """
         self._context = context
         self._poller = poller
@@ -119,6 +128,8 @@ class ClientSockets:
         self._links = links
         self._trust = trust
         self._router: zmq.Socket[bytes] | None = None
+        self._me = me
+        self._listener: Listener | None = None
         self._ready: Polled = {}
         self._connections: dict[MemberId, _Connection] = {}
         self._broken: list[ForwardBatch] = []
@@ -130,7 +141,7 @@ class ClientSockets:
         self.replies_dropped = 0
         self.requests_forwarded = 0
 
-    def bind(self, endpoint: str) -> zmq.Socket[bytes]:
+    def bind(self, endpoint: str, listeners: Listeners | None = None) -> zmq.Socket[bytes]:
         """Bind the client socket and return it: requests arrive from now on.
 
         Raises:
@@ -144,7 +155,10 @@ class ClientSockets:
             mandatory=True,
             now_ms=clock.now_ms,
             keys=None if self._trust is None else self._trust.keys,
+            listeners=listeners,
+            for_clients=True,
         )
+        self._listener = None if listeners is None else listeners[router]
         self._router = router
         self._poller.register(router, zmq.POLLIN)
         return router
@@ -161,17 +175,24 @@ class ClientSockets:
             return batches
         requests = size_bytes = 0
         role: Role | None = Role.HOST
+        listener = self._listener
+        is_full = listener is not None and listener.is_full
         for _ in range(MAX_FRAMES):
             if not has_message(router):
                 self._poller.drained(router)
                 break
-            if self._trust is None:
+            fd = None
+            if is_full:
+                parts, role, fd = self._receive_with_source(router)
+            elif self._trust is None:
                 parts = router.recv_multipart(zmq.NOBLOCK)
             else:
                 parts, key = receive(router)
                 role = self._trust.access.role_of(key)
             batch = self._decode(parts, role)
-            if batch is None:
+            if batch is None or (fd is not None and not self._admits(fd, batch, role)):
+                continue
+            if not batch.requests:
                 continue
             batches.append(batch)
             requests += len(batch.requests)
@@ -180,6 +201,32 @@ class ClientSockets:
                 break
         self.requests_received += requests
         return batches
+
+    def _receive_with_source(
+        self, router: zmq.Socket[bytes]
+    ) -> tuple[list[bytes], Role | None, int]:
+        """Return a message, its sender's role and its connection's descriptor. This is slower."""
+        frames = router.recv_multipart(zmq.NOBLOCK, copy=False)
+        role: Role | None = Role.HOST
+        if self._trust is not None:
+            role = self._trust.access.role_of(bytes.fromhex(str(frames[1].get("User-Id"))))
+        return [frame.bytes for frame in frames], role, int(frames[1].get(zmq.SRCFD))
+
+    def _admits(self, fd: int, batch: RequestBatch, role: Role | None) -> bool:
+        """Return whether a full socket serves this connection; refuse its requests otherwise."""
+        assert self._listener is not None, "it is full"
+        if not batch.requests and role is Role.HOST:
+            self._listener.keep(fd)
+        if self._listener.admits(fd):
+            return True
+        why = (
+            f"too many clients: its limit on open files allows {self._listener.share.regular};"
+            " close unused clients, or raise the hard limit (ulimit -Hn, LimitNOFILE)"
+        ).encode()
+        for request in batch.requests:
+            refusal = Reply(request.request_id, Code.UNAVAILABLE, self._me, 0, 0, NOBODY, why)
+            self.reply(batch.client, refusal._replace(delay_ms=REFUSED_DELAY_MS))
+        return False
 
     def _decode(self, parts: Sequence[bytes], role: Role | None) -> RequestBatch | None:
         if role is None or role is Role.JOIN:
@@ -345,6 +392,9 @@ class ClientSockets:
             (event,) = struct.unpack_from("=H", parts[0])
             if event == zmq.EVENT_HANDSHAKE_SUCCEEDED:
                 connection.connected = True
+                self._poller.used(connection.socket)
+                with contextlib.suppress(zmq.Again):  # then the connection is lost already
+                    connection.socket.send(encode_requests(self._cluster, []), zmq.NOBLOCK)
             else:
                 return True
 

@@ -63,6 +63,7 @@ from zraft.node.server import Server
 from zraft.telemetry import TraceMode
 from zraft.transport.bind import make_router
 from zraft.transport.gate import Trust
+from zraft.transport.listeners import Listeners
 from zraft.transport.poller import Poller
 from zraft.transport.reports import Garbage
 from zraft.transport.tcp import is_tcp, receive
@@ -127,6 +128,7 @@ class Control:
         context: zmq.Context[zmq.Socket[bytes]],
         poller: Poller,
         endpoint: str,
+        listeners: Listeners | None = None,
     ) -> zmq.Socket[bytes]:
         """Bind one more socket, register and return it; StorageError if that is not possible."""
         router = make_router(
@@ -136,6 +138,7 @@ class Control:
             mandatory=True,
             now_ms=clock.now_ms,
             keys=None if self._trust is None else self._trust.keys,
+            listeners=listeners,
         )
         self._routers[router] = is_tcp(endpoint)
         self._poller = poller

@@ -2,6 +2,7 @@
 
     wait          until something arrives, or exactly until the next deadline
     stall guard   how late did we wake, how long was the last turn?
+    listeners     connections that came or went; socket files that are gone
     operators     signals, then the control socket, then who may connect over tcp
     turn          everything that makes up a member of a cluster: see `zraft.node.turn`
     housekeeping  what is not urgent, and the diagnostics
@@ -33,6 +34,7 @@ from zraft.node.turn import Turn
 from zraft.telemetry import Telemetry
 from zraft.transport.bulk import BulkSockets
 from zraft.transport.gate import Gate
+from zraft.transport.listeners import Listeners
 from zraft.transport.peers import PeerSockets
 from zraft.transport.poller import Poller
 
@@ -60,6 +62,7 @@ class Loop:
         telemetry: Telemetry,
         housekeeping: Housekeeping,
         gate: Gate | None = None,
+        listeners: Listeners | None = None,
     ) -> None:
         """Register the signals' descriptor; the other sockets are registered by their owners.
 
@@ -81,6 +84,7 @@ class Loop:
         self._telemetry = telemetry
         self._housekeeping = housekeeping
         self._gate = gate
+        self._listeners = listeners
         self._turn_lengths = Lengths("loop.turns")
         self._silences = Lengths("leader.silences")
         self._leader_changes = 0
@@ -115,6 +119,8 @@ class Loop:
     def turn(self) -> None:
         """Wait, and run one turn."""
         ready = self._wait()
+        if self._listeners is not None:
+            self._listeners.run(ready, self._woke_ns // 1_000_000)
         self._run_operators(ready)
         if self._gate is not None and self._gate.socket in ready:
             self._gate.answer()

@@ -64,6 +64,7 @@ from zraft.node.tracing import PeerTrace, RequestTrace
 from zraft.node.turn import Turn
 from zraft.storage.directory import Member, lock, next_incarnation, open_member, retire
 from zraft.storage.files import OsFiles
+from zraft.storage.private import make_socket_dir
 from zraft.storage.recovery import recover
 from zraft.storage.snapshots import SnapshotStore
 from zraft.storage.wal import Wal
@@ -71,6 +72,7 @@ from zraft.telemetry import Telemetry
 from zraft.transport.bulk import BulkSockets
 from zraft.transport.gate import Gate, Trust
 from zraft.transport.links import Links
+from zraft.transport.listeners import Listeners, raise_limit
 from zraft.transport.peers import PeerSockets
 from zraft.transport.poller import Poller
 from zraft.transport.reports import Garbage
@@ -160,6 +162,10 @@ class NodeProcess:
         self._stack.callback(self.telemetry.close)
         self._progress = LoadProgress(directory, ready_pipe)
         self._stack.callback(self._progress.clear)
+        self._poller = Poller(sweep_ms=plan.config.timing.heartbeat_ms // 2)  # every heartbeat
+        self._listeners = Listeners(
+            raise_limit(), self._poller, self.telemetry.emit, make_socket_dir
+        )
 
     def run(self) -> None:
         """Recover, serve, and stop in order when told to. Exit code 0.
@@ -216,6 +222,7 @@ class NodeProcess:
 
     def close(self) -> None:
         """Close everything in the opposite order of creation; the directory's lock comes last."""
+        self._listeners.close()
         self._stack.close()
 
     # 5: the log and the newest snapshot
@@ -265,7 +272,8 @@ class NodeProcess:
         context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
         self._stack.callback(context.destroy, linger=0)
         self._stack.callback(self._unlink_sockets)
-        poller = Poller(sweep_ms=config.timing.heartbeat_ms // 2)  # so with every heartbeat
+        poller, listeners = self._poller, self._listeners
+        make_socket_dir(Path(plan.cluster.socket_dir))  # it may have been deleted
         garbage = Garbage(telemetry.emit)
         gate = self._make_gate(context, poller, garbage)
         links = Links(random.Random())
@@ -302,11 +310,13 @@ class NodeProcess:
         )
         self._stack.callback(control.close, LINGER_MS)
         urgent = zmq.Poller()
-        urgent.register(control.bind(context, poller, self._endpoints["ctl"]), zmq.POLLIN)
+        urgent.register(
+            control.bind(context, poller, self._endpoints["ctl"], listeners), zmq.POLLIN
+        )
         if "remote_ctl" in self._endpoints:
-            remote = control.bind(context, poller, self._endpoints["remote_ctl"])
+            remote = control.bind(context, poller, self._endpoints["remote_ctl"], listeners)
             urgent.register(remote, zmq.POLLIN)
-        urgent.register(clients.bind(self._endpoints["client"]), zmq.POLLIN)
+        urgent.register(clients.bind(self._endpoints["client"], listeners), zmq.POLLIN)
         turn = Turn(
             server,
             peers=peers,
@@ -347,6 +357,7 @@ class NodeProcess:
             telemetry=telemetry,
             housekeeping=housekeeping,
             gate=gate,
+            listeners=listeners,
         )
         sources = StatusSources(
             whoami=self._whoami(),
@@ -356,7 +367,7 @@ class NodeProcess:
             faults=links.faults,
             rule_of=faults.rule_of,
             storage_stats=kept.storage.stats,
-            counters=(clients, garbage, loop, bulk, server.snapshots, server.routing),
+            counters=(clients, garbage, loop, bulk, server.snapshots, server.routing, listeners),
             dropped_lines=lambda: telemetry.dropped_lines,
             name_of=plan.name_of,
             started_ms=clock.now_ms(),
@@ -436,6 +447,7 @@ class NodeProcess:
             garbage=garbage,
             links=links,
             trust=self._trust,
+            me=self.plan.me,
         )
         self._stack.callback(clients.close, LINGER_MS)
         return clients
@@ -456,6 +468,7 @@ class NodeProcess:
             report=self.telemetry.emit,
             now_ms=clock.now_ms,
             label=self.plan.name_of,
+            listeners=self._listeners,
             trust=self._trust,
         )
         self._stack.callback(peers.close)
@@ -476,6 +489,7 @@ class NodeProcess:
             report=self.telemetry.emit,
             now_ms=clock.now_ms,
             trust=self._trust,
+            listeners=self._listeners,
         )
         self._stack.callback(bulk.close)
         bulk.trace = PeerTrace(self.telemetry, self.plan.name_of)

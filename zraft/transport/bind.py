@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import os
 from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING
 
 import zmq
 
@@ -20,6 +21,9 @@ from zraft.keys import KeyPair
 from zraft.names import is_number
 from zraft.transport.probe import tcp_address
 from zraft.transport.tcp import before_bind, is_tcp
+
+if TYPE_CHECKING:
+    from zraft.transport.listeners import Listeners
 
 BIND_PATIENCE_MS = 1000  # closing a socket is asynchronous: its port is free a moment later
 _RETRY_MS = 10
@@ -35,6 +39,8 @@ def make_router(
     mandatory: bool,
     now_ms: Callable[[], int],
     keys: KeyPair | None = None,
+    listeners: Listeners | None = None,
+    for_clients: bool = False,
 ) -> zmq.Socket[bytes]:
     """Return a ROUTER that is bound to `endpoint` and closed to other users.
 
@@ -49,6 +55,8 @@ def make_router(
         max_frame_bytes: a longer frame ends its connection.
         mandatory: sends to a client that is gone or full fail instead of vanishing.
         keys: of this host, for a tcp endpoint. Its context needs a `Gate`.
+        listeners: limits its connections, and keeps its file in place.
+        for_clients: it gets the large share of the connections.
 
     Raises:
         SupervisorError: the endpoint stayed in use for a second (exit code 75).
@@ -69,11 +77,18 @@ def make_router(
         if not is_number(host):
             endpoint = tcp_endpoint("*", port)
         before_bind(router, endpoint, keys)
+    address = split_endpoint(endpoint)[0]
+    if listeners is not None:
+        listeners.add(router, address, for_clients=for_clients)
     try:
-        _bind(router, split_endpoint(endpoint)[0], now_ms)
+        _bind(router, address, now_ms)
     except (SupervisorError, StorageError):
+        if listeners is not None:
+            listeners.remove(router)
         router.close(0)
         raise
+    if listeners is not None:
+        listeners.update()
     return router
 
 
@@ -81,7 +96,7 @@ def _bind(router: zmq.Socket[bytes], endpoint: str, now_ms: Callable[[], int]) -
     give_up_ms = now_ms() + BIND_PATIENCE_MS
     while True:
         try:
-            with _private_files():
+            with private_files():
                 router.bind(endpoint)
         except zmq.ZMQError as error:
             if error.errno != zmq.EADDRINUSE:
@@ -99,7 +114,7 @@ def _bind(router: zmq.Socket[bytes], endpoint: str, now_ms: Callable[[], int]) -
 
 
 @contextlib.contextmanager
-def _private_files() -> Iterator[None]:
+def private_files() -> Iterator[None]:
     """Create files for this user only: a Unix socket is as open as its file."""
     before = os.umask(0o077)
     try:

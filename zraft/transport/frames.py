@@ -32,6 +32,7 @@ from zraft.transport.filter import FOREIGN_COUNTERS, HeaderFilter, Refused
 from zraft.transport.gate import Trust
 from zraft.transport.lanes import LaneOptions, OutgoingLane
 from zraft.transport.links import HeldFrames, Links
+from zraft.transport.listeners import Listeners
 from zraft.transport.poller import has_message
 from zraft.transport.reports import (
     LANES_MADE_ANEW,
@@ -72,6 +73,7 @@ class Owner(TypedDict):
     report: Report
     now_ms: Callable[[], int]
     trust: NotRequired[Trust | None]  # with tcp
+    listeners: NotRequired[Listeners]
 
 
 class FrameSocket(ABC, Generic[M]):
@@ -139,6 +141,7 @@ class FrameSocket(ABC, Generic[M]):
             mandatory=False,
             now_ms=self._now_ms,
             keys=self._keys,
+            listeners=owner.get("listeners"),
         )
 
     # Lanes

@@ -1,0 +1,61 @@
+"""Directories that belong to this user alone: those of a cluster's data, and of its sockets.
+
+Another user who could write there could pretend to be a node.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import stat
+from collections.abc import Iterator
+from pathlib import Path
+
+from zraft.errors import ConfigError, StorageError
+from zraft.storage.files import PRIVATE_DIRECTORY
+
+
+@contextlib.contextmanager
+def disk_errors(path: Path) -> Iterator[None]:
+    """Turn what the disk refuses into a StorageError that names the path."""
+    try:
+        yield
+    except OSError as error:
+        where = error.filename if isinstance(error.filename, str) else path
+        raise StorageError(
+            f"{where} cannot be used",
+            why=error.strerror or str(error),
+            try_="check disk, owner and permissions, or choose another place: --dir DIR",
+        ) from error
+
+
+def make_private(path: Path) -> None:
+    """Make a directory that is ours alone, or check that it is.
+
+    Raises:
+        ConfigError: it is a link, no directory, somebody else's, or open to others (exit 78).
+        StorageError: the disk refused (exit 74).
+    """
+    with disk_errors(path):
+        path.parent.mkdir(mode=PRIVATE_DIRECTORY, parents=True, exist_ok=True)
+        with contextlib.suppress(FileExistsError):
+            path.mkdir(mode=PRIVATE_DIRECTORY)
+        seen = path.lstat()
+    if stat.S_ISLNK(seen.st_mode) or not stat.S_ISDIR(seen.st_mode):
+        raise not_private(path, "it is not a directory", f"move {path} away")
+    if seen.st_uid != os.getuid():
+        raise not_private(path, f"it belongs to user {seen.st_uid}", "choose another place")
+    if seen.st_mode & 0o077:
+        mode = stat.S_IMODE(seen.st_mode)
+        raise not_private(path, f"its mode {mode:04o} lets others in", f"chmod 700 {path}")
+
+
+def not_private(path: Path, why: str, try_: str) -> ConfigError:
+    """Return the error for a directory that others could change."""
+    return ConfigError(f"{path} cannot hold a cluster's files", why=why, try_=try_)
+
+
+def make_socket_dir(path: Path) -> None:
+    """Make the directory of a cluster's sockets, and zraft's run directory that contains it."""
+    make_private(path.parent)
+    make_private(path)

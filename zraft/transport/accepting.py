@@ -1,0 +1,84 @@
+"""Decide when libzmq accepts a connection, which it has no option for.
+
+libzmq's I/O thread accepts whatever arrives, also while our loop is busy or not scheduled. When
+the descriptors run out, it aborts the process (ipc) or spins (tcp). Unbinding is no brake, because
+it also ends the connections that exist. And closing connections afterwards loses against a burst.
+
+But that thread accepts one connection each time that epoll reports the listening socket. So this
+module changes the socket's entry in libzmq's epoll set. With EPOLLONESHOT, the kernel reports it
+once and then waits to be asked again; further connections wait in the backlog, where they cost no
+descriptor. The entry holds a pointer of libzmq's, which must stay as it is: /proc/self/fdinfo shows
+it (proc(5)), and ctypes passes it back, since `select.epoll` would overwrite it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import select
+import struct
+from collections.abc import Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+from zraft import clock
+
+REGISTER_TIMEOUT_MS = 2000  # libzmq's thread registers a socket just after `bind` returns
+_EPOLL_CTL_MOD = 3
+_EPOLL_EVENT = struct.Struct("=IQ" if os.uname().machine == "x86_64" else "@IQ")  # packed there
+
+
+class AcceptSwitch(NamedTuple):
+    """The entry of a listening socket in libzmq's epoll set; valid until the socket is closed."""
+
+    epoll_fd: int
+    listening_fd: int
+    data: int
+
+    def accept_all(self) -> None:
+        """Let libzmq accept whatever arrives."""
+        self._set(select.EPOLLIN)
+
+    def accept_one(self) -> None:
+        """Let libzmq accept one connection, and then no more."""
+        self._set(select.EPOLLIN | select.EPOLLONESHOT)
+
+    def accept_none(self) -> None:
+        """Leave new connections in the backlog."""
+        self._set(0)
+
+    def _set(self, events: int) -> None:
+        import ctypes  # most processes never come near their limit
+
+        event = _EPOLL_EVENT.pack(events, self.data)
+        libc = ctypes.CDLL(None, use_errno=True)
+        if libc.epoll_ctl(self.epoll_fd, _EPOLL_CTL_MOD, self.listening_fd, event) < 0:
+            code = ctypes.get_errno()
+            raise OSError(code, os.strerror(code))
+
+
+def find_switch(listening_fd: int) -> AcceptSwitch | None:
+    """Return the switch of a socket that libzmq listens on.
+
+    Returns None if this libzmq does not use epoll, or a sandbox does not show the entries.
+    """
+    entry = re.compile(rf"^tfd:\s+{listening_fd} events:\s+(\w+) data:\s+(\w+)", re.MULTILINE)
+    deadline_ms = clock.now_ms() + REGISTER_TIMEOUT_MS
+    while True:
+        sets = dict(_epoll_sets())
+        for epoll_fd, text in sets.items():
+            match = entry.search(text)
+            if match is not None and int(match[1], 16) & select.EPOLLIN:
+                return AcceptSwitch(epoll_fd, listening_fd, int(match[2], 16))
+        if not any("tfd:" in text for text in sets.values()) or clock.now_ms() >= deadline_ms:
+            return None
+        clock.pause(1)
+
+
+def _epoll_sets() -> Iterator[tuple[int, str]]:
+    """Yield each epoll descriptor of this process, and the kernel's list of its entries."""
+    for name in os.listdir("/proc/self/fd"):
+        with contextlib.suppress(OSError):  # closed meanwhile
+            if os.readlink(f"/proc/self/fd/{name}") == "anon_inode:[eventpoll]":
+                yield int(name), Path(f"/proc/self/fdinfo/{name}").read_text()

@@ -1,0 +1,323 @@
+"""The listening sockets of a process: how many connections each takes, and that its file exists.
+
+**Descriptors.** Each connection costs one. The process keeps a reserve for its files and outgoing
+connections, gives each socket for peers and operators a share of its own, and leaves the rest to
+clients. So no socket can starve another, or the log.
+
+The last part of each share is for *excess* connections, which stay only for a moment. That is long
+enough to tell a client why it is refused, to answer an operator, and to recognize a member (`keep`).
+An excess connection stays if another one ends in time. When the whole share is in use, connections
+wait in the kernel's backlog (`transport/accepting`).
+
+**Socket files.** systemd deletes a user's run directory at the last logout, and cleaners of /tmp
+delete old files. Existing connections survive that, but no new one finds the socket. So each
+process checks its files twice a second, and binds a missing one again.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import resource
+import socket
+import struct
+from collections.abc import Callable, Container
+from itertools import count
+from pathlib import Path
+from typing import Any, NamedTuple, Protocol
+
+import zmq
+
+from zraft import clock
+from zraft.errors import ZraftError
+from zraft.event_spec import Report
+from zraft.transport.accepting import AcceptSwitch, find_switch
+from zraft.transport.bind import HANDSHAKE_MS, private_files
+from zraft.transport.poller import has_message
+
+MAX_OPEN_FILES = 1 << 20  # some container runtimes allow a billion
+FREE_DESCRIPTORS = 8192
+"""With this many to spare, libzmq accepts at its own pace; with fewer, one per turn of the loop."""
+EXCESS_MS = HANDSHAKE_MS + 500  # by then, all earlier connections that never spoke are gone
+REFUSED_MS = 100  # for the refusal to leave
+CHECK_FILES_MS = 500
+REPORT_EVERY_MS = 60_000
+
+_EVENTS = (
+    zmq.EVENT_LISTENING | zmq.EVENT_ACCEPTED | zmq.EVENT_ACCEPT_FAILED | zmq.EVENT_DISCONNECTED
+)
+_EVENT_HEAD = struct.Struct("=HI")  # event, descriptor
+_monitor_numbers = count()
+
+
+class Share(NamedTuple):
+    """How many connections a socket keeps, and how many more it takes for a moment."""
+
+    regular: int
+    excess: int
+
+
+class Budget(NamedTuple):
+    """How a process divides its `limit` on open files."""
+
+    limit: int
+
+    @property
+    def reserve(self) -> int:
+        """What no incoming connection gets: for files, and for connections to other members."""
+        return min(max(self.limit // 6, 96), 1024)
+
+    @property
+    def members(self) -> Share:
+        """The share of each socket for peers or operators; a node has up to four."""
+        total = min(max(self.limit // 20, 16), 16_384)
+        return Share(total - total // 4, total // 4)
+
+    @property
+    def clients(self) -> Share:
+        """The share of the socket for clients."""
+        total = max(self.limit - self.reserve - 4 * sum(self.members), 16)
+        excess = min(total // 8, 256)
+        return Share(total - excess, excess)
+
+
+def attainable_limit() -> int:
+    """Return the limit on open files that `raise_limit` would set."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    return max(soft, min(hard, MAX_OPEN_FILES))
+
+
+def raise_limit() -> Budget:
+    """Raise the soft limit on open files to the hard one, and return the budget for it."""
+    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    with contextlib.suppress(OSError, ValueError):  # a sandbox may forbid it
+        resource.setrlimit(resource.RLIMIT_NOFILE, (attainable_limit(), hard))
+    return Budget(resource.getrlimit(resource.RLIMIT_NOFILE)[0])
+
+
+class AnyPoller(Protocol):
+    """`zmq.Poller`, or that of `transport/poller`."""
+
+    def register(self, socket: zmq.Socket[bytes], events: int, /) -> Any: ...
+
+    def unregister(self, socket: zmq.Socket[bytes], /) -> Any: ...
+
+
+class Listener:
+    """The incoming connections of one ROUTER, by their descriptors."""
+
+    def __init__(self, router: zmq.Socket[bytes], endpoint: str, share: Share) -> None:
+        """Watch a socket that is about to be bound."""
+        self.router = router
+        self.endpoint = endpoint
+        self.share = share
+        self.refused = 0
+        self.is_lost = False
+        """Whether its file is missing, and could not be made again."""
+        self._regular: set[int] = set()
+        self._excess: dict[int, int | None] = {}  # when to hang up; None: done
+        self._switch: AcceptSwitch | None = None
+        self._is_throttled = False
+        address = f"inproc://listener-{next(_monitor_numbers)}"
+        router.monitor(address, _EVENTS)
+        self.monitor: zmq.Socket[bytes] = router.context.socket(zmq.PAIR)
+        self.monitor.set(zmq.LINGER, 0)
+        self.monitor.set(zmq.RCVHWM, 0)  # a full monitor would block libzmq's thread
+        self.monitor.connect(address)
+
+    def __len__(self) -> int:
+        return len(self._regular) + len(self._excess)
+
+    @property
+    def is_full(self) -> bool:
+        """Whether some connections may be excess ones."""
+        return len(self) >= self.share.regular
+
+    def admits(self, fd: int) -> bool:
+        """Return whether a connection stays. If not, it is closed soon."""
+        if fd not in self._excess or self._promote(fd, self.share.regular):
+            return True
+        if (due_ms := self._excess[fd]) is not None:
+            self._excess[fd] = min(due_ms, clock.now_ms() + REFUSED_MS)
+        return False
+
+    def keep(self, fd: int) -> None:
+        """Let the connection of a member stay, although the socket is full."""
+        if fd in self._excess:
+            self._promote(fd, sum(self.share) - 1)
+
+    def _promote(self, fd: int, limit: int) -> bool:
+        if len(self._regular) >= limit or self._excess[fd] is None:
+            return False
+        del self._excess[fd]
+        self._regular.add(fd)
+        return True
+
+    def read_events(self) -> None:
+        """Take in which connections came and went."""
+        while has_message(self.monitor):
+            event, fd = _EVENT_HEAD.unpack(self.monitor.recv_multipart()[0])
+            if event == zmq.EVENT_LISTENING:
+                self._switch, self._is_throttled = find_switch(fd), False
+            elif event == zmq.EVENT_DISCONNECTED:
+                self._regular.discard(fd)
+                self._excess.pop(fd, None)
+            elif event == zmq.EVENT_ACCEPTED and len(self._regular) < self.share.regular:
+                self._regular.add(fd)
+            elif event == zmq.EVENT_ACCEPTED:
+                self._excess[fd] = clock.now_ms() + EXCESS_MS
+
+    def set_pace(self, *, is_short: bool) -> None:
+        """Tell libzmq how to go on accepting; `is_short`: the process has few descriptors left."""
+        if self._switch is None:
+            return
+        throttles = is_short or self.is_full
+        if len(self) >= sum(self.share):
+            self._switch.accept_none()
+        elif throttles:
+            self._switch.accept_one()
+        elif self._is_throttled:
+            self._switch.accept_all()
+        self._is_throttled = throttles
+
+    def next_deadline_ms(self) -> int | None:
+        """Return when the next excess connection is closed."""
+        if not self._excess:
+            return None
+        return min((due_ms for due_ms in self._excess.values() if due_ms is not None), default=None)
+
+    def close_excess(self, now_ms: int) -> None:
+        """Hang up on the excess connections whose time is up; libzmq then closes them.
+
+        Read the events first: a descriptor that libzmq has closed may be in use again.
+        """
+        for fd, due_ms in [*self._excess.items()]:
+            if (
+                due_ms is not None
+                and due_ms <= now_ms
+                and not self._promote(fd, self.share.regular)
+            ):
+                self._excess[fd] = None
+                self.refused += 1
+                with contextlib.suppress(OSError):  # the other side was faster
+                    connection = socket.socket(fileno=fd)
+                    try:
+                        connection.shutdown(socket.SHUT_RDWR)
+                    finally:
+                        connection.detach()
+
+    def close(self) -> None:
+        """Stop watching. The monitor is turned off first: libzmq would wait for it forever."""
+        self.router.monitor(None, 0)
+        self.monitor.close(0)
+
+
+class Listeners:
+    """All listening sockets of a process. Close this before any of them."""
+
+    def __init__(
+        self,
+        budget: Budget,
+        poller: AnyPoller,
+        report: Report,
+        make_directory: Callable[[Path], None],
+    ) -> None:
+        """Watch none yet. `make_directory` creates that of a socket file, or raises ZraftError."""
+        self.budget = budget
+        self.restored = 0
+        """How many socket files were made again."""
+        self._poller = poller
+        self._report = report
+        self._make_directory = make_directory
+        self._listeners: dict[zmq.Socket[bytes], Listener] = {}
+        self._check_ms = clock.now_ms() + CHECK_FILES_MS
+        self._report_ms = 0
+        self._due_ms = self._check_ms
+
+    def __getitem__(self, router: zmq.Socket[bytes]) -> Listener:
+        return self._listeners[router]
+
+    def add(self, router: zmq.Socket[bytes], endpoint: str, *, for_clients: bool = False) -> None:
+        """Watch a socket. Call this before it is bound, and `update` after that."""
+        share = self.budget.clients if for_clients else self.budget.members
+        listener = self._listeners[router] = Listener(router, endpoint, share)
+        self._poller.register(listener.monitor, zmq.POLLIN)
+
+    def remove(self, router: zmq.Socket[bytes]) -> None:
+        """Stop watching a socket that is about to be closed."""
+        listener = self._listeners.pop(router, None)
+        if listener is not None:
+            self._poller.unregister(listener.monitor)
+            listener.close()
+
+    def next_deadline_ms(self) -> int:
+        """Return when `run` has something to do, even if no connection comes or goes."""
+        return self._due_ms
+
+    def run(self, ready: Container[object], now_ms: int) -> None:
+        """Do what follows from the result of a poll, and what is due."""
+        if now_ms >= self._check_ms:
+            self._check_ms = now_ms + CHECK_FILES_MS
+            for listener in self._listeners.values():
+                self._restore_file(listener)
+        if now_ms >= self._due_ms or any(one.monitor in ready for one in self._listeners.values()):
+            self.update()
+
+    def update(self) -> None:
+        """Take in which connections came and went, and decide about the next ones."""
+        listeners, now_ms = self._listeners.values(), clock.now_ms()
+        for listener in listeners:
+            listener.read_events()
+        spare = self.budget.limit - self.budget.reserve - sum(map(len, listeners))
+        self._due_ms = self._check_ms
+        for listener in listeners:
+            listener.close_excess(now_ms)
+            listener.set_pace(is_short=spare < FREE_DESCRIPTORS)
+            if (due_ms := listener.next_deadline_ms()) is not None:
+                self._due_ms = min(self._due_ms, now_ms + REFUSED_MS, due_ms)
+                self._report_full(listener, now_ms)
+
+    def _report_full(self, listener: Listener, now_ms: int) -> None:
+        if now_ms >= self._report_ms:
+            self._report_ms = now_ms + REPORT_EVERY_MS
+            self._report(
+                "connections.full",
+                socket=listener.endpoint,
+                connections=listener.share.regular,
+                limit=self.budget.limit,
+            )
+
+    def _restore_file(self, listener: Listener) -> None:
+        """Bind again if the file is gone. The old binding stays, because it has the connections."""
+        path = listener.endpoint.removeprefix("ipc://")
+        if path == listener.endpoint or os.path.lexists(path):
+            return
+        try:
+            self._make_directory(Path(path).parent)
+            with private_files():
+                listener.router.bind(listener.endpoint)
+        except (ZraftError, zmq.ZMQError) as error:
+            if not listener.is_lost:
+                reason = (
+                    f"{error.what}: {error.why}" if isinstance(error, ZraftError) else str(error)
+                )
+                self._report("socket.lost", path=path, reason=reason)
+            listener.is_lost = True
+        else:
+            listener.is_lost = False
+            self.restored += 1
+            self._report("socket.restored", path=path)
+
+    def counters(self) -> dict[str, int]:
+        """Return the counters for `status`."""
+        listeners = self._listeners.values()
+        return {
+            "connections.open": sum(map(len, listeners)),
+            "connections.refused": sum(listener.refused for listener in listeners),
+            "connections.max_clients": self.budget.clients.regular,
+        }
+
+    def close(self) -> None:
+        """Stop watching all sockets. You can call this again."""
+        for router in [*self._listeners]:
+            self.remove(router)
