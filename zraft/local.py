@@ -36,6 +36,7 @@ from zraft.cluster.control import Cluster, Settings, UpSpec
 from zraft.cluster.deadlines import IdleTimeout
 from zraft.cluster.logfiles import LogFiles
 from zraft.cluster.merge import Merger
+from zraft.cluster.record import recorded_config
 from zraft.cluster.targets import needs_roles, resolve, views
 from zraft.config import BUILT_IN_MACHINE, Config, Machine, to_jsonable
 from zraft.control_api import Action
@@ -348,7 +349,7 @@ def _name_for(machine: Machine, directory: Path | None) -> str:
 
 
 def _same(cluster: ClusterFile, machine: Machine) -> str:
-    recorded = msgspec.convert(cluster.settings, Config).machine.name
+    recorded = recorded_config(cluster).machine.name
     if recorded != machine.name:
         raise ControlError(
             f"the cluster in {cluster.name} replicates {recorded}, not {machine.name}",

@@ -43,6 +43,10 @@ from zraft.keys import KEY_FILE, KeyPair, read_key_pair
 from zraft.names import is_name, read_numbers
 
 FORMAT = 1
+"""Of `cluster.toml`: the fields and settings that 0.4.3 knows. Readers refuse any other key, so a
+file with one needs the next number. A file without one keeps this number: older programs on the
+same machine find the nodes through it, and a host can go back until the level rises.
+"""
 DEFAULT_CLUSTER = "default"
 LOOPBACK = "127.0.0.1"
 EVERYWHERE = frozenset({"", "0.0.0.0", "::"})
@@ -321,7 +325,7 @@ def read_cluster_file(directory: Path) -> ClusterFile:
     """
     path = directory / "cluster.toml"
     try:
-        text = path.read_text()
+        text = path.read_text(encoding="utf-8")
     except (FileNotFoundError, NotADirectoryError):
         raise NotRunning(
             f'no cluster "{directory.name}"',
@@ -343,7 +347,10 @@ def read_cluster_file(directory: Path) -> ClusterFile:
         raise ForeignDataError(
             f"{path} is not a cluster file",
             why=str(error),
-            try_="restore it from a copy, or use another cluster name",
+            try_=(
+                "if a newer version of zraft wrote it, use that version",
+                "otherwise restore it from a copy, or use another cluster name",
+            ),
         ) from error
 
 

@@ -23,8 +23,7 @@ import zmq
 from zraft import clock
 from zraft.api import Stop
 from zraft.cluster.ownership import LoadState, Owner, find_owner, find_starting, read_load_state
-from zraft.cluster.record import free_bytes
-from zraft.config import Config
+from zraft.cluster.record import free_bytes, recorded_config
 from zraft.config import Supervisor as SupervisorConfig
 from zraft.control_api import ALIVE, NodeRecord, NodeRow, Progress
 from zraft.errors import EXIT_LOCKED, StorageError
@@ -118,7 +117,7 @@ class Fleet:
             StorageError: the record cannot be read or set aside.
         """
         records, self.rebuilt = self._store.load()
-        self.restarts = msgspec.convert(cluster.settings, Config).supervisor.restart
+        self.restarts = recorded_config(cluster).supervisor.restart
         owners = self._find_owners([self._directory / name for name in cluster.names])
         for name in cluster.names:
             owner = owners[self._directory / name]
@@ -141,7 +140,7 @@ class Fleet:
         self._absent.discard(name)
 
     def _make(self, cluster: ClusterFile, name: str, record: NodeRecord) -> Node:
-        policy = _policy(msgspec.convert(cluster.settings, Config).supervisor)
+        policy = _policy(recorded_config(cluster).supervisor)
         process = Process.from_record(name, policy, self._random, record)
         node = Node(process, self._directory / name, cluster.endpoint(name, "ctl"))
         self.nodes[name] = node

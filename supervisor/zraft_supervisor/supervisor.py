@@ -27,9 +27,9 @@ from zraft import clock
 from zraft._version import __version__
 from zraft.addresses import read_known, tcp_endpoint
 from zraft.cluster.ask import failure_of
-from zraft.cluster.record import LockFile, supervisor_dir
+from zraft.cluster.record import LockFile, recorded_config, supervisor_dir
 from zraft.cluster.refusals import check_same
-from zraft.config import Config, Logging
+from zraft.config import Logging
 from zraft.control_api import (
     SUPERVISOR_CONTROL_VERSION,
     Act,
@@ -564,7 +564,7 @@ class Supervisor:
         if isinstance(request, HealFaults):
             reply = self._faults.heal(request)
         else:
-            if msgspec.convert(self._known_cluster().settings, Config).testing.faults == "refused":
+            if recorded_config(self._known_cluster()).testing.faults == "refused":
                 raise ControlError(
                     f'the nodes of "{self.place.name}" refuse faults',
                     why='they were started with testing.faults = "refused" (--no-faults)',
@@ -711,4 +711,4 @@ class Supervisor:
 
 
 def _logging(cluster: ClusterFile | None) -> Logging:
-    return msgspec.convert(cluster.settings, Config).logging if cluster is not None else Logging()
+    return recorded_config(cluster).logging if cluster is not None else Logging()

@@ -7,7 +7,6 @@ import os
 import resource
 import shutil
 import socket
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -89,12 +88,9 @@ def test_syncs_are_measured_and_leave_nothing_behind(tmp_path: Path) -> None:
 
 
 @pytest.fixture
-def few_files() -> Iterator[None]:
-    """A limit of open files that is too low."""
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (100, hard))
-    yield
-    resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
+def few_files(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A hard limit on open files that is too low; a real one could not be raised again."""
+    monkeypatch.setattr(resource, "getrlimit", lambda _which: (100, 100))
 
 
 def test_what_is_wrong_is_exit_8(
@@ -104,7 +100,37 @@ def test_what_is_wrong_is_exit_8(
     found = document(capsys, "doctor", expect=8)
     assert found["ok"] is False
     (wrong,) = [check for check in found["checks"] if check["verdict"] == "error"]
-    assert (wrong["name"], wrong["try"]) == ("open_files", "ulimit -n 4096")
+    assert wrong["name"] == "open_files"
+    assert "ulimit -Hn" in wrong["try"]
+
+
+def test_a_low_soft_limit_is_no_problem(state, monkeypatch):
+    monkeypatch.setattr(resource, "getrlimit", lambda _which: (100, 65_536))
+    assert named(check_environment(os.environ), "open_files").verdict == "ok"
+
+
+def test_a_sandbox_without_pidfds_is_an_error(state, monkeypatch):
+    def refuse(_pid):
+        raise PermissionError(1, "Operation not permitted")
+
+    monkeypatch.setattr("zraft.procfs.open_pidfd", refuse)
+    kernel = named(check_environment(os.environ), "kernel")
+    assert kernel.verdict == "error"
+    assert "pidfd" in kernel.says
+
+
+def test_a_run_directory_that_cannot_be_made_is_an_error(state):
+    environ = {**os.environ, "XDG_RUNTIME_DIR": "/dev/null/run"}
+    assert named(check_environment(environ), "sockets").verdict == "error"
+
+
+def test_only_clusters_are_checked(cluster):
+    root = cluster.place.link.parent
+    before = check_clusters(os.environ)
+    for name in ("zraft-crash-20260101T000000-1.txt", "rescued.zbak", "My Notes"):
+        (root / name).write_text("x")
+    (root / "lost+found").mkdir()
+    assert check_clusters(os.environ) == before
 
 
 def test_a_run_directory_that_is_too_long_or_open_to_others(state: Path) -> None:

@@ -191,12 +191,11 @@ def up(
 
     A cluster that is already running stays as it is.
     """
-    from zraft.addresses import host_and_port
     from zraft.cli.config import cluster_settings
     from zraft.cli.hosts import gather, hosts_path, place_of_birth
     from zraft.cluster.control import Cluster, UpSpec
     from zraft.cluster.hosts_file import read_hosts_file
-    from zraft.cluster.ports import check_own_name, parse_address, parse_listen
+    from zraft.cluster.ports import check_own_name, parse_address, parse_http
 
     if host is not None and transport == "ipc":
         raise ControlError(
@@ -219,8 +218,7 @@ def up(
         raise ControlError(
             f'--transport: no transport "{transport}"', why="possible values: ipc, tcp"
         )
-    if http is not None and http != "off":
-        http = host_and_port(*parse_listen(http, "--http"))
+    http = parse_http(http)
     if dashboard:
         from zraft.cli.dashboard import page_url, place_to_serve
 

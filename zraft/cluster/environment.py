@@ -8,24 +8,26 @@ the disk and is deleted again.
 from __future__ import annotations
 
 import contextlib
+import importlib
 import os
 import platform
-import resource
 import stat
 import sys
 import tempfile
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Literal
 
 import msgspec
 
-from zraft import clock
+from zraft import clock, procfs
 from zraft.cluster.ownership import find_owner
-from zraft.cluster.record import find_supervisor, read_state
+from zraft.cluster.record import find_supervisor, free_bytes, read_state, recorded_config
 from zraft.cluster.refusals import check_platform
 from zraft.config import Config
-from zraft.errors import NotRunning, ZraftError
+from zraft.control_api import FULL_DISK_BYTES
+from zraft.errors import ControlError, NotRunning, ZraftError
+from zraft.inputs.text import pip_install, quoted
 from zraft.paths import (
     MAX_SOCKET_PATH_BYTES,
     ClusterFile,
@@ -36,6 +38,7 @@ from zraft.paths import (
     state_root,
 )
 from zraft.procfs import VOLATILE, file_system
+from zraft.transport.listeners import Budget, attainable_limit
 
 OLDEST_PYTHON = (3, 11)
 SYNCS = 64
@@ -85,7 +88,10 @@ def _libraries() -> Check:
     says = f"pyzmq {zmq.__version__} (libzmq {zmq.zmq_version()})"
     if not zmq.has("ipc"):
         says += " without ipc sockets"
-        return Check(name="pyzmq", verdict="error", says=says, try_="pip install -U pyzmq")
+        return Check(name="pyzmq", verdict="error", says=says, try_=pip_install("-U", "pyzmq"))
+    if not zmq.has("curve"):
+        says += " without CURVE: clusters on one machine work, tcp does not"
+        return Check(name="pyzmq", verdict="warn", says=says, try_=pip_install("-U", "pyzmq"))
     return Check(name="pyzmq", verdict="ok", says=says)
 
 
@@ -94,17 +100,50 @@ def _kernel() -> Check:
         check_platform()
     except ZraftError as error:
         return Check(name="kernel", verdict="error", says=error.what)
-    return Check(name="kernel", verdict="ok", says=f"linux {platform.release()}")
+    says = f"linux {platform.release()}"
+    for need, attempt in _NEEDS.items():
+        try:
+            attempt()
+        except (OSError, ImportError) as error:
+            try_ = "allow it in the container or sandbox; or use another build of Python"
+            return Check(name="kernel", verdict="error", says=f"{says}: {need}: {error}", try_=try_)
+    return Check(name="kernel", verdict="ok", says=says)
+
+
+def _try_pidfd() -> None:
+    pidfd = procfs.open_pidfd(os.getpid())
+    try:
+        procfs.signal_pidfd(pidfd, 0)
+    finally:
+        os.close(pidfd)
+
+
+def _try_proc() -> None:
+    procfs.boot_id()
+    for name in ("locks", f"{os.getpid()}/stat", "self/mountinfo"):
+        Path("/proc", name).read_bytes()
+
+
+_NEEDS: Mapping[str, Callable[[], object]] = {
+    "cannot import ctypes": lambda: importlib.import_module("ctypes"),
+    "cannot watch processes (pidfd)": _try_pidfd,
+    "cannot read /proc": _try_proc,
+    "cannot read the clock": clock.now_ns,
+}
+"""What is tried, because versions prove nothing: sandboxes filter calls, and builds lack some."""
 
 
 def _open_files() -> Check:
-    limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    says = f"open files: at most {limit} a process"
+    """Judge the hard limit: nodes raise the soft one themselves."""
+    limit = attainable_limit()
+    says = (
+        f"open files: at most {limit} a process, for {Budget(limit).clients.regular} clients a node"
+    )
+    try_ = "raise the hard limit: ulimit -Hn as root, LimitNOFILE in a unit"
     if limit < FILES_ERROR:
-        return Check(name="open_files", verdict="error", says=says, try_="ulimit -n 4096")
+        return Check(name="open_files", verdict="error", says=says, try_=try_)
     if limit < FILES_WARN:
-        says += "; many clients need more"
-        return Check(name="open_files", verdict="warn", says=says, try_="ulimit -n 4096")
+        return Check(name="open_files", verdict="warn", says=says, try_=try_)
     return Check(name="open_files", verdict="ok", says=says)
 
 
@@ -114,18 +153,16 @@ def _open_files() -> Check:
 def _state(environ: Mapping[str, str]) -> Iterator[Check]:
     """Look at the directory of all clusters, or at the one in which it will be made."""
     root = state_root(environ)
-    there = root
-    while not there.exists() and there != there.parent:
-        there = there.parent
+    there = _nearest_existing(root)
     if not there.is_dir() or not os.access(there, os.W_OK | os.X_OK):
         says = f"{there} is not writable, and clusters live in {root}"
         yield Check(name="state", verdict="error", says=says, try_="set ZRAFT_HOME")
         return
-    free_bytes = _free_bytes(there)
-    says = f"{root}: {free_bytes >> 20} MiB free"
+    free = free_bytes(there)
+    says = f"{root}: free space unknown" if free is None else f"{root}: {free >> 20} MiB free"
     verdict: Verdict = "ok"
-    if free_bytes < SPACE_WARN_BYTES:
-        verdict = "error" if free_bytes < SPACE_ERROR_BYTES else "warn"
+    if free is not None and free < SPACE_WARN_BYTES:
+        verdict = "error" if free < SPACE_ERROR_BYTES else "warn"
     elif (kind := file_system(there, Path("/proc/self/mountinfo").read_text())) in VOLATILE:
         verdict = "warn"
         says += f", on {kind}: writes survive a crash of processes, not of the machine"
@@ -133,9 +170,10 @@ def _state(environ: Mapping[str, str]) -> Iterator[Check]:
     yield _sync_latency(there)
 
 
-def _free_bytes(path: Path) -> int:
-    seen = os.statvfs(path)
-    return seen.f_bavail * seen.f_frsize
+def _nearest_existing(path: Path) -> Path:
+    while not os.path.exists(path) and path != path.parent:
+        path = path.parent
+    return path
 
 
 def _sync_latency(directory: Path) -> Check:
@@ -188,12 +226,17 @@ def _run_directory(environ: Mapping[str, str]) -> Iterator[Check]:
     says = f"socket path {length}/{MAX_SOCKET_PATH_BYTES} bytes"
     try:
         seen = root.lstat()
-    except FileNotFoundError:
-        yield Check(name="sockets", verdict="ok", says=says)
+    except OSError:
+        there = _nearest_existing(root)
+        if there.is_dir() and os.access(there, os.W_OK | os.X_OK):
+            yield Check(name="sockets", verdict="ok", says=says)
+        else:
+            says = f"{root} cannot be made, and the sockets live there"
+            yield Check(name="sockets", verdict="error", says=says, try_="unset XDG_RUNTIME_DIR")
         return
     if not stat.S_ISDIR(seen.st_mode) or seen.st_uid != os.getuid() or seen.st_mode & 0o077:
         says = f"{root} is not a directory of yours alone"
-        yield Check(name="sockets", verdict="error", says=says, try_=f"chmod 700 {root}")
+        yield Check(name="sockets", verdict="error", says=says, try_=f"chmod 700 {quoted(root)}")
         return
     yield Check(name="sockets", verdict="ok", says=says)
 
@@ -210,11 +253,12 @@ def check_clusters(environ: Mapping[str, str]) -> list[Check]:
         try:
             link = cluster_dir(name, environ)
             cluster = read_cluster_file(link)
-        except NotRunning:
+            recorded_config(cluster)
+        except (NotRunning, ControlError):  # a crash report, lost+found, a file of the user's
             continue
         except ZraftError as error:
-            if not name.startswith("."):
-                checks.append(Check(name=f"cluster {name}", verdict="error", says=error.what))
+            says = f"{error.what}: {error.why}" if error.why else error.what
+            checks.append(Check(name=f"cluster {name}", verdict="error", says=says))
             continue
         checks += _leftovers(Path(os.path.realpath(link)), cluster, name)
     return checks
@@ -241,6 +285,11 @@ def _leftovers(directory: Path, cluster: ClusterFile, name: str) -> Iterator[Che
         says = f"nodes without a supervisor: {pids}"
         try_ = f"zraft cluster up -C {name}, which takes them over, or cluster down"
         yield Check(name=title, verdict="warn", says=says, try_=try_)
+    free = free_bytes(directory)  # with --dir, it is another disk than that of STATE
+    if owners and free is not None and free < FULL_DISK_BYTES:
+        told = True
+        says = f"the disk of {directory} is full"
+        yield Check(name=title, verdict="error", says=says, try_="free some space")
     with contextlib.suppress(ZraftError):
         state = read_state(directory)
         for node, record in (state.nodes if state is not None else {}).items():

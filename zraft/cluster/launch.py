@@ -19,7 +19,7 @@ import tempfile
 from collections.abc import Mapping
 from importlib.util import find_spec
 from pathlib import Path
-from typing import NamedTuple, NoReturn
+from typing import IO, NamedTuple, NoReturn
 
 import msgspec
 
@@ -186,7 +186,7 @@ def reap() -> None:
 def _start(wish: Wish, environ: Mapping[str, str], deadline_ms: int) -> Found | None:
     """Start a supervisor; None when another one was faster."""
     ready_read, ready_write = os.pipe2(os.O_CLOEXEC)
-    with tempfile.TemporaryFile() as err, open(ready_read, "rb", buffering=0) as ready:
+    with _error_file() as err, open(ready_read, "rb", buffering=0) as ready:
         try:
             popen = _spawn(wish, environ, ready_write, err.fileno())
         finally:
@@ -216,6 +216,14 @@ def _start(wish: Wish, environ: Mapping[str, str], deadline_ms: int) -> Found | 
             why=err.read()[-2000:].decode(errors="replace").strip(),
             try_="zraft version",
         )
+
+
+def _error_file() -> IO[bytes]:
+    """Return a file for what a supervisor prints before it has a directory to write to."""
+    try:
+        return tempfile.TemporaryFile()
+    except OSError:  # every temporary directory is read-only or full: do without
+        return open(os.devnull, "r+b")
 
 
 def _spawn(

@@ -15,8 +15,9 @@ import msgspec
 
 from zraft import clock, procfs
 from zraft.cluster.ownership import Owner, find_owner, last_exit_noted, read_load_state
+from zraft.config import Config
 from zraft.control_api import NodeRecord, NodeRow, ProcessState, StateFile
-from zraft.errors import ForeignDataError, StorageError, ZraftError
+from zraft.errors import ConfigError, ForeignDataError, StorageError, ZraftError
 from zraft.paths import ClusterFile
 from zraft.storage.directory import LOCK_FILE, lock_holder
 
@@ -41,6 +42,25 @@ class Holder(NamedTuple):
 def supervisor_dir(directory: Path) -> Path:
     """Return the directory of a cluster's supervisor."""
     return directory / "supervisor"
+
+
+def recorded_config(cluster: ClusterFile) -> Config:
+    """Return the settings that a cluster runs with.
+
+    Raises:
+        ConfigError: its file has a key or a value that this version does not know (exit 78).
+    """
+    try:
+        return msgspec.convert(cluster.settings, Config)
+    except msgspec.ValidationError as error:
+        raise ConfigError(
+            f'the settings in cluster.toml of "{cluster.name}" cannot be used',
+            why=str(error),
+            try_=(
+                "if a newer version of zraft wrote them, use that version",
+                "otherwise undo the last change to that file",
+            ),
+        ) from error
 
 
 def find_supervisor(directory: Path) -> Holder | None:

@@ -12,7 +12,15 @@ import os
 from pathlib import Path
 
 from zraft.errors import ForeignDataError, StorageError
-from zraft.storage.files import PRIVATE_FILE, DiskStep, Files, refused, sync_directory, sync_rename, write_all
+from zraft.storage.files import (
+    PRIVATE_FILE,
+    DiskStep,
+    Files,
+    refused,
+    sync_directory,
+    sync_rename,
+    write_all,
+)
 from zraft.storage.segment import parse_segment_name, segment_name
 
 SLICE_BYTES = 256 << 10

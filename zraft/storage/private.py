@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from zraft.errors import ConfigError, StorageError
+from zraft.inputs.text import quoted
 from zraft.storage.files import PRIVATE_DIRECTORY
 
 
@@ -47,7 +48,7 @@ def make_private(path: Path) -> None:
         raise not_private(path, f"it belongs to user {seen.st_uid}", "choose another place")
     if seen.st_mode & 0o077:
         mode = stat.S_IMODE(seen.st_mode)
-        raise not_private(path, f"its mode {mode:04o} lets others in", f"chmod 700 {path}")
+        raise not_private(path, f"its mode {mode:04o} lets others in", f"chmod 700 {quoted(path)}")
 
 
 def not_private(path: Path, why: str, try_: str) -> ConfigError:

@@ -5,8 +5,8 @@ connections, gives each socket for peers and operators a share of its own, and l
 clients. So no socket can starve another, or the log.
 
 The last part of each share is for *excess* connections, which stay only for a moment. That is long
-enough to tell a client why it is refused, to answer an operator, and to recognize a member (`keep`).
-An excess connection stays if another one ends in time. When the whole share is in use, connections
+enough to tell a client why it is refused, to answer an operator, and to recognize a member. An
+excess connection stays if another one ends in time. When the whole share is in use, connections
 wait in the kernel's backlog (`transport/accepting`).
 
 **Socket files.** systemd deletes a user's run directory at the last logout, and cleaners of /tmp

@@ -1,0 +1,65 @@
+"""`cluster.toml` says a format that fits its keys, and keys of a newer version are not a bug."""
+
+import msgspec
+import pytest
+
+from zraft.cluster.record import recorded_config
+from zraft.config import Config, to_jsonable
+from zraft.errors import ConfigError, ForeignDataError
+from zraft.paths import (
+    FORMAT,
+    ClusterFile,
+    FormerMember,
+    MemberRecord,
+    read_cluster_file,
+    render_cluster_file,
+)
+
+KEYS_OF_FORMAT = {
+    1: """
+        format name cluster_id transport socket_dir base_port ephemeral members settings
+        restored_from former host key http birth listen elsewhere numbers members.name
+        members.member_id members.new members.joined members.position former.name former.member_id
+        former.joined former.position former.how former.data former.moved former.wall_ms
+        timing.election_min_ms timing.election_max_ms timing.heartbeat_ms timing.pre_vote
+        timing.check_quorum timing.disconnect_hint timing.stall_grace
+        replication.max_inflight_messages replication.max_inflight_bytes replication.max_batch_bytes
+        storage.segment_bytes storage.prealloc_bytes snapshot.min_log_bytes snapshot.size_percent
+        snapshot.slice_ms snapshot.trailing_entries snapshot.trailing_bytes snapshot.held_bytes
+        snapshot.chunk_bytes snapshot.window_chunks snapshot.max_bytes_per_s sessions.ttl_ms
+        sessions.max_sessions sessions.max_bytes store.history_revisions store.history_ms
+        store.history_bytes store.max_bytes reads.lease reads.clock_drift_percent
+        limits.max_waiting_requests limits.max_parked_requests limits.max_session_requests
+        limits.max_uncommitted_bytes limits.max_request_bytes limits.max_key_bytes
+        limits.apply_slice_ms limits.apply_batch_entries limits.apply_batch_bytes machine.name
+        machine.directory logging.trace logging.trace_events_per_s logging.rotate_bytes
+        logging.rotate_files supervisor.restart supervisor.backoff_min_ms supervisor.backoff_max_ms
+        supervisor.crash_limit supervisor.crash_window_s supervisor.healthy_after_s
+        supervisor.start_timeout_s supervisor.stop_timeout_s testing.faults
+    """
+}
+CLUSTER = ClusterFile(FORMAT, "c", "0" * 16, "ipc", "/run", 0, False)
+
+
+def test_a_new_key_needs_a_new_format():
+    """If this fails, add a format; write its number only into files that hold the new key."""
+    sections = {
+        "": ClusterFile.__struct_fields__,
+        "members.": MemberRecord.__struct_fields__,
+        "former.": FormerMember.__struct_fields__,
+        **{f"{section}.": values for section, values in to_jsonable(Config()).items()},
+    }
+    keys = {prefix + key for prefix, names in sections.items() for key in names}
+    assert keys == {*KEYS_OF_FORMAT[FORMAT].split()}
+
+
+def test_an_unknown_field_points_to_a_newer_version(tmp_path):
+    (tmp_path / "cluster.toml").write_text(render_cluster_file(CLUSTER) + "region = 1\n")
+    with pytest.raises(ForeignDataError, match=r"(?s)region.*newer version"):
+        read_cluster_file(tmp_path)
+
+
+def test_an_unknown_setting_points_to_a_newer_version():
+    cluster = msgspec.structs.replace(CLUSTER, settings={"timing": {"jitter_ms": 3}})
+    with pytest.raises(ConfigError, match=r"(?s)jitter_ms.*newer version"):
+        recorded_config(cluster)
