@@ -88,7 +88,7 @@ def test_a_repair_whose_sync_failed_is_done_again():
     disk = disk_with_log()
     wal, _ = open_log(disk)
     start_term(wal, 1)
-    put(wal, 1, b"x" * 3000)
+    put(wal, 1, b"x" * 700)
     disk.kill()
     path = segment_path(1)
     disk.put(path, disk.read(path).rstrip(b"\0")[:-1] + b"\0")  # torn

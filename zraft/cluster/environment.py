@@ -171,7 +171,7 @@ def _state(environ: Mapping[str, str]) -> Iterator[Check]:
 
 
 def _nearest_existing(path: Path) -> Path:
-    while not os.path.exists(path) and path != path.parent:
+    while not os.path.lexists(path) and path != path.parent:
         path = path.parent
     return path
 

@@ -12,6 +12,7 @@ from pathlib import Path
 
 from zraft.control_api import Up
 from zraft.errors import ConfigError, ControlError
+from zraft.inputs.text import quoted
 from zraft.paths import MAX_NODES, ClusterFile
 
 DEFAULT_NODES = 5
@@ -60,7 +61,7 @@ def check_place(link: Path, data: Path | None, *, ephemeral: bool) -> None:
             why=f"it cannot be in {data} as well",
             try_=(
                 f"zraft cluster up -C {link.name}    without --dir",
-                f"zraft cluster up -C NAME --dir {data}    makes another one",
+                f"zraft cluster up -C NAME --dir {quoted(data)}    makes another one",
             ),
         )
 
@@ -104,7 +105,7 @@ def check_same(up: Up, cluster: ClusterFile) -> None:
             f'cluster "{name}" exists',
             why="a backup becomes a new cluster; the state of one that exists is never replaced",
             try_=(
-                f"zraft backup restore {up.restore} -C NAME    makes another one beside it",
+                f"zraft backup restore {quoted(up.restore)} -C NAME    makes another one beside it",
                 f"zraft cluster down -C {name} --purge    deletes this one and its data",
             ),
         )

@@ -1,0 +1,106 @@
+"""A start takes as long as the data needs, and a start that fails says why."""
+
+import pytest
+
+import zraft
+from tests.cluster.harness import wait_until
+from tests.cluster.slow_machines import PLAN, Slow
+from tests.cluster.supervised import home
+from zraft.api import TakeSnapshot
+from zraft.cluster.control import Cluster, UpFailed, UpSpec
+from zraft.cluster.deadlines import IdleTimeout
+
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+
+SHORT = IdleTimeout(2000)
+START_TIMEOUT_S = 2
+
+
+@pytest.fixture
+def place():
+    with home() as made:
+        made.environ[PLAN] = str(made.base / "plan")
+        yield made
+
+
+def filled(place, *, snapshot):
+    """Return a running cluster of one node with 25 commands."""
+    settings = {"supervisor": {"start_timeout_s": START_TIMEOUT_S}}
+    where = place.base / "data"
+    cluster = zraft.start(Slow, nodes=1, directory=where, settings=settings, environ=place.environ)
+    with cluster.client() as client:
+        for _ in range(25):
+            client.command(b"")
+    if snapshot:
+        cluster.up().ask("n1", TakeSnapshot())
+        taken = lambda: cluster.up().statuses()["n1"].snapshot_index or None  # noqa: E731
+        wait_until("a snapshot", taken, timeout_ms=10_000)
+    return cluster
+
+
+def plan(place, text):
+    (place.base / "plan").write_text(text)
+
+
+@pytest.mark.parametrize(
+    "how",
+    [
+        "reads slowly",
+        pytest.param("computes", marks=pytest.mark.thorough),
+        "replays slowly",
+    ],
+)
+def test_up_outlasts_every_timeout_while_the_node_advances(place, how):
+    with filled(place, snapshot=how != "replays slowly") as cluster:
+        cluster.up().act("stop", ["n1"])
+        plan(place, how)
+        events = []
+        Cluster.up(UpSpec(name=cluster.name, timeout_ms=SHORT), cluster.environ, events.append)
+        status = cluster.up().statuses()["n1"]
+        assert status.applied >= status.restored_index
+        assert cluster.up().table()["n1"].restarts == 0
+        assert cluster.up().table()["n1"].progress == ""
+        assert any(event.kind == "recovering" for event in events)
+
+
+@pytest.mark.thorough
+def test_a_restart_waits_for_the_load_unless_the_caller_set_a_timeout(place):
+    with filled(place, snapshot=True) as cluster:
+        plan(place, "reads slowly")
+        (result,) = cluster.up().act("restart", ["n1"], timeout_ms=SHORT)
+        assert result.failure is None
+        (result,) = cluster.up().act("restart", ["n1"], timeout_ms=int(SHORT))
+        assert result.failure.code == "supervisor.timeout"
+
+
+@pytest.mark.thorough
+def test_a_restore_that_neither_reads_nor_computes_counts_as_crashed(place):
+    with filled(place, snapshot=True) as cluster:
+        plan(place, "hangs")
+        with pytest.raises(zraft.ZraftError, match="not ready within 2000 ms"):
+            cluster.restart("n1")
+        cluster.kill("n1")
+
+
+@pytest.mark.thorough
+def test_a_node_that_is_loading_says_so_and_stops_in_order(place):
+    with filled(place, snapshot=True) as cluster:
+        plan(place, "reads slowly")
+        control = cluster.up()
+        control.act("restart", ["n1"], timeout_ms=1)
+        progress = wait_until(
+            "it", lambda: control.table()["n1"].progress or None, timeout_ms=20_000
+        )
+        assert progress.startswith("loading its snapshot")
+        (result,) = control.act("stop", ["n1"])
+        assert result.exit_code == 0
+        assert len(cluster.events("snapshot.restored")) == 0
+
+
+def test_start_gives_the_reason_of_a_node_that_stops_during_its_replay(place):
+    cluster = filled(place, snapshot=False)
+    cluster.stop()
+    plan(place, "cannot replay")
+    with pytest.raises(UpFailed, match="the class no longer fits its log") as caught:
+        cluster.up()
+    assert caught.value.exit_code == 65

@@ -1,0 +1,63 @@
+"""Which progress renews the default timeout of a command, and which does not."""
+
+import msgspec
+import pytest
+
+from tests.unit.test_conditions import view
+from zraft import clock
+from zraft.api import PeerStatus
+from zraft.cluster.deadlines import Deadline, IdleTimeout, ProgressMeter
+from zraft.control_api import NodeRow
+
+
+def status(**fields):
+    return msgspec.structs.replace(view("n1", "n1", 2), **{"commit": 0, "applied": 0, **fields})
+
+
+def loading(pid, mark):
+    return NodeRow(
+        name="n1", desired="up", state="starting", pid=pid, progress="x", progress_mark=mark
+    )
+
+
+def lasts(monkeypatch, timeout_ms, seen_at):
+    """Return whether a wait is still on after ten times its timeout."""
+    step = 0
+    monkeypatch.setattr(clock, "now_ms", lambda: step * 100)
+    deadline = Deadline(timeout_ms)
+    rows = {}
+    meter = ProgressMeter(deadline, lambda: rows)
+    while step < 100 and not deadline.over:
+        step += 1
+        seen = seen_at(step)
+        if isinstance(seen, NodeRow):
+            rows["n1"], seen = seen, None
+        meter.observe({"n1": seen})
+    return not deadline.over
+
+
+ADVANCES = {
+    "load": lambda step: loading(7, step),
+    "replay": lambda step: status(commit=1000, applied=step),
+    "snapshot": lambda step: status(snapshot_taking=True, counters={"snapshot.slices": step}),
+    "transfer": lambda step: status(peers=[PeerStatus("n2", True, snapshot_offset=step)]),
+}
+GOES_NOWHERE = {
+    "stuck load": lambda _: loading(7, 1),
+    "crash loop": lambda step: loading(step // 8, step),
+    "clients write": lambda step: status(commit=step * 10 + 3, applied=step * 10),
+    "one snapshot after another": lambda step: status(
+        snapshot_taking=True, snapshot_index=step // 8, counters={"snapshot.slices": step}
+    ),
+}
+
+
+@pytest.mark.parametrize("work", ADVANCES)
+def test_work_that_advances_renews_only_an_idle_timeout(monkeypatch, work):
+    assert lasts(monkeypatch, IdleTimeout(1000), ADVANCES[work])
+    assert not lasts(monkeypatch, 1000, ADVANCES[work])
+
+
+@pytest.mark.parametrize("activity", GOES_NOWHERE)
+def test_activity_without_an_end_renews_nothing(monkeypatch, activity):
+    assert not lasts(monkeypatch, IdleTimeout(1000), GOES_NOWHERE[activity])
