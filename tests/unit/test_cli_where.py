@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import shlex
 from typing import Any
 
 import pytest
+from hypothesis import given, seed, settings
+from hypothesis import strategies as st
 
-from zraft.cluster.where import parse_where
+from zraft.cluster.where import LOG_FIELDS, parse_where
 from zraft.errors import ControlError
 
 LINE: dict[str, Any] = {
@@ -95,3 +98,75 @@ def test_everything_else_is_refused_in_words(text: str) -> None:
         parse_where(text)
     assert caught.value.why
     assert "--where" in caught.value.what
+
+
+@pytest.mark.parametrize(
+    ("text", "holds"),
+    [
+        ("pre_vote == false", True),
+        ("pre_vote == true", False),
+        ("heartbeat == false", False),
+        ("leader == null and peer is null", True),
+        ("node in votes", True),
+        ("commit > term", True),
+        ("node == leader", False),
+        ("role == new or role == old", False),
+    ],
+)
+def test_json_constants_and_comparisons_of_fields(text: str, holds: bool) -> None:
+    """Checking the words changes no condition that means what it says."""
+    assert parse_where(text, LOG_FIELDS)(LINE) is holds
+
+
+@pytest.mark.parametrize(
+    ("text", "what", "meant"),
+    [
+        ("node == n3", 'no field "n3"', 'node == "n3"'),
+        ("role == leader", '"leader" is ambiguous', 'role == "leader"'),
+        ("leader != new", '"leader" is ambiguous', '"leader" != new'),
+        ("level == error", '"error" is ambiguous', 'level == "error"'),
+        ("role == pre-candidate", 'no field "pre-candidate"', 'role == "pre-candidate"'),
+        ("event == election.won", 'no field "election.won"', 'event == "election.won"'),
+        ("event == request.taken", "is ambiguous", 'event == "request.taken"'),
+        ("role in (leader, candidate)", "no field", 'role in ("leader", "candidate")'),
+        ("msg != 'é' and n1 in votes", 'no field "n1"', """msg != 'é' and "n1" in votes"""),
+    ],
+)
+def test_text_without_quotes_is_refused_with_the_fix(text: str, what: str, meant: str) -> None:
+    """The suggestion can be pasted."""
+    with pytest.raises(ControlError, match=what) as caught:
+        parse_where(text, LOG_FIELDS)
+    assert shlex.split(caught.value.try_[0]) == ["--where", meant]
+    parse_where(meant, LOG_FIELDS)
+
+
+@pytest.mark.parametrize(
+    ("text", "hint"),
+    [
+        ("comit > 3", "did you mean commit?"),
+        ("not prevote", "did you mean pre_vote?"),
+        ("term = 4", "=="),
+        ("term > 1 && ok", "and, or, not"),
+    ],
+)
+def test_typos_get_a_hint(text: str, hint: str) -> None:
+    """A field that no line has would match nothing, or everything."""
+    with pytest.raises(ControlError) as caught:
+        parse_where(text, LOG_FIELDS)
+    assert hint in str(caught.value)
+
+
+WORDS = """role leader term votes n1 true null range . - == != < in not is and or ( ) [ ] , "a" 'é'
+b"x" 300 1e999 1j ... \\ # "\\d" \x1b \udcff""".split()
+
+
+@seed(1)
+@settings(max_examples=300, database=None, deadline=None)
+@given(st.lists(st.sampled_from([*WORDS, "\n"]), max_size=7).map(" ".join) | st.text())
+def test_any_text_is_a_condition_or_is_refused(text: str) -> None:
+    """No text is a bug in zraft, neither when it is parsed nor on a line."""
+    try:
+        outcome: object = parse_where(text, LOG_FIELDS)(LINE)
+    except ControlError as error:
+        outcome = f"{error.what}{error.why}{''.join(error.try_)}".isprintable() or error
+    assert isinstance(outcome, bool)

@@ -2,27 +2,47 @@
 
     role == "leader" and commit > 10
     node != "n3" or term in (4, 5)
+    pre_vote == false and node == leader
     not peer                        no such field, or an empty or false one
 
-Names are fields, `a.b` looks into a field that is an object. A field that a line does not have is
-None. Things of different kinds are unequal, and none is smaller than the other. There is nothing
-else: no calls, no arithmetic, no way to reach anything but the line.
+Names are fields, `a.b` looks into a field that is an object, and text is quoted. `true`, `false`
+and `null` mean what they mean in JSON. A field that a line does not have is null. Things of
+different kinds are unequal, and none is smaller than the other. There is nothing else: no calls, no
+arithmetic, no way to reach anything but the line.
 """
 
 from __future__ import annotations
 
 import ast
 import operator
-from collections.abc import Callable, Mapping
+import re
+import warnings
+from collections.abc import Callable, Collection, Iterator, Mapping
+from itertools import pairwise
 from typing import Any
 
-from zraft.errors import ControlError
+from zraft.errors import ControlError, did_you_mean
+from zraft.event_spec import CONTEXT_FIELDS, RESERVED_FIELDS
+from zraft.events import EVENTS
+from zraft.inputs.text import printable, quoted
 
 Fields = Mapping[str, Any]
 Value = Callable[[Fields], Any]
 Condition = Callable[[Fields], bool]
 
 MAX_LENGTH = 1000
+MAX_DEPTH = 50
+LOG_FIELDS = RESERVED_FIELDS.union(
+    CONTEXT_FIELDS, *(spec.fields + spec.optional for spec in EVENTS.values())
+)
+"""Every field that a log line can have."""
+
+_CONSTANTS = {"true": True, "false": False, "null": None, "none": None}
+_ROLE_FIELDS = frozenset({"role", "old", "new"})
+_ENUM_FIELDS = frozenset("role level event kind reason place code rule outcome socket".split())
+"""Fields that hold one of a few words. Some of those words are also names of fields."""
+_BARE_TEXT = re.compile(r"[^\W\d][\w.-]*")
+_EXAMPLE = """--where 'role == "leader" and commit > 10'"""
 _ORDERED: dict[type[ast.cmpop], Callable[[Any, Any], bool]] = {
     ast.Lt: operator.lt,
     ast.LtE: operator.le,
@@ -33,22 +53,141 @@ _ORDERED: dict[type[ast.cmpop], Callable[[Any, Any], bool]] = {
 }
 
 
-def parse_where(text: str) -> Condition:
-    """Parse a condition; raise ControlError if the text is anything else."""
+def parse_where(text: str, known: Collection[str] | None = None) -> Condition:
+    """Parse a condition.
+
+    Args:
+        text: the condition.
+        known: the fields that exist. Any other word is refused, and so is a field that may have
+            been meant as text. None takes every word as a field.
+
+    Raises:
+        ControlError: the text is not such a condition.
+    """
     if len(text) > MAX_LENGTH:
         raise _refused(f"{text[:20]}…", f"it is longer than {MAX_LENGTH} characters")
+    text = text.strip()
     try:
-        tree = ast.parse(text.strip(), mode="eval")
+        with warnings.catch_warnings(action="ignore"):  # about escapes such as "\d"
+            tree = ast.parse(text, mode="eval").body
     except (SyntaxError, ValueError, RecursionError, MemoryError) as error:
-        raise _refused(text, getattr(error, "msg", None) or "it is not an expression") from error
-    value = _value(tree.body, text)
+        raise _refused(text, _syntax_fault(text, error)) from error
+    if _is_deeper(tree, MAX_DEPTH):
+        raise _refused(text, f"it is nested more than {MAX_DEPTH} levels deep")
+    if known is not None:
+        _check_words(tree, text, known)
+    value = _value(tree, text)
     return lambda fields: bool(value(fields))
+
+
+def _syntax_fault(text: str, error: Exception) -> str:
+    if re.search(r"&&|\|\||!(?!=)", text):
+        return "the operators are written and, or, not"
+    if re.search(r"(?<![=!<>:])=(?!=)", text):
+        return "equality is written =="
+    return getattr(error, "msg", None) or "it is not an expression"
+
+
+def _is_deeper(node: ast.AST, depth: int) -> bool:
+    return depth < 0 or any(_is_deeper(child, depth - 1) for child in ast.iter_child_nodes(node))
+
+
+# Words without quotes
+
+
+def _check_words(tree: ast.expr, text: str, known: Collection[str]) -> None:
+    """Refuse words that would silently be read as a missing field, or as the wrong one."""
+    words = [*_words(tree, text)]
+    unknown = [word for word in words if _field_of(word) not in known]
+    compared = [pair for pair in _comparisons(tree) if pair[0] in known and pair[1] in words]
+    operands = {word for _, word in compared}
+    ambiguous = [word for field, word in compared if _may_be_text(field, _source(word, text))]
+    unquoted = [word for word in unknown if word in operands]
+    if typos := [word for word in unknown if word not in operands]:
+        name = _source(typos[0], text)
+        meant = did_you_mean(name, sorted(known))
+        raise ControlError(
+            f'--where: no field "{name}"',
+            why=f'a word without quotes names a field; text is written "{name}"',
+            try_=f"did you mean {meant}?" if meant else "see docs/EVENTS.md for all fields",
+        )
+    if not unquoted and not ambiguous:
+        return
+    fixed = f"--where {quoted(_with_quotes(text, {*unquoted, *ambiguous}))}"
+    name = _source((unquoted or ambiguous)[0], text)
+    if not unquoted:
+        raise ControlError(
+            f'--where: "{name}" is ambiguous',
+            why=f'without quotes it is the field {name}, but it may mean the text "{name}"',
+            try_=fixed,
+        )
+    meant = did_you_mean(name, sorted(known))
+    raise ControlError(
+        f'--where: no field "{name}"',
+        why="a word without quotes names a field; text needs quotes",
+        try_=(fixed, f"or did you mean the field {meant}?") if meant else fixed,
+    )
+
+
+def _words(node: ast.expr, text: str) -> Iterator[ast.expr]:
+    """Yield what is written as one word, such as `term`, `election.won` or `pre-candidate`."""
+    if isinstance(node, ast.Name) and node.id.lower() in _CONSTANTS:
+        return
+    is_joined = isinstance(node, ast.Attribute | ast.BinOp)
+    if isinstance(node, ast.Name) or (is_joined and _BARE_TEXT.fullmatch(_source(node, text))):
+        yield node
+    elif not isinstance(node, ast.Call | ast.BinOp):  # these are refused as a whole
+        for child in ast.iter_child_nodes(node):
+            if isinstance(child, ast.expr):
+                yield from _words(child, text)
+
+
+def _field_of(word: ast.expr) -> str | None:
+    while isinstance(word, ast.Attribute):
+        word = word.value
+    return word.id if isinstance(word, ast.Name) else None
+
+
+def _comparisons(tree: ast.expr) -> Iterator[tuple[str, ast.expr]]:
+    """Yield each name that is compared with something, and that operand or each of its items."""
+    for node in ast.walk(tree):
+        if not isinstance(node, ast.Compare):
+            continue
+        for left, right in pairwise([node.left, *node.comparators]):
+            for one, other in ((left, right), (right, left)):
+                if isinstance(one, ast.Name):
+                    items = other.elts if isinstance(other, ast.Tuple | ast.List) else [other]
+                    yield from ((one.id, item) for item in items)
+
+
+def _may_be_text(field: str, word: str) -> bool:
+    """Return whether the name of a field, compared with `field`, may have been meant as text."""
+    if {field, word} <= _ROLE_FIELDS or word in _ENUM_FIELDS:
+        return False
+    return field in _ENUM_FIELDS or (field in _ROLE_FIELDS and word == "leader")
+
+
+def _source(node: ast.expr, text: str) -> str:
+    return ast.get_source_segment(text, node) or ""
+
+
+def _with_quotes(text: str, words: Collection[ast.expr]) -> str:
+    lines = text.encode().splitlines(keepends=True)  # columns count bytes
+    for word in sorted(words, key=lambda word: word.col_offset, reverse=True):
+        line, start, end = lines[word.lineno - 1], word.col_offset, word.end_col_offset
+        lines[word.lineno - 1] = b'%b"%b"%b' % (line[:start], line[start:end], line[end:])
+    return b"".join(lines).decode()
+
+
+# Evaluation
 
 
 def _value(node: ast.expr, text: str) -> Value:
     match node:
-        case ast.Constant(value=constant):
+        case ast.Constant(value=str() | int() | float() | None as constant):
             return lambda fields: constant
+        case ast.Name(id=name) if name.lower() in _CONSTANTS:
+            return lambda fields: _CONSTANTS[name.lower()]
         case ast.Name(id=name):
             return lambda fields: fields.get(name)
         case ast.Attribute(value=inner, attr=name):
@@ -70,7 +209,7 @@ def _value(node: ast.expr, text: str) -> Value:
             operands = [_value(part, text) for part in (left, *rights)]
             return lambda fields: _holds(kinds, [operand(fields) for operand in operands])
         case _:
-            raise _refused(text, f'"{ast.unparse(node)}" is not a comparison')
+            raise _refused(text, f'"{printable(_source(node, text))}" is not a comparison')
 
 
 def _holds(kinds: list[ast.cmpop], values: list[Any]) -> bool:
@@ -98,8 +237,4 @@ def _member(owner: Any, name: str) -> Any:
 
 
 def _refused(text: str, why: str) -> ControlError:
-    return ControlError(
-        f"--where: not a condition: {text}",
-        why=why,
-        try_="""--where 'role == "leader" and commit > 10'""",
-    )
+    return ControlError(f"--where: not a condition: {printable(text)}", why=why, try_=_EXAMPLE)
