@@ -172,6 +172,21 @@ EVENTS: dict[str, EventSpec] = {
         "request {request} was already applied at {index}",
         "A write arrived again with the same session and sequence, and got its first result.",
     ),
+    "request.rejected": _trace(
+        "code request",
+        "request {request} refused: {code}",
+        "This node answered a request with an error; `code` is the one that the client saw.",
+    ),
+    "request.parked": _trace(
+        "requests",
+        "{requests} requests wait for a leader",
+        "No leader is known, so they wait here. `request.taken` names each of them.",
+    ),
+    "request.forwarded": _trace(
+        "requests peer",
+        "{requests} requests forwarded to {peer}",
+        "The leader answers them. `request.taken` names each of them.",
+    ),
     # ------------------------------------------------------------------------------- storage
     "storage.recovered": _log(
         "info",
@@ -430,15 +445,16 @@ EVENTS: dict[str, EventSpec] = {
         "kind peer message_term epoch frame_seq bytes heartbeat",
         "{kind} to {peer}",
         "This node handed a message to the peer's socket. It carries `count` entries from the index"
-        " `first` on; `ok` is what an answer says.",
-        ABOUT_MESSAGES,
+        " `first` on; `ok` is what an answer says. With `logging.trace` at auto, one line"
+        " stands for a run of equal heartbeats or responses: `skipped` counts the earlier ones.",
+        f"{ABOUT_MESSAGES} skipped",
     ),
     "rpc.received": _trace(
         "kind peer message_term epoch frame_seq bytes heartbeat",
         "{kind} from {peer}",
         "A message passed every check and reached the Raft core. Its line in the sender's file has"
         " the same `kind`, `epoch` and `frame_seq`.",
-        ABOUT_MESSAGES,
+        f"{ABOUT_MESSAGES} skipped",
     ),
     "rpc.dropped": _trace(
         "kind peer reason message_term epoch frame_seq",

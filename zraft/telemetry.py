@@ -2,6 +2,7 @@
 
     emit(event, **fields)   decisions   → log.jsonl     always written
     trace(event, **fields)  messages    → trace.jsonl   off | auto (limited per second) | full
+    repeat(key, event, …)   heartbeats  → trace.jsonl   with auto, one line for a run of equal ones
     notice(fact)            the core's typed facts      → the stream that `zraft.events` names
 
 This module buffers lines (at most 64, for at most 100 ms, and not at all from warning on) and
@@ -23,12 +24,12 @@ import contextlib
 import errno
 import os
 import sys
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Hashable, Iterable, Mapping
 from datetime import UTC, datetime
 from importlib import import_module
 from pathlib import Path
 from types import ModuleType
-from typing import Any, Literal, NamedTuple, Protocol
+from typing import Any, Literal, NamedTuple, Protocol, cast
 
 import msgspec.json
 
@@ -44,6 +45,8 @@ LINE_VERSION = 1
 BUFFER_LINES = 64
 BUFFER_MS = 100
 TRACE_WINDOW_NS = 1_000_000_000
+REPEAT_WINDOW_NS = 2_000_000_000
+"""A run of repeated events becomes one line this often, so that a day of them fits the files."""
 WATCHED_EVENTS_PER_S = 1000
 """The most that a process traces because somebody looks."""
 MEMBER_FIELDS = frozenset(
@@ -171,6 +174,8 @@ class Telemetry:
         self._suppressed: dict[str, int] = {}
         self._waiting_since_ms: int | None = None
         self._held: list[Held] = []
+        self._repeated: dict[Hashable, Held] = {}  # the newest event of each run
+        self._repeat_window = 0
 
     @property
     def dropped_lines(self) -> int:
@@ -197,6 +202,7 @@ class Telemetry:
                 self._window_count += 1
                 self._hold(spec.level, event, fields)
             return
+        self._end_repeats()
         getattr(self._log_lines, spec.level)(event, _moment=self._now(), **fields)
         if spec.level in {"warning", "error"}:
             self._log.flush()
@@ -208,6 +214,25 @@ class Telemetry:
         """
         if self.tracing:
             self.emit(event, **fields)
+
+    def repeat(self, key: Hashable, event: str, /, **fields: object) -> None:
+        """Trace an event that only repeats the last one with this key. Ask `takes` first.
+
+        With auto, and unless a viewer asked for more, only the newest of a run is written, with the
+        number of the others in `skipped`. A run ends with its window, or before any other line. So
+        the trace always has the last heartbeat before something happened.
+        """
+        if self.mode != "auto" or self._watched_until_ns:
+            self.emit(event, **fields)
+            return
+        # Windows follow the wall clock, so that sender and receiver keep the same message.
+        window = self._wall_time_ns() // REPEAT_WINDOW_NS
+        if window != self._repeat_window:
+            self._repeat_window = window
+            self._end_repeats()
+        if (earlier := self._repeated.pop(key, None)) is not None:
+            fields["skipped"] = cast("int", earlier.fields.get("skipped", 0)) + 1
+        self._repeated[key] = Held("debug", event, fields, self._now())
 
     def takes(self, event: str, count: int = 1) -> bool:
         """Return whether an event of the trace would be written now.
@@ -287,6 +312,7 @@ class Telemetry:
 
     def close(self) -> None:
         """Write everything, including the last count of suppressed traces, and close the files."""
+        self._end_repeats()
         if self._suppressed:
             self._window_start_ns = self._monotonic_ns() - TRACE_WINDOW_NS
             self._report_suppressed(self._monotonic_ns())
@@ -328,9 +354,16 @@ class Telemetry:
         Rendering one line at a time costs an idle node seven times as much, because the code has
         left the processor's cache by then (measured: 42 against 6 µs).
         """
+        self._end_repeats()
         self._held.append(Held(level, event, fields, self._now()))
         if len(self._held) >= BUFFER_LINES:
             self._render_held()
+
+    def _end_repeats(self) -> None:
+        if self._repeated:
+            self._window_count += len(self._repeated)
+            self._held += self._repeated.values()
+            self._repeated.clear()
 
     def _render_held(self) -> None:
         held, self._held = self._held, []

@@ -35,6 +35,7 @@ def told(telemetry: Telemetry, directory: Path) -> list[tuple[Any, ...]]:
         (line["event"].removeprefix("request."), line["request"], line["index"])
         + ((line["place"], line["peer"]) if "place" in line else (line["code"],))
         for line in lines
+        if line["event"] in {"request.taken", "request.answered"}
     ]
 
 
@@ -89,4 +90,28 @@ def test_a_write_without_majority_shows_its_entry(tmp_path: Path) -> None:
     assert told(telemetry, tmp_path) == [
         ("taken", "00000000-1", 2, "proposed", ""),
         ("answered", "00000000-1", 2, "UNKNOWN"),
+    ]
+
+
+def counted(telemetry: Telemetry, directory: Path) -> list[dict[str, Any]]:
+    """Return the events that version 0.1.0 had about requests, with their own fields."""
+    telemetry.close()
+    lines = map(msgspec.json.decode, (directory / "trace.jsonl").read_bytes().splitlines())
+    return [
+        {name: line[name] for name in ("event", "requests", "peer", "code") if name in line}
+        for line in lines
+        if line["event"] in {"request.parked", "request.forwarded", "request.rejected"}
+    ]
+
+
+def test_parked_and_rejected_requests_have_events_of_their_own(tmp_path: Path) -> None:
+    """Scripts wait for them by name."""
+    bench = ServerBench(1, Limits(max_parked_requests=1))
+    telemetry = trace(bench, 1, tmp_path)
+    bench.request(1, PUT)
+    bench.request(1, PUT)
+    bench.run_for(1000)
+    assert counted(telemetry, tmp_path) == [
+        {"event": "request.parked", "requests": 1},
+        {"event": "request.rejected", "code": "BUSY"},
     ]

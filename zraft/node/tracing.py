@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 
 from zraft.api import Code
-from zraft.core.messages import Message, facts
+from zraft.core.messages import AppendEntries, AppendEntriesResponse, Message, facts
 from zraft.core.model import MemberId
 from zraft.node.tickets import DONE, Place, Ticket
 from zraft.telemetry import Telemetry
@@ -20,6 +20,7 @@ EVENTS: Mapping[Direction, str] = {
     "received": "rpc.received",
     "dropped": "rpc.dropped",
 }
+_NO_ERRORS = frozenset({int(Code.OK), int(Code.PART)})
 
 
 class PeerTrace:
@@ -28,6 +29,7 @@ class PeerTrace:
     def __init__(self, telemetry: Telemetry, name_of: Callable[[MemberId], str]) -> None:
         self._telemetry = telemetry
         self._name_of = name_of
+        self._last: dict[tuple[Direction, MemberId], tuple[int, ...] | None] = {}
 
     def takes(self, direction: Direction) -> bool:
         """Return whether a line about a frame would be written now."""
@@ -46,10 +48,24 @@ class PeerTrace:
             told |= facts(message)
         if direction == "dropped":
             self._telemetry.trace("rpc.dropped", reason=frame.reason, **told)
+        elif self._is_repeated(direction, frame.peer, message):
+            key = direction, frame.peer
+            self._telemetry.repeat(key, EVENTS[direction], bytes=frame.size_bytes, **told)
         elif direction == "sent":
             self._telemetry.trace("rpc.sent", bytes=frame.size_bytes, **told)
         else:
             self._telemetry.trace("rpc.received", bytes=frame.size_bytes, **told)
+
+    def _is_repeated(self, direction: Direction, peer: MemberId, message: Message | None) -> bool:
+        """Return whether a heartbeat or its response says the same as the link's last message."""
+        says: tuple[int, ...] | None = None
+        if isinstance(message, AppendEntries) and not message.entries.terms:
+            says = message.term, message.prev_log_index, message.leader_commit
+        elif isinstance(message, AppendEntriesResponse) and message.success:
+            says = message.term, message.match_index
+        last = self._last.get((direction, peer))
+        self._last[direction, peer] = says
+        return says is not None and says == last
 
 
 class RequestTrace:
@@ -71,6 +87,7 @@ class RequestTrace:
         if not telemetry.tracing:
             return
         waiting = [ticket for ticket in tickets if ticket.place is not DONE]
+        self._count_waiting(waiting)
         for position, ticket in enumerate(waiting):
             if not telemetry.takes("request.taken", len(waiting) - position):
                 return
@@ -83,7 +100,24 @@ class RequestTrace:
                 peer=self._name_of(ticket.leader) if place is Place.FORWARDED else "",
             )
 
+    def _count_waiting(self, tickets: list[Ticket]) -> None:
+        """Write how many requests of a batch wait for a leader, and how many went to one."""
+        # Renewals that wait for a shared entry are parked too, but have no key.
+        if parked := sum(1 for ticket in tickets if ticket.place is Place.PARKED and ticket.key):
+            self._telemetry.trace("request.parked", requests=parked)
+        leaders = [ticket.leader for ticket in tickets if ticket.place is Place.FORWARDED]
+        if leaders:  # a batch goes to one leader
+            peer = self._name_of(leaders[0])
+            self._telemetry.trace("request.forwarded", requests=len(leaders), peer=peer)
+
     def answered(self, ticket: Ticket, code: int, index: int) -> None:
+        """Write how this node ended a request."""
+        if code not in _NO_ERRORS and self._telemetry.takes("request.rejected"):
+            name = _code_name(code)
+            self._telemetry.trace("request.rejected", code=name, request=ticket.shown_id)
+        self.relayed(ticket, code, index)
+
+    def relayed(self, ticket: Ticket, code: int, index: int) -> None:
         """Write how a request ended, and which entry it was, even if that is undecided."""
         telemetry = self._telemetry
         if not telemetry.takes("request.answered"):

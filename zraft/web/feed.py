@@ -3,7 +3,8 @@
 The page wants to know what each node was at each moment, and every message that matters.
 Heartbeats are most of a trace and say one thing only: this node heard its leader then. So of those
 in a row the page gets the last one, ten times a second. It is taken from the node's answer, because
-only that knows the new election timeout.
+only that knows the new election timeout. Where an idle node wrote one line for many heartbeats, the
+page gets them spread evenly over that time.
 """
 
 from __future__ import annotations
@@ -13,13 +14,14 @@ from typing import Any
 
 from zraft.cluster.heartbeats import Heartbeats
 from zraft.cluster.merge import Line
+from zraft.telemetry import REPEAT_WINDOW_NS
 
 Event = dict[str, Any]
 
 FOLD_NS = 100_000_000
 MOMENT = ("role", "term", "own_term", "leader", "commit", "applied", "last")
 UNUSED = frozenset(
-    "ts msg level cluster pid inc seq mono_ns v bytes config_digest endpoint".split()
+    "ts msg level cluster pid inc seq mono_ns v bytes skipped config_digest endpoint".split()
 )
 UNTOLD = (
     "storage.",
@@ -47,6 +49,7 @@ class Feed:
         self._beats = Heartbeats()
         self._heard: dict[str, Event] = {}
         self._folded_ns = 0
+        self._answered_ms: dict[str, float] = {}
         self._moments: dict[str, tuple[object, ...]] = {}
 
     def tell(self, lines: Iterable[Line]) -> list[Event]:
@@ -56,6 +59,8 @@ class Feed:
             kind = str(line.fields.get("event"))
             if line.old or line.mono_ns < self._began_ns or kind.startswith(UNTOLD):
                 continue
+            if _is_answer(line):
+                events += self._skipped(line)
             moment = tuple(line.fields.get(name) for name in MOMENT)
             same = self._moments.get(line.node) == moment
             if self._beats.is_one(line) and same:
@@ -72,15 +77,19 @@ class Feed:
         return events
 
     def _hear(self, line: Line) -> None:
-        fields = line.fields
-        if fields.get("event") != "rpc.sent" or fields.get("kind") != "AppendEntriesResponse":
-            return
-        beat = {"event": "rpc.received", "node": line.node, "heartbeat": True}
-        beat["t"] = self._time(line)
-        if "due_ms" in fields:
-            beat["due_ms"] = fields["due_ms"]
-        self._heard.pop(line.node, None)  # the order is that of the last ones
-        self._heard[line.node] = beat
+        if _is_answer(line):
+            self._heard.pop(line.node, None)  # the order is that of the last ones
+            self._heard[line.node] = _beat(line, self._time(line))
+
+    def _skipped(self, line: Line) -> list[Event]:
+        """Return the heartbeats that a follower answered before this one, and did not write."""
+        now_ms = (line.mono_ns - self._began_ns) / 1e6
+        since_ms = max(self._answered_ms.get(line.node, 0.0), now_ms - REPEAT_WINDOW_NS / 1e6)
+        self._answered_ms[line.node] = now_ms
+        count = min(line.fields.get("skipped", 0), int((now_ms - since_ms) * 1e6 / FOLD_NS))
+        step_ms = (now_ms - since_ms) / (count + 1)
+        beats = [_beat(line, round(since_ms + step_ms * n, 3)) for n in range(1, count + 1)]
+        return self._fold() + beats if beats else []
 
     def _fold(self) -> list[Event]:
         beats = [*self._heard.values()]
@@ -91,3 +100,20 @@ class Feed:
         """Return the line's time, which never goes back: a receive may be older than its send."""
         self._last_ms = max(self._last_ms, round((line.mono_ns - self._began_ns) / 1e6, 3))
         return self._last_ms
+
+
+def is_beat(event: Event) -> bool:
+    """Return whether an event says only that a node heard its leader."""
+    return event.get("heartbeat") is True and "role" not in event
+
+
+def _is_answer(line: Line) -> bool:
+    fields = line.fields
+    return fields.get("event") == "rpc.sent" and fields.get("kind") == "AppendEntriesResponse"
+
+
+def _beat(answer: Line, at_ms: float) -> Event:
+    beat = {"event": "rpc.received", "node": answer.node, "heartbeat": True, "t": at_ms}
+    if "due_ms" in answer.fields:
+        beat["due_ms"] = answer.fields["due_ms"]
+    return beat
