@@ -12,12 +12,13 @@ from __future__ import annotations
 import io
 from collections.abc import Mapping
 
-from zraft.cli.logs import Filters, Story, read_last, short_name
+from zraft.cli.logs import Story, short_name
 from zraft.cli.output import Output
 from zraft.cli.verdict import write_verdict
 from zraft.client.aio.client import AsyncClient
 from zraft.client.sync.client import Client
 from zraft.cluster.logfiles import SUPERVISOR, LogFiles
+from zraft.cluster.logsearch import Filters
 from zraft.cluster.up import UpSpec
 from zraft.config import BUILT_IN_MACHINE
 from zraft.errors import ControlError
@@ -107,10 +108,9 @@ class CheckedCluster(LocalCluster):
         story = Story(_plain(text), Filters("info"), heartbeats=False, width=width)
         files = LogFiles(cluster.directory, None)
         try:
-            lines = story.select(read_last(files, story.select, count, 0, traces=False))
+            story.show_last(files, count)
         finally:
             files.close()
-        story.show(lines[-count:], fold=False)
         return text.getvalue()
 
 

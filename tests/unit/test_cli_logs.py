@@ -11,10 +11,11 @@ from typing import Any
 import pytest
 
 from zraft import clock
-from zraft.cli.logs import Filters, wait_for_line
+from zraft.cli.logs import wait_for_line
 from zraft.cli.main import main
 from zraft.cluster.heartbeats import Heartbeats
 from zraft.cluster.logfiles import LogFile, LogFiles, boot_time
+from zraft.cluster.logsearch import Filters
 from zraft.cluster.merge import Line
 from zraft.cluster.where import parse_where
 from zraft.telemetry import Telemetry

@@ -10,6 +10,7 @@ import msgspec
 import pytest
 
 from zraft import clock
+from zraft.cluster.logfiles import tails_of
 from zraft.cluster.merge import Line
 from zraft.cluster.remote_logs import WAIT_MS, RemoteLogs
 from zraft.control_api import FilesReply, ReadFiles
@@ -78,7 +79,7 @@ def test_the_tail_comes_first_then_what_is_new(host: Host) -> None:
     """Each line once."""
     write(host, 1, 2)
     reader = logs(host)
-    assert seqs(reader.tails(1 << 20, traces=True)[0]) == [1, 2]
+    assert seqs(tails_of(reader.streams(), 1 << 20, traces=True)[0]) == [1, 2]
     assert reader.read_new() == []
     write(host, 3)
     assert seqs(reader.read_new()) == [3]
@@ -87,9 +88,9 @@ def test_the_tail_comes_first_then_what_is_new(host: Host) -> None:
 def test_a_tail_longer_than_an_answer_is_read_in_pieces(host: Host) -> None:
     """And one that is cut off says where."""
     write(host, *range(200), pad=1000)
-    found, cut = logs(host).tails(1 << 20, traces=True)
+    found, cut = tails_of(logs(host).streams(), 1 << 20, traces=True)
     assert (seqs(found), cut) == ([*range(200)], [])
-    found, cut = logs(host).tails(10_000, traces=True)
+    found, cut = tails_of(logs(host).streams(), 10_000, traces=True)
     assert seqs(found) == [*range(200 - len(found), 200)]
     assert cut == found[:1]
 
@@ -98,19 +99,19 @@ def test_rotation_loses_nothing(host: Host) -> None:
     """The rest of the old file, then the new one; a later tail begins in the old one."""
     write(host, 1)
     reader = logs(host)
-    reader.tails(1 << 20, traces=True)
+    tails_of(reader.streams(), 1 << 20, traces=True)
     write(host, 2)
     log = host.directory / "n2" / "log.jsonl"
     log.rename(log.with_name("log.jsonl.1"))
     write(host, 3)
     assert seqs([*reader.read_new(), *reader.read_new(), *reader.read_new()]) == [2, 3]
-    assert seqs(logs(host).tails(1 << 20, traces=True)[0]) == [1, 2, 3]
+    assert seqs(tails_of(logs(host).streams(), 1 << 20, traces=True)[0]) == [1, 2, 3]
 
 
 def test_much_at_once_does_not_keep_another_file_waiting(host: Host) -> None:
     """All of it comes, with as many questions as it takes, in one call."""
     reader = logs(host)
-    reader.tails(1 << 20, traces=True)
+    tails_of(reader.streams(), 1 << 20, traces=True)
     write(host, *range(300), stream="n2/trace.jsonl", pad=1000)
     write(host, 1000)
     found = [*reader.read_new(), *reader.read_new()]
@@ -122,7 +123,7 @@ def test_times_are_ours(host: Host) -> None:
     host.ahead_ns = HOUR_NS
     write(host, 1)
     before_ns = clock.monotonic_ns()
-    (line,) = logs(host).tails(1 << 20, traces=True)[0]
+    (line,) = tails_of(logs(host).streams(), 1 << 20, traces=True)[0]
     assert abs(line.mono_ns - before_ns) < 1_000_000_000
     assert not line.old
 
@@ -133,7 +134,7 @@ def test_a_silent_host_is_announced_once_and_resumed(
     """It holds nobody up, and no line is lost."""
     told: list[Any] = []
     reader = logs(host, told)
-    reader.tails(1 << 20, traces=True)
+    tails_of(reader.streams(), 1 << 20, traces=True)
     host.silent = True
     write(host, 1)
     now = clock.monotonic_ns

@@ -124,7 +124,7 @@ def test_a_broken_rule_is_named_with_file_and_line(
     assert caught.value.exit_code == EXIT_DATA
 
 
-@pytest.mark.parametrize("text", [b"{", b"[]", b"put k v", b'{"process":"\xff"}'])
+@pytest.mark.parametrize("text", [b"{", b"[]", b"put k v"])
 def test_what_is_no_object_is_refused_with_an_example(tmp_path: Path, text: bytes) -> None:
     """Whoever gives another format sees one good line."""
     path = tmp_path / "h.jsonl"

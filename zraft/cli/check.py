@@ -13,11 +13,14 @@ import typer
 from zraft.cli.durations import parse_duration_ms
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_INCONCLUSIVE, EXIT_OK, usage_error
 from zraft.cli.options import Run, command, noun
-from zraft.cli.output import Output, plural, printable
+from zraft.cli.output import Output, plural
 from zraft.errors import ControlError
+from zraft.inputs.files import name_of
+from zraft.inputs.text import printable, quoted
 from zraft.interrupts import exit_on_signals
 
 if TYPE_CHECKING:
+    from zraft.testing.judge.formats import History
     from zraft.testing.judge.linearizability import CheckResult
     from zraft.testing.judge.store import StoreResult
     from zraft.testing.live.load import Counts
@@ -38,53 +41,123 @@ DEFAULT_TIMEOUT_MS = 60_000
 @command(
     app,
     "check file",
-    examples=["zraft check file history.jsonl", "zraft check file history.jsonl --timeout 5m"],
+    examples=[
+        "zraft check file history.jsonl",
+        "zraft check file history.jsonl --timeout 5m",
+        "zraft check file store/latest/history.edn --initial nil",
+    ],
 )
 def file(
     run: Run,
     path: Annotated[
-        Path, typer.Argument(metavar="FILE", help="A history, with one JSON object per line.")
+        str,
+        typer.Argument(
+            metavar="FILE", help="A history: JSON lines, Jepsen's EDN or its log; - is stdin."
+        ),
     ],
+    model: Annotated[
+        str | None,
+        typer.Option(
+            "--model",
+            metavar="NAME",
+            help="Whose rules a Jepsen register follows: knossos (default for EDN) or porcupine "
+            "(default for logs: a read of nil and a failed cas count as observations).",
+        ),
+    ] = None,
+    initial: Annotated[
+        str | None,
+        typer.Option(
+            "--initial",
+            metavar="VALUE",
+            help="First value of a Jepsen register, in EDN (knossos: nil or 0; porcupine: nil).",
+        ),
+    ] = None,
 ) -> int:
     """Check a recorded history.
 
     It contains get, put, delete, cas, append and incr operations; or transactions, watches,
-    leases, locks and queues of the store, whose revisions say in which order they happened.
+    leases, locks and queues of the store, whose revisions say in which order they happened; or what
+    Jepsen or Porcupine recorded of registers, a key-value store or a mutex.
 
     Exit 0: it is linearizable. Exit 8: it is not, and the operations that contradict each other are
-    printed. Exit 9: undecided, because time (--timeout, default 60s) or memory ran out.
+    printed. Exit 9: undecided, because no operation succeeded, or because time (--timeout, default
+    60s) or memory ran out.
     """
-    from zraft.cli.verdict import EXIT_OF, verdict_document, write_verdict
-    from zraft.testing.judge.history import HistoryError, read_history
+    from zraft.cli.verdict import EXIT_OF, verdict_document
     from zraft.testing.judge.linearizability import check_history
     from zraft.testing.judge.store import check_store
-    from zraft.testing.judge.store_history import is_about_store, read_store_history
 
+    timeout_ms = run.timeout_ms(DEFAULT_TIMEOUT_MS)
     result: CheckResult | StoreResult
-    with run.out.working(f"checking {path}"):
-        try:
-            is_of_store = is_about_store(path)
-            operations = [] if is_of_store else read_history(path)
-        except (FileNotFoundError, IsADirectoryError, NotADirectoryError) as error:
-            raise ControlError(
-                f"{path}: no such file",
-                why=str(error.strerror),
-                try_="check the path, or record a history: zraft check run",
-            ) from None
+    with run.out.working(f"checking {name_of(path)}"):
+        history = _read_history(path, model, initial)
+        is_of_store = history.format == "zraft-store"
         if is_of_store:
-            result = check_store(read_store_history(path))
-        elif operations:
-            result = check_history(operations, timeout_ms=run.timeout_ms(DEFAULT_TIMEOUT_MS))
+            result = check_store(history.store_lines)
         else:
-            raise HistoryError(f"{path} has no operations", why="an empty history proves nothing")
+            result = check_history([*history.initial, *history.operations], timeout_ms=timeout_ms)
+            result.operations = len(history.operations)
+    proves_nothing = not history.succeeded and EXIT_OF[result.verdict] == EXIT_OK
+    if proves_nothing:
+        result.verdict = "undecided"
     document = {
         "schema": "zraft.check.store/1" if is_of_store else "zraft.check/1",
         "ok": EXIT_OF[result.verdict] == EXIT_OK,
-        "file": str(path),
+        "file": printable(path),
         **verdict_document(result),
+        "succeeded": history.succeeded,
+        "format": history.format,
+        "model": history.model or None,
+        "assumptions": history.assumptions,
     }
-    run.out.result(document, lambda: write_verdict(run.out, result))
+    run.out.result(document, lambda: _write_file(run.out, result, history))
     return EXIT_OF[result.verdict]
+
+
+def _read_history(path: str, model: str | None, initial: str | None) -> History:
+    from zraft.testing.judge.formats import read_any_history
+    from zraft.testing.judge.history import HistoryError
+    from zraft.testing.judge.jepsen import MODELS
+
+    if model is not None and model not in MODELS:
+        raise usage_error(f'--model: no model "{printable(model)}"', tuple(MODELS), model)
+    history = read_any_history(
+        path,
+        model=None if model is None else MODELS[model],
+        initial=None if initial is None else (_parse_initial(initial),),
+    )
+    if history.is_empty:
+        raise HistoryError(
+            f"{name_of(path)} has no operations", why="an empty history proves nothing"
+        )
+    if not history.model and (model, initial) != (None, None):
+        raise ControlError(
+            "--model and --initial are for Jepsen's histories",
+            why=f"{name_of(path)} is in zraft's own format, which leaves nothing open",
+        )
+    return history
+
+
+def _parse_initial(text: str) -> object:
+    from zraft.testing.judge.edn import read_forms
+
+    try:
+        ((_, value),) = read_forms([(1, text.encode().decode())])
+    except ValueError:
+        raise ControlError(
+            f"--initial: not one value in EDN: {printable(text)}",
+            try_=("--initial nil", "--initial 0", """--initial '"text"'"""),
+        ) from None
+    return value
+
+
+def _write_file(out: Output, result: CheckResult | StoreResult, history: History) -> None:
+    from zraft.cli.verdict import write_verdict
+
+    write_verdict(out, result)
+    if history.assumptions:
+        assumed = printable("; ".join(history.assumptions))
+        out.line(f"read as Jepsen's, with --model {history.model}: {assumed}")
 
 
 @command(
@@ -162,7 +235,9 @@ def run(
     from zraft.testing.live.workloads import WORKLOADS
 
     if workload not in WORKLOADS:
-        raise usage_error(f'--workload: no workload "{workload}"', tuple(WORKLOADS), workload)
+        raise usage_error(
+            f'--workload: no workload "{printable(workload)}"', tuple(WORKLOADS), workload
+        )
     spec = RunSpec(
         nemeses=parse_nemeses(nemesis),
         time_ms=parse_duration_ms(time, "--time"),
@@ -173,7 +248,7 @@ def run(
         workload=workload,
     )
     directory = make_directory(out, spec, _stamp())
-    run.out.message(f"{_told(spec)}, saved in {directory}")
+    run.out.message(f"{_told(spec)}, saved in {printable(str(directory))}")
     with exit_on_signals():  # a run stops its cluster at the end
         result = run_check(spec, directory, run.environ, lambda step: _tell(run.out, step))
     run.out.result(_run_document(result, directory), lambda: _write_run(run.out, result, directory))
@@ -248,6 +323,6 @@ def _write_run(out: Output, result: RunResult, directory: Path) -> None:
     write_verdict(out, result.check)
     for shortfall in result.shortfalls:
         out.line(f"proves too little {out.paint('?', 'yellow')}  {shortfall}")
-    out.line(f"run saved  {directory}")
+    out.line(f"run saved  {printable(str(directory))}")
     if _exit_code(result) == EXIT_CHECK_FAILED:
-        out.line(f"see it     zraft dashboard export failed.html --from {directory}")
+        out.line(f"see it     zraft dashboard export failed.html --from {quoted(directory)}")

@@ -6,6 +6,7 @@ start one if there is none, and prints a link with a key in it.
 
 from __future__ import annotations
 
+import re
 from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
@@ -18,6 +19,7 @@ from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import GroupWithDefault, Run, command, noun
 from zraft.cli.sim import DEFAULT_TIME, Break, Nodes, Time, simulate
 from zraft.errors import ConfigError, ControlError, NotRunning, Unavailable
+from zraft.inputs.text import install_hint, printable, quoted
 from zraft.web.door import Right, read_door
 
 if TYPE_CHECKING:
@@ -53,9 +55,7 @@ def place_to_serve(run: Run, http: str | None) -> str | None:
     from zraft.paths import LOOPBACK
 
     if find_spec("uvicorn") is None:
-        raise ConfigError(
-            "this zraft was installed without its web part", try_="pip install 'zraft[web]'"
-        )
+        raise ConfigError("this zraft was installed without its web part", try_=install_hint("web"))
     if http == "off":
         raise ControlError(
             "--dashboard and --http off contradict each other", why="the page comes over HTTP"
@@ -178,7 +178,7 @@ def export(
     from zraft.web.export import one_file
 
     last_ms = None if since is None else parse_duration_ms(since, "--since")
-    if from_ is not None and from_.isdigit():
+    if from_ is not None and re.fullmatch("[0-9]{1,100}", from_):
         recording = _record_seed(run, int(from_), time, nodes, broken, last_ms)
     elif (time, nodes, broken) == (DEFAULT_TIME, None, None):
         recording = _record_logs(run, from_, last_ms)
@@ -186,12 +186,19 @@ def export(
         raise ControlError(
             "--time, --nodes and --break are for a seed",
             why="only a simulated run can happen again",
-            try_=f"zraft dashboard export {file} --from 42",
+            try_=f"zraft dashboard export {quoted(file)} --from 42",
         )
     if no_values:
         recording.drop_values()
     page = one_file(recording).encode()
-    file.write_bytes(page)
+    try:
+        file.write_bytes(page)
+    except (FileNotFoundError, IsADirectoryError, NotADirectoryError, PermissionError) as error:
+        raise ControlError(
+            f"{printable(str(file))} cannot be written",
+            why=str(error.strerror),
+            try_="name a file in a directory that you may write to",
+        ) from None
     lasts_ms = recording.events[-1]["t"]
     document = {
         "schema": "zraft.dashboard.export/1",
@@ -202,11 +209,18 @@ def export(
         "events": len(recording.events),
         "lasts_ms": round(lasts_ms),
         "values": recording.values,
+        "more": recording.more,
+        "more_heartbeats": recording.more_heartbeats,
     }
 
     def human() -> None:
         size = f"{len(page) / 1000:.0f} KB"
-        run.out.line(f"{file}   {len(recording.names)} nodes, {lasts_ms / 1000:.1f} s, {size}")
+        amount = f"{len(recording.names)} nodes, {lasts_ms / 1000:.1f} s, {size}"
+        run.out.line(f"{printable(str(file))}   {amount}")
+        if recording.more:
+            run.out.line("It holds only the newest events; the logs have earlier ones")
+        elif recording.more_heartbeats:
+            run.out.line("It holds only the newest heartbeats; the logs have earlier ones")
         if recording.values:
             run.out.line("It contains keys and values; to leave them out: --no-values")
 
@@ -234,7 +248,7 @@ def _record_logs(run: Run, from_: str | None, last_ms: int | None) -> Recording:
     directory = Path(from_)
     if not directory.is_dir():
         raise ControlError(
-            f"--from: {from_} is no directory, and no seed",
+            f"--from: {printable(from_)} is no directory, and no seed",
             why="a recording is made from the logs in a directory, or from a whole number",
             try_=("--from runs/NAME    a run of zraft check run", "--from 42    a simulated one"),
         )

@@ -1,7 +1,7 @@
 """`zraft logs`: the log lines of all processes of a cluster, merged in order.
 
-It reads files. It asks the nodes only if a target is a role. See `zraft.cluster.merge` for the
-order, and `zraft.cluster.logfiles` for the files.
+It reads files. It asks the nodes only if a target is a role, or if heartbeats are wanted. See
+`zraft.cluster.merge` for the order, and `zraft.cluster.logsearch` for how lines are found.
 """
 
 from __future__ import annotations
@@ -9,9 +9,12 @@ from __future__ import annotations
 import fnmatch
 import random
 import select
-from collections.abc import Callable, Sequence
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import closing, suppress
 from datetime import datetime
-from typing import Annotated, NamedTuple
+from itertools import islice
+from typing import Annotated
 
 import typer
 
@@ -19,18 +22,21 @@ from zraft import clock
 from zraft.cli.durations import parse_duration_ms
 from zraft.cli.errors import EXIT_OK, usage_error
 from zraft.cli.options import Run, command, noun
-from zraft.cli.output import Output, printable
+from zraft.cli.output import Output
 from zraft.cluster.heartbeats import Heartbeats
+from zraft.cluster.logblocks import HELD_LINES, read_new
 from zraft.cluster.logfiles import SUPERVISOR, LogFiles
+from zraft.cluster.logsearch import LEVELS, Filters, Matches, search
 from zraft.cluster.merge import (
     WINDOW_ELSEWHERE_NS,
     WINDOW_NS,
     Line,
     Merger,
 )
-from zraft.cluster.where import Condition, parse_where
+from zraft.cluster.where import LOG_FIELDS, parse_where
 from zraft.errors import ControlError, ZraftError, did_you_mean
 from zraft.events import EVENTS
+from zraft.inputs.text import printable
 
 app = noun(
     "logs",
@@ -41,14 +47,12 @@ app = noun(
 DEFAULT_LINES = 40
 POLL_MS = 100
 DISCOVER_EVERY = 10  # polls
-FIRST_BUDGET_BYTES = 256 << 10
-LAST_BUDGET_BYTES = 64 << 20
+PLAIN_TRACE_BYTES = 64 << 20
+"""How much of the traces `logs tail` searches if no option asks for particular lines."""
 FOLD_EVERY_NS = 5_000_000_000
 
 WAIT_TIMEOUT_MS = 30_000
 
-LEVELS = ("trace", "debug", "info", "warning", "error")
-_RANK = {level: rank for rank, level in enumerate(LEVELS)} | {"debug": 1}
 _ROLES = {"follower": "FOLL", "pre-candidate": "PREC", "candidate": "CAND", "leader": "LEAD"}
 _ROLE_STYLES = {"leader": "bold green", "candidate": "bold yellow", "pre-candidate": "yellow"}
 _LEVEL_STYLES = {"warning": "yellow", "error": "red", "debug": "dim"}
@@ -59,46 +63,6 @@ class NotSeen(ZraftError):
 
     code = "not_seen"
     exit_code = 6
-
-
-class Filters(NamedTuple):
-    """Which lines to show. None and empty mean all."""
-
-    level: str = "debug"
-    events: tuple[str, ...] = ()
-    not_events: tuple[str, ...] = ()
-    term: int | None = None
-    since_ns: int | None = None
-    where: Condition | None = None
-
-    def wants(self, line: Line) -> bool:
-        """Return whether the line passes every filter; heartbeats are another question."""
-        fields = line.fields
-        event = str(fields.get("event"))
-        if _RANK.get(str(fields.get("level")), 1) < _RANK[self.level]:
-            return False
-        if self.since_ns is not None and (line.old or line.mono_ns < self.since_ns):
-            return False
-        if self.term is not None and fields.get("term") != self.term:
-            return False
-        if self.events and not _matches(event, self.events):
-            return False
-        if self.where is not None and not self.where(fields):
-            return False
-        return not _matches(event, self.not_events)
-
-    def wants_traces(self) -> bool:
-        """Return whether they let any event of the trace pass; it is by far the longest file."""
-        return any(
-            spec.stream == "trace"
-            and _RANK[spec.level] >= _RANK[self.level]
-            and (not self.events or _matches(event, self.events))
-            for event, spec in EVENTS.items()
-        )
-
-
-def _matches(event: str, globs: Sequence[str]) -> bool:
-    return any(fnmatch.fnmatchcase(event, glob) for glob in globs)
 
 
 class Story:
@@ -113,9 +77,8 @@ class Story:
         self._hidden = 0
         self._folded_ns = 0
 
-    def select(self, lines: Sequence[Line]) -> list[Line]:
-        """Return the lines to show, and count the heartbeats among the others."""
-        wanted = []
+    def select(self, lines: Iterable[Line]) -> Iterator[Line]:
+        """Yield the lines to show, and count the heartbeats among the others."""
         for line in lines:
             beat = self._beats.is_one(line)
             if not self._filters.wants(line):
@@ -123,24 +86,45 @@ class Story:
             if beat and not self._heartbeats:
                 self._hidden += 1
             else:
-                wanted.append(line)
-        return wanted
+                yield line
 
-    def forget_hidden(self) -> None:
-        """Start anew: the lines were only looked at."""
-        self._hidden = 0
-        self._beats = Heartbeats()
+    def show_last(
+        self,
+        files: LogFiles,
+        count: int | None,
+        *,
+        merger: Merger | None = None,
+        trace_limit_bytes: int | None = None,
+    ) -> Matches:
+        """Print the last `count` lines that the files hold; with None, all.
 
-    def show(self, lines: Sequence[Line], *, fold: bool) -> None:
+        With a `merger`, lines that newer ones may still precede stay in it.
+        """
+        matches = search(
+            files.streams(),
+            self._filters,
+            count=count,
+            heartbeats=self._heartbeats,
+            trace_limit_bytes=trace_limit_bytes,
+        )
+        surplus = 0
+        if count is not None and count > HELD_LINES:  # too many to hold: count them first
+            surplus = max(0, sum(1 for _ in self.select(matches.blocks.lines())) - count)
+        self._beats, self._hidden = Heartbeats(), matches.hidden
+        lines = matches.blocks.lines() if merger is None else _until_now(matches, merger)
+        wanted = islice(self.select(lines), surplus, None)
+        is_few = count is not None and count <= HELD_LINES
+        self.show(deque(wanted, count) if is_few else wanted, fold=False)
+        return matches
+
+    def show(self, lines: Iterable[Line], *, fold: bool) -> None:
         """Print lines; with `fold`, say how many heartbeats were hidden, now and then."""
-        now_ns = clock.monotonic_ns()
-        if fold and lines and now_ns - self._folded_ns > FOLD_EVERY_NS:
-            self.fold()
-            self._folded_ns = now_ns
         for line in lines:
+            if fold and clock.monotonic_ns() - self._folded_ns > FOLD_EVERY_NS:
+                self.fold()
+                self._folded_ns = clock.monotonic_ns()
             self._show_line(line)
-        if lines:
-            self._out.stdout.flush()
+        self._out.stdout.flush()
 
     def fold(self) -> None:
         """Print the count of hidden heartbeats, to people."""
@@ -167,6 +151,8 @@ class Story:
         term = fields.get("term")
         style = _LEVEL_STYLES.get(level, "")
         message = printable(str(fields.get("msg", "")))
+        if "skipped" in fields:
+            message += f" (and {printable(str(fields['skipped']))} like it)"
         return " ".join(
             (
                 out.paint(local_time(str(fields.get("ts", ""))), "dim"),
@@ -179,11 +165,16 @@ class Story:
         ).rstrip()
 
 
+def _until_now(matches: Matches, merger: Merger) -> Iterator[Line]:
+    yield from matches.blocks.lines_through(merger)
+    yield from merger.ready(clock.monotonic_ns())
+
+
 def local_time(ts: str) -> str:
     """Return the local time of day of a timestamp, in milliseconds."""
     try:
         moment = datetime.fromisoformat(ts.replace("Z", "+00:00")).astimezone()
-    except ValueError:
+    except (ValueError, OverflowError):
         return f"{ts[:12]:<12}"
     return f"{moment:%H:%M:%S}.{moment.microsecond // 1000:03d}"
 
@@ -193,35 +184,36 @@ def short_name(node: str) -> str:
     return "sup" if node == SUPERVISOR else node
 
 
-def read_last(
-    files: LogFiles,
-    wanted: Callable[[Sequence[Line]], list[Line]],
-    count: int | None,
-    since: int,
-    *,
-    traces: bool,
-) -> list[Line]:
-    """Return all lines of a part of the files that holds the last `count` wanted ones, merged.
+class HeartbeatTraces:
+    """Asks the nodes to trace every heartbeat while a command wants them: idle nodes keep few."""
 
-    It reads more and more of the ends of the files, until what was not read can't be among them.
-    Without `traces`, no line of a trace is wanted.
-    """
-    budget = FIRST_BUDGET_BYTES
-    while True:
-        lines, cut = files.tails(budget, traces=traces)
-        merger = Merger()
-        merger.add(lines)
-        merged = merger.drain()
-        if not cut or budget >= LAST_BUDGET_BYTES:
-            return merged
-        edge = max(line.when for line in cut)
-        if count is None:
-            enough = all(not line.old and line.mono_ns < since for line in cut) and since > 0
-        else:
-            enough = sum(line.when > edge for line in wanted(merged)) >= count
-        if enough:
-            return merged
-        budget *= 4
+    FOR_MS = 3_000
+    RENEW_MS = 1_000
+    ASK_MS = 200
+    WRITTEN_MS = 300  # some rounds of heartbeats, and the time until they are in the files
+
+    def __init__(self, run: Run, *, wanted: bool) -> None:
+        """Ask nothing yet. With `logging.trace` off there is no trace, and full leaves none out."""
+        mode = run.cluster_file().settings.get("logging", {}).get("trace", "auto")
+        self._run = run
+        self._next_ms = 0 if wanted and mode == "auto" else None
+
+    def renew(self) -> bool:
+        """Ask again if it is time; return whether a node was asked and answered."""
+        if self._next_ms is None or clock.monotonic_ms() < self._next_ms:
+            return False
+        from zraft.api import ControlDone, Trace
+        from zraft.cluster.view import ClusterView
+
+        self._next_ms = clock.monotonic_ms() + self.RENEW_MS
+        with (
+            suppress(ZraftError),  # the files can be read all the same
+            closing(ClusterView.open(self._run.cluster, self._run.environ)) as view,
+        ):
+            request = Trace("auto", self.FOR_MS)
+            replies = view.ask_all(view.file.names, request, timeout_ms=self.ASK_MS)
+            return any(isinstance(reply, ControlDone) for reply in replies.values())
+        return False
 
 
 @command(
@@ -272,7 +264,7 @@ def tail(
         list[str] | None, typer.Option("--not-event", metavar="GLOBS", help="Hide these events.")
     ] = None,
     term: Annotated[
-        int | None, typer.Option("--term", metavar="N", help="Show only lines of this term.")
+        int | None, typer.Option("--term", metavar="N", min=0, help="Show only lines of this term.")
     ] = None,
     since: Annotated[
         str | None,
@@ -284,14 +276,16 @@ def tail(
             "--where", metavar="EXPR", help='Condition on the fields, e.g. role == "leader".'
         ),
     ] = None,
-    heartbeats: Annotated[bool, typer.Option("--heartbeats", help="Show heartbeats, too.")] = False,
+    heartbeats: Annotated[
+        bool, typer.Option("--heartbeats", help="Show heartbeats, too; with -f, every one.")
+    ] = False,
 ) -> int:
     """Print the last lines of all logs, in order.
 
     A line about a received message never comes before the line about sending it.
     """
     if level not in LEVELS:
-        raise usage_error(f'--level: no level "{level}"', LEVELS, level)
+        raise usage_error(f'--level: no level "{printable(level)}"', LEVELS, level)
     since_ns = None if since is None else _ago_ns(since)
     filters = Filters(
         level,
@@ -299,7 +293,7 @@ def tail(
         _globs(not_event, "--not-event"),
         term,
         since_ns,
-        None if where is None else parse_where(where),
+        None if where is None else parse_where(where, LOG_FIELDS),
     )
     names = run.cluster_file().names
     nodes = _chosen(run, targets or [], names)
@@ -307,17 +301,40 @@ def tail(
     width = max(len(short_name(name)) for name in (*names, SUPERVISOR))
     story = Story(run.out, filters, heartbeats=heartbeats, width=width)
     count = DEFAULT_LINES if lines is None and since is None else lines
-    try:
-        first = read_last(files, story.select, count, since_ns or 0, traces=filters.wants_traces())
-        story.forget_hidden()
-        if not follow:
-            _show_last(story, story.select(first), count)
+    is_plain = lines is None and filters == Filters(level)
+    window_ns = WINDOW_ELSEWHERE_NS if files.elsewhere else WINDOW_NS
+    merger = Merger(window_ns) if follow else None
+    with closing(files):
+        traces = HeartbeatTraces(run, wanted=heartbeats)
+        if traces.renew() and not follow:
+            clock.pause(traces.WRITTEN_MS)
+        limit_bytes = PLAIN_TRACE_BYTES if is_plain else None
+        matches = story.show_last(files, count, merger=merger, trace_limit_bytes=limit_bytes)
+        if merger is None:
             story.fold()
-            return EXIT_OK
-        follow_files(files, story, first, count, nodes is None)
-    finally:
-        files.close()
+        if matches.searched_from is not None:
+            since = local_time(str(matches.searched_from.fields.get("ts", "")))
+            run.out.message(
+                f"traces before {since} were not searched and may hold more lines; "
+                f"to search them all, add -n {DEFAULT_LINES}"
+            )
+        report_gaps(run, files)
+        if merger is not None:
+            for _ in _polls(files, discover=nodes is None):
+                traces.renew()
+                story.show(story.select(read_new(files, merger)), fold=True)
+                story.show(story.select(merger.ready(clock.monotonic_ns())), fold=True)
+                report_gaps(run, files)
     return EXIT_OK
+
+
+def report_gaps(run: Run, files: LogFiles) -> None:
+    """Say which files lost lines before this command got to them."""
+    if gaps := files.take_gaps():
+        run.out.message(
+            f"lines of {printable(', '.join(gaps))} are missing: they were deleted by rotation, "
+            "or their host fell silent, before they were read"
+        )
 
 
 def open_files(run: Run, nodes: list[str] | None) -> LogFiles:
@@ -335,26 +352,15 @@ def open_files(run: Run, nodes: list[str] | None) -> LogFiles:
     return open_logs(Cluster.open(run.cluster, run.environ), nodes, tell)
 
 
-def _show_last(story: Story, wanted: list[Line], count: int | None) -> None:
-    first = 0 if count is None else max(0, len(wanted) - count)
-    story.show(wanted[first:], fold=False)
-
-
-def follow_files(
-    files: LogFiles, story: Story, first: list[Line], count: int | None, discover: bool
-) -> None:
-    """Print the existing lines, then new ones, until stdout is closed or the user stops."""
-    merger = Merger(WINDOW_NS if not files.elsewhere else WINDOW_ELSEWHERE_NS)
-    merger.add(first)
-    _show_last(story, story.select(merger.ready(clock.monotonic_ns())), count)
+def _polls(files: LogFiles, *, discover: bool) -> Iterator[None]:
+    """Yield whenever it is time to look for new lines, until stdout is closed."""
     reader_gone = _reader_gone()
     polls = 0
     while not reader_gone.poll(POLL_MS):
         polls += 1
         if discover and polls % DISCOVER_EVERY == 0:
             files.discover()
-        merger.add(files.read_new())
-        story.show(story.select(merger.ready(clock.monotonic_ns())), fold=True)
+        yield
 
 
 @command(
@@ -387,7 +393,8 @@ def wait(
         ),
     ] = None,
     term: Annotated[
-        int | None, typer.Option("--term", metavar="N", help="Accept the event only in this term.")
+        int | None,
+        typer.Option("--term", metavar="N", min=0, help="Accept the event only in this term."),
     ] = None,
     since: Annotated[
         str | None,
@@ -398,20 +405,25 @@ def wait(
 ) -> int:
     """Wait until an event happens, and print it. Exit 6 if it does not happen in time."""
     since_ns = clock.monotonic_ns() if since is None else _ago_ns(since)
-    condition = None if where is None else parse_where(where)
+    condition = None if where is None else parse_where(where, LOG_FIELDS)
     filters = Filters("trace", _globs([event], "EVENT"), (), term, since_ns, condition)
     names = run.cluster_file().names
     files = open_files(run, _chosen(run, targets or [], names))
     timeout_ms = run.timeout_ms(WAIT_TIMEOUT_MS)
     reader_gone = _reader_gone()
 
+    messages = ("rpc.sent", "rpc.received")
+    traces = HeartbeatTraces(run, wanted=any(filters.wants_event(e, "debug") for e in messages))
+
     def pause() -> None:
+        traces.renew()
         if reader_gone.poll(POLL_MS):
             raise BrokenPipeError
 
     try:
         with run.out.working(f"waiting for {event}"):
             line = wait_for_line(files, filters, timeout_ms, pause)
+        report_gaps(run, files)
     finally:
         files.close()
     if line is None:
@@ -438,18 +450,20 @@ def wait_for_line(
     some time pass between two looks.
     """
     deadline_ms = clock.monotonic_ms() + timeout_ms
-    lines = read_last(
-        files, lambda merged: [], None, filters.since_ns or 0, traces=filters.wants_traces()
-    )
-    while True:
-        found = [line for line in lines if filters.wants(line)]
-        if found:
-            return min(found, key=lambda line: line.when)
-        if clock.monotonic_ms() >= deadline_ms:
-            return None
+    earlier = search(files.streams(), filters, count=None, heartbeats=True).blocks
+    found = next(filter(filters.wants, earlier.lines()), None)
+    while found is None and clock.monotonic_ms() < deadline_ms:
         pause()
         files.discover()
-        lines = files.read_new()
+        wanted = filter(filters.wants, _new_lines(files))
+        found = min(wanted, key=lambda line: line.when, default=None)
+    return found
+
+
+def _new_lines(files: LogFiles) -> Iterator[Line]:
+    merger = Merger()
+    yield from read_new(files, merger)
+    yield from merger.drain()
 
 
 def _ago_ns(text: str) -> int:
@@ -498,7 +512,7 @@ def _globs(given: Sequence[str] | None, flag: str) -> tuple[str, ...]:
         if not any(fnmatch.fnmatchcase(name, glob) for name in known):
             meant = did_you_mean(glob, known)
             raise ControlError(
-                f'{flag}: no event matches "{glob}"',
+                f'{flag}: no event matches "{printable(glob)}"',
                 try_=f"did you mean {meant}?" if meant else "see docs/EVENTS.md for all events",
             )
     return globs

@@ -6,23 +6,27 @@ tell where a story comes from.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+import heapq
+import itertools
+from collections import Counter, deque
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import closing, suppress
 from datetime import datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
-from zraft.cluster.logfiles import BOOT_SLACK_NS, LogFiles
+from zraft.cluster.logblocks import Selection, Walk
+from zraft.cluster.logfiles import BOOT_SLACK_NS, SUPERVISOR, LogFiles, stamp
+from zraft.cluster.logsearch import Filters, search
+from zraft.cluster.logstreams import STDERR, Stream
 from zraft.cluster.merge import Line
 from zraft.errors import ControlError
+from zraft.inputs.files import read_text
+from zraft.inputs.text import printable
 from zraft.machine.kv_text import entry_text, operation_text
-from zraft.testing.judge.history import read_history
-from zraft.testing.judge.linearizability import check_history
-from zraft.testing.judge.store import check_store
-from zraft.testing.judge.store_history import is_about_store, read_store_history
-from zraft.testing.live.runner import CRASHED
-from zraft.web.feed import Event, Feed
+from zraft.web.feed import UNTOLD, Event, Feed, is_beat
 from zraft.web.texts import EntryTexts, Text
 
 if TYPE_CHECKING:
@@ -31,7 +35,11 @@ if TYPE_CHECKING:
 
 MOST_EVENTS = 30_000
 """The page keeps no more, so that it stays quick. The newest ones count."""
-PEEK_BYTES = 16 << 10
+MOST_BEATS = 30_000
+"""Heartbeats are counted apart, so that a quiet hour does not push out the election before it."""
+IDLE_BYTES = 32 << 20
+"""How much it reads of traces that hold nothing but heartbeats."""
+VERDICT_BYTES = 16 << 20
 LOGS, VERDICT, HISTORY = "logs", "run.json", "history.jsonl"  # in the directory of a `check run`
 
 
@@ -42,8 +50,18 @@ class Failure(NamedTuple):
     text: str
 
 
+class _Verdict(msgspec.Struct):
+    """What a recording needs of the verdict of a `check run`."""
+
+    crashes: list[str]
+    not_linearizable: list[str]
+
+
 class Recording(msgspec.Struct, kw_only=True, omit_defaults=True):
-    """What the page needs. `at`: where to begin; `repeat`: the command that does it again."""
+    """What the page needs. `at`: where to begin; `repeat`: the command that does it again.
+
+    `more`: earlier events were left out. `more_heartbeats`: earlier heartbeats were.
+    """
 
     cluster: str
     names: list[str]
@@ -51,6 +69,8 @@ class Recording(msgspec.Struct, kw_only=True, omit_defaults=True):
     values: bool
     at: float | None = None
     repeat: str = ""
+    more: bool = False
+    more_heartbeats: bool = False
 
     def drop_values(self) -> None:
         """Leave out keys and values, and what may quote them."""
@@ -68,11 +88,9 @@ def of_logs(directory: Path, last_ms: int | None) -> Recording:
     Raises:
         ControlError: there are none.
     """
-    lines, since_ns = _read(directory, last_ms)
-    names = _names(lines)
-    if not names:
-        raise _nothing_there(directory)
-    return _record(directory.name, lines, since_ns, EntryTexts(directory, names).read_new())
+    recording, _ = _record_logs(directory, directory.name, last_ms)
+    _add_texts(recording, EntryTexts(directory, recording.names).read_new())
+    return recording
 
 
 def of_check(directory: Path, last_ms: int | None) -> Recording:
@@ -81,35 +99,56 @@ def of_check(directory: Path, last_ms: int | None) -> Recording:
     The disks of its nodes are gone; what entries say comes from the clients' history. A run that
     was interrupted has only logs.
     """
-    lines, since_ns = _read(directory / LOGS, last_ms)
-    if not _names(lines):
-        raise _nothing_there(directory / LOGS)
-    if not (directory / VERDICT).exists():
-        return _record(directory.name, lines, since_ns, [])
-    is_of_store = is_about_store(directory / HISTORY)
-    history = [] if is_of_store else read_history(directory / HISTORY)
+    recording, times = _record_logs(directory / LOGS, directory.name, last_ms)
+    texts: list[Text] = []
+    if (directory / VERDICT).exists():
+        texts, failures = _read_verdict(directory, times.ended_ns)
+        _add_failures(recording, times, [*_crashes(directory / LOGS), *failures])
+    _add_texts(recording, texts)
+    return recording
+
+
+def _read_verdict(directory: Path, ended_ns: int) -> tuple[list[Text], list[Failure]]:
+    """Return what the entries of a checked run say, and what its checker found."""
+    from zraft.testing.judge.formats import read_any_history
+    from zraft.testing.judge.linearizability import check_history
+    from zraft.testing.judge.store import check_store
+    from zraft.testing.live.runner import CRASHED
+
+    path = directory / VERDICT
+    try:
+        text = read_text(path, what="the verdict", limit_bytes=VERDICT_BYTES)
+        verdict = msgspec.json.decode(text, type=_Verdict)
+    except (msgspec.DecodeError, RecursionError) as error:
+        raise ControlError(
+            f"{printable(str(path))} is not the verdict of a run", why=printable(str(error))
+        ) from None
+    history = read_any_history(directory / HISTORY)
     texts = [
         (op.note["index"], op.note["term"], operation_text(op.op, op.key, op.value))
-        for op in history
+        for op in history.operations
         if op.is_write and {"index", "term"} <= op.note.keys()
     ]
-    verdict = msgspec.json.decode((directory / VERDICT).read_bytes())
-    failures = [
-        Failure(line.mono_ns, f"{line.fields['name']} ended by itself")
-        for line in lines
-        if line.fields["event"] == "process.exited" and not line.fields["expected"]
-    ]
-    wrong = [text for text in verdict["crashes"] if CRASHED not in text]
-    failures += [Failure(lines[-1].mono_ns, text) for text in wrong]
-    if verdict["not_linearizable"]:
+    failures = [Failure(ended_ns, text) for text in verdict.crashes if CRASHED not in text]
+    if verdict.not_linearizable:
         failures += [
             Failure(found.operation.return_ns or 0, f"{found.key}: {found.why}")
-            for found in check_history(history).counterexamples
+            for found in check_history(history.operations).counterexamples
         ]
-    if is_of_store:
-        found = check_store(read_store_history(directory / HISTORY)).complaints
-        failures += [Failure(one.at_ns, f"{one.rule}: {one.why}") for one in found]
-    return _record(directory.name, lines, since_ns, texts, failures)
+    found = check_store(history.store_lines).complaints
+    return texts, failures + [Failure(one.at_ns, f"{one.rule}: {one.why}") for one in found]
+
+
+def _crashes(directory: Path) -> list[Failure]:
+    """Return when nodes ended by themselves, also before the part that is recorded."""
+    exits = Filters(events=("process.exited",))
+    with closing(LogFiles(directory, [SUPERVISOR])) as files:
+        lines = search(files.streams(), exits, count=None, heartbeats=False).blocks.lines()
+        return [
+            Failure(line.mono_ns, f"{line.fields['name']} ended by itself")
+            for line in filter(exits.wants, lines)
+            if not line.fields["expected"]
+        ]
 
 
 def of_seed(outcome: Outcome, recorder: Recorder, last_ms: int | None) -> Recording:
@@ -122,76 +161,142 @@ def of_seed(outcome: Outcome, recorder: Recorder, last_ms: int | None) -> Record
         Failure(end_ns, text.replace(": Violation:", ":").partition("; ")[0])
         for text in outcome.violations
     ]
-    recording = _record(f"seed {outcome.seed}", lines, since_ns, texts, failures)
+    recording, times = _record(f"seed {outcome.seed}", lines, since_ns)
+    _add_failures(recording, times, failures)
+    _add_texts(recording, texts)
     recording.repeat = f"zraft sim run {outcome.arguments}"
     return recording
 
 
 def _nothing_there(directory: Path) -> ControlError:
     return ControlError(
-        f"there are no logs of nodes in {directory}",
+        f"there are no logs of nodes in {printable(str(directory))}",
         why="it has no directories with a log.jsonl, such as n1/log.jsonl",
         try_="a cluster's directory, or that of a run: --from runs/NAME",
     )
 
 
-def _read(directory: Path, last_ms: int | None) -> tuple[list[Line], int]:
-    """Return the lines of all processes, and from when on they are wanted."""
-    from zraft.cli.logs import read_last
+class _Times(NamedTuple):
+    """From when on events were asked for, and the times of the first and the last line."""
 
-    files = LogFiles(directory, None)
-    try:
-        since_ns = 0
-        ends, _ = files.tails(PEEK_BYTES)
-        if last_ms is not None and ends:
-            since_ns = max(ends, key=lambda line: line.when).mono_ns - last_ms * 1_000_000
-        return _newest_boot(read_last(files, lambda _: [], None, since_ns, traces=True)), since_ns
-    finally:
-        files.close()
+    wanted_ns: int
+    began_ns: int
+    ended_ns: int
 
 
-def _newest_boot(lines: list[Line]) -> list[Line]:
-    """Return the lines since the last boot of the machine that wrote them.
+def _record_logs(directory: Path, title: str, last_ms: int | None) -> tuple[Recording, _Times]:
+    """Record the last boot of the machine that wrote the logs, which need not be this one.
 
-    Each boot has its own CLOCK_MONOTONIC. The machine need not be this one.
+    Each boot has its own CLOCK_MONOTONIC.
     """
-    if not lines:
-        return []
-    last_ns = _booted_ns(lines[-1])
-    ours = (line for line in lines if abs(_booted_ns(line) - last_ns) < BOOT_SLACK_NS)
-    return [line._replace(old="") for line in ours]
+    with closing(LogFiles(directory, None)) as files:
+        ends = [line for stream in _timed(files) if (line := _last_line(stream))]
+    if not ends:
+        raise _nothing_there(directory)
+    wall_ns, mono_ns = max(ends)
+    boot = stamp(max(0, wall_ns - mono_ns - BOOT_SLACK_NS))
+    wanted_ns = 0 if last_ms is None else max(0, mono_ns - last_ms * 1_000_000)
+    with closing(LogFiles(directory, None, boot=boot)) as files:
+        part = _Part(_timed(files), wanted_ns)
+        lines = (line for line in part.blocks.lines() if "seq" in line.fields and not line.old)
+        recording, times = _record(title, lines, part.since_ns)
+        recording.more |= part.since_ns > wanted_ns or bool(files.take_gaps())
+    if not recording.names or not recording.events:
+        raise _nothing_there(directory)
+    recording.more_heartbeats |= part.idle_bytes > IDLE_BYTES
+    return recording, times._replace(wanted_ns=wanted_ns)
 
 
-def _booted_ns(line: Line) -> int:
-    wall = datetime.fromisoformat(str(line.fields["ts"]))
-    return int(wall.timestamp() * 1e9) - line.mono_ns
+def _timed(files: LogFiles) -> list[Stream]:
+    return [stream for stream in files.streams() if stream.name != STDERR]
 
 
-def _names(lines: Iterable[Line]) -> list[str]:
-    """Return the nodes that spoke or were started: one may die before it says a word."""
-    events = [line.fields for line in lines]
-    spoke = {event["node"] for event in events if "role" in event}
-    spawned = {event["name"] for event in events if event["event"] == "process.spawned"}
-    return sorted(spoke | spawned, key=lambda name: (len(name), name))
+def _last_line(stream: Stream) -> tuple[int, int] | None:
+    """Return the wall time and CLOCK_MONOTONIC of a stream's last line that has both."""
+    for _, data in stream.backwards():
+        for line in reversed(stream.parse(data)):
+            with suppress(ValueError, OverflowError):
+                wall = datetime.fromisoformat(str(line.fields.get("ts")))
+                if "seq" in line.fields:
+                    return int(wall.timestamp() * 1e9), line.mono_ns
+    return None
 
 
-def _record(
-    title: str,
-    lines: Sequence[Line],
-    since_ns: int,
-    texts: Iterable[Text],
-    failures: Sequence[Failure] = (),
-) -> Recording:
-    began_ns = min(line.mono_ns for line in lines if line.mono_ns >= since_ns)
-    events = Feed(began_ns).tell(lines)[-MOST_EVENTS:]
-    recording = Recording(cluster=title, names=_names(lines), events=events, values=True)
-    events.insert(0, {"event": "entries.read", "entries": sorted(texts)})
+class _Part:
+    """The blocks of the newest lines, as many as a recording holds; complete from `since_ns`."""
+
+    def __init__(self, streams: Iterable[Stream], wanted_ns: int) -> None:
+        self.blocks = Selection()
+        self.since_ns = wanted_ns
+        self.idle_bytes = 0
+        walk, events = Walk(streams), 0
+        for block in walk:
+            first = block.first
+            assert first is not None
+            if first.old or first.mono_ns < wanted_ns:
+                walk.leave(block.stream)
+            if block.is_idle and block.stream in self.blocks:
+                self.idle_bytes += len(block.data)
+                if self.idle_bytes > IDLE_BYTES:
+                    continue
+            self.blocks.keep(block.stream, block.span)
+            events += sum(
+                count
+                for head, count in Counter(block.heads).items()
+                if not head.may_be_heartbeat and not head.event.startswith(UNTOLD)
+            )
+            if events >= MOST_EVENTS and (edge := walk.edge) is not None:
+                self.since_ns = max(wanted_ns, edge[2])
+                return
+
+
+def _record(title: str, lines: Iterable[Line], since_ns: int) -> tuple[Recording, _Times]:
+    """Return the newest events of merged lines."""
+    recording = Recording(cluster=title, names=[], events=[], values=True)
+    names: set[str] = set()
+    events: deque[tuple[int, Event]] = deque(maxlen=MOST_EVENTS)
+    beats: deque[tuple[int, Event]] = deque(maxlen=MOST_BEATS)
+    feed, numbers = None, itertools.count()
+    began_ns = ended_ns = since_ns
+    for line in lines:
+        names.update(_names(line))
+        if feed is None and line.mono_ns >= since_ns:
+            began_ns = line.mono_ns
+            feed = Feed(began_ns)
+        ended_ns = max(ended_ns, line.mono_ns)
+        for event in feed.tell([line]) if feed else ():
+            if is_beat(event):
+                recording.more_heartbeats |= len(beats) == MOST_BEATS
+                beats.append((next(numbers), event))
+            else:
+                recording.more |= len(events) == MOST_EVENTS
+                events.append((next(numbers), event))
+    first = events[0][0] if recording.more else 0
+    recording.events = [event for number, event in heapq.merge(events, beats) if number >= first]
+    recording.names = sorted(names, key=lambda name: (len(name), name))
+    return recording, _Times(since_ns, began_ns, ended_ns)
+
+
+def _names(line: Line) -> Iterator[str]:
+    """Yield the node that speaks or is started: one may die before it says a word."""
+    if "role" in line.fields:
+        yield line.node
+    if line.fields.get("event") == "process.spawned":
+        yield str(line.fields.get("name"))
+
+
+def _add_texts(recording: Recording, texts: Iterable[Text]) -> None:
+    recording.events.insert(0, {"event": "entries.read", "entries": sorted(texts)})
+
+
+def _add_failures(recording: Recording, times: _Times, failures: Sequence[Failure]) -> None:
+    """Add failures where they showed, or at the start if the recording has no room for then."""
+    events = recording.events
     for failure in sorted(failures):
-        at = round((failure.at_ns - began_ns) / 1e6, 3)
-        if at < 0:  # before the part that is wanted
+        if failure.at_ns < times.wanted_ns:
             continue
-        place = next((i for i, e in enumerate(events) if e.get("t", 0) > at), len(events))
+        at = max(0.0, round((failure.at_ns - times.began_ns) / 1e6, 3))
+        place = next((i for i, event in enumerate(events) if event["t"] > at), len(events))
         events.insert(place, {"t": at, "event": "run.failed", "text": failure.text})
         if recording.at is None:
             recording.at = at
-    return recording

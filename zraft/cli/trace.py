@@ -6,7 +6,7 @@ It reads the same files as `zraft logs`. `zraft kv put --explain` prints the sam
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from itertools import groupby
 from typing import Annotated, Any
@@ -17,14 +17,17 @@ import typer
 from zraft import clock
 from zraft.api import Trace
 from zraft.cli.errors import EXIT_OK
-from zraft.cli.logs import FIRST_BUDGET_BYTES, LAST_BUDGET_BYTES, local_time, open_files
+from zraft.cli.logs import local_time, open_files, report_gaps
 from zraft.cli.options import Run, command
 from zraft.cli.output import join_and, to_json
-from zraft.cluster.journey import AROUND_NS, Step, journey
+from zraft.cluster.journey import AROUND_NS, Step, is_decided, journey
+from zraft.cluster.logblocks import HELD_LINES, Block, Selection, Walk
 from zraft.cluster.logfiles import LogFiles
+from zraft.cluster.logstreams import Span, Stream
 from zraft.cluster.merge import WINDOW_ELSEWHERE_NS, WINDOW_NS, Line, Merger
 from zraft.cluster.view import ASK_MS, ClusterView
 from zraft.errors import ControlError, NotFound, RequestError
+from zraft.inputs.text import printable
 
 app = typer.Typer(add_completion=False, rich_markup_mode=None)
 
@@ -32,6 +35,9 @@ IS_ID = re.compile(r"[0-9a-f]{1,15}-[0-9]{1,10}")
 TRACE_MS = 10_000
 """How long the nodes trace everything for one request; the last steps come after its answer."""
 LATEST = "zraft logs tail -e request.taken     (shows the latest requests)"
+
+Moment = tuple[bool, int]
+"""Orders lines: whether one is of this boot, since each has its own clock, and its time."""
 
 CODES = {
     "UNKNOWN": "it may be applied later, or never",
@@ -56,7 +62,7 @@ def trace(
     """
     if IS_ID.fullmatch(request) is None:
         raise ControlError(
-            f'"{request}" is not the id of a request',
+            f'"{printable(request)}" is not the id of a request',
             why="an id is a hex number, a dash and a number: 1f-3",
             try_=LATEST,
         )
@@ -82,83 +88,115 @@ def read_steps(run: Run, request: str) -> list[Step]:
     that has just ended.
     """
     run.cluster_file()
-    files = open_files(run, None)
-    try:
-        with run.out.working(f"looking for {request}"):
-            lines, known = _read(files, request)
-    finally:
-        files.close()
-    if not known:
-        raise _unknown(request, [line for line in lines if line.trace])
-    for gap in _gaps(lines, known):
+    with closing(open_files(run, None)) as files, run.out.working(f"looking for {request}"):
+        _wait_until_written(files, request)
+        found = _Search(files.streams(), request)
+        steps = journey(found.lines(), request, found.own) if found.own else []
+    report_gaps(run, files)
+    if not steps:
+        raise _unknown(request, found)
+    for gap in found.gaps():
         run.out.message(f"some steps may be missing: {gap}")
-    begin = _begin(known)
-    merger = Merger()
-    merger.add(line for line in lines if _when(line) >= begin)
-    return journey(merger.drain(), request)
+    return steps
 
 
-def _read(files: LogFiles, request: str) -> tuple[list[Line], list[Line]]:
-    """Return the last lines of all files, back to before the request, and those that name it.
-
-    It reads more and more of the ends of the files; if nothing names the request, all of them.
-    """
+def _wait_until_written(files: LogFiles, request: str) -> None:
+    """Wait until the files have the lines of this moment, or those around the request's answer."""
     window_ns = WINDOW_ELSEWHERE_NS if files.elsewhere else WINDOW_NS
-    complete_ns = clock.monotonic_ns() + window_ns  # when the lines of this moment are in the files
-    budget = FIRST_BUDGET_BYTES
+    complete_ns = clock.monotonic_ns() + window_ns
     while True:
         began_ns = clock.monotonic_ns()
-        lines, cut = files.tails(budget)
-        known = [line for line in lines if line.fields.get("request") == request]
-        if any(line.fields["event"] == "request.answered" for line in known):
-            complete_ns = max(0 if line.old else line.mono_ns for line in known) + window_ns
-        if began_ns < complete_ns:
-            clock.pause((complete_ns - began_ns) / 1e6)
-            continue
-        reaches_back = known and all(_when(line) < _begin(known) for line in cut)
-        if reaches_back or not cut or budget >= LAST_BUDGET_BYTES:
-            return lines, known
-        budget *= 8
+        own = _Search(files.streams(), request, since_ns=began_ns - AROUND_NS).own
+        if any(line.fields.get("event") == "request.answered" for line in own):
+            latest_ns = max(0 if line.old else line.mono_ns for line in own)
+            if latest_ns > clock.monotonic_ns() + window_ns:  # by the clock of another machine
+                return
+            complete_ns = latest_ns + window_ns
+        if began_ns >= complete_ns:
+            return
+        clock.pause((complete_ns - began_ns) / 1e6)
 
 
-def _begin(known: Sequence[Line]) -> tuple[bool, int]:
+class _Search:
+    """Walks back through the logs until it is before a request; if none names it, through all.
+
+    `own` are the lines that name it. `oldest` and `newest` have the ends of what it read of traces.
+    """
+
+    def __init__(
+        self, streams: Iterable[Stream], request: str, since_ns: int | None = None
+    ) -> None:
+        self.oldest: dict[str, Line] = {}
+        self.newest: list[Line] = []
+        self._busy: set[str] = set()
+        self._blocks: list[tuple[Stream, Span, Moment]] = []
+        own: list[Line] = []
+        begin = None if since_ns is None else (True, since_ns)
+        walk, spelled = Walk(streams), f'"{request}"'.encode()
+        for block in walk:
+            stream, first = block.stream, block.first
+            assert first is not None
+            self._blocks.append((stream, block.span, _when(first)))
+            if stream.is_trace:
+                if stream.node not in self.oldest:
+                    self.newest.append(block.lines[-1])
+                self.oldest[stream.node] = first
+            if spelled in block.data and len(own) < HELD_LINES:
+                own += [line for line in block.lines if line.fields.get("request") == request]
+                begin = _begin(own) if own else begin
+            if begin is not None and _when(first) < begin:
+                walk.leave(stream)
+        merger = Merger()
+        merger.add(own)
+        self.own = merger.drain()
+
+    def lines(self) -> Iterator[Line]:
+        """Yield the lines that may tell of the request, in merged order."""
+        begin, (is_current, last_ns) = _begin(self.own), max(map(_when, self.own))
+        first, end = min(map(_when, self.own)), (is_current, last_ns + AROUND_NS)
+        is_over = is_decided(self.own)
+        blocks = Selection()
+        for stream, span, began in self._blocks:
+            if began <= end or not is_over:
+                blocks.keep(stream, span)
+
+        def is_irrelevant(block: Block) -> bool:
+            return block.is_idle and block.first is not None and _when(block.first) > end
+
+        for line in blocks.lines(is_irrelevant):
+            if line.fields.get("event") == "trace.suppressed" and first <= _when(line) <= end:
+                self._busy.add(line.node)
+            if _when(line) >= begin:
+                yield line
+
+    def gaps(self) -> Iterator[str]:
+        """Say why a node may have done more than `lines` told."""
+        first = min(map(_when, self.own))
+        if late := sorted(node for node, line in self.oldest.items() if _when(line) > first):
+            yield f"the traces of {join_and(late)} do not reach back so far"
+        if self._busy:
+            yield f"{join_and(sorted(self._busy))} had more to trace than logging.trace allows"
+
+
+def _begin(own: Sequence[Line]) -> Moment:
     """Return when the story of a request begins, by the lines that name it."""
-    taken_ns = (line.mono_ns - line.fields.get("elapsed_ms", 0) * 1_000_000 for line in known)
-    return not known[0].old, min(taken_ns) - AROUND_NS
+    taken_ns = (line.mono_ns - line.fields.get("elapsed_ms", 0) * 1_000_000 for line in own)
+    return not own[0].old, min(taken_ns) - AROUND_NS
 
 
-def _when(line: Line) -> tuple[bool, int]:
-    """Return what orders lines: those from before the last boot have another clock."""
+def _when(line: Line) -> Moment:
     return not line.old, line.mono_ns
 
 
-def _gaps(lines: Sequence[Line], known: Sequence[Line]) -> Iterator[str]:
-    """Say why a node may have done more than its traces tell."""
-    first, last = min(map(_when, known)), max(map(_when, known))
-    oldest: dict[str, tuple[bool, int]] = {}
-    busy: set[str] = set()
-    for line in lines:
-        if line.trace:
-            when = _when(line)
-            oldest[line.node] = min(when, oldest.get(line.node, when))
-            is_near = first <= when <= (last[0], last[1] + AROUND_NS)
-            if is_near and line.fields["event"] == "trace.suppressed":
-                busy.add(line.node)
-    if late := sorted(node for node, when in oldest.items() if when > first):
-        yield f"the traces of {join_and(late)} do not reach back so far"
-    if busy:
-        yield f"{join_and(sorted(busy))} had more to trace than logging.trace allows"
-
-
-def _unknown(request: str, traces: Sequence[Line]) -> NotFound:
+def _unknown(request: str, found: _Search) -> NotFound:
     """Return the error for a request that no line names."""
-    if not traces:
+    if not found.oldest:
         return NotFound(
             f"no log names the request {request}",
             why='the nodes have written no traces: logging.trace is "off"',
             try_="zraft kv put KEY VALUE --explain     (traces this write, whatever the setting)",
         )
-    times = sorted(str(line.fields["ts"]) for line in traces)
+    times = sorted(str(line.fields.get("ts")) for line in (*found.oldest.values(), *found.newest))
     return NotFound(
         f"no log names the request {request}",
         why=f"the traces reach from {local_time(times[0])} to {local_time(times[-1])}; older ones "

@@ -12,7 +12,8 @@ from typing import Any
 
 from zraft.cli.durations import format_ms
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_INCONCLUSIVE, EXIT_OK
-from zraft.cli.output import Output, join_and, plural, printable
+from zraft.cli.output import Output, join_and, plural
+from zraft.inputs.text import printable
 from zraft.testing.judge.counterexample import Counterexample, spell
 from zraft.testing.judge.history import Operation, to_fields
 from zraft.testing.judge.linearizability import CheckResult
@@ -22,6 +23,7 @@ BAR_COLUMNS = 28
 MAX_BARS = 12
 MAX_SHOWN = 3
 MAX_STATES = 5
+NOTHING_SUCCEEDED = "no operation succeeded with a result to check, so the history proves nothing"
 
 EXIT_OF = {
     "linearizable": EXIT_OK,
@@ -93,7 +95,10 @@ def _write_store_verdict(out: Output, result: StoreResult) -> None:
             out.line(f"consistent {out.paint('✓', 'green')}  {amount}")
         case "undecided":
             out.line(f"consistent {out.paint('?', 'yellow')}  undecided {amount}")
-            out.line(f"  nobody knows what changed at revision {result.unexplained[0]}")
+            if result.unexplained:
+                out.line(f"  nobody knows what changed at revision {result.unexplained[0]}")
+            else:
+                out.line(f"  {NOTHING_SUCCEEDED}")
         case "inconsistent":
             for rule, revision, _, why in result.complaints[:MAX_SHOWN]:
                 where = f", revision {revision}" if revision else ""
@@ -116,9 +121,12 @@ def write_verdict(out: Output, result: CheckResult | StoreResult) -> None:
         case "linearizable":
             out.line(f"linearizable {out.paint('✓', 'green')}  ({amount}, {took})")
         case "undecided":
-            keys = _listed(result.undecided)
             out.line(f"linearizable {out.paint('?', 'yellow')}  undecided ({amount}, {took})")
-            out.line(f"  time or memory ran out on {keys}; no violation was found so far")
+            if result.undecided:
+                keys = _listed(result.undecided)
+                out.line(f"  time or memory ran out on {keys}; no violation was found so far")
+            else:
+                out.line(f"  {NOTHING_SUCCEEDED}")
         case "not-linearizable":
             for found in result.counterexamples[:MAX_SHOWN]:
                 _write_counterexample(out, found)
@@ -143,8 +151,8 @@ def _listed(keys: Sequence[str]) -> str:
 
 
 def _write_counterexample(out: Output, found: Counterexample) -> None:
-    head = f'linearizable {out.paint("✗", "bold red")}  key "{printable(found.key)}": '
-    out.line(f"{head}{printable(found.why)}")
+    key = f'key "{printable(found.key)}": ' if found.key else ""
+    out.line(f"linearizable {out.paint('✗', 'bold red')}  {key}{printable(found.why)}")
     shown = found.core
     if len(shown) > MAX_BARS:
         shown = shown[-MAX_BARS:]
@@ -206,7 +214,8 @@ def say(op: Operation) -> str:
 
 def _bars(core: Sequence[Operation]) -> list[str]:
     """Return each operation's time as a bar. Columns are ranks of times: order is what matters."""
-    times = sorted({op.invoke_ns for op in core} | {op.return_ns or 0 for op in core} - {0})
+    returns = {op.return_ns for op in core if op.return_ns is not None}
+    times = sorted({op.invoke_ns for op in core} | returns)
     step = max(1.0, (BAR_COLUMNS - 1) / max(1, len(times) - 1))
     step = min(step, 5.0)
     column = {time_ns: round(rank * step) for rank, time_ns in enumerate(times)}
@@ -223,5 +232,5 @@ def _bars(core: Sequence[Operation]) -> list[str]:
 
 def _say_note(note: Mapping[str, Any]) -> str:
     words = [str(note["node"])] if "node" in note else []
-    words += [f"{name} {note[name]}" for name in ("index", "term") if name in note]
+    words += [f"{name} {note[name]}" for name in ("index", "term", "line") if name in note]
     return printable(" ".join(words))

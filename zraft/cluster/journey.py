@@ -11,7 +11,7 @@ A killed node takes its last lines with it: they reach the file after up to 100 
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Literal
 
 import msgspec
@@ -58,25 +58,38 @@ class Step(msgspec.Struct, kw_only=True, omit_defaults=True):
     code: str = ""  # how it ended, if this is an answer
 
 
-def journey(lines: Sequence[Line], request: str) -> list[Step]:
-    """Return what happened to a request, in the order of `lines`; nothing if none has its id."""
-    own = [line for line in lines if line.fields.get("request") == request]
+def journey(lines: Iterable[Line], request: str, own: Sequence[Line] | None = None) -> list[Step]:
+    """Return what happened to a request, in the order of `lines`; nothing if none has its id.
+
+    Given `own`, the lines that have its id, `lines` are not held in memory.
+    """
+    if own is None:
+        lines = [*lines]
+        own = [line for line in lines if line.fields.get("request") == request]
     if not own:
         return []
     begin_ns, end_ns = own[0].mono_ns - AROUND_NS, own[-1].mono_ns + AROUND_NS
-    is_decided = own[-1].fields.get("code") == "OK"
+    is_over = is_decided(own)
     path = _Path(request, own)
     for line in lines:
-        is_near = begin_ns <= line.mono_ns and (line.mono_ns <= end_ns or not is_decided)
+        is_near = begin_ns <= line.mono_ns and (line.mono_ns <= end_ns or not is_over)
         if is_near and bool(line.old) == bool(own[0].old):
             path.add(line)
     about = [place for place, step in enumerate(path.steps) if step.step not in OF_NODES]
+    if not about:
+        return []
     steps = path.steps[about[0] : about[-1] + 1]
     began_ms = now_ms = steps[0].t_ms
     for step in steps:
         now_ms = max(now_ms, step.t_ms)
         step.t_ms = round(now_ms - began_ms, 3)
     return steps
+
+
+def is_decided(own: Sequence[Line]) -> bool:
+    """Return whether a request's own lines leave no entry whose fate later lines may tell."""
+    has_entry = any(line.fields.get("place") == "proposed" for line in own)
+    return own[-1].fields.get("code") == "OK" or (not has_entry and "code" in own[-1].fields)
 
 
 class _Path:

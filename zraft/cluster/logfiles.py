@@ -1,7 +1,7 @@
 """Reads the log files of a cluster while its processes write them.
 
 Each process has `log.jsonl` and `trace.jsonl`, rotated to `.1`, `.2` …, and `err`, which holds its
-stderr. This module reads files from the end backwards, and follows them when they grow, are rotated
+stderr. This module opens what they hold as streams, and follows them when they grow, are rotated
 or appear later. Text that is not JSON becomes a line with the event `stderr`. It opens files
 read-only and keeps at most one descriptor per file.
 """
@@ -9,21 +9,27 @@ read-only and keeps at most one descriptor per file.
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterable, Sequence
+import re
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
+from functools import partial
+from itertools import chain
 from pathlib import Path
 from typing import Any, NamedTuple, Protocol
 
 import msgspec.json
 
 from zraft import clock
+from zraft.cluster.logstreams import STDERR, TRACE, Span, Stream, end_of_lines
 from zraft.cluster.merge import Line
 
-TRACE = "trace.jsonl"
-STREAMS = ("log.jsonl", TRACE, "err")
+STREAMS = ("log.jsonl", TRACE, STDERR)
 SUPERVISOR = "supervisor"
 READ_BYTES = 1 << 20
 ORDER_BYTES = 256 << 10
+BACKLOG_BYTES = 2 << 20
+"""More new lines than this are read as streams, not at once."""
 BOOT_SLACK_NS = 5_000_000_000
 
 _decode = msgspec.json.Decoder(dict[str, Any]).decode
@@ -59,6 +65,7 @@ class LineReader:
     def __init__(self, node: str, stream: str, clock: HostClock) -> None:
         self.clock = clock
         self._node = node
+        self._name = stream
         self._trace = stream == TRACE
         self.reset()
 
@@ -83,13 +90,24 @@ class LineReader:
         """Return what lines say."""
         return [self._parse(raw, written_ns) for raw in raws if raw.strip()]
 
+    def stream(self, files: Sequence[Span], written_ns: int) -> Stream:
+        """Return a stream of these files that this reader parses."""
+        return Stream(
+            self._node, self._name, files, lambda data: self.parse(data.split(b"\n"), written_ns)
+        )
+
+    @property
+    def pending_bytes(self) -> int:
+        """The length of the line that `split` has seen only the beginning of."""
+        return len(self._rest)
+
     def _parse(self, raw: bytes, written_ns: int) -> Line:
         try:
             fields = _decode(raw)
             seq, mono_ns = fields["seq"], fields["mono_ns"]
             if type(seq) is not int or type(mono_ns) is not int:
                 return self._wrap(raw, written_ns)
-        except (msgspec.DecodeError, UnicodeDecodeError, KeyError):
+        except (msgspec.DecodeError, UnicodeDecodeError, KeyError, RecursionError):
             return self._wrap(raw, written_ns)
         ts = str(fields.get("ts", ""))
         if self.clock.wall_ahead_ns:
@@ -154,36 +172,45 @@ class LogFile:
         self._descriptor = -1
         self._offset = 0
 
-    def read_tail(self, budget_bytes: int) -> tuple[list[Line], bool]:
-        """Return the last lines, also of rotated files, and whether that is all there is.
+    def open_stream(self, *, unread: bool = False) -> Stream:
+        """Return all complete lines, also of rotated files; `read_new` continues after them.
 
-        Afterwards `read_new` goes on where the file ended now.
+        With `unread`, the stream begins where the last read ended.
         """
+        last_inode, offset = None, self._offset - self._reader.pending_bytes
+        if unread and self._descriptor >= 0:
+            last_inode = os.fstat(self._descriptor).st_ino
         self.close()
         self._reader.reset()
-        chunks: list[bytes] = []
-        whole = True
-        for place, path in enumerate(self._generations()):
-            if budget_bytes <= 0:
-                whole = False
-                break
-            try:
-                descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-            except OSError:
-                continue
-            size = os.fstat(descriptor).st_size
-            start = max(0, size - budget_bytes)
-            data = _read_all(descriptor, start, size)
-            budget_bytes -= len(data)
-            if start:
-                whole = False
-                data = data.partition(b"\n")[2]
-            chunks.append(data)
-            if place == 0:
-                self._descriptor, self._offset = descriptor, size
-            else:
-                os.close(descriptor)
-        return self._reader.feed(b"".join(reversed(chunks)), self._written_ns()), whole
+        generations = dict(self._generations())
+        while self._open() and not _is_same(generations.get(0), os.fstat(self._descriptor)):
+            self.close()  # it was rotated just now
+            generations = dict(self._generations())
+        files: list[Span] = []
+        for number, facts in generations.items():
+            read, end = partial(self._read, number, facts.st_ino), facts.st_size
+            start = offset if facts.st_ino == last_inode and offset <= end else 0
+            if number == 0:
+                end = self._offset = end_of_lines(read, start, end)
+            files.append(Span(read, start, end))
+            if facts.st_ino == last_inode:
+                return self._reader.stream(files, self._written_ns())
+        stream = self._reader.stream(files, self._written_ns())
+        stream.incomplete = last_inode is not None
+        return stream
+
+    def read_tail(self, budget_bytes: int) -> tuple[list[Line], bool]:
+        """Return the last lines, also of rotated files, and whether that is all there is."""
+        return self.open_stream().tail(budget_bytes)
+
+    def backlog_bytes(self) -> int | None:
+        """Return how much the file has grown since the last read; None if it was rotated."""
+        if self._descriptor >= 0:
+            return None if self._replaced() else os.fstat(self._descriptor).st_size - self._offset
+        try:
+            return os.stat(self.path).st_size
+        except OSError:
+            return 0
 
     def read_new(self) -> list[Line]:
         """Return the lines completed since the last call. Cheap if there are none."""
@@ -211,14 +238,24 @@ class LogFile:
             os.close(self._descriptor)
             self._descriptor = -1
 
-    def _generations(self) -> list[Path]:
-        """Return the file and its rotated predecessors, newest first."""
-        older = []
-        for path in self.path.parent.glob(f"{self.stream}.*"):
-            number = path.name.removeprefix(f"{self.stream}.")
-            if number.isdigit():
-                older.append((int(number), path))
-        return [self.path, *(path for _, path in sorted(older))]
+    def _generations(self) -> Iterator[tuple[int, os.stat_result]]:
+        """Yield the numbers and facts of the file, which is 0, and its rotated predecessors."""
+        names = (path.name for path in self.path.parent.glob(f"{self.stream}.*"))
+        for number in [0, *rotation_numbers(self.stream, names)]:
+            with suppress(OSError):
+                yield number, os.stat(self._rotated(number))
+
+    def _rotated(self, number: int) -> Path:
+        return self.path.with_name(f"{self.stream}.{number}") if number else self.path
+
+    def _read(self, number: int, inode: int, start: int, end: int) -> bytes:
+        """Read the file that had this number. Rotation only raises it, and inodes are reused."""
+        later = (n for n, facts in self._generations() if n > number and facts.st_ino == inode)
+        for candidate in chain([number], later):
+            with suppress(OSError), self._rotated(candidate).open("rb", buffering=0) as file:
+                if os.fstat(file.fileno()).st_ino == inode:
+                    return _read_all(file.fileno(), start, end)
+        return b""
 
     def _open(self) -> bool:
         try:
@@ -250,6 +287,16 @@ class LogFile:
             return clock.wall_time_ns()
 
 
+def rotation_numbers(name: str, others: Iterable[str]) -> list[int]:
+    """Return the numbers of the rotated predecessors of a file, newest first."""
+    suffixes = (other.removeprefix(f"{name}.") for other in others if other.startswith(f"{name}."))
+    return sorted(int(suffix) for suffix in suffixes if re.fullmatch("[1-9][0-9]*", suffix))
+
+
+def _is_same(one: os.stat_result | None, other: os.stat_result) -> bool:
+    return one is not None and one.st_ino == other.st_ino
+
+
 def _whole(value: object) -> int:
     return value if isinstance(value, int) else 0
 
@@ -268,13 +315,32 @@ def _read_all(descriptor: int, start: int, end: int) -> bytes:
 class OtherLogs(Protocol):
     """The log files of another host: see `zraft.cluster.remote_logs`."""
 
-    def tails(self, budget_bytes: int, *, traces: bool) -> tuple[list[Line], list[Line]]:
-        """Return the last lines, and the oldest line of each cut-off file."""
+    def streams(self) -> list[Stream]:
+        """Return what the files hold now; `read_new` continues after it."""
         ...
 
     def read_new(self) -> list[Line]:
         """Return what has come since the last call. Never waits."""
         ...
+
+
+def tails_of(
+    streams: Iterable[Stream], budget_bytes: int, *, traces: bool
+) -> tuple[list[Line], list[Line]]:
+    """Return the last lines of streams; second, the oldest line of each that was cut off.
+
+    Without `traces`, traces only help to order the other lines: it reads little of them, and
+    reports no cut.
+    """
+    lines: list[Line] = []
+    cut: list[Line] = []
+    for stream in streams:
+        only_order = not traces and stream.is_trace
+        found, whole = stream.tail(ORDER_BYTES if only_order else budget_bytes)
+        lines += found
+        if not whole and found and not only_order:
+            cut.append(found[0])
+    return lines, cut
 
 
 NewLines = dict[LogFile, list[bytes]]
@@ -289,12 +355,18 @@ class LogFiles:
         directory: Path,
         nodes: Sequence[str] | None,
         elsewhere: Sequence[OtherLogs] = (),
+        *,
+        boot: str | None = None,
     ) -> None:
-        """Look at `nodes`, or at every node and the supervisors when that is None."""
+        """Look at `nodes`, or at every node and the supervisors when that is None.
+
+        `boot` is the wall time of the last boot, if the files may come from another machine.
+        """
         self.elsewhere = elsewhere
         self._directory = directory
         self._nodes = nodes
-        self._boot = boot_time()
+        self._boot = boot or boot_time()
+        self._streams: list[Stream] = []
         self._files: dict[Path, LogFile] = {}
         self.discover()
 
@@ -306,25 +378,31 @@ class LogFiles:
                 if path not in self._files:
                     self._files[path] = LogFile(path, node, self._boot)
 
-    def tails(self, budget_bytes: int, *, traces: bool = True) -> tuple[list[Line], list[Line]]:
-        """Return the last lines of all files; second, the oldest line of each cut-off file.
+    def streams(self) -> list[Stream]:
+        """Return what all files hold now; `read_new` continues after it."""
+        self._streams = [file.open_stream() for file in self._files.values()]
+        self._streams += [stream for host in self.elsewhere for stream in host.streams()]
+        return self._streams
 
-        Without `traces`, traces only help to order the other lines: it reads few, and reports no
-        cut in them.
-        """
-        lines: list[Line] = []
-        cut: list[Line] = []
-        for file in self._files.values():
-            only_order = not traces and file.stream == TRACE
-            found, whole = file.read_tail(ORDER_BYTES if only_order else budget_bytes)
-            lines += found
-            if not whole and found and not only_order:
-                cut.append(found[0])
-        for host in self.elsewhere:
-            others, others_cut = host.tails(budget_bytes, traces=traces)
-            lines += others
-            cut += others_cut
-        return lines, cut
+    def is_behind(self) -> bool:
+        """Return whether this host's files may have more new lines than fit into memory."""
+        backlogs = [file.backlog_bytes() for file in self._files.values()]
+        return None in backlogs or sum(filter(None, backlogs)) > BACKLOG_BYTES
+
+    def unread_streams(self) -> list[Stream]:
+        """Return what is new in this host's files; `read_new` continues after it."""
+        self._streams = [file.open_stream(unread=True) for file in self._files.values()]
+        return self._streams
+
+    def take_gaps(self) -> list[str]:
+        """Return the files of the last streams that lost lines before they were read, once."""
+        gaps = [f"{stream.node}/{stream.name}" for stream in self._streams if stream.incomplete]
+        self._streams = []
+        return gaps
+
+    def tails(self, budget_bytes: int, *, traces: bool = True) -> tuple[list[Line], list[Line]]:
+        """Return the last lines of all files: see `tails_of`."""
+        return tails_of(self.streams(), budget_bytes, traces=traces)
 
     def read_new(self, choose: Callable[[NewLines], NewLines] | None = None) -> list[Line]:
         """Return all lines that were completed since the last call.

@@ -22,10 +22,13 @@ WINDOW_NS = 250_000_000  # telemetry buffers for 100 ms, and we look every 100 m
 WINDOW_ELSEWHERE_NS = 600_000_000  # and lines of other hosts need a question and its answer
 GIVE_UP_NS = 1_000_000_000
 SLACK_NS = 50_000_000
-REMEMBERED_SENDS = 100_000
+REMEMBERED_SENDS = 20_000
 
 Process = tuple[str, int, int]
 """Node, incarnation, pid: `seq` counts per process."""
+
+When = tuple[bool, str, int, str]
+"""Orders lines: whether it is of this boot, else its wall time; CLOCK_MONOTONIC; node."""
 
 Link = tuple[str, str, str, int, int]
 """Sender, receiver, kind, epoch, frame_seq: these match a send with its receive."""
@@ -51,7 +54,7 @@ class Line(NamedTuple):
         return self.node, self.inc, self.pid
 
     @property
-    def when(self) -> tuple[bool, str, int, str]:
+    def when(self) -> When:
         """Return what lines of different processes are ordered by."""
         return not self.old, self.old, self.mono_ns, self.node
 
@@ -80,7 +83,7 @@ class Merger:
     """Takes lines as they are read and gives them back in order.
 
     `drain` gives back everything, for files that nobody follows; `ready` gives back what is old
-    enough that nothing can come before it any more.
+    enough that nothing can come before it any more; `before` is for files that are read in parts.
     """
 
     def __init__(self, window_ns: int = WINDOW_NS) -> None:
@@ -92,6 +95,9 @@ class Merger:
         self._sent: OrderedDict[Link, None] = OrderedDict()
         self._orphans: OrderedDict[Link, None] = OrderedDict()
         self._traced_ns: dict[str, int] = {}
+
+    def __len__(self) -> int:
+        return sum(map(len, self._queues.values()))
 
     def add(self, lines: Iterable[Line]) -> None:
         """Take lines, in any order."""
@@ -112,14 +118,18 @@ class Merger:
         """Return the lines that no later line can precede, in order."""
         return self._take(now_ns)
 
-    def _take(self, now_ns: int | None) -> list[Line]:
+    def before(self, edge: When) -> list[Line]:
+        """Return the lines that are older than `edge`, in order."""
+        return self._take(None, edge)
+
+    def _take(self, now_ns: int | None, edge: When | None = None) -> list[Line]:
         """Take the smallest head again and again; a receive waits for its send."""
         result: list[Line] = []
         heads = [self._head(process) for process in self._queues]
         heapq.heapify(heads)
         waiting: dict[Link, list[tuple[Any, Process]]] = {}
         stuck: list[tuple[Any, Process]] = []
-        while heads or (waiting and now_ns is None):
+        while heads or (waiting and now_ns is None and edge is None):
             if not heads:  # only lines that contradict each other lead here: the oldest goes first
                 stuck = sorted(head for held in waiting.values() for head in held)
                 waiting.clear()
@@ -133,6 +143,8 @@ class Merger:
             line = self._queues[process][0][2]
             if now_ns is not None and not line.old and line.mono_ns > now_ns - self._window_ns:
                 continue
+            if edge is not None and when >= edge:
+                break
             link = received_link(line)
             if link is not None and not forced and link not in self._sent:
                 if link in self._pending_sends:
@@ -140,7 +152,8 @@ class Merger:
                     continue
                 if now_ns is not None and self._may_still_come(line, link, now_ns):
                     continue
-            self._pop(process, line, link, result)
+            # Between the parts of a file, a send that comes late is better shown late than lost.
+            self._pop(process, line, link if forced or now_ns is not None else None, result)
             if self._queues[process]:
                 heapq.heappush(heads, self._head(process))
             else:

@@ -7,22 +7,23 @@ host that is silent holds up no line of the others.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Protocol
 
 from zraft import clock
 from zraft.cluster.logfiles import (
     BOOT_SLACK_NS,
-    ORDER_BYTES,
     STREAMS,
-    TRACE,
     HostClock,
     LineReader,
     LogFiles,
     our_clock,
+    rotation_numbers,
     stamp,
 )
+from zraft.cluster.logstreams import Span, Stream, end_of_lines
 from zraft.cluster.merge import Line
 from zraft.control_api import MAX_PIECES_BYTES, FileEntry, FilesReply, Piece, ReadFiles
 
@@ -89,19 +90,12 @@ class RemoteLogs:
         self._files: dict[str, FileEntry] = {}
         self._cursors: dict[str, _Cursor] = {}
 
-    def tails(self, budget_bytes: int, *, traces: bool) -> tuple[list[Line], list[Line]]:
-        """Return the last lines; second, the oldest line of each cut-off file: see `LogFiles`."""
-        lines: list[Line] = []
-        cut: list[Line] = []
+    def streams(self) -> list[Stream]:
+        """Return what the files hold now; `read_new` continues after it."""
         if self._ask([]) is None:
-            return lines, cut
-        for name in self._streams():
-            only_order = not traces and name.endswith(TRACE)
-            found, whole = self._tail(name, ORDER_BYTES if only_order else budget_bytes)
-            lines += found
-            if not whole and found and not only_order:
-                cut.append(found[0])
-        return lines, cut
+            return []
+        files = self._files  # each answer brings a newer list
+        return [self._open_stream(name, files) for name in self._streams()]
 
     def read_new(self) -> list[Line]:
         """Return the lines completed since the last call, as far as the host has sent them."""
@@ -134,41 +128,22 @@ class RemoteLogs:
                 found.append(name)
         return found
 
-    def _tail(self, name: str, budget_bytes: int) -> tuple[list[Line], bool]:
-        """Return the last lines of a file, also of rotated ones, and whether that is all."""
-        reader = self._reader(name)
-        chunks: list[bytes] = []
-        whole = True
-        for entry in self._generations(name):
-            if budget_bytes <= 0:
-                whole = False
-                break
-            start = max(0, entry.size - budget_bytes)
-            data = self._read(entry, start)
-            budget_bytes -= len(data)
-            if start:
-                whole = False
-                data = data.partition(b"\n")[2]
-            chunks.append(data)
-        newest = self._files[name]
-        self._cursors[name] = _Cursor(name, newest.inode, newest.size, reader)
-        return reader.feed(b"".join(reversed(chunks)), newest.modified_ns), whole
+    def _open_stream(self, name: str, files: Mapping[str, FileEntry]) -> Stream:
+        newest, reader = files[name], self._reader(name)
+        older = [files[f"{name}.{number}"] for number in rotation_numbers(name, files)]
+        read = partial(self._read, newest)
+        end = end_of_lines(read, 0, newest.size)
+        if self._silent:
+            end = newest.size
+        self._cursors[name] = _Cursor(name, newest.inode, end, reader)
+        spans = [Span(partial(self._read, entry), 0, entry.size) for entry in older]
+        return reader.stream([Span(read, 0, end), *spans], newest.modified_ns)
 
-    def _generations(self, name: str) -> list[FileEntry]:
-        """Return a file and its rotated predecessors, newest first."""
-        older = []
-        for other, entry in self._files.items():
-            number = other.removeprefix(f"{name}.")
-            if number != other and number.isdigit():
-                older.append((int(number), entry))
-        return [self._files[name], *(entry for _, entry in sorted(older))]
-
-    def _read(self, entry: FileEntry, start: int) -> bytes:
-        """Return a file from `start` to where it ended when it was listed."""
+    def _read(self, entry: FileEntry, start: int, end: int) -> bytes:
+        """Return a part of a file. A host that fell silent is not waited for again."""
         chunks = []
-        while start < entry.size:
-            piece = Piece(entry.name, entry.inode, start, entry.size - start)
-            reply = self._ask([piece])
+        while start < end and not self._silent:
+            reply = self._ask([Piece(entry.name, entry.inode, start, end - start)])
             if reply is None or not reply.pieces[0]:
                 break
             chunks.append(reply.pieces[0])

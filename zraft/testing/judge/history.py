@@ -16,20 +16,31 @@ This module reads, checks and writes this format. It does not judge: see `linear
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+import errno
+import os
+import stat
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from types import TracebackType
-from typing import Any, BinaryIO, Literal
+from typing import Annotated, Any, BinaryIO, Literal, TypeVar
 
 import msgspec
 
-from zraft.errors import EXIT_DATA, DecodeError
+from zraft.errors import EXIT_DATA, ControlError, DecodeError
+from zraft.inputs.files import STDIN, Source, name_of, read_lines
+from zraft.inputs.text import printable
 
 Value = str | int | float
 """What a key holds; null in a history means that the key does not exist."""
 
 Kind = Literal["get", "put", "delete", "cas", "append", "incr"]
 Status = Literal["ok", "fail", "unknown"]
+MAX_NUMBER = (1 << 62) - 1
+Number = Annotated[int, msgspec.Meta(ge=-MAX_NUMBER, le=MAX_NUMBER)]
+"""A time or a revision. The checkers use larger numbers for "never"."""
+
+MAX_HISTORY_BYTES = 256 << 20
+T = TypeVar("T")
 
 EXAMPLE = '{"process":1,"op":"put","key":"k","value":"v","invoke":1,"return":2,"status":"ok"}'
 
@@ -41,6 +52,20 @@ class HistoryError(DecodeError):
     exit_code = EXIT_DATA
 
 
+class LineError(Exception):
+    """A fault in one line, for a caller that knows the file's name."""
+
+    def __init__(self, line: int, what: str, why: str, try_: str | tuple[str, ...] = ()) -> None:
+        """Say where, what and why; the texts may quote the file."""
+        super().__init__(what)
+        self.line, self.what, self.why, self.try_ = line, what, why, try_
+
+    def in_file(self, name: str) -> HistoryError:
+        """Return the error for people."""
+        what = f"{name}:{self.line}: {printable(self.what)}"
+        return HistoryError(what, why=printable(self.why), try_=self.try_)
+
+
 class Operation(msgspec.Struct, frozen=True, kw_only=True):
     """One operation of one client, and how it ended. See the module for the fields."""
 
@@ -50,8 +75,8 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True):
     expected: Value | None = None  # for cas; null: the key must not exist
     value: Value | None = None  # put, cas: the new one; append: what to add; incr: how much
     output: Value | bool | None = None
-    invoke_ns: int = msgspec.field(name="invoke")
-    return_ns: int | None = msgspec.field(name="return", default=None)
+    invoke_ns: Number = msgspec.field(name="invoke")
+    return_ns: Number | None = msgspec.field(name="return", default=None)
     status: Status
     note: dict[str, Any] = {}
 
@@ -117,7 +142,7 @@ def decode_operation(line: bytes) -> Operation:
     """
     try:
         op = _decoder.decode(line)
-    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise HistoryError(
             "this is not an operation", why=_lower(str(error)), try_=f"a line like {EXAMPLE}"
         ) from None
@@ -134,7 +159,7 @@ def decode_operation(line: bytes) -> Operation:
 
 
 def _lower(text: str) -> str:
-    return text[:1].lower() + text[1:]
+    return text if text[:2].isupper() else text[:1].lower() + text[1:]
 
 
 def to_fields(op: Operation) -> dict[str, Any]:
@@ -160,32 +185,50 @@ def encode_operation(op: Operation) -> bytes:
     return _encoder.encode(to_fields(op))
 
 
-def iterate_history(lines: Iterable[bytes], name: str) -> Iterator[Operation]:
-    """Yield the operations in these lines; empty lines are allowed.
+def numbered_lines(source: Source) -> Iterator[tuple[int, str]]:
+    """Yield the lines of a history with their numbers. All of it may be on one line."""
+    try:
+        if source != STDIN and stat.S_ISDIR(os.stat(source).st_mode):
+            raise IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR))
+    except (OSError, ValueError) as error:  # a wrong argument, not wrong data
+        raise ControlError(
+            f"{name_of(source)}: no such file",
+            why=getattr(error, "strerror", None) or str(error),
+            try_="check the path, or record a history: zraft check run",
+        ) from None
+    limit = MAX_HISTORY_BYTES
+    lines = read_lines(
+        source, what="the history", limit_bytes=limit, line_limit=limit, error=HistoryError
+    )
+    return enumerate(lines, 1)
+
+
+def decode_lines(lines: Iterable[tuple[int, str]], decode: Callable[[bytes], T]) -> Iterator[T]:
+    """Yield what numbered lines of JSON say; empty ones are allowed. LineError names the line."""
+    for number, text in lines:
+        if text.strip():
+            try:
+                yield decode(text.encode())
+            except HistoryError as error:
+                raise LineError(number, error.what, error.why or "", error.try_) from None
+
+
+def read_decoded(path: Path, decode: Callable[[bytes], T]) -> list[T]:
+    """Return what the lines of a file that a run has recorded say, however long the run was.
 
     Raises:
-        HistoryError: names `name` and the line.
+        HistoryError: a line breaks the format, or the file cannot be read (exit 65).
     """
-    for number, line in enumerate(lines, 1):
-        if not line.strip():
-            continue
-        try:
-            yield decode_operation(line)
-        except HistoryError as error:
-            raise HistoryError(
-                f"{name}:{number}: {error.what}", why=error.why, try_=error.try_
-            ) from None
+    lines = read_lines(path, what="the history", limit_bytes=None, error=HistoryError)
+    try:
+        return [*decode_lines(enumerate(lines, 1), decode)]
+    except LineError as error:
+        raise error.in_file(name_of(path)) from None
 
 
 def read_history(path: Path) -> list[Operation]:
-    """Return the operations of a file, in its order.
-
-    Raises:
-        HistoryError: a line is not an operation; names file and line (exit 65).
-        OSError: the file cannot be read.
-    """
-    with path.open("rb") as file:
-        return list(iterate_history(file, str(path)))
+    """Return the operations of a file, in its order; HistoryError names file and line."""
+    return read_decoded(path, decode_operation)
 
 
 def write_history(path: Path, operations: Iterable[Operation]) -> None:

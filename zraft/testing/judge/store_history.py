@@ -35,7 +35,7 @@ from typing import Any, Literal, get_args
 
 import msgspec
 
-from zraft.testing.judge.history import HistoryError, Status
+from zraft.testing.judge.history import HistoryError, Number, Status, read_decoded
 
 Relation = Literal["=", "!=", "<", ">"]
 
@@ -45,9 +45,9 @@ class Item(msgspec.Struct, frozen=True, array_like=True):
 
     key: str
     value: str | None
-    created: int
-    modified: int
-    version: int
+    created: Number
+    modified: Number
+    version: Number
     lease: int = 0
 
 
@@ -98,12 +98,12 @@ class Txn(msgspec.Struct, frozen=True, kw_only=True, tag_field="op", tag="txn"):
     conditions: list[Condition] = msgspec.field(name="if", default_factory=list)
     then: list[Step]
     otherwise: list[Step] = msgspec.field(name="else", default_factory=list)
-    at: int = 0
+    at: Number = 0
     succeeded: bool = True
     answers: list[Answer] = []
-    revision: int = 0
-    invoke_ns: int = msgspec.field(name="invoke")
-    return_ns: int | None = msgspec.field(name="return", default=None)
+    revision: Number = 0
+    invoke_ns: Number = msgspec.field(name="invoke")
+    return_ns: Number | None = msgspec.field(name="return", default=None)
     status: Status
     note: dict[str, Any] = {}
 
@@ -113,12 +113,12 @@ class Heard(msgspec.Struct, frozen=True, kw_only=True, tag_field="op", tag="watc
 
     process: str
     prefix: str
-    after: int
-    through: int
-    newest: int
+    after: Number
+    through: Number
+    newest: Number
     events: list[Item]
-    invoke_ns: int = msgspec.field(name="invoke")
-    return_ns: int = msgspec.field(name="return")
+    invoke_ns: Number = msgspec.field(name="invoke")
+    return_ns: Number = msgspec.field(name="return")
     note: dict[str, Any] = {}
 
 
@@ -127,9 +127,9 @@ class Lease(msgspec.Struct, frozen=True, kw_only=True, tag_field="op", tag="leas
 
     process: str
     lease: int
-    ttl_ms: int
-    invoke_ns: int = msgspec.field(name="invoke")
-    return_ns: int | None = msgspec.field(name="return", default=None)
+    ttl_ms: Number
+    invoke_ns: Number = msgspec.field(name="invoke")
+    return_ns: Number | None = msgspec.field(name="return", default=None)
     status: Status
     note: dict[str, Any] = {}
 
@@ -140,16 +140,16 @@ class Held(msgspec.Struct, frozen=True, kw_only=True, tag_field="op"):
     process: str
     name: str
     token: int
-    invoke_ns: int = msgspec.field(name="invoke")
-    return_ns: int = msgspec.field(name="return")
-    until_ns: int = msgspec.field(name="until")
+    invoke_ns: Number = msgspec.field(name="invoke")
+    return_ns: Number = msgspec.field(name="return")
+    until_ns: Number = msgspec.field(name="until")
     status: Status
 
 
 class Locked(Held, frozen=True, kw_only=True, tag="lock"):
     """A client held a lock. `wrote`: the revision of its write; 0 if none is known."""
 
-    wrote: int = 0
+    wrote: Number = 0
 
 
 class Delivered(Held, frozen=True, kw_only=True, tag="delivery"):
@@ -161,7 +161,7 @@ class Enqueued(msgspec.Struct, frozen=True, kw_only=True, tag_field="op", tag="e
 
     process: str
     name: str
-    invoke_ns: int = msgspec.field(name="invoke")
+    invoke_ns: Number = msgspec.field(name="invoke")
     status: Status
 
 
@@ -180,6 +180,11 @@ def find_fault(line: Line) -> str | None:
         return None if line.after <= line.through else '"through" is before "after"'
     if (line.return_ns is None) != (line.status == "unknown"):
         return 'only an unknown outcome has no "return"'
+    if isinstance(line, Txn):
+        for condition in line.conditions:
+            if isinstance(condition.operand, str) != (condition.what == "value"):
+                kind = "a string" if condition.what == "value" else "a number"
+                return f'a condition on "{condition.what}" compares it with {kind}'
     if isinstance(line, Txn) and line.status == "ok":
         branch = line.then if line.succeeded else line.otherwise
         if len(line.answers) != len(branch):
@@ -189,11 +194,18 @@ def find_fault(line: Line) -> str | None:
     return None
 
 
+def has_outcome(line: Line) -> bool:
+    """Return whether a line tells of something that certainly happened, and can be wrong."""
+    if isinstance(line, Heard):
+        return bool(line.events)
+    return isinstance(line, Held) or (isinstance(line, Txn) and line.status == "ok")
+
+
 def decode_line(data: bytes) -> Line:
     """Return what one line says; HistoryError if it breaks a rule of the format."""
     try:
         line = _decoder.decode(data)
-    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise HistoryError("this is no line of a history of the store", why=str(error)) from None
     fault = find_fault(line)
     if fault is not None:
@@ -210,32 +222,10 @@ def encode_line(line: Line) -> bytes:
 
 def read_store_history(path: Path) -> list[Line]:
     """Return the lines of a file, in its order; HistoryError names file and line."""
-    lines = []
-    with path.open("rb") as file:
-        for number, data in enumerate(file, 1):
-            if data.strip():
-                try:
-                    lines.append(decode_line(data))
-                except HistoryError as error:
-                    raise HistoryError(f"{path}:{number}: {error.what}", why=error.why) from None
-    return lines
+    return read_decoded(path, decode_line)
 
 
 def write_store_history(path: Path, lines: Iterable[Line]) -> None:
     """Write a whole history, and replace an existing file."""
     with path.open("wb") as file:
         file.writelines(encode_line(line) + b"\n" for line in lines)
-
-
-class _Kind(msgspec.Struct):
-    op: str
-
-
-def is_about_store(path: Path) -> bool:
-    """Return whether a file has a history in this format, and not one of single keys."""
-    with path.open("rb") as file:
-        first = next((line for line in file if line.strip()), b"")
-    try:
-        return msgspec.json.decode(first, type=_Kind).op in OPS
-    except (msgspec.DecodeError, UnicodeDecodeError):
-        return False

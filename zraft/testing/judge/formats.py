@@ -1,0 +1,140 @@
+"""Reads a history in any format that we know. Its first characters tell which one it is."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from itertools import chain
+from typing import Any, Literal
+
+import msgspec
+
+from zraft.inputs.files import Source, name_of
+from zraft.testing.judge import jepsen, jepsen_events, store_history
+from zraft.testing.judge.history import (
+    EXAMPLE,
+    LineError,
+    Operation,
+    decode_lines,
+    decode_operation,
+    numbered_lines,
+)
+
+Format = Literal["zraft", "zraft-store", "jepsen-edn", "jepsen-json", "jepsen-log"]
+
+_HEAD_LINES = 8
+_HEAD_LENGTH = 200
+_JSON_OBJECT = re.compile(r'\{\s*["\']')
+_JSON_ARRAY = re.compile(r'\[\s*\{\s*"')
+_EDN = re.compile(r"[{;]|#\S|[\[(]\s*(?:[{#;\])]|$)")
+_EVENTS = {
+    "jepsen-edn": jepsen_events.edn_events,
+    "jepsen-json": jepsen_events.json_events,
+    "jepsen-log": jepsen_events.log_events,
+}
+
+
+@dataclass(slots=True)
+class History:
+    """The operations on single keys in a file, or its lines about the store.
+
+    `succeeded` counts what has an outcome to check. With Jepsen's formats, `model` and
+    `assumptions` say how the file was read, and `initial` gives registers their first values.
+    """
+
+    format: Format
+    succeeded: int
+    operations: list[Operation] = field(default_factory=list)
+    store_lines: list[store_history.Line] = field(default_factory=list)
+    initial: list[Operation] = field(default_factory=list)
+    model: str = ""
+    assumptions: list[str] = field(default_factory=list)
+    is_empty: bool = False
+
+
+def read_any_history(
+    source: Source, *, model: jepsen.Model | None = None, initial: tuple[Any, ...] | None = None
+) -> History:
+    """Read a file, a pipe or `-`, once.
+
+    Args:
+        source: where the history is.
+        model: for Jepsen's formats. By default Porcupine's for log lines, otherwise Knossos's.
+        initial: the values that a register may begin with, if not those of the model.
+
+    Raises:
+        HistoryError: it is no history; names file, line and cause (exit 65).
+        ControlError: it cannot be opened.
+    """
+    lines = numbered_lines(source)
+    head = _head(lines)
+    if not head:
+        return History("zraft", 0, is_empty=True)
+    try:
+        kind = _format_of(head)
+        if kind == "zraft":
+            operations = [*decode_lines(chain(head, lines), decode_operation)]
+            return History(kind, sum(op.status == "ok" for op in operations), operations)
+        if kind == "zraft-store":
+            found = [*decode_lines(chain(head, lines), store_history.decode_line)]
+            return History(kind, sum(map(store_history.has_outcome, found)), store_lines=found)
+        model = model or (jepsen.PORCUPINE if kind == "jepsen-log" else jepsen.KNOSSOS)
+        model = model._replace(initial=initial or model.initial)
+        read = jepsen.convert(_EVENTS[kind](chain(head, lines)), model)
+        if kind == "jepsen-log" and not read.events:
+            raise LineError(
+                head[0][0],
+                "this is not a history",
+                "it is neither JSON lines nor EDN, and has none of Jepsen's log lines",
+                f"lines like {EXAMPLE}",
+            )
+    except LineError as error:
+        raise error.in_file(name_of(source)) from None
+    return History(
+        kind,
+        read.succeeded,
+        read.operations,
+        initial=read.initial,
+        model=model.name,
+        assumptions=read.assumptions,
+        is_empty=not read.events,
+    )
+
+
+def _head(lines: Iterator[tuple[int, str]]) -> list[tuple[int, str]]:
+    """Take lines from the first that is not blank, enough to tell the format."""
+    head: list[tuple[int, str]] = []
+    for number, text in lines:
+        if text.strip():
+            head.append((number, text))
+            if len(head) == _HEAD_LINES or len(text) > _HEAD_LENGTH:
+                break
+    return head
+
+
+def _format_of(head: list[tuple[int, str]]) -> Format:
+    number, first = head[0]
+    start = " ".join(text.lstrip()[:_HEAD_LENGTH] for _, text in head)
+    if _JSON_ARRAY.match(start):
+        why = "a history in JSON has one object on each line"
+        raise LineError(number, "this is a JSON array", why, "convert it: jq -c '.[]' FILE")
+    if not _JSON_OBJECT.match(start):
+        return "jepsen-edn" if _EDN.match(start) else "jepsen-log"
+    if first.strip() == "{":
+        why = "a history in JSON has one object on each line"
+        raise LineError(number, "this object spans several lines", why, "convert it: jq -c . FILE")
+    try:
+        fields = msgspec.json.decode(first, type=_Telltale)
+    except (msgspec.DecodeError, RecursionError):
+        return "zraft"  # whose reader says what is wrong
+    if fields.op is None and fields.f is not None:
+        return "jepsen-json"
+    return "zraft-store" if fields.op in store_history.OPS else "zraft"
+
+
+class _Telltale(msgspec.Struct):
+    """The fields that tell the formats in JSON apart."""
+
+    op: str | None = None
+    f: str | None = None
