@@ -43,6 +43,7 @@ from zraft.inputs.text import quoted
 from zraft.paths import ClusterFile, cluster_dir, read_cluster
 
 SILENT_MS = 5_000  # how long there may be no leader while other hosts are silent
+LEVEL_MS = 2_000
 
 Settings = dict[str, dict[str, int | bool | str]]
 
@@ -354,6 +355,7 @@ class ComingUp:
                 leader = view.wait_for_leader(Deadline(timeout_ms))
                 if reply.started:
                     reply.warnings.extend(self._wait_for_replay(view, leader))
+                    _wait_for_level(view, min(LEVEL_MS, self._deadline.step_ms))
             except Unavailable as error:  # what there is comes with the failure
                 why = error.why
             if not failed and (leader is None or self._lost_nodes):
@@ -487,6 +489,23 @@ class ComingUp:
                     message=message,
                 )
             )
+
+
+def _wait_for_level(view: ClusterView, timeout_ms: int) -> None:
+    """Give the leader a moment to raise the level, so that first commands get today's rules.
+
+    It does that when it has heard from every member. With one missing, waiting is useless.
+    """
+
+    def raised(statuses: Statuses) -> NotYet | None:
+        answers = [status for status in statuses.values() if status is not None]
+        if len(answers) < len(statuses):
+            return None
+        newest = min(status.newest_level for status in answers)
+        return None if all(s.level >= newest for s in answers) else NotYet("the level is lower")
+
+    with contextlib.suppress(Unavailable):
+        view.watch(raised, Deadline(timeout_ms), "the level did not rise")
 
 
 @contextlib.contextmanager

@@ -261,6 +261,7 @@ class NodeProcess:
             codec=EntryCodec(),
             random=random.Random(),
             now_ms=clock.now_ms(),
+            incarnation=self.incarnation,
         )
         return Kept(storage, store, raft)
 
