@@ -147,7 +147,6 @@ def test_pods_with_a_hosts_file_end_while_they_wait_and_get_ready() -> None:
         file.write_text(a.host.zraft(f"host keys {a.name} {b.name}"))
         for pod in pods:
             pod.volume.chmod(0o777)
-            pod.host.run(f"mount --bind {pod.volume} {pod.volume}")
             pod.start(stack, f"--hosts {file}")
         assert b.stop() == 0
         b.start(stack, f"--hosts {file}")

@@ -147,5 +147,6 @@ def test_a_live_page_says_how_far_it_lags_also_on_a_phone(page, tmp_path):
     with live_page(page, tmp_path):
         page.keyboard.press("Home")
         expect(page.locator("#lag")).to_have_text(re.compile(r"^[1-9]\d* s behind$"))
+        assert page.evaluate("document.querySelector('header').scrollWidth") <= 390
         page.click("#lag")
         expect(page.locator("#lag")).to_be_hidden()

@@ -30,7 +30,7 @@ def is_own_volume(path: Path) -> bool:
         return False
     if seen.st_uid not in {0, os.geteuid()}:
         return False
-    if os.path.ismount(path) and _is_zraft_container():
+    if _is_zraft_container():
         return True
     is_fs_group = bool(seen.st_mode & stat.S_ISGID) and seen.st_gid == os.getegid()
     return is_fs_group and not seen.st_mode & stat.S_IWOTH
