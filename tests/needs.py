@@ -66,6 +66,7 @@ NEEDS = {
     "npm": Need(partial(on_path, "npm"), "apt install npm"),
     "systemd": Need(partial(on_path, "systemd-analyze"), "apt install systemd"),
     "etcd": Need(partial(on_path, "etcd"), "apt install etcd-server"),
+    "etcdctl": Need(partial(on_path, "etcdctl"), "apt install etcd-client"),
     "strace": Need(can_trace, "apt install strace; sysctl -w kernel.yama.ptrace_scope=0"),
     "nft": Need(partial(on_path, "nft"), "apt install nftables"),
     "promtool": Need(partial(on_path, "promtool"), "apt install prometheus"),

@@ -172,7 +172,6 @@ def words():
 
     package = Path(zraft.__file__).parent
     web = "".join(path.read_text() for path in package.glob("web/**/*.py"))
-    cli = "".join(path.read_text() for path in package.glob("cli/**/*.py"))
     errors = [one for one in vars(zraft.errors).values() if hasattr(one, "exit_code")]
     return [
         *commands(make_program(), "zraft"),
@@ -184,7 +183,6 @@ def words():
             for field in (*event.fields, *getattr(event, "optional", ()))
         ),
         *(f"route {path}" for path in re.findall(r'Route\(\s*"(.*?)"', web)),
-        *(f"schema {name}" for name in re.findall(r'"(zraft\.[\w.-]+/\d+)"', cli)),
         *(f"error {one.__name__} is {one.code}, exit {one.exit_code}" for one in errors),
         *(f"error {one.__name__} is a {base.__name__}" for one in errors for base in one.__mro__),
     ]

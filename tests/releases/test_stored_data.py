@@ -26,7 +26,10 @@ DOCUMENTS = (
     "node list",
     "node inspect n1 meta",
     "node inspect n1 wal",
-    "kv get large",
+    "kv put probe 1",
+    "kv cas probe --expect 1 --set 2",
+    "kv get probe",
+    "kv delete probe",
     "kv scan user/",
     "fault list",
     "snapshot list",
@@ -35,7 +38,7 @@ DOCUMENTS = (
     "config show",
     "version",
 )
-"""Commands that change nothing. Their JSON has to keep its keys."""
+"""The JSON of these commands has to keep its keys and its schema."""
 
 
 class User:
@@ -61,7 +64,7 @@ class User:
 def key_paths(document, path=""):
     if isinstance(document, dict):
         for key, value in document.items():
-            yield f"{path}.{key}"
+            yield f"{path} is {value}" if key == "schema" else f"{path}.{key}"
             yield from key_paths(value, f"{path}.{key}")
     elif isinstance(document, list):
         for item in document:
@@ -94,9 +97,9 @@ def test_what_a_release_stored_opens_whole(release, kind, tmp_path):
         old.zraft("node add n4")
         old.program(f"{kind} fill 2")  # this half is only in the log
         saved = old.zraft("backup save saved.zbak")
+        keys = json_keys(old) if kind == "store" else set()
         data = old.program(f"{kind} read")
         history = has_history and old.program("store history")
-        keys = json_keys(old) if kind == "store" else set()
         old.zraft("cluster down")
 
         new.zraft("cluster up")

@@ -174,14 +174,14 @@ def new_cluster(
 
     It gets the settings of the cluster `like`, unless a file or variables give others.
     """
-    import msgspec
-
+    from zraft.cli.cluster import show_progress
     from zraft.cli.config import cluster_settings
     from zraft.cluster.control import Cluster, UpSpec
+    from zraft.cluster.record import recorded_config
     from zraft.config import Config, to_jsonable
 
     note = backup.note
-    usual = to_jsonable(Config() if like is None else msgspec.convert(like.settings, Config))
+    usual = to_jsonable(Config() if like is None else recorded_config(like))
     settings = cluster_settings(run, None, None, None) or usual
     settings["machine"] = {"name": note.machine, "directory": note.directory}
     spec = UpSpec(
@@ -192,7 +192,7 @@ def new_cluster(
         timeout_ms=run.timeout_ms(UP_TIMEOUT_MS),
     )
     with run.out.working("starting"):
-        return Cluster.up(spec, run.environ, None)
+        return Cluster.up(spec, run.environ, lambda event: show_progress(run.out, event))
 
 
 def print_restored(run: Run, backup: Backup, result: UpResult) -> None:

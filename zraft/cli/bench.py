@@ -132,11 +132,12 @@ def run(
 @contextmanager
 def _own_keys(run: Run, load: Load) -> Iterator[None]:
     """Try one request of each kind, and write the keys that will be read; delete all at the end."""
-    from zraft.config import BUILT_IN_MACHINE, Config
+    from zraft.cluster.record import recorded_config
+    from zraft.config import BUILT_IN_MACHINE
     from zraft.testing.load.cluster_load import succeeded
     from zraft.testing.load.generator import generate
 
-    machine = msgspec.convert(run.cluster_file().settings, Config).machine.name
+    machine = recorded_config(run.cluster_file()).machine.name
     if machine != BUILT_IN_MACHINE:
         raise ControlError(
             f'cluster "{run.cluster}" has no key-value store',

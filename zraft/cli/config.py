@@ -40,9 +40,8 @@ def cluster_settings(
         ConfigError: impossible settings, or a state machine that cannot be loaded.
         ControlError: the cluster has another state machine.
     """
-    import msgspec
-
-    from zraft.config import Config, load_config, to_jsonable
+    from zraft.cluster.record import recorded_config
+    from zraft.config import load_config, to_jsonable
 
     overrides = {} if machine is None else {"machine.name": machine}
     config, origins = load_config(file, run.environ, overrides)
@@ -56,7 +55,7 @@ def cluster_settings(
         return None
     recorded = None
     with contextlib.suppress(NotRunning):  # there is no such cluster yet
-        recorded = msgspec.convert(run.cluster_file().settings, Config)
+        recorded = recorded_config(run.cluster_file())
     if recorded is not None:
         if origins["machine.name"] != "default" and wanted.name != recorded.machine.name:
             raise _other_machine(run, wanted.name, recorded.machine.name)

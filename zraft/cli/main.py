@@ -26,18 +26,19 @@ zraft {__version__}: Raft with real processes. Start a cluster, then kill its le
   zraft kv put hello world         write a value to the disks of a majority
   zraft node kill leader --wait    kill -9, and measure the failover
 
-  cluster   up down status restart invite join   kv      put get delete cas scan
-  node      list kill stop start pause resume    logs    tail wait
-            restart add remove replace inspect   config  init validate show
-  fault     partition isolate delay drop heal    check   run file    bench  run failover
+  cluster   up down status restart invite join   kv      put get delete cas scan watch txn export
+  node      list kill stop start pause resume    lease   grant renew revoke show list
+            restart add remove replace inspect   logs    tail wait   config  init validate show
+  fault     partition isolate delay drop heal    check   run file    bench   run failover
   snapshot  take list show    sim  run replay    backup  save verify restore
-Help: zraft cluster --help   Learn: zraft lab next   More: lock elect trace explain key host doctor
+Help: zraft help cluster   Learn: zraft lab next   More: lock elect trace explain key host doctor
 """
 
 NOUNS = (
     "cluster",
     "node",
     "kv",
+    "lease",
     "logs",
     "fault",
     "check",
