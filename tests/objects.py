@@ -2,14 +2,22 @@
 
 from __future__ import annotations
 
+import sys
 from functools import partial
-from types import SimpleNamespace
+from textwrap import dedent
+from types import ModuleType, SimpleNamespace
 from typing import Generic, cast
 
-from zraft.machine.base import Ctx
+from zraft.api import Code
+from zraft.core.model import Command, EntryType
+from zraft.machine.base import CommandError, Ctx
+from zraft.machine.levels import NEWEST, encode_class_version, encode_level
+from zraft.machine.load import make_machine
 from zraft.machine.objects.calls import decode_result, encode_call
 from zraft.machine.objects.classes import AnyMethod, Object, newest_methods
 from zraft.machine.objects.machine import ObjectMachine
+from zraft.machine.replica import Replica
+from zraft.wire_entry import EntryCodec
 
 
 class Hosted(Generic[Object]):
@@ -34,3 +42,75 @@ class Hosted(Generic[Object]):
     def state(self) -> list[bytes]:
         """Return its snapshot, which has its digest."""
         return list(self.machine.snapshot())
+
+
+class Logged:
+    """A machine in a replica, with its log. `proxy` calls it, if it is a replicated class."""
+
+    def __init__(self, kind, level=NEWEST.number):
+        self.kind = kind
+        self.bugs = []
+        self.log = []
+        self.replica = self.new_replica(kind)
+        methods = newest_methods(kind)
+        self.proxy = SimpleNamespace(**{n: partial(self._call, m) for n, m in methods.items()})
+        self.raise_to(level)
+
+    def new_replica(self, kind):
+        return Replica(make_machine(kind, kind.__name__), lambda _, e: self.bugs.append(e))
+
+    def raise_to(self, level):
+        """Append what a leader would: the level, and the newest version of the class."""
+        machine, body = self.replica.machine, encode_level(level)
+        if isinstance(machine, ObjectMachine):
+            version = machine.describe(machine.newest_version, with_schema=level >= 5)
+            body = encode_class_version(level, version)
+        self.append(Command(body, EntryType.LEVEL))
+
+    def append(self, command):
+        index = len(self.log) + 1
+        self.log.append(EntryCodec().encode(command, term=1, log_time_ms=index))
+        return self.replica.apply(index, self.log[-1])
+
+    def _call(self, method, /, *args, **kwargs):
+        body = encode_call(self.kind, method, *args, **kwargs)
+        code, result = (
+            self.append(Command(body))[2:4] if method.writes else self.replica.query(body)
+        )
+        if code != Code.OK:
+            raise CommandError(result.decode())
+        return decode_result(self.kind, method, result)
+
+    def replayed(self, kind=None):
+        """Return a new replica that has applied the log, with this class or another."""
+        replica = self.new_replica(kind or self.kind)
+        for index, payload in enumerate(self.log, 1):
+            replica.apply(index, payload)
+        return replica
+
+    def restored(self, kind=None):
+        """Return a new replica that has restored a snapshot."""
+        replica = self.new_replica(kind or self.kind)
+        replica.restore(self.replica.applied, self.replica.snapshot())
+        return replica
+
+
+def class_from(source, name="Shop"):
+    """Return a class from its source, which may use what the tests commonly import."""
+    module = ModuleType("shop")
+    sys.modules["shop"] = module  # dataclasses and msgspec look a class's module up
+    exec(compile(PRELUDE + dedent(source), "shop.py", "exec", dont_inherit=True), vars(module))
+    return getattr(module, name)
+
+
+PRELUDE = """
+import enum, msgspec, zraft
+from collections import *
+from dataclasses import dataclass, field
+from datetime import *
+from decimal import Decimal
+from typing import Annotated, Any, Literal, NamedTuple, Sequence, TypedDict
+from uuid import UUID, uuid4
+from zoneinfo import ZoneInfo
+from zraft import Replicated, command, query
+"""

@@ -155,11 +155,14 @@ def test_a_restore_that_raises_is_the_machine_s_unless_the_bytes_are_wrong() -> 
 
 
 @pytest.mark.parametrize("error", [MemoryError(), RecursionError(), KeyboardInterrupt()])
-def test_a_condition_of_the_process_is_no_result(error: BaseException) -> None:
+def test_below_level_5_a_condition_of_the_process_is_no_result_of_a_command(
+    error: BaseException,
+) -> None:
     """Another node would have answered differently: it passes through and stops this one."""
-    for run in (apply_safely, query_safely):
-        with pytest.raises(type(error)):
-            run(Raising(error), CTX, b"")
+    with pytest.raises(type(error)):
+        apply_safely(Raising(error), CTX, b"")
+    answer = f"the state machine raised {type(error).__name__}".encode()
+    assert query_safely(Raising(error), CTX, b"") == (False, answer)
 
 
 def test_poison_commands_leave_the_store_as_it_was_and_the_next_one_works() -> None:

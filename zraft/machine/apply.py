@@ -5,8 +5,9 @@ applied_index advances as usual. So the result may contain only what is the same
 text of a CommandError, or just the type's name of any other exception. The message of such an
 exception may contain an address or a file name, so it goes to this node's own diagnostics instead.
 
-MemoryError and RecursionError are not results. They depend on the state of this process, and
-another node would have answered differently. So they pass through and stop the node.
+MemoryError in a command is no result: it depends on this process, and another node would have
+answered differently. So it stops the node. Below level 5, so do RecursionError, SystemExit and
+whatever else is no `Exception`. A query's answer is not replicated, so a query never stops a node.
 
 An exception while a snapshot is taken ends only that snapshot; the whole log is still there. If a
 state cannot be restored, there is no state, so the node stops. Both are a MachineError.
@@ -22,9 +23,10 @@ from types import FrameType
 
 from zraft.errors import MachineError, ZraftError
 from zraft.machine.base import CommandError, Ctx, RestoresInSteps, StateMachine, Steps
+from zraft.machine.limits import QueryTimeout, query_timer, with_full_stack
 from zraft.wire import MAX_RESULT_BYTES
 
-OnError = Callable[[Ctx, Exception], None]
+OnError = Callable[[Ctx, BaseException], None]
 """Takes an exception that is a bug of the machine: telemetry's `apply.failed`."""
 
 DEFECT = "the state machine"
@@ -32,57 +34,108 @@ DEFECT = "the state machine"
 UNDONE = "the replicated class has a bug: "
 """The same, if the call is known to have changed nothing."""
 
+MAX_DESCRIPTION = 2000  # characters of an exception's text in the node's diagnostics
+
 
 def apply_safely(
-    machine: StateMachine, ctx: Ctx, command: bytes, on_error: OnError | None = None
+    machine: StateMachine,
+    ctx: Ctx,
+    command: bytes,
+    on_error: OnError | None = None,
+    *,
+    guarded: bool = False,
 ) -> tuple[bool, bytes]:
-    """Apply a command; return (True, its result) or (False, the reason as UTF-8 text)."""
-    return _run(machine.apply, ctx, command, on_error)
+    """Apply a command; return (True, its result) or (False, the reason as UTF-8 text).
+
+    Args:
+        guarded: the rules of level 5 for a user's code. The command has the whole stack, and every
+            exception except MemoryError is a result.
+    """
+    try:
+        if guarded:
+            return _fitting(with_full_stack(_run, machine.apply, ctx, command))
+        return _run(machine.apply, ctx, command)
+    except MemoryError:
+        raise
+    except BaseException as error:  # a machine's defect is a replicated result
+        if not guarded and (isinstance(error, RecursionError) or not isinstance(error, Exception)):
+            raise
+        return _failed(ctx, error, on_error)
 
 
 def query_safely(
-    machine: StateMachine, ctx: Ctx, request: bytes, on_error: OnError | None = None
+    machine: StateMachine,
+    ctx: Ctx,
+    request: bytes,
+    on_error: OnError | None = None,
+    *,
+    guarded: bool = True,
 ) -> tuple[bool, bytes]:
-    """Answer a read-only request: (True, the answer) or (False, the reason as UTF-8 text)."""
-    return _run(machine.query, ctx, request, on_error)
+    """Answer a read-only request: (True, the answer) or (False, the reason as UTF-8 text).
+
+    Args:
+        guarded: it runs a user's code, which may also exit, overflow the stack or never return.
+    """
+    try:
+        if guarded:
+            return _fitting(query_timer.run(with_full_stack, _run, machine.query, ctx, request))
+        return _run(machine.query, ctx, request)
+    except BaseException as error:  # no query stops a node
+        if not guarded and not isinstance(error, Exception):
+            raise
+        return _failed(ctx, error, on_error)
 
 
-def _run(
-    method: Callable[[Ctx, bytes], bytes], ctx: Ctx, data: bytes, on_error: OnError | None
-) -> tuple[bool, bytes]:
+def _run(method: Callable[[Ctx, bytes], bytes], ctx: Ctx, data: bytes) -> tuple[bool, bytes]:
     try:
         result = method(ctx, data)
-        if type(result) is not bytes:
-            raise TypeError(f"the state machine returned {type(result).__name__}, not bytes")
-        if len(result) > MAX_RESULT_BYTES:
-            why = f"{DEFECT} returned {len(result)} bytes, at most {MAX_RESULT_BYTES} fit"
-            return False, why.encode()
-        return True, result
     except CommandError as refusal:
         return False, str(refusal).encode(errors="backslashreplace")
-    except (MemoryError, RecursionError):
-        raise
-    except Exception as error:  # noqa: BLE001  # a machine's defect is a replicated result
-        if on_error is not None:
-            on_error(ctx, error)
-        name = type(error).__name__
-        return False, f"{DEFECT} raised {name}".encode(errors="backslashreplace")
+    if type(result) is not bytes:
+        raise TypeError(f"the state machine returned {type(result).__name__}, not bytes")
+    if len(result) > MAX_RESULT_BYTES:
+        why = f"{DEFECT} returned {len(result)} bytes, at most {MAX_RESULT_BYTES} fit"
+        return False, why.encode()
+    return True, result
+
+
+def _fitting(outcome: tuple[bool, bytes]) -> tuple[bool, bytes]:
+    """Cut the text of a refusal that no frame could carry."""
+    ok, result = outcome
+    return ok, result[:MAX_RESULT_BYTES]
+
+
+def _failed(ctx: Ctx, error: BaseException, on_error: OnError | None) -> tuple[bool, bytes]:
+    if on_error is not None:
+        on_error(ctx, error)
+    text = f"{DEFECT} raised {type(error).__name__}"
+    if type(error) is QueryTimeout:
+        text = f"{DEFECT} was interrupted: {error}"
+    return False, text.encode(errors="backslashreplace")
 
 
 def describe_error(error: BaseException) -> str:
     """Return an exception in one line, with its cause and its last place in the user's code."""
-    text = f"{type(error).__name__}: {error}"
+    text = f"{type(error).__name__}: {_text(error)}"
     if error.__cause__ is not None:
-        text += f": {error.__cause__}"
+        text += f": {_text(error.__cause__)}"
     for frame, line in reversed([*traceback.walk_tb(error.__traceback__)]):
         if is_users(frame):
             return f"{text} ({frame.f_code.co_filename}, line {line})"
     return text
 
 
+def _text(error: BaseException) -> str:
+    try:
+        text = str(error)
+    except BaseException:  # noqa: BLE001  # `__str__` is the user's code too
+        return "(its text cannot be shown)"
+    return text[:MAX_DESCRIPTION].encode(errors="backslashreplace").decode()
+
+
 def is_users(frame: FrameType) -> bool:
     """Return whether a frame runs code that came with neither Python nor zraft."""
-    package = frame.f_globals.get("__name__", "").partition(".")[0]
+    package = str(frame.f_globals.get("__name__", "")).partition(".")[0]
     return package not in sys.stdlib_module_names and package not in {"zraft", "msgspec"}
 
 
@@ -133,11 +186,11 @@ def _overrides_only_restore(kind: type) -> bool:
 def _blaming(method: str) -> Iterator[None]:
     try:
         yield
-    except (ZraftError, MemoryError, RecursionError):
+    except (ZraftError, MemoryError):
         raise
-    except Exception as error:
+    except (Exception, SystemExit) as error:
         raise MachineError(
             f"the state machine's {method}() failed",
-            why=f"{type(error).__name__}: {error}",
+            why=f"{type(error).__name__}: {_text(error)}",
             try_="zraft.StateMachine says what it has to do, examples/bank.py is an example",
         ) from error

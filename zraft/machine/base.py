@@ -7,8 +7,10 @@ memory; the log and the snapshots are its copy on disk.
 
 An exception in `apply` is a replicated error result, never a crash: every node gets the same one,
 the command has no further effect, and applied_index advances. So a machine must check a command
-*before* it changes anything. `MemoryError` and `RecursionError` say nothing about the command, only
-about this process: they stop the node.
+*before* it changes anything. From level 5 on, this includes `RecursionError` and `SystemExit`: the
+depth counts from the command's own frame, so all nodes need the same minor version of Python and
+the same recursion limit. `MemoryError` in a command says nothing about the command, only about this
+process: it stops the node. No exception in `query` does.
 """
 
 from __future__ import annotations

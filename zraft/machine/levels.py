@@ -28,6 +28,7 @@ import msgspec
 
 from zraft.errors import DecodeError, LevelError
 from zraft.machine.apply import OnError
+from zraft.machine.base import Ctx
 from zraft.machine.kv_history import Bounds
 from zraft.wire_entry import naturals, pack, read, unpack
 
@@ -55,6 +56,9 @@ WITH_HISTORY = 4
 WITH_STRICT_OBJECTS = 5
 """The level at which a replicated object answers as the plain object would, or refuses."""
 
+WITH_GUARDED_COMMANDS = 5
+"""The level at which RecursionError and SystemExit in a command are results."""
+
 WITH_KEY_TTL = 5
 """The level at which `incr` keeps a key's lease, and the lease of a `ttl` ends with its key."""
 
@@ -79,6 +83,8 @@ class ClassVersion(NamedTuple):
 
     number: int
     commands: dict[str, int]
+    schema: bytes = b""
+    """From level 5 on, its signatures, field types and initial values: see `objects.schema`."""
 
 
 @runtime_checkable
@@ -88,12 +94,14 @@ class Versioned(Protocol):
     version: int
     """The version in force; 0 until the log names one."""
     newest_version: int
+    schema: bytes
+    """That of the version in force; empty until the log has one."""
 
-    def describe(self, number: int) -> ClassVersion:
+    def describe(self, number: int, *, with_schema: bool = False) -> ClassVersion:
         """Return what the leader writes into the log to put a version in force."""
         ...
 
-    def raise_version(self, version: ClassVersion) -> None:
+    def raise_version(self, version: ClassVersion, ctx: Ctx) -> None:
         """Put it in force; LevelError if the installed code cannot run it."""
         ...
 
@@ -145,17 +153,20 @@ def encode_level(number: int) -> bytes:
     return pack([number, _LEVELS[number].version.encode()])
 
 
-def encode_class_version(level: Level, version: ClassVersion) -> bytes:
-    """Return the body of a LEVEL entry that keeps the level and raises a class's version."""
+def encode_class_version(number: int, version: ClassVersion) -> bytes:
+    """Return the body of a LEVEL entry that puts a level and a version of a class in force."""
     commands = [(name.encode(), since) for name, since in version.commands.items()]
-    return pack([level.number, level.version.encode(), version.number, commands])
+    schema = [version.schema] if version.schema else []
+    return pack([number, _LEVELS[number].version.encode(), version.number, commands, *schema])
 
 
 def decode_class_version(body: bytes) -> ClassVersion | None:
     """Return the version of a class that a LEVEL entry names, if it names one; DecodeError."""
     entry = read(_decode_entry, body, "a level")
     commands = {name.decode(errors="replace"): since for name, since in entry.commands}
-    return ClassVersion(entry.class_version, commands) if entry.class_version else None
+    return (
+        ClassVersion(entry.class_version, commands, entry.schema) if entry.class_version else None
+    )
 
 
 class _Entry(msgspec.Struct, array_like=True):
@@ -163,6 +174,7 @@ class _Entry(msgspec.Struct, array_like=True):
     version: bytes
     class_version: int = 0
     commands: tuple[tuple[bytes, int], ...] = ()
+    schema: bytes = b""
 
 
 _decode_entry = msgspec.msgpack.Decoder(_Entry).decode

@@ -43,8 +43,10 @@ from zraft.machine.apply import (
 )
 from zraft.machine.base import Ctx, StateMachine, Steps, at_once
 from zraft.machine.history import DigestHistory
+from zraft.machine.kv import KV
 from zraft.machine.levels import (
     FIRST,
+    WITH_GUARDED_COMMANDS,
     WITH_KEYS,
     Level,
     Levelled,
@@ -130,6 +132,9 @@ class Replica:
         """The running digest after each of the last entries."""
         self.sessions = Sessions()
         self.keys = KeyTable()
+        self.runs_users_code = type(machine) is not KV
+        """The built-in store needs no guards, and would only be slower with them."""
+        self._is_guarded = False
         self._on_error = on_error
         if isinstance(machine, Versioned):
             machine.report_to(on_error)
@@ -152,7 +157,9 @@ class Replica:
             if session:
                 at_index, code, result = self._apply_once(ctx, session, sequence, ack_below, body)
             else:
-                ok, result = apply_safely(self.machine, ctx, body, self._on_error)
+                ok, result = apply_safely(
+                    self.machine, ctx, body, self._on_error, guarded=self._is_guarded
+                )
                 code = _OK if ok else _INVALID
         elif entry_type == _SESSION:
             named = session, sequence, body
@@ -160,7 +167,7 @@ class Replica:
         elif entry_type == _LEVEL:
             self._raise_level(index, decode_level(body))
             if isinstance(self.machine, Versioned) and (version := decode_class_version(body)):
-                self.machine.raise_version(version)
+                self.machine.raise_version(version, ctx)
         elif entry_type == _ACCESS and self.level.number >= WITH_KEYS:
             code, result = self.keys.apply(log_time_ms, body)
         state = self.sessions.digest + self.keys.digest + (self.machine.digest() or 0)
@@ -178,7 +185,7 @@ class Replica:
         if type(begun) is Kept:
             return begun
         assert type(begun) is Session
-        ok, result = apply_safely(self.machine, ctx, body, self._on_error)
+        ok, result = apply_safely(self.machine, ctx, body, self._on_error, guarded=self._is_guarded)
         kept = _new(Kept, (ctx.index, _OK if ok else _INVALID, result))
         self.sessions.keep(begun, sequence, kept)
         return kept
@@ -190,6 +197,7 @@ class Replica:
 
     def _set_level(self, level: Level) -> None:
         self.level = level
+        self._is_guarded = self.runs_users_code and level.number >= WITH_GUARDED_COMMANDS
         if isinstance(self.machine, Levelled):
             self.machine.level = level.number
 
@@ -205,7 +213,9 @@ class Replica:
 
     def query(self, request: bytes) -> tuple[Code, bytes]:
         """Answer a read-only request from the state as it is now."""
-        ok, answer = query_safely(self.machine, self.applied, request, self._on_error)
+        ok, answer = query_safely(
+            self.machine, self.applied, request, self._on_error, guarded=self.runs_users_code
+        )
         return (_OK if ok else _INVALID), answer
 
     def digest(self) -> int:

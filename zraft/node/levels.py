@@ -9,8 +9,9 @@ version than it had.
 Until then, commands of the next level are refused before they reach the log, because a member with
 an older version could not apply them.
 
-The version of a user's replicated class rises in the same way. Only its first one waits for nobody:
-a new cluster starts with the version that its first leader has.
+The version of a user's replicated class rises in the same way, in the same entry. Only its first
+one does not wait for members that are down: a new cluster starts with the version that its first
+leader has. From level 5 on, the entry also holds the schema of the class.
 """
 
 from __future__ import annotations
@@ -23,7 +24,15 @@ from zraft.core.model import Command, EntryType, MemberId
 from zraft.core.raft import Raft
 from zraft.core.state import Leadership
 from zraft.event_spec import Report
-from zraft.machine.levels import Levelled, Versioned, encode_class_version, encode_level
+from zraft.machine.levels import (
+    WITH_GUARDED_COMMANDS,
+    WITH_STRICT_OBJECTS,
+    ClassVersion,
+    Levelled,
+    Versioned,
+    encode_class_version,
+    encode_level,
+)
 from zraft.machine.replica import Replica
 
 _LEVEL, _VERSION = attrgetter("level"), attrgetter("class_version")
@@ -44,7 +53,8 @@ class Levels:
         self._announced: dict[MemberId, AppendEntriesResponse] = {}  # to this leader, in `_term`
         self._proposed = 0  # the level that it appended in `_term`
         self._versioned = replica.machine if isinstance(replica.machine, Versioned) else None
-        self._seen_version = self._proposed_version = 0
+        self._seen_version = 0
+        self._proposed_version = 0, False  # in `_term`, and whether with its schema
         if self._versioned is not None:
             newest = self._versioned.newest_version
             raft.state.settings = raft.state.settings._replace(class_version=newest)
@@ -64,7 +74,7 @@ class Levels:
         if self._term != self._raft.term:
             self._term = self._raft.term
             self._announced.clear()
-            self._proposed = self._proposed_version = 0
+            self._proposed, self._proposed_version = 0, (0, False)
 
     def maybe_raise(self, *, now_ms: int) -> None:
         """Append the next level if this node leads and every member can run it."""
@@ -78,28 +88,47 @@ class Levels:
             self._seen_version = version
             self._report("version.raised", to=version)
         self.settled = level.number >= own and version >= raft.state.settings.class_version
+        if self._versioned is not None and own >= WITH_STRICT_OBJECTS:
+            self.settled &= bool(self._versioned.schema)
         leadership = raft.state.leadership
         if self.settled or leadership is None:
             return
         if not (raft.takes_proposals and raft.can_serve_reads) or leadership.leaving:
             return  # former members are told first: an older version could not read on
         next_level = self._lowest(_LEVEL, leadership, now_ms, unknown=0)
-        if next_level > max(level.number, self._proposed):
-            raft.propose([Command(encode_level(next_level), EntryType.LEVEL)], now_ms=now_ms)
-            self._proposed = next_level
+        in_log = max(level.number, self._proposed)
+        next_level = max(next_level, in_log)
+        of_class = None
         if self._versioned is not None:
-            self._maybe_raise_version(self._versioned, leadership, now_ms)
+            if self._replica.applied.term < raft.term:
+                return  # the log may name a version that is not applied yet
+            if version == 0 and self._lowest(_LEVEL, leadership, now_ms, unknown=own) > next_level:
+                return  # the first version should begin at the highest level
+            of_class = self._next_version(self._versioned, next_level, leadership, now_ms)
+        if of_class is not None:
+            body = encode_class_version(next_level, of_class)
+            self._proposed_version = of_class.number, bool(of_class.schema)
+        elif next_level > in_log:
+            body = encode_level(next_level)
+        else:
+            return
+        raft.propose([Command(body, EntryType.LEVEL)], now_ms=now_ms)
+        self._proposed = next_level
 
-    def _maybe_raise_version(self, machine: Versioned, leadership: Leadership, now_ms: int) -> None:
-        if self._replica.applied.term < self._raft.term:
-            return  # the log may name a version that is not applied yet
+    def _next_version(
+        self, machine: Versioned, level: int, leadership: Leadership, now_ms: int
+    ) -> ClassVersion | None:
+        """Return the version of the class to put into the log at a level, if one is due."""
         version = machine.newest_version
         if machine.version:
-            version = self._lowest(_VERSION, leadership, now_ms, unknown=0)
-        if version > max(machine.version, self._proposed_version):
-            body = encode_class_version(self._replica.level, machine.describe(version))
-            self._raft.propose([Command(body, EntryType.LEVEL)], now_ms=now_ms)
-            self._proposed_version = version
+            version = max(machine.version, self._lowest(_VERSION, leadership, now_ms, unknown=0))
+        with_schema = level >= WITH_STRICT_OBJECTS
+        if with_schema and version < machine.newest_version:
+            return None  # this node's class may have fields that older ones lack
+        in_log = max((machine.version, bool(machine.schema)), self._proposed_version)
+        if (version, with_schema) <= in_log:
+            return None
+        return machine.describe(version, with_schema=with_schema)
 
     def _lowest(
         self, of: Callable[[object], int], leadership: Leadership, now_ms: int, *, unknown: int
@@ -127,18 +156,28 @@ class Levels:
         replica, state = self._replica, self._raft.state
         if state.leadership is None or replica.applied.term < state.term:
             return True
-        if self._awaits_first_version():
+        if self.awaits_first_version():
             return True
         possible = self._lowest(_LEVEL, state.leadership, now_ms, unknown=state.settings.level)
         return possible > replica.level.number
 
-    def _awaits_first_version(self) -> bool:
+    def holds_commands(self, now_ms: int) -> bool:
+        """Return whether commands should wait for level 5, which is about to come into force.
+
+        Otherwise the first commands of a new cluster would run the user's code without its guards.
+        """
+        replica, own = self._replica, self._raft.state.settings.level
+        is_due = replica.runs_users_code and replica.level.number < WITH_GUARDED_COMMANDS <= own
+        return is_due and self.may_rise(now_ms)
+
+    def awaits_first_version(self) -> bool:
+        """Return whether there is a replicated class whose version is not in the log yet."""
         return self._versioned is not None and self._versioned.version == 0
 
     def refusal(self, command: bytes) -> str | None:
         """Return why a command cannot be proposed yet, or None if it can."""
         machine, level = self._replica.machine, self._replica.level
-        if self._awaits_first_version():
+        if self.awaits_first_version():
             return "the log does not say yet which version of the class is in force"
         if not isinstance(machine, Levelled):
             return None

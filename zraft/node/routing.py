@@ -234,7 +234,7 @@ class Routing:
     def _route(self, tickets: list[Ticket], now_ms: int) -> None:
         """Read here, propose, forward or park, depending on who leads."""
         leader = self._raft.leader_id
-        if leader == NOBODY:
+        if leader == NOBODY or self._levels.awaits_first_version():
             self._park(tickets, now_ms)
             return
         tickets = self.reading.take(tickets, now_ms)
@@ -302,9 +302,9 @@ class Routing:
         if request.flags & (_BARRIER | _SESSION):
             return True
         why = self._levels.refusal(request.body)
-        if why is None:
+        if why is None and not self._levels.holds_commands(now_ms):
             return True
-        if self._levels.may_rise(now_ms):
+        if why is None or self._levels.may_rise(now_ms):
             self._park([ticket], now_ms)
         else:
             self._refuse(ticket, Code.UNSUPPORTED, why)

@@ -276,5 +276,5 @@ class Server:
         self.routing.on_applied(self.applied_index)
         crashpoints.reach("apply.slice-done")
 
-    def _report_apply_error(self, ctx: Ctx, error: Exception) -> None:
+    def _report_apply_error(self, ctx: Ctx, error: BaseException) -> None:
         self._report("apply.failed", index=ctx.index, error=describe_error(error))

@@ -5,6 +5,13 @@
              [1, [class names, arguments, attributes]]    it raised
              [2, version in force]                        that version cannot run the call
 
+Two details let programs of zraft 0.4 and later ones share a cluster; 0.4 notices neither:
+
+- A caller that reads exact values (see `exact`) writes its arguments as a "map 32", however few
+  they are. Any other caller gets its result in the old format.
+- An argument that has tags is in the map twice: exact, and then in the old format. A MessagePack
+  decoder keeps the last one, so that is what a cluster below level 5 takes.
+
 Results are replicated, so they must not depend on a node's Python. An exception that the user's
 code raises keeps its arguments. Any other one is an *accident*: its text may hold an address or
 change with Python's version, so only its class is replicated.
@@ -26,11 +33,13 @@ from zraft.errors import DecodeError, Unsupported
 from zraft.machine.apply import is_users
 from zraft.machine.base import CommandError
 from zraft.machine.objects.classes import AnyMethod, newest_version
-from zraft.machine.objects.values import MISFITS, Codec
+from zraft.machine.objects.tags import has_tags
+from zraft.machine.objects.values import MISFITS, Codec, to_bytes
 from zraft.wire_entry import pack
 
 RETURNED, RAISED, UNSUPPORTED = range(3)
 _ANY = Codec(Any)
+_MAP_32, _ARRAY_32 = b"\xdf", b"\xdd"  # each is followed by four bytes of length
 
 
 class Call(NamedTuple):
@@ -42,13 +51,16 @@ class Call(NamedTuple):
 
 
 decode_call = msgspec.msgpack.Decoder(Call).decode
+_split_call = msgspec.msgpack.Decoder(tuple[str, int, Raw]).decode
+_decode_items = msgspec.msgpack.Decoder(list[Raw]).decode
 split_result = msgspec.msgpack.Decoder(tuple[int, Raw]).decode
 _decode_error = msgspec.msgpack.Decoder(tuple[list[str], list[Any], dict[str, Any]]).decode
 
 
 def encode_call(kind: type, method: AnyMethod, /, *args: object, **kwargs: object) -> bytes:
     """Return the request for a call; TypeError if the arguments do not fit."""
-    signature, arguments, needs = method.signature, {}, 1
+    signature, needs = method.signature, 1
+    items: list[bytes] = []
     try:
         given = signature.python.bind(*args, **kwargs).arguments
     except TypeError as error:
@@ -56,13 +68,32 @@ def encode_call(kind: type, method: AnyMethod, /, *args: object, **kwargs: objec
     for name, value in given.items():
         codec = signature.parameters[name]
         try:
-            arguments[name] = Raw(codec.encode(value))
+            data = signature.exact_parameters[name].encode(value)
         except MISFITS as error:
             raise TypeError(f"{kind.__name__}.{method.name}(), argument {name}: {error}") from None
+        items.append(pack(name) + data)
+        if not codec.is_scalar and has_tags(data):
+            with suppress(*MISFITS):
+                items.append(pack(name) + to_bytes(value))
         if codec.may_grow and method.writes:
             # It may have a field that upgraded nodes would store and the others would drop.
             needs = newest_version(kind)
-    return pack((method.name, needs, arguments))
+    return pack((method.name, needs, Raw(b"".join([_MAP_32, len(items).to_bytes(4), *items]))))
+
+
+def exact_arguments(body: bytes, call: Call) -> dict[str, Raw] | None:
+    """Return the exact arguments of a call, or None if its caller knows only the old format."""
+    data = bytes(_split_call(body)[2])
+    if not data.startswith(_MAP_32):
+        return None
+    count = int.from_bytes(data[1:5])
+    if count == len(call.arguments):
+        return call.arguments
+    items = _decode_items(_ARRAY_32 + (2 * count).to_bytes(4) + data[5:])
+    arguments: dict[str, Raw] = {}
+    for name, value in zip(items[::2], items[1::2], strict=True):
+        arguments.setdefault(_ANY.decode(name), value)
+    return arguments
 
 
 def describe_call(body: bytes) -> str | None:
@@ -116,7 +147,7 @@ def decode_result(kind: type, method: AnyMethod, body: bytes) -> Any:
     try:
         outcome, data = split_result(body)
         if outcome == RETURNED:
-            return method.signature.result.decode(data)
+            return method.signature.exact_result.decode(data)
         details = _decode_error(data) if outcome == RAISED else _ANY.decode(data)
     except MISFITS as misfit:
         raise DecodeError(

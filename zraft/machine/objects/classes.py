@@ -23,6 +23,8 @@ from typing import (
 
 from zraft.errors import ConfigError
 from zraft.machine.base import Ctx
+from zraft.machine.objects.exact import ExactCodec
+from zraft.machine.objects.exact_views import Refusal
 from zraft.machine.objects.fields import VIEWS, declared_in_class
 from zraft.machine.objects.values import Codec
 
@@ -57,13 +59,22 @@ class Replicated:
     def __new__(cls, *_args: object, **_kwargs: object) -> Self:
         """Give the object its own copy of each default. Collections are empty by default."""
         self: Any = super().__new__(cls)
-        self._zraft_call = Ctx(0, 0, 0), newest_version(cls)
+        self._zraft_call = CallState(Ctx(0, 0, 0), newest_version(cls), is_exact=True)
         for name, hint in declared_in_class(cls).items():
             if hasattr(cls, name):
                 setattr(self, name, deepcopy(getattr(cls, name)))
             elif (kind := get_origin(hint) or hint) in VIEWS:
                 setattr(self, name, kind())
         return cast(Self, self)
+
+
+class CallState(NamedTuple):
+    """What a method needs to call another one."""
+
+    ctx: Ctx
+    version: int
+    is_exact: bool
+    """Whether the rules of level 5 hold."""
 
 
 class Signature(NamedTuple):
@@ -74,6 +85,8 @@ class Signature(NamedTuple):
     parameters: dict[str, Codec]
     required: frozenset[str]
     result: Codec
+    exact_parameters: dict[str, ExactCodec]
+    exact_result: ExactCodec
 
 
 class Method(Generic[P, R]):
@@ -99,9 +112,17 @@ class Method(Generic[P, R]):
         """When one method calls another, pass `ctx` on, and keep to the version in force."""
         if instance is None:
             return self
-        ctx, version = instance._zraft_call
-        method = self if self.version <= version else in_force(self._owner, version)[self.name]
-        return method.bind(instance, ctx)
+        ctx, version, is_exact = instance._zraft_call
+        if self.version <= version:
+            return self.bind(instance, ctx)
+        methods = (in_force if is_exact else in_force_before_level_5)(self._owner, version)
+        return methods[self.name].bind(instance, ctx)
+
+    def __call__(self, instance: Any, /, *args: P.args, **kwargs: P.kwargs) -> R:
+        """Run `Base.method(self, ...)`."""
+        if not instance._zraft_call.is_exact:
+            raise TypeError("below level 5, call a method of a base class through super()")
+        return self.__get__(cast(Replicated, instance), type(instance))(*args, **kwargs)
 
     def bind(self, instance: Replicated, ctx: Ctx) -> Callable[..., Any]:
         """Return the function, to be called with the caller's arguments."""
@@ -138,13 +159,52 @@ def _signature(function: Callable[..., object]) -> Signature:
             raise TypeError(f"{one.name} must come right after self")
     if "return" not in hints:
         raise TypeError("its result has no type; write `-> None` if it has no result")
+    parameters, result = {one.name: Codec(hints[one.name]) for one in given}, Codec(hints["return"])
     return Signature(
         inspect.Signature(given),
         takes_ctx,
-        {one.name: Codec(hints[one.name]) for one in given},
+        parameters,
         frozenset(one.name for one in given if one.default is one.empty),
-        Codec(hints["return"]),
+        result,
+        {name: ExactCodec(codec) for name, codec in parameters.items()},
+        ExactCodec(result),
     )
+
+
+class Override(Method[..., Any]):
+    """An attribute without a decorator that hides a command or a query of a base class.
+
+    Callers see the hidden method's signature, and the node runs the attribute, as Python would.
+    """
+
+    def __init__(self, hidden: Method[..., Any], member: Any) -> None:
+        marker = Marker(writes=hidden.writes, version=hidden.version, name=hidden.name)
+        super().__init__(hidden.function, marker)
+        self._member = member
+        self._fits: bool | None = None
+
+    def bind(self, instance: Replicated, ctx: Ctx) -> Callable[..., Any]:
+        """Return the attribute; Refusal if it cannot take the arguments that callers send."""
+        member = self._member
+        bound = member.__get__(instance, type(instance)) if hasattr(member, "__get__") else member
+        if self._fits is None:
+            self._fits = _takes(bound, [*self.signature.parameters])
+        if not self._fits:
+            raise Refusal("is overridden without its decorator, by something with other arguments")
+        return cast(Callable[..., Any], bound)
+
+
+def _takes(function: Any, names: list[str]) -> bool:
+    """Return whether a function takes these arguments by name, and in this order."""
+    try:
+        signature = inspect.signature(function)
+        signature.bind(**dict.fromkeys(names))
+    except (TypeError, ValueError):
+        return False
+    own = [
+        name for name, one in signature.parameters.items() if one.kind is one.POSITIONAL_OR_KEYWORD
+    ]
+    return own[: len(names)] == names[: len(own)]
 
 
 class Marker:
@@ -192,7 +252,34 @@ def methods_of(kind: type) -> list[AnyMethod]:
 
 @cache
 def in_force(kind: type, version: int) -> dict[str, AnyMethod]:
-    """Return the methods that run at a version of the class, by name."""
+    """Return the methods that run at a version of the class, by name.
+
+    As in Python, a class's attribute hides that of its bases, unless it is of a later version.
+    """
+    found: dict[str, AnyMethod] = {}
+    attributes: dict[str, str] = {}  # under which the marked method stands in its class
+    for base in reversed(kind.__mro__):
+        members = vars(base)
+        for name, hidden in found.items():
+            for attribute in members.keys() & {name, attributes[name]}:
+                member = members[attribute]
+                is_marked = isinstance(member, Method) and member.name == name
+                if not is_marked and (attribute == name or name not in members):
+                    found[name] = Override(hidden, member)
+        marked = [(a, m) for a, m in members.items() if isinstance(m, Method)]
+        for attribute, method in sorted(marked, key=lambda pair: pair[1].version):
+            name = method.name
+            is_hidden = (
+                name in found and name not in members and found[name].version > method.version
+            )
+            if method.version <= version and not is_hidden:
+                found[name], attributes[name] = method, attribute
+    return found
+
+
+@cache
+def in_force_before_level_5(kind: type, version: int) -> dict[str, AnyMethod]:
+    """Return the marked method with the highest version for each name, whatever hides it."""
     return {method.name: method for method in methods_of(kind) if method.version <= version}
 
 

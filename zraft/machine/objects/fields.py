@@ -8,11 +8,18 @@ from __future__ import annotations
 import ast
 import inspect
 import sys
+from functools import partial
 from types import SimpleNamespace
 from typing import Any, ClassVar, Final, get_args, get_origin, get_type_hints
 
+from msgspec.inspect import type_info
+
 from zraft.errors import ConfigError
+from zraft.machine.objects.exact import ExactCodec
+from zraft.machine.objects.exact_views import ExactDictView, ExactListView, ExactSetView, Refusal
+from zraft.machine.objects.keys import Keys
 from zraft.machine.objects.rows import Rows
+from zraft.machine.objects.sameness import type_of
 from zraft.machine.objects.values import MISFITS, SCALARS, Codec
 from zraft.machine.objects.views import Changes, DictView, Draft, ListView, SetView, View
 
@@ -22,24 +29,22 @@ WHOLE = b""
 
 
 class Field:
-    """The type and the initial value of one field."""
+    """The type and the initial value of one field, at levels 1 to 4."""
 
-    def __init__(self, hint: Any, value: object) -> None:
+    def __init__(self, name: str, hint: Any, value: object) -> None:
         """Raise one of MISFITS if the type cannot be stored, or the value does not have it."""
-        self._kind = kind = get_origin(hint) or hint
-        self._view = VIEWS.get(kind)
+        self.name = name
+        self.info = type_info(hint)
+        self.kind = kind = get_origin(hint) or hint
+        self._view: Any = VIEWS.get(kind)
         if isinstance(value, dict) and type(value) is not dict:
             raise TypeError(f"a {type(value).__name__} would come back as a plain dict")
         inner = get_args(hint) or (Any, Any)
-        self._keys = Codec(inner[0] if kind in {dict, set} else int)
-        self._values = Codec(hint if self._view is None else None if kind is set else inner[-1])
-        _, self._initial = self.changes(Rows(), value)
-
-    def new_rows(self) -> Rows:
-        """Return rows that hold the initial value."""
-        rows = Rows()
-        write(rows, self._initial)
-        return rows
+        self._keys: Any = Codec(inner[0] if kind in {dict, set} else int)
+        self._values: Any = Codec(
+            hint if self._view is None else None if kind is set else inner[-1]
+        )
+        _, self.initial = self.changes(Rows(), value)
 
     def load(self, rows: Rows) -> Any:
         """Return what a method sees."""
@@ -52,16 +57,49 @@ class Field:
     def changes(self, rows: Rows, value: Any) -> tuple[Rows, Changes]:
         """Return the rows that will hold the value, these or new ones, and what to write there."""
         if self._view is None:
-            data = self._values.encode(value)
-            return rows, [] if data == rows.get(WHOLE) else [(WHOLE, data)]
+            data = self._values.encode_if_changed(value, rows.get(WHOLE))
+            return rows, [] if data is None else [(WHOLE, data)]
         if isinstance(value, View) and value.draft.rows is rows:
             return rows, value.changes()
-        if not isinstance(value, self._kind | self._view):
-            raise TypeError(f"expected a {self._kind.__name__}, got {type(value).__name__}")
+        if not self._takes(value):
+            raise TypeError(f"expected a {self.kind.__name__}, got {type(value).__name__}")
         rows = Rows()
         view = self.load(rows)
-        (view.extend if self._kind is list else view.update)(value)
+        (view.extend if self.kind is list else view.update)(value)
         return rows, view.changes()
+
+    def _takes(self, collection: object) -> bool:
+        return isinstance(collection, self.kind | self._view)
+
+
+class ExactField(Field):
+    """A field from level 5 on."""
+
+    def __init__(self, legacy: Field, value: object) -> None:
+        """Take a field that the earlier levels accept, and its initial value."""
+        self.name, self.info, self.kind = legacy.name, legacy.info, legacy.kind
+        self._keys, self._values = Keys(ExactCodec(legacy._keys)), ExactCodec(legacy._values)
+        self._view = {
+            dict: partial(ExactDictView, field_name=self.name),
+            set: partial(ExactSetView, field_name=self.name),
+            list: ExactListView,
+        }.get(self.kind)
+        self.misfit: BaseException | None = None
+        """Why the initial value would not come back as it is. `initial` is then converted."""
+        try:
+            _, self.initial = self.changes(Rows(), value)
+        except (*MISFITS, Refusal) as misfit:
+            self.initial, self.misfit = legacy.initial, misfit.__cause__ or misfit
+
+    def _takes(self, collection: object) -> bool:
+        return type_of(collection) is self.kind
+
+
+def new_rows(content: Changes) -> Rows:
+    """Return rows with this content."""
+    rows = Rows()
+    write(rows, content)
+    return rows
 
 
 def write(rows: Rows, changes: Changes) -> None:
@@ -91,7 +129,7 @@ def fields_of(new: object) -> dict[str, Field]:
             value = values[name]
             if name not in hints and (value is None or type(value) not in SCALARS):
                 raise TypeError("it has no type")
-            fields[name] = Field(hints.get(name, type(value)), value)
+            fields[name] = Field(name, hints.get(name, type(value)), value)
         except MISFITS as error:
             raise ConfigError(
                 f"the field {kind.__name__}.{name} cannot be replicated",

@@ -6,15 +6,20 @@ touched is encoded again, and only if all of that succeeds are the differences w
 is atomic, a change deep inside a value is noticed, and a node that restored a snapshot hands its
 methods exactly the same values as one that did not.
 
-    snapshot   [format, version, {command: version}, digest], then chunks of [field, {key: value}]
+    snapshot   [format, version, {command: version}, digest, schema], then chunks of
+               [field, {key: value}]. Format 1, of the levels before 5, has no schema
 
 A field that no command has changed is in neither digest nor snapshot. A newer class can therefore
 add fields, and still agree with the older one.
+
+Levels 1 to 4 convert values to their declared types (`values`). From level 5 on, a value comes back
+as it was or is refused (`exact`, `keys`), methods resolve as in Python (`classes.in_force`), and
+the log knows the signatures and initial values of the class (`schema`, `initial`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from itertools import chain
 from typing import Any
 from zlib import crc32
@@ -24,58 +29,103 @@ import msgspec
 from zraft.errors import ConfigError, DecodeError, LevelError, VersionError
 from zraft.machine.apply import UNDONE, OnError
 from zraft.machine.base import CommandError, Ctx, Steps, at_once
-from zraft.machine.levels import ClassVersion
+from zraft.machine.levels import FIRST, WITH_STRICT_OBJECTS, ClassVersion
+from zraft.machine.limits import QueryTimeout
 from zraft.machine.objects import calls
-from zraft.machine.objects.classes import AnyMethod, in_force, methods_of, newest_version
-from zraft.machine.objects.fields import fields_of, write
+from zraft.machine.objects.classes import (
+    AnyMethod,
+    CallState,
+    in_force,
+    in_force_before_level_5,
+    methods_of,
+    newest_version,
+)
+from zraft.machine.objects.exact_views import Refusal
+from zraft.machine.objects.fields import ExactField, Field, fields_of, new_rows, write
+from zraft.machine.objects.initial import checksum, record_initial
+from zraft.machine.objects.instances import (
+    exact_lazy_class,
+    lazy_class,
+    shared_collections,
+    touched,
+)
 from zraft.machine.objects.rows import Rows
-from zraft.machine.objects.values import MISFITS, to_bytes
+from zraft.machine.objects.sameness import is_same
+from zraft.machine.objects.schema import (
+    Initial,
+    Node,
+    Schema,
+    decode_schema,
+    describe_class,
+    find_change,
+)
+from zraft.machine.objects.values import MISFITS, ValueCodec, to_bytes
 from zraft.machine.objects.views import Changes
 from zraft.wire import MAX_RESULT_BYTES
 from zraft.wire_entry import pack, read
 
-FORMAT = 1
+FORMAT = 2
 CHUNK_ROWS = 500
 CHUNK_BYTES = 256 << 10
 
 _MASK = (1 << 64) - 1
-_decode_header = msgspec.msgpack.Decoder(tuple[int, int, dict[str, int], int]).decode
+
+
+class _Header(msgspec.Struct, array_like=True):
+    format: int
+    version: int
+    commands: dict[str, int]
+    digest: int
+    schema: bytes = b""
+
+
+_decode_header = msgspec.msgpack.Decoder(_Header).decode
 _decode_chunk = msgspec.msgpack.Decoder(tuple[str, dict[bytes, bytes]]).decode
 
 
-class _Lazy:
-    """Loads a field into the instance's `__dict__`, where Python finds it from then on."""
-
-    def __init__(self, name: str, load: Callable[[str], object]) -> None:
-        self._name = name
-        self._load = load
-
-    def __get__(self, instance: object, owner: type) -> object:
-        if instance is None:
-            return self
-        value = vars(instance)[self._name] = self._load(self._name)
-        return value
-
-
 class ObjectMachine:
-    """See the module. Implements `StateMachine`, `RestoresInSteps` and `Versioned`."""
+    """Runs a class. Implements `StateMachine`, `RestoresInSteps`, `Levelled` and `Versioned`."""
 
     def __init__(self, kind: type) -> None:
         """Start with the fields of a new object; ConfigError if the class cannot be replicated."""
         self.kind = kind
         self.version = 0
         self.newest_version = newest_version(kind)
+        self.schema = b""
         self._on_error: OnError | None = None
         if not [method.signature for method in methods_of(kind)]:  # which checks them all
             raise ConfigError(
                 f"{kind.__name__} has no method that a client could call",
                 try_="mark methods with @zraft.command or @zraft.query",
             )
-        self._fields = fields_of(kind())
-        self._initial = self._new_rows()
+        new = kind()
+        self._legacy_fields = fields = fields_of(new)
+        self._exact_fields = {name: ExactField(fields[name], vars(new)[name]) for name in fields}
+        self._legacy_class = lazy_class(kind, fields, self._load)
+        self._exact_class = exact_lazy_class(kind, fields, self._load)
+        self._shared = shared_collections(kind, fields)
+        self._recorded: dict[str, Initial] = {}  # in the schema
+        self._initial: dict[str, Rows] = {}  # of the unchanged fields that a call has used
         self._changed: dict[str, Rows] = {}
-        lazy = {name: _Lazy(name, self._load) for name in self._fields}
-        self._lazy_kind = type(kind.__name__, (kind,), lazy)
+        self.level = FIRST.number
+
+    @property
+    def level(self) -> int:
+        """The level in force, which the replica sets."""
+        return self._level
+
+    @level.setter
+    def level(self, number: int) -> None:
+        self._level = number
+        self._is_exact = number >= WITH_STRICT_OBJECTS
+        self._fields: Mapping[str, Field] = (
+            self._exact_fields if self._is_exact else self._legacy_fields
+        )
+        self._initial.clear()
+
+    def level_of(self, command: bytes) -> int:
+        """Return 1: every level can run every call."""
+        return FIRST.number
 
     # Calls
 
@@ -88,36 +138,62 @@ class ObjectMachine:
         return self._call(ctx, request, writes=False)
 
     def _call(self, ctx: Ctx, body: bytes, *, writes: bool) -> bytes:
-        version = self.version or self.newest_version
+        version, is_exact = self.version or self.newest_version, self._is_exact
         try:
-            name, needs, given = calls.decode_call(body)
-            method = in_force(self.kind, version).get(name)
+            name, needs, given = call = calls.decode_call(body)
+            method = (in_force if is_exact else in_force_before_level_5)(self.kind, version).get(
+                name
+            )
             if method is None or method.writes != writes or needs > version:
                 return pack((calls.UNSUPPORTED, version))
-            if not method.signature.required <= given.keys() <= method.signature.parameters.keys():
+            signature = method.signature
+            if not signature.required <= given.keys() <= signature.parameters.keys():
                 return pack((calls.UNSUPPORTED, version))
-            arguments = _arguments(method, given)
+            result_codec: ValueCodec = signature.result
+            if is_exact:
+                if (exact := calls.exact_arguments(body, call)) is not None:
+                    given, result_codec = exact, signature.exact_result
+                arguments = {key: signature.exact_parameters[key].load(given[key]) for key in given}
+            else:
+                arguments = _legacy_arguments(method, given)
         except (*MISFITS, RecursionError):
             raise CommandError("not a call that fits the replicated class") from None
-        instance: Any = object.__new__(self._lazy_kind)
-        instance._zraft_call = ctx, version
         try:
-            value = method.bind(instance, ctx)(**arguments)
-        except (MemoryError, RecursionError):
-            raise
-        except Exception as error:  # noqa: BLE001  # it is the result of the call
-            return self._raised(ctx, method, error)
+            return self._run(CallState(ctx, version, is_exact), method, arguments, result_codec)
+        except Refusal as refusal:
+            defect = CommandError(f"{UNDONE}{method.name} {refusal}")
+            defect.__cause__ = refusal.__cause__
+            self._report(ctx, defect.with_traceback(refusal.__traceback__))
+            raise defect from defect.__cause__
+
+    def _run(
+        self, state: CallState, method: AnyMethod, arguments: dict[str, Any], result: ValueCodec
+    ) -> bytes:
+        """Run a method, and write its changes; Refusal if they must not be written."""
+        instance: Any = object.__new__(self._exact_class if state.is_exact else self._legacy_class)
+        instance._zraft_call = state
         try:
-            result = _returned(method, value)
-            changes = self._changes(method, instance)
-        except CommandError as defect:
-            self._report(ctx, defect)
+            value = method.bind(instance, state.ctx)(**arguments)
+        except (Refusal, QueryTimeout):
             raise
-        for field, rows, changed in changes:
+        except BaseException as error:  # it is the result of the call
+            if method.writes and self._stops_node(error):
+                raise
+            if not isinstance(error, Exception):  # raising it would end the caller's program
+                raise Refusal(f"raised {type(error).__name__}") from error
+            return self._raised(state.ctx, method, error)
+        returned = _returned(result, value)
+        for field, rows, changed in self._changes(method, instance):
             write(rows, changed)
             self._changed[field] = rows
             self._initial.pop(field, None)
-        return result
+        return returned
+
+    def _stops_node(self, error: BaseException) -> bool:
+        """Return whether an exception in a command is no result; see `zraft.machine.apply`."""
+        if self._is_exact:
+            return isinstance(error, MemoryError)
+        return isinstance(error, MemoryError | RecursionError) or not isinstance(error, Exception)
 
     def _raised(self, ctx: Ctx, method: AnyMethod, error: Exception) -> bytes:
         is_accident = calls.is_accident(error)
@@ -135,49 +211,84 @@ class ObjectMachine:
         if self._on_error is not None:
             self._on_error(ctx, error)
 
-    def _new_rows(self) -> dict[str, Rows]:
-        return {name: field.new_rows() for name, field in self._fields.items()}
-
     def _rows(self, name: str) -> Rows:
-        return self._changed[name] if name in self._changed else self._initial[name]
+        if name in self._changed:
+            return self._changed[name]
+        if name not in self._initial:
+            recorded = self._recorded.get(name)
+            content = None if recorded is None else recorded.rows
+            self._initial[name] = new_rows(
+                self._fields[name].initial if content is None else content
+            )
+        return self._initial[name]
 
     def _load(self, name: str) -> object:
+        if name not in self._changed and name in self._recorded and self._recorded[name].is_refused:
+            misfit = self._exact_fields[name].misfit
+            raise Refusal(f"read {name}, whose initial value has the wrong type") from misfit
         return self._fields[name].load(self._rows(name))
 
     def _changes(self, method: AnyMethod, instance: object) -> list[tuple[str, Rows, Changes]]:
-        """Encode what a method did; CommandError if it must not be written."""
+        """Encode what a method did; Refusal if it must not be written."""
         found = []
-        for name, value in vars(instance).items():
+        for name, value in touched(instance).items():
             if name not in self._fields:
-                raise _defect(method, f"set {name}, which is not a declared field")
+                is_shared = self._is_exact and name in self._shared
+                if is_shared and is_same(value, getattr(self.kind, name)):
+                    continue
+                raise Refusal(f"set {name}, which is not a declared field")
             before = self._rows(name)
             try:
                 rows, changes = self._fields[name].changes(before, value)
             except MISFITS as misfit:
-                raise _defect(method, f"put a value of the wrong type into {name}") from misfit
+                raise Refusal(f"put a value of the wrong type into {name}") from misfit
             if changes or rows is not before:
                 if not method.writes:
-                    raise _defect(method, f"is a query, but changed {name}")
+                    raise Refusal(f"is a query, but changed {name}")
                 found.append((name, rows, changes))
         return found
 
     # Versions: see `zraft.machine.levels.Versioned`
 
-    def describe(self, number: int) -> ClassVersion:
+    def describe(self, number: int, *, with_schema: bool = False) -> ClassVersion:
         """Return which commands the installed class runs at a version."""
-        methods = sorted(in_force(self.kind, number).items())
-        return ClassVersion(number, {name: one.version for name, one in methods if one.writes})
+        methods = sorted(in_force_before_level_5(self.kind, number).items())
+        commands = {name: one.version for name, one in methods if one.writes}
+        if not with_schema:
+            return ClassVersion(number, commands)
+        has_old_data = self.version > 0 and not self.schema
+        initial = record_initial(self._exact_fields, self._recorded, has_old_data=has_old_data)
+        return ClassVersion(number, commands, pack(Schema(self._nodes(number), initial)))
 
-    def raise_version(self, version: ClassVersion) -> None:
-        """Put a version in force, unless it or a later one is."""
-        if version.number > self.version:
-            self._check(version)
-            self.version = version.number
+    def _nodes(self, number: int) -> list[Node]:
+        types = {name: field.info for name, field in self._exact_fields.items()}
+        return describe_class(types, in_force(self.kind, number))
 
-    def _check(self, version: ClassVersion) -> None:
-        """Stop a node whose class would answer the log's commands differently from the others."""
+    def raise_version(self, version: ClassVersion, ctx: Ctx) -> None:
+        """Put a version in force, or add its schema, unless the log has done so before."""
+        if (version.number, bool(version.schema)) <= (self.version, bool(self.schema)):
+            return
+        self._adopt(version, self._check(version))
+        for name, recorded in self._recorded.items():
+            is_other = recorded.checksum != checksum(self._exact_fields[name].initial)
+            if is_other and name not in self._changed:
+                what = f"the initial value of {name} differs from the one in the log, which is used"
+                self._report(ctx, ValueError(what))
+
+    def _adopt(self, version: ClassVersion, recorded: dict[str, Initial]) -> None:
+        self.version, self.schema, self._recorded = version.number, version.schema, recorded
+        self._initial.clear()
+
+    def _check(self, version: ClassVersion) -> dict[str, Initial]:
+        """Stop a node whose class would answer the log's commands differently from the others.
+
+        Returns:
+            The initial values that the version records.
+        """
         number, name = version.number, self.kind.__name__
         logged, own = version.commands.items(), self.describe(number).commands.items()
+        schema = decode_schema(version.schema) if version.schema else None
+        later = f"@command(version={max(self.newest_version, number + 1)})"
         if number > self.newest_version:
             why = f"the class on this host has version {self.newest_version}"
             try_ = "install the newer class on this host, then start the node again"
@@ -187,10 +298,23 @@ class ObjectMachine:
             try_ = f'keep the old code: @command(name="{command}", version={since})'
         elif added := sorted(own - logged):
             why = f"the class on this host adds {added[0][0]} to that version"
-            try_ = f"mark it as new: @command(version={max(self.newest_version, number + 1)})"
+            try_ = f"mark it as new: {later}"
+        elif schema is None:
+            return {}
+        elif change := find_change(schema.nodes, self._nodes(number)) or self._lost_value(schema):
+            why = f"the class on this host has changed: {change}"
+            try_ = f"undo that change; no data was lost. Add a new field or a {later} instead"
         else:
-            return
+            return schema.initial
         raise LevelError(f"the log needs version {number} of {name}", why=why, try_=try_)
+
+    def _lost_value(self, schema: Schema) -> str | None:
+        """Name an initial value that was too large for the log, and that this class lacks."""
+        for name, recorded in schema.initial.items():
+            own = self._exact_fields[name].initial
+            if recorded.rows is None and recorded.checksum != checksum(own):
+                return f"field {name} has another initial value"
+        return None
 
     # The state
 
@@ -200,7 +324,8 @@ class ObjectMachine:
 
     def snapshot(self) -> Iterable[bytes]:
         """Return the current state in chunks; commands may be applied between two of them."""
-        header = pack((FORMAT, *self.describe(self.version), self.digest()))
+        head = self.version, self.describe(self.version).commands, self.digest()
+        header = pack((FORMAT, *head, self.schema) if self.schema else (1, *head))
         fields = [_chunks(name, rows.freeze()) for name, rows in sorted(self._changed.items())]
         return chain([header], *fields)
 
@@ -211,27 +336,28 @@ class ObjectMachine:
     def restore_in_steps(self, chunks: Iterable[bytes]) -> Steps[list[object]]:
         """See `RestoresInSteps`."""
         rest = iter(chunks)
-        form, number, commands, digest = read(_decode_header, next(rest, b""), "a snapshot")
-        if form > FORMAT:
+        header = read(_decode_header, next(rest, b""), "a snapshot")
+        if header.format > FORMAT:
             raise VersionError(
-                f"a snapshot of an object has format {form}",
+                f"a snapshot of an object has format {header.format}",
                 why=f"this zraft reads formats up to {FORMAT}",
             )
-        self._check(ClassVersion(number, commands))
+        version = ClassVersion(header.version, header.commands, header.schema)
+        recorded = self._check(version)
         changed: dict[str, Rows] = {}
         for chunk in rest:
             name, rows = read(_decode_chunk, chunk, "a snapshot")
             write(changed.setdefault(name, Rows()), [*rows.items()])
             yield
-        if _digest(number, changed) != digest:
+        if _digest(header.version, changed) != header.digest:
             raise DecodeError("a snapshot's rows do not have the hash of its header")
         old = [piece for rows in self._changed.values() for piece in rows.pieces()]
-        self._initial = self._new_rows()
-        self._changed, self.version = changed, number
+        self._changed = changed
+        self._adopt(version, recorded)
         return old
 
 
-def _arguments(method: AnyMethod, given: dict[str, msgspec.Raw]) -> dict[str, Any]:
+def _legacy_arguments(method: AnyMethod, given: dict[str, msgspec.Raw]) -> dict[str, Any]:
     arguments = {}
     for name, data in given.items():
         codec = method.signature.parameters[name]
@@ -241,18 +367,14 @@ def _arguments(method: AnyMethod, given: dict[str, msgspec.Raw]) -> dict[str, An
     return arguments
 
 
-def _returned(method: AnyMethod, value: object) -> bytes:
+def _returned(codec: ValueCodec, value: object) -> bytes:
     try:
-        result = pack((calls.RETURNED, msgspec.Raw(method.signature.result.encode(value))))
+        result = pack((calls.RETURNED, msgspec.Raw(codec.encode(value))))
     except MISFITS as misfit:
-        raise _defect(method, "returned a value of the wrong type") from misfit
+        raise Refusal("returned a value of the wrong type") from misfit
     if len(result) > MAX_RESULT_BYTES:
-        raise _defect(method, f"returned more than {MAX_RESULT_BYTES} bytes")
+        raise Refusal(f"returned more than {MAX_RESULT_BYTES} bytes")
     return result
-
-
-def _defect(method: AnyMethod, what: str) -> CommandError:
-    return CommandError(f"{UNDONE}{method.name} {what}")
 
 
 def _digest(version: int, fields: dict[str, Rows]) -> int:

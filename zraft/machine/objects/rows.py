@@ -10,6 +10,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Iterator
 from itertools import chain
+from typing import Any
 from zlib import crc32
 
 from zraft.machine.table import Table
@@ -23,6 +24,10 @@ class Rows:
     def __init__(self) -> None:
         self.count = 0
         self.digest = 0
+        self.index: Any = None
+        """Belongs to `keys`, which builds it for some types of keys."""
+        self.journal: list[bytes] | None = None
+        """While there is an index: the keys that were added or deleted since it was updated."""
         self._pages: dict[int, dict[bytes, bytes]] = {0: {}}
         self._numbers = [0]  # of the pages, ascending
         self._page_of: Table[int] = Table()
@@ -50,6 +55,7 @@ class Rows:
                 self._pages[number] = {}
             self._page_of[key] = number
             self.count += 1
+            self._note(key)
         else:
             self.digest -= crc32(self._pages[number][key], seed)
         self._writable(number)[key] = value
@@ -61,6 +67,7 @@ class Rows:
         page = self._writable(number)
         self.digest -= crc32(page.pop(key), crc32(key))
         self.count -= 1
+        self._note(key)
         if len(page) < PAGE // 4:
             self._merge(number)
 
@@ -72,6 +79,12 @@ class Rows:
     def pieces(self) -> list[object]:
         """Return the containers, for whoever frees them one by one."""
         return [*self._pages.values(), *self._page_of.pieces()]
+
+    def _note(self, key: bytes) -> None:
+        if self.journal is not None:
+            self.journal.append(key)
+            if len(self.journal) > self.count + PAGE:  # a new index would be less work
+                self.index = self.journal = None
 
     def _writable(self, number: int) -> dict[bytes, bytes]:
         if number not in self._unshared:

@@ -1,6 +1,9 @@
 """Typed values as bytes that are the same on every node.
 
-msgspec decodes and checks them. Its encoder alone is not enough, for two reasons:
+This is the format of levels 1 to 4, and of clients of zraft 0.4; its bytes must never change. It
+converts values to their declared type. `exact` extends it for level 5.
+
+msgspec decodes and checks the values. Its encoder alone is not enough, for two reasons:
 
 - The order of a set differs between processes. Here a set is written in the order of its members'
   bytes, and a decoded set iterates in that order.
@@ -13,7 +16,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Iterable, Iterator, Mapping, MutableSequence, Set
 from functools import cache
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Protocol
 
 import msgspec
 from msgspec import inspect
@@ -27,7 +30,7 @@ SCALARS = frozenset({type(None), bool, int, float, str, bytes})
 MISFITS = (msgspec.MsgspecError, TypeError, ValueError, OverflowError)
 """What a `Codec` raises if a value or its bytes do not have the type."""
 
-_EMPTY = (list, dict, set, frozenset, tuple, bytearray)
+EMPTY = (list, dict, set, frozenset, tuple, bytearray)
 _SETS = (inspect.SetType, inspect.FrozenSetType)
 _NAMED = (
     inspect.StructType,
@@ -38,13 +41,28 @@ _NAMED = (
 )
 
 
+class KeyCodec(Protocol):
+    """Turns keys into the names of rows, and back."""
+
+    def encode(self, key: object, /) -> bytes: ...
+    def load(self, row: bytes, /) -> Any: ...
+
+
+class ValueCodec(KeyCodec, Protocol):
+    """What `Codec` and `exact.ExactCodec` have in common."""
+
+    is_scalar: bool
+
+    def encode_if_changed(self, value: object, stored: bytes | None) -> bytes | None: ...
+
+
 class Codec:
     """Encodes and decodes the values of one type."""
 
     def __init__(self, hint: Any) -> None:
         """TypeError if msgspec cannot decode this type."""
         self.info = inspect.type_info(hint)
-        parts = list(_parts(self.info, set()))
+        parts = list(parts_of(self.info, set()))
         for part in parts:
             if isinstance(part, inspect.CustomType):
                 raise TypeError(f"{part.cls.__name__} is not a type that msgspec can decode")
@@ -61,21 +79,26 @@ class Codec:
             return pack(value)
         return to_bytes(self.decode(to_bytes(value)))  # twice: a float field turns 1 into 1.0
 
+    def encode_if_changed(self, value: object, stored: bytes | None) -> bytes | None:
+        """Return the bytes of a value, or None if they are the stored ones."""
+        data = self.encode(value)
+        return None if data == stored else data
+
     def load(self, data: bytes | msgspec.Raw) -> Any:
         """Decode a value for a command: its sets iterate in the same order on every node."""
         value = self.decode(data)
         return _with_stable_sets(value) if self._has_sets else value
 
 
-def _parts(info: object, seen: set[int]) -> Iterator[object]:
+def parts_of(info: object, seen: set[int]) -> Iterator[object]:
     """Yield the description of a type and of all types in it; they may refer to each other."""
     if isinstance(info, tuple):
         for part in info:
-            yield from _parts(part, seen)
+            yield from parts_of(part, seen)
     elif isinstance(info, inspect.Type | inspect.Field) and id(info) not in seen:
         seen.add(id(info))
         yield info
-        yield from _parts(msgspec.structs.astuple(info), seen)
+        yield from parts_of(msgspec.structs.astuple(info), seen)
 
 
 def to_bytes(value: object) -> bytes:
@@ -96,7 +119,7 @@ def _plain(value: Any, depth: int) -> Any:
     if depth == 0:
         raise ValueError(f"a value is nested more than {MAX_DEPTH} deep, or contains itself")
     depth -= 1
-    if (record := _record(kind)) is not None:
+    if (record := record_of(kind)) is not None:
         fields = dict(record.tag)
         for name, key, default in record.fields:
             item = getattr(value, name)
@@ -125,7 +148,7 @@ class _Record(NamedTuple):
 
 
 @cache
-def _record(kind: type) -> _Record | None:
+def record_of(kind: type) -> _Record | None:
     """Describe a dataclass or a Struct; None for any other class."""
     is_attrs = hasattr(kind, "__attrs_attrs__")  # msgspec takes those for dataclasses
     if not (is_attrs or dataclasses.is_dataclass(kind) or issubclass(kind, msgspec.Struct)):
@@ -133,7 +156,7 @@ def _record(kind: type) -> _Record | None:
     info = inspect.type_info(kind)
     assert isinstance(info, inspect.StructType | inspect.DataclassType)
     fields = [
-        (f.name, f.encode_name, f.default_factory() if f.default_factory in _EMPTY else f.default)
+        (f.name, f.encode_name, f.default_factory() if f.default_factory in EMPTY else f.default)
         for f in info.fields
     ]
     if isinstance(info, inspect.DataclassType):
@@ -174,7 +197,7 @@ def _with_stable_sets(value: Any) -> Any:
         return (StableSet if kind is set else StableFrozenSet)(map(_with_stable_sets, value))
     if isinstance(value, tuple):
         return tuple.__new__(type(value), map(_with_stable_sets, value))
-    if (record := _record(kind)) is not None:
+    if (record := record_of(kind)) is not None:
         is_struct = isinstance(value, msgspec.Struct)
         assign = msgspec.structs.force_setattr if is_struct else object.__setattr__  # if frozen
         for name, _, _ in record.fields:

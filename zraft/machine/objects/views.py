@@ -13,7 +13,14 @@ from itertools import chain, filterfalse
 from typing import Any, Self
 
 from zraft.machine.objects.rows import Rows
-from zraft.machine.objects.values import MISFITS, Codec, StableSet, in_stable_order, to_bytes
+from zraft.machine.objects.values import (
+    MISFITS,
+    KeyCodec,
+    StableSet,
+    ValueCodec,
+    in_stable_order,
+    to_bytes,
+)
 from zraft.wire_entry import pack, unpack
 
 Changes = list[tuple[bytes, bytes | None]]
@@ -29,7 +36,7 @@ class Draft:
 
     __slots__ = ("_added", "_codec", "_from_end", "_held", "_removed", "rows")
 
-    def __init__(self, rows: Rows, codec: Codec) -> None:
+    def __init__(self, rows: Rows, codec: ValueCodec) -> None:
         self.rows = rows
         self._codec = codec
         self._held: dict[bytes, Any] = {}  # rows that were assigned, or may be changed in place
@@ -95,20 +102,20 @@ class Draft:
 
     def changes(self) -> Changes:
         """Return what differs from `rows`; one of MISFITS if a value has the wrong type."""
-        encode, stored = self._codec.encode, self.rows.get
+        codec, stored = self._codec, self.rows.get
         changes: Changes = [*self._removed.items()]
         for key, value in self._held.items():
-            if (data := encode(value)) != stored(key):
+            if (data := codec.encode_if_changed(value, stored(key))) is not None:
                 changes.append((key, data))
         for key, value in self._added.items():
-            changes.append((key, encode(value)))
+            changes.append((key, codec.encode(value)))
         return changes
 
 
 class View(ABC):
     """What the three views share."""
 
-    def __init__(self, draft: Draft, keys: Codec) -> None:
+    def __init__(self, draft: Draft, keys: KeyCodec) -> None:
         self.draft = draft
         self._keys = keys
 
@@ -139,6 +146,10 @@ class View(ABC):
         except MISFITS:
             return b""
 
+    def _row_for(self, key: object) -> bytes:
+        """Encode a key to store it."""
+        return self._keys.encode(key)
+
 
 class DictView(View, MutableMapping[Any, Any]):
     """A field that is a dict."""
@@ -159,7 +170,7 @@ class DictView(View, MutableMapping[Any, Any]):
         return value
 
     def __setitem__(self, key: object, value: object) -> None:
-        self.draft.put(self._keys.encode(key), value)
+        self.draft.put(self._row_for(key), value)
 
     def __delitem__(self, key: object) -> None:
         encoded = self._lookup(key)
@@ -215,7 +226,7 @@ class SetView(View, MutableSet[Any]):
         return f"{{{', '.join(map(repr, self))}}}" if self else "set()"
 
     def add(self, value: object) -> None:
-        self.draft.put(self._keys.encode(value), None)
+        self.draft.put(self._row_for(value), None)
 
     def discard(self, value: object) -> None:
         if (key := self._lookup(value)) in self.draft:
@@ -266,7 +277,7 @@ class SetView(View, MutableSet[Any]):
 class ListView(View, MutableSequence[Any]):
     """A field that is a list. Its keys are consecutive numbers, so both ends are cheap."""
 
-    def __init__(self, draft: Draft, keys: Codec) -> None:
+    def __init__(self, draft: Draft, keys: KeyCodec) -> None:
         super().__init__(draft, keys)
         first = draft.rows.get(FIRST)
         self._first: int = 0 if first is None else unpack(first)

@@ -1,0 +1,80 @@
+"""The stack and the processor time that a user's command or query may use."""
+
+from __future__ import annotations
+
+import signal
+import sys
+from collections.abc import Callable
+from types import FrameType
+from typing import TypeVar
+
+T = TypeVar("T")
+
+OWN_FRAMES = 20
+"""Added to the stack limit for zraft's frames between `with_full_stack` and the user's method."""
+
+QUERY_LIMIT_S = 10.0
+
+
+def with_full_stack(function: Callable[..., T], *arguments: object) -> T:
+    """Call a function with the whole recursion limit, however deep the caller is.
+
+    A node reaches a command by several paths: when it commits, when it replays, in a recovery. If
+    their frames counted, the same command could overflow on one path and succeed on another.
+    """
+    limit = sys.getrecursionlimit()
+    try:
+        sys.setrecursionlimit(min(_depth() + OWN_FRAMES + limit, 2**31 - 1))
+        return function(*arguments)
+    finally:
+        sys.setrecursionlimit(limit)
+
+
+def _depth() -> int:
+    """Return the depth that Python compares with its limit.
+
+    Python 3.11 also counts calls in C, so counting frames would be wrong. Only this refusal has the
+    number: "cannot set the recursion limit to 1 at the recursion depth 3: the limit is too low".
+    """
+    try:
+        sys.setrecursionlimit(1)
+    except RecursionError as refusal:
+        return int(str(refusal).partition(":")[0].rpartition(" ")[2])
+    raise AssertionError("Python accepted a recursion limit below the present depth")
+
+
+class QueryTimeout(BaseException):
+    """Interrupts a query. It is no `Exception`, so that the query's own handlers let it pass."""
+
+
+class QueryTimer:
+    """Interrupts a query that computes for too long. It is off until a process enables it."""
+
+    def __init__(self) -> None:
+        self._limit_s = 0.0
+        self._is_running = False
+
+    def enable(self, limit_s: float = QUERY_LIMIT_S) -> None:
+        """Take over SIGVTALRM, which counts processor time; call this in the main thread."""
+        signal.signal(signal.SIGVTALRM, self._interrupt)
+        self._limit_s = limit_s
+
+    def run(self, function: Callable[..., T], *arguments: object) -> T:
+        """Call a function; QueryTimeout if it exceeds the limit."""
+        if not self._limit_s:
+            return function(*arguments)
+        self._is_running = True
+        signal.setitimer(signal.ITIMER_VIRTUAL, self._limit_s, self._limit_s / 10)
+        try:
+            return function(*arguments)
+        finally:
+            self._is_running = False
+            signal.setitimer(signal.ITIMER_VIRTUAL, 0)
+
+    def _interrupt(self, _number: int, _frame: FrameType | None) -> None:
+        if self._is_running:
+            raise QueryTimeout(f"a query may use {self._limit_s:g} s of processor time")
+
+
+query_timer = QueryTimer()
+"""The timer of this process."""

@@ -1,0 +1,134 @@
+"""The keys of a dict field and the members of a set field, from level 5 on: equal keys are one key.
+
+A row is named by the bytes of the key that created it, because Python too keeps the first of two
+equal keys. For most key types, equal keys have equal bytes. For the others (1 and 1.0,
+Decimal("1.0") and Decimal("1.00"), one instant in two time zones, records with their own `__eq__`)
+rows are also found by Python's `hash` and `==`. That index exists only in memory, and is built when
+it is first needed.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from numbers import Number
+from typing import Any
+
+from msgspec import inspect
+
+from zraft.machine.objects.exact import ExactCodec
+from zraft.machine.objects.rows import Rows
+from zraft.machine.objects.values import MISFITS, SCALARS
+from zraft.machine.objects.views import Draft
+
+EXACT = b"\xc1"
+"""Starts the rows of ambiguous key types, to tell them from those of earlier levels, which are also
+found by their old bytes. No MessagePack value starts with this byte."""
+
+_ONE_SPELLING = (
+    inspect.NoneType,
+    inspect.StrType,
+    inspect.BytesType,
+    inspect.IntType,
+    inspect.UUIDType,
+    inspect.DateType,
+    inspect.TimeDeltaType,
+    inspect.EnumType,
+)
+
+
+class Keys:
+    """Finds and names the rows of one key type."""
+
+    def __init__(self, codec: ExactCodec) -> None:
+        self._codec = codec
+        self._prefix = b"" if _has_one_spelling(codec.legacy.info) else EXACT
+
+    def encode(self, key: object) -> bytes:
+        """Return the name of a new row; one of MISFITS if the key cannot be stored."""
+        row = self._prefix + self._codec.encode(key)
+        if self._prefix and self.load(row) != key:
+            raise ValueError("the key is not equal to a copy of itself, so it could not be found")
+        return row
+
+    def load(self, row: bytes) -> Any:
+        """Return the key of a row."""
+        return _hashable(self._codec.load(row.removeprefix(self._prefix)))
+
+    def find(self, key: object, draft: Draft, added: dict[Any, bytes]) -> bytes | None:
+        """Return the row of an equal key, or None. `added`: the rows that this call created."""
+        hash(key)  # as in Python, a list is no key
+        with suppress(*MISFITS):
+            row = self._prefix + self._codec.encode(key)
+            if row in draft:
+                return row
+            if not self._prefix:
+                return None
+        if not self._prefix and self._codec.is_scalar and isinstance(key, Number | str | None):
+            return self._find_scalar(key, draft)
+        index = self._index(draft.rows)
+        for row in (added.get(key, b""), *sorted(index.rows_by_hash.get(hash(key), ()))):
+            if row in draft and self.load(row) == key:
+                return row
+        if self._prefix and index.has_old_rows:
+            with suppress(*MISFITS):
+                row = self._codec.legacy.encode(key)
+                return row if row in draft else None
+        return None
+
+    def _find_scalar(self, key: Any, draft: Draft) -> bytes | None:
+        """Find 1 by True or 1.0, and a text by a member of a StrEnum, without an index."""
+        with suppress(*MISFITS, ArithmeticError):
+            plain = str.__str__(key) if isinstance(key, str) else int(key)
+            row = self._codec.encode(plain)
+            return row if plain == key and row in draft else None
+        return None
+
+    def _index(self, rows: Rows) -> _Index:
+        """Return the index of the rows, brought up to date."""
+        if rows.journal is None:
+            rows.index, rows.journal = _Index(), [*rows]
+        index: _Index = rows.index
+        journal = rows.journal
+        while journal:
+            row = journal[-1]
+            code = 0  # for a key of an earlier level that does not come back hashable
+            with suppress(*MISFITS):
+                code = hash(self.load(row))
+            bucket = {*index.rows_by_hash.get(code, ())} - {row}
+            if rows.get(row) is not None:
+                bucket.add(row)
+                index.has_old_rows |= not row.startswith(EXACT)
+            if bucket:
+                index.rows_by_hash[code] = tuple(bucket)
+            else:
+                index.rows_by_hash.pop(code, None)
+            journal.pop()  # last, because a query may be interrupted anywhere
+        return index
+
+
+class _Index:
+    """The rows of a field by the hashes of their keys."""
+
+    def __init__(self) -> None:
+        self.rows_by_hash: dict[int, tuple[bytes, ...]] = {}
+        self.has_old_rows = False
+
+
+def _hashable(key: Any) -> Any:
+    """Earlier levels stored a tuple in `Any` as a list."""
+    if type(key) in SCALARS or type(key) not in {list, tuple}:
+        return key
+    return tuple(map(_hashable, key))
+
+
+def _has_one_spelling(info: inspect.Type) -> bool:
+    """Return whether equal values of a type always have equal bytes."""
+    match info:
+        case inspect.Metadata(inner) | inspect.VarTupleType(inner) | inspect.FrozenSetType(inner):
+            return _has_one_spelling(inner)
+        case inspect.TupleType(parts):
+            return all(map(_has_one_spelling, parts))
+        case inspect.UnionType(parts):  # True is 1
+            return all(_has_one_spelling(p) and type(p) is not inspect.BoolType for p in parts)
+        case _:
+            return isinstance(info, (*_ONE_SPELLING, inspect.BoolType))
