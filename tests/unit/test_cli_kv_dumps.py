@@ -74,6 +74,13 @@ def test_exports_may_follow_each_other_and_plain_lines_need_no_frame():
     assert read('\n{"key": "a", "value": "1"}\n\n') == [Record(b"a", b"1")]
 
 
+def test_numbers_may_be_written_as_other_tools_write_them():
+    assert (
+        read(EXPORT.replace("500", "500.0")) == read(EXPORT.replace("500", '"500"')) == read(EXPORT)
+    )
+    assert read('[{"key":"a","flags":"0","value":"null"}]') == [Record(b"a", b"\x9e\xe9e")]
+
+
 def test_exports_of_no_keys_are_whole():
     assert read("[]") == read('{"header":{"revision":1}}') == []
 

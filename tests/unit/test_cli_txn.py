@@ -149,6 +149,10 @@ def test_an_empty_transaction_is_refused(text):
     assert "is empty" in refusal(text)
 
 
+def test_endless_comments_are_refused():
+    assert "too many lines" in refusal("#\n" * 100_001 + "put a 1")
+
+
 @pytest.mark.parametrize("format_", ["zraft", "etcdctl"])
 @pytest.mark.parametrize("filler", ["x", r"\"", " "])
 def test_a_value_of_a_megabyte_is_read(format_, filler):

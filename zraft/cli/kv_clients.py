@@ -103,16 +103,22 @@ def call_each(client: Client, bodies: Sequence[bytes], *, is_write: bool) -> lis
 
 @contextmanager
 def repeatable(progress: Callable[[], str], again: str) -> Iterator[None]:
-    """Make the failure of a job of many writes say how far it came, and how to finish it."""
+    """Make the failure of a job of many writes say how far it came, and how to finish it.
+
+    Args:
+        progress: describes what is done; returns an empty text before the first write succeeded.
+    """
     try:
         yield
-    except NotFound:
-        raise
-    except RequestError as error:
-        error.why = "; ".join(filter(None, (f"the last request: {error.what}", error.why)))
-        error.what = progress()
-        advice = () if error.maybe_applied else error.try_  # it is about one request's id
-        error.try_ = (*advice, f"{again}    # safe to repeat")
+    except (RequestError, NotRunning) as error:
+        repeat = f"{again}    # safe to repeat"
+        if isinstance(error, RequestError) and error.maybe_applied:
+            error.try_ = (repeat,)  # instead of advice about the id of one request
+        elif progress():
+            error.try_ = (*error.try_, repeat)
+        if progress():
+            error.why = "; ".join(filter(None, (f"the last request: {error.what}", error.why)))
+            error.what = progress()
         raise
 
 

@@ -199,7 +199,7 @@ class Dump:
 
     def _typed(self, value: object, shape: type[Shape]) -> Shape:
         try:
-            return msgspec.convert(value, shape)
+            return msgspec.convert(value, shape, strict=False)
         except (msgspec.ValidationError, UnicodeError) as error:
             what = f"this is not an entry in the format of {self.format}"
             raise self._stream.error(what, excerpt(str(error))) from None

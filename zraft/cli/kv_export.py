@@ -32,6 +32,7 @@ from zraft.cli.options import Run, command
 from zraft.cli.output import plural, to_json
 from zraft.errors import Unsupported
 from zraft.inputs.text import printable
+from zraft.interrupts import exit_on_signals
 from zraft.machine.kv_codec import encode_lease_query
 from zraft.machine.kv_results import KeyValue, decode_lease_facts
 from zraft.storage.files import OS_FILES, sync_directory
@@ -74,6 +75,7 @@ def export(
     """
     options = read_options(revision, consistency, max_staleness)
     out = run.out
+    file = "-" if file == "/dev/stdout" else file  # or the summary would follow the keys there
     shares_terminal = file == "-" and out.stdout.isatty()
     with (
         connected(run, at) as (client, target),
@@ -124,7 +126,7 @@ class Exporter:
             return
 
         def attempt() -> None:
-            with _replacing(path.resolve()) as stream:
+            with exit_on_signals(), _replacing(path.resolve()) as stream:
                 self.write(self._listing.pages(), stream.write)
 
         self._listing.retrying(attempt)

@@ -178,7 +178,7 @@ def _write(run: Run, spool: IO[bytes], total: int, again: str) -> int:
     done = expired = 0
 
     def progress() -> str:
-        return f"the import is incomplete: {done:,} of {total:,} keys are written"
+        return f"the import is incomplete: {done:,} of {total:,} keys are written" if done else ""
 
     try:
         with (
@@ -192,7 +192,7 @@ def _write(run: Run, spool: IO[bytes], total: int, again: str) -> int:
                 done += len(batch)
                 run.out.progress(f"imported {done:,} of {total:,} keys")
     except KeyboardInterrupt:
-        run.out.warning(f"{progress()}; run it again to finish")
+        run.out.warning(f"{progress() or 'the import is incomplete'}; run it again to finish")
         raise
     return expired
 

@@ -7,7 +7,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, TypeVar
 
 from zraft.cli.kv_options import ReadOptions
-from zraft.errors import Compacted, InvalidCommand
+from zraft.errors import Compacted, InvalidCommand, RequestError
 from zraft.machine.kv_results import NOT_KEPT, KeyValue, RangeResult
 
 if TYPE_CHECKING:
@@ -67,6 +67,9 @@ class Listing:
             )
             error.why = "the remaining keys could only be read at another revision"
             error.try_ = ("run the command again", "raise the history limits in [store]")
+            raise
+        except RequestError as error:
+            error.what = f"the output is incomplete after {self.count:,} keys: {error.what}"
             raise
 
     def retrying(self, read: Callable[[], Result]) -> Result:

@@ -162,7 +162,7 @@ def delete_prefix(run: Run, prefix: str, at: str | None, *, yes: bool) -> int:
     deleted = 0
 
     def progress() -> str:
-        return f"deleted {plural(deleted, 'key')}; more may be left"
+        return f"deleted {plural(deleted, 'key')}; more may be left" if deleted else ""
 
     with (
         repeatable(progress, command_line("kv delete", prefix, prefix=True, yes=not prefix)),

@@ -73,7 +73,7 @@ def watch(
     keep_waiting: Annotated[
         bool, typer.Option("--keep-waiting", help="Outlast any outage of the cluster.")
     ] = False,
-    _is_prefix: Annotated[bool, typer.Option("--prefix", help="As in etcdctl; always on.")] = True,
+    _is_prefix: Annotated[bool, typer.Option("--prefix", help="As in etcdctl; always on.")] = False,
     at: At = None,
     encoding: Encoding = None,
 ) -> int:

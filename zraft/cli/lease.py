@@ -142,7 +142,7 @@ def revoke(run: Run, lease: LeaseId, at: At = None) -> int:
     lease_id, deleted = parse_lease(lease), 0
 
     def progress() -> str:
-        return f"the lease may not be revoked yet; deleted {deleted:,} of its keys"
+        return f"deleted {deleted:,} keys of the lease; more may be left" if deleted else ""
 
     with (
         repeatable(progress, command_line("lease revoke", format_lease(lease_id))),

@@ -43,6 +43,7 @@ from zraft.machine.kv_codec import (
     prefix_end,
 )
 
+MAX_LINES = 100_000
 FORMATS = ("zraft", "etcdctl")
 TARGETS = {
     "value": Target.VALUE,
@@ -83,6 +84,12 @@ def parse_txn(
         format_: one of `FORMATS`. Without it, only a compare of etcdctl selects that format.
         name: what errors call the text.
     """
+    if text.count("\n") > MAX_LINES:
+        raise ControlError(
+            f"{name}: the transaction has too many lines",
+            why=f"the limit is {MAX_LINES:,}; nothing was sent",
+            try_="load many keys with zraft kv import",
+        )
     operands = Operands(to_bytes, encoding)
     has_compare = begins_with_compare(_lines(text))
     parser: Parser | EtcdctlParser
