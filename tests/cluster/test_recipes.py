@@ -8,52 +8,29 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Iterator
-from functools import partial
 from pathlib import Path
 
 import pytest
 
 import zraft
-from tests.cluster.harness import wait_until
+from tests.cluster.recipe_fixtures import (  # noqa: F401
+    PATIENCE_S,
+    client,
+    cluster,
+    eventually,
+    shared,
+    until_count,
+)
 from zraft.errors import ControlError
 
+# ruff: noqa: F811
 pytestmark = pytest.mark.cluster
-
-PATIENCE_S = 60
-eventually = partial(wait_until, timeout_ms=1000 * PATIENCE_S)
-
-
-@pytest.fixture(scope="module")
-def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[zraft.LocalCluster]:
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("ZRAFT_HOME", str(tmp_path_factory.mktemp("h")))
-        with zraft.start(nodes=1) as cluster:
-            yield cluster
-
-
-@pytest.fixture
-def cluster(shared: zraft.LocalCluster) -> Iterator[zraft.LocalCluster]:
-    yield shared
-    shared.up().close()  # its control connections
-
-
-@pytest.fixture
-def client(cluster: zraft.LocalCluster) -> Iterator[zraft.Client]:
-    with cluster.client(timeout=PATIENCE_S) as client:
-        yield client
 
 
 def expire(client: zraft.Client, prefix: str | bytes) -> None:
     """End the lease of the only key with a prefix, as if its holder had been paused."""
     (item,) = client.kv.scan(prefix)
     client.kv.revoke(item.lease)
-
-
-async def until_in_line(client: zraft.AsyncClient, prefix: str, count: int) -> None:
-    async for _ in client.kv.changes(prefix):
-        if await client.kv.count(prefix) >= count:
-            return
 
 
 # Caches
@@ -177,7 +154,7 @@ def test_semaphore_lets_the_next_one_in_when_any_holder_leaves(cluster: zraft.Lo
                 with pytest.raises(zraft.LockBusy):
                     await client.semaphore("db", 2, timeout=0).__aenter__()
                 third = asyncio.create_task(client.semaphore("db", 2).__aenter__())
-                await until_in_line(client, "zraft/semaphore/db/", 3)
+                await until_count(client, "zraft/semaphore/db/", 3)
                 await first.__aexit__(None, None, None)
                 await (await third).__aexit__(None, None, None)
 
@@ -190,7 +167,7 @@ def test_readers_share_and_do_not_overtake_a_writer(cluster: zraft.LocalCluster)
             lock = client.rwlock("config")
             async with lock.read(), lock.read(timeout=0) as reader:
                 writing = asyncio.create_task(lock.write().__aenter__())
-                await until_in_line(client, "zraft/rwlock/config/", 3)
+                await until_count(client, "zraft/rwlock/config/", 3)
                 with pytest.raises(zraft.LockBusy):
                     await lock.read(timeout=0).__aenter__()
                 assert not writing.done()
