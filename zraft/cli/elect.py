@@ -7,12 +7,9 @@ from typing import Annotated
 
 import typer
 
-from zraft.cli.durations import parse_duration_ms
 from zraft.cli.errors import EXIT_OK
-from zraft.cli.kv_clients import connected
-from zraft.cli.lock import Owner, Program, Ttl
+from zraft.cli.lock import Owner, Program, Ttl, parse_ttl_s
 from zraft.cli.options import Run, command
-from zraft.interrupts import exit_on_signals
 
 app = typer.Typer(add_completion=False, rich_markup_mode=None)
 
@@ -35,26 +32,36 @@ def elect(
     follow: Annotated[
         bool, typer.Option("--follow", "-f", help="Print each new leader, until Ctrl-C.")
     ] = False,
+    keep_waiting: Annotated[
+        bool,
+        typer.Option("--keep-waiting", help="Also wait if the cluster is stopped at the start."),
+    ] = False,
 ) -> int:
     """Run a command while this machine leads, and exit with its exit code.
 
     Start it on several machines: one leads, the others wait. If the leadership cannot be renewed,
     the command is stopped before anybody else leads, and started again after the next election.
+    Candidates and --follow outlast any outage of the cluster.
     """
-    from zraft.cli.holding import check_program, run_while_held, say_who
+    from zraft.cli.child import find_program
+    from zraft.cli.holding import report_wait, run_while_held, say_who, waiting_client
 
-    ttl_s = parse_duration_ms(ttl, "--ttl") / 1000
+    ttl_s = parse_ttl_s(ttl)
     wait_ms = run.timeout_ms(-1)
     if program:
-        check_program(program)
-    with exit_on_signals(), connected(run, None) as (client, _):
+        find_program(program[0])  # better now than after a long wait
+    with waiting_client(run, keep_waiting=keep_waiting) as client:
         timeout = None if wait_ms < 0 else wait_ms / 1000
-        election = client.election(name, ttl=ttl_s, timeout=timeout, owner=owner)
-        if program:
-            return election.run(partial(run_while_held, run, program))
-        for leader in election.observe():
-            say_who(run, election, leader, "nobody leads")
-            run.out.stdout.flush()
-            if not follow:
-                break
-    return EXIT_OK
+        election = client.election(
+            name, ttl=ttl_s, timeout=timeout, owner=owner, keep_waiting=follow or keep_waiting
+        )
+        election.on_wait = partial(report_wait, run, election)
+        if not program:
+            for leader in election.observe():
+                say_who(run, election, leader, "nobody leads")
+                run.out.stdout.flush()
+                if not follow:
+                    break
+            return EXIT_OK
+        ended = election.run(partial(run_while_held, run, program))
+    return ended.repeat()

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Annotated
 
 import typer
 
 from zraft.cli.durations import parse_duration_ms
-from zraft.cli.kv_clients import connected
 from zraft.cli.options import Run, command
-from zraft.interrupts import exit_on_signals
+from zraft.errors import ControlError
 
 app = typer.Typer(add_completion=False, rich_markup_mode=None)
 
@@ -24,6 +24,18 @@ Ttl = Annotated[
 Owner = Annotated[
     str | None, typer.Option("--owner", metavar="TEXT", help="What others are told about you.")
 ]
+
+
+def parse_ttl_s(text: str) -> float:
+    """Return the value of --ttl in seconds."""
+    ttl_ms = parse_duration_ms(text, "--ttl")
+    if not ttl_ms:
+        raise ControlError(
+            "--ttl must be at least 1ms",
+            why="it is also the time that the holder has for each renewal",
+            try_="--ttl 10s",
+        )
+    return ttl_ms / 1000
 
 
 @command(
@@ -44,6 +56,10 @@ def lock(
         bool, typer.Option("--no-wait", help="Fail if somebody else holds it (exit code 5).")
     ] = False,
     owner: Owner = None,
+    keep_waiting: Annotated[
+        bool,
+        typer.Option("--keep-waiting", help="Wait while the cluster is stopped or unreachable."),
+    ] = False,
 ) -> int:
     """Run a command while nobody else holds the lock, and exit with its exit code.
 
@@ -51,19 +67,21 @@ def lock(
     process group are stopped before anybody else gets it (exit code 7). The command finds its
     fencing token in $ZRAFT_LOCK_TOKEN: it is larger than all before.
     """
-    from zraft.cli.holding import check_program, run_while_held, say_who
+    from zraft.cli.child import find_program
+    from zraft.cli.holding import report_wait, run_while_held, say_who, waiting_client
 
-    ttl_s = parse_duration_ms(ttl, "--ttl") / 1000
+    ttl_s = parse_ttl_s(ttl)
     wait_ms = 0 if no_wait else run.timeout_ms(-1)
     if program:
-        check_program(program)
-    with exit_on_signals(), connected(run, None) as (client, _):
+        find_program(program[0])  # better now than after a long wait
+    with waiting_client(run, keep_waiting=keep_waiting) as client:
         timeout = None if wait_ms < 0 else wait_ms / 1000
-        wanted = client.lock(name, ttl=ttl_s, timeout=timeout, owner=owner)
-        holder = wanted.holder()
+        wanted = client.lock(
+            name, ttl=ttl_s, timeout=timeout, owner=owner, keep_waiting=keep_waiting
+        )
         if not program:
-            return say_who(run, wanted, holder, "nobody holds it")
-        if holder is not None and timeout != 0:
-            run.out.message(f'waiting for the lock "{name}", taken by {holder.owner}')
+            return say_who(run, wanted, wanted.holder(), "nobody holds it")
+        wanted.on_wait = partial(report_wait, run, wanted)
         with wanted:
-            return run_while_held(run, program, wanted)
+            ended = run_while_held(run, program, wanted)
+    return ended.repeat()
