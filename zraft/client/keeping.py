@@ -133,7 +133,7 @@ class Hold:
         while self.left_ms():
             await asyncio.sleep(POLL_S)
             with suppress(RequestError):  # renewals decide what an outage means
-                if (await client.kv.lease(self._lease)).facts is None:
+                if (await client.kv.lease(self._lease, limit=0)).facts is None:
                     self.end()
 
     async def watch(self, key: bytes, token: int, revision: int, client: AsyncRequests) -> None:

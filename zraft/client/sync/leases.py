@@ -156,7 +156,8 @@ class KeyLease(Lease):
 
     def is_over(self, *, timeout: float) -> bool:
         """Return whether the lease has ended, here or in the store."""
-        return not self.left or not (self._client.kv.lease(self.id, timeout=timeout)).facts
+        kv = self._client.kv
+        return not self.left or not (kv.lease(self.id, limit=0, timeout=timeout)).facts
 
     def guard(self, key: bytes, token: int, revision: int, lost: threading.Event) -> None:
         """Count the lease as lost once its key is gone; set `lost` when it is lost in any way.
