@@ -151,8 +151,12 @@ class ClientCore:
         pending.max_staleness_ms, pending.wait_ms = max_staleness_ms, wait_ms  # keywords are slow
         pending.idempotent, pending.session, pending.name = idempotent, session, name
         pending.wait_ends_ms = now_ms + wait_ms
-        self._enter(pending)
-        self._begin(pending, now_ms)
+        try:
+            self._enter(pending)
+            self._begin(pending, now_ms)
+        except BaseException:  # an interrupt: the caller never learns the id
+            self.cancel(request_id)
+            raise
         return request_id
 
     def _begin(self, pending: Pending, now_ms: int) -> None:

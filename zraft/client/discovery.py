@@ -52,17 +52,20 @@ class Discovery:
         self.found = found
         self._version: object = None
         self._tracker: Tracker | None = None
+        self._track()  # a client may be idle from the start
 
-    def refresh(self) -> Found:
-        """Return the nodes as they are known now: the same object if nothing has changed."""
+    def _track(self) -> None:
         directory, file = self.found.directory, self.found.file
-        if directory is None or file is None:
-            return self.found
-        if self._tracker is None and file.elsewhere:
+        if self._tracker is None and directory is not None and file is not None and file.elsewhere:
             from zraft.client.tracking import tracker_of  # only for clusters on several hosts
 
             self._tracker = tracker_of(directory, file)
-        tracker = self._tracker
+
+    def refresh(self) -> Found:
+        """Return the nodes as they are known now: the same object if nothing has changed."""
+        directory, tracker = self.found.directory, self._tracker
+        if directory is None:
+            return self.found
         version = [_stamp(f"{directory}/{name}") for name in _FILES], tracker and tracker.known
         if version != self._version:
             with suppress(ZraftError):  # the last nodes may still be right
@@ -76,6 +79,7 @@ class Discovery:
         if file.cluster_bytes == self.found.cluster_id and members:
             keys = read_keys(directory, file)
             self.found = Found(members, file.cluster_bytes, keys, directory, file)
+            self._track()
 
     def renew_addresses(self) -> None:
         """Have the names of hosts looked up, for a later `refresh`."""

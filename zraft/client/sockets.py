@@ -29,7 +29,7 @@ from zraft import clock
 from zraft.client.core import ClientCore
 from zraft.client.discovery import Discovery, Found
 from zraft.client.pending import State
-from zraft.client.threads import Process
+from zraft.client.threads import Process, original
 from zraft.errors import DecodeError, VersionError
 from zraft.interrupts import interrupt_later
 from zraft.keys import KeyPair
@@ -38,8 +38,9 @@ from zraft.transport.tcp import connect
 from zraft.wire import decode_replies, encode_requests
 from zraft.wire_entry import MAX_FRAME_BYTES
 
-__all__ = ["FRAMES_PER_TURN", "Connection", "Process", "Sockets"]
+__all__ = ["FRAMES_PER_TURN", "Connection", "Process", "Sockets", "check_descriptors"]
 
+CONNECTION_DESCRIPTORS = 8  # for the first one of a context, which starts two threads
 MEMBERS_MS = 1000  # between two checks of who the members are, while all connections last
 FRAMES_PER_TURN = 64  # of one node
 _FAILURES = (
@@ -65,6 +66,16 @@ _OPTIONS = {
     zmq.MAXMSGSIZE: MAX_FRAME_BYTES,
 }
 _monitor_numbers = count()
+
+
+def check_descriptors() -> None:
+    """Raise OSError unless a connection can be made: libzmq aborts if its threads lack any."""
+    close = original("os", "close")
+    held: list[int] = []
+    try:  # the loops are in C, so that no interrupt comes between two descriptors
+        held.extend(map(os.eventfd, [0] * CONNECTION_DESCRIPTORS))
+    finally:
+        list(map(close, held))
 
 
 class Connection:
@@ -249,8 +260,9 @@ class Sockets:
             return
         try:
             with interrupt_later():
+                check_descriptors()
                 self.connections[key] = Connection(self._context, key, endpoint, found.keys)
-        except zmq.ZMQError as error:  # this process has no descriptor left, above all
+        except (OSError, zmq.ZMQError) as error:  # this process has no descriptor left, above all
             self.core.on_disconnected(key, now_ms, f"was not tried ({error.strerror})")
         else:
             self._watch(self.connections[key])

@@ -2,14 +2,16 @@
 
 A machine with only an access file has no node that hears of changes. If all the members that it
 knows were replaced while it did not look, it could never find the cluster again. So one thread for
-each process and cluster asks one node, once a second, for as long as a client needs it.
+each process and cluster asks one node, once a second, for as long as a client needs it. The
+processes of a machine share the answer through `known.json`, so that only one of them has to ask.
 """
 
 from __future__ import annotations
 
 import os
+import random
 import weakref
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -20,18 +22,20 @@ import zmq
 from zraft import clock
 from zraft.addresses import KNOWN_FILE, Known, read_known
 from zraft.api import GetKnown, KnownReply
+from zraft.client.sockets import check_descriptors
 from zraft.client.threads import Process, original, start_thread
 from zraft.errors import ControlError, ZraftError
 from zraft.names import read_numbers
 from zraft.paths import ClusterFile, read_cluster, read_keys
 from zraft.storage.files import OS_FILES, write_new_file
-from zraft.transport.tcp import connect
+from zraft.transport.tcp import connect, leads_nowhere
 from zraft.wire_entry import MAX_FRAME_BYTES
 
-INTERVAL_S = 1.0
+INTERVAL_MS = 1000
+HOST_INTERVAL_MS = 10_000  # with a node on this host, which hears of changes unless it is down
+FIRST_ANSWER_MS = 250
 ANSWER_MS = 1000
-ROUNDS_PER_NODE = 10  # then another one is asked: this one may be cut off from the others
-OLD_NS = 60_000_000_000  # an older file is checked immediately, so that short programs learn too
+OLD_MS = 60_000  # an older file is checked immediately, so that short programs learn too
 
 _trackers: weakref.WeakValueDictionary[object, Tracker] = weakref.WeakValueDictionary()
 
@@ -54,7 +58,7 @@ class Tracker:
         needed.acquire()
         weakref.finalize(self, needed.release).atexit = False
         with suppress(ControlError):  # no thread at exit: the files have to do
-            start_thread("zraft-members", partial(_Asker(self._members).run, needed))
+            start_thread("zraft-members", partial(_track, self._members, needed))
 
     @property
     def known(self) -> Known | None:
@@ -74,6 +78,7 @@ class _Members:
         self.known: Known | None = None
         self._cluster_id = file.cluster_id
         self._is_context = not file.members and not file.host  # else a node writes the file
+        self.interval_ms = HOST_INTERVAL_MS if file.members else INTERVAL_MS
 
     def read(self) -> ClusterFile:
         file, known = read_cluster(self.directory), self.known
@@ -87,12 +92,13 @@ class _Members:
         numbers = read_numbers(self.directory)
         return msgspec.structs.replace(file, elsewhere=elsewhere, numbers=numbers)
 
-    def is_old(self) -> bool:
-        try:
-            written_ns = (self.directory / KNOWN_FILE).stat().st_mtime_ns
-        except OSError:
-            return False
-        return self._is_context and clock.wall_time_ns() - written_ns > OLD_NS
+    def age_ms(self) -> int:
+        """Return how long ago any process checked the file of a context; else the interval."""
+        with suppress(OSError):
+            if self._is_context:
+                checked_ns = (self.directory / KNOWN_FILE).stat().st_mtime_ns
+                return (clock.wall_time_ns() - checked_ns) // 1_000_000
+        return self.interval_ms
 
     def learn(self, known: Known) -> None:
         if known.cluster_id != self._cluster_id or not known.members:
@@ -108,8 +114,7 @@ class _Members:
         if stored is None or stored.cluster_id != known.cluster_id or stored.index > known.index:
             return
         if stored.members == known.members:
-            if self.is_old():
-                os.utime(path)
+            os.utime(path)
             return
         temporary = path.with_name(f"{KNOWN_FILE}.{os.urandom(4).hex()}.tmp")  # others write too
         try:
@@ -119,57 +124,37 @@ class _Members:
             temporary.unlink(missing_ok=True)
 
 
-class _Asker:
-    """The thread, and its connection to the control socket of one node."""
+def _track(members: _Members, needed: Any) -> None:
+    """Ask now and then, until the lock `needed` is released."""
+    rng = random.Random(os.urandom(16))
+    pause_ms = 0 if members.age_ms() > OLD_MS else members.interval_ms
+    while not needed.acquire(timeout=pause_ms / 1000):
+        pause_ms = members.interval_ms - members.age_ms()
+        if not 0 < pause_ms <= members.interval_ms:  # otherwise another process has just asked
+            with suppress(ZraftError, OSError, zmq.ZMQError):  # the next round may succeed
+                _ask(members, rng)
+            pause_ms = members.interval_ms
 
-    def __init__(self, members: _Members) -> None:
-        self._members = members
-        self._context: zmq.Context[zmq.Socket[bytes]] | None = None
-        self._dealer: zmq.Socket[bytes] | None = None
-        self._position = int.from_bytes(os.urandom(2))  # spreads processes over the nodes
-        self._rounds = 0
 
-    def run(self, needed: Any) -> None:
-        """Ask until the lock `needed` is released."""
-        pause_s = 0.0 if self._members.is_old() else INTERVAL_S
-        try:
-            while not needed.acquire(timeout=pause_s):
-                began_ms = clock.now_ms()
-                try:
-                    self._ask()
-                except (ZraftError, zmq.ZMQError, msgspec.MsgspecError):
-                    self._disconnect()
-                pause_s = max(0.0, INTERVAL_S - (clock.now_ms() - began_ms) / 1000)
-        finally:
-            self._disconnect()
-            if self._context is not None:
-                self._context.term()
-
-    def _ask(self) -> None:
-        dealer = self._dealer or self._connect()
-        if dealer is None:
-            return
-        dealer.send(msgspec.json.encode(GetKnown()), zmq.NOBLOCK)
-        self._members.learn(msgspec.json.decode(dealer.recv(), type=KnownReply).known)
-        self._rounds += 1
-        if self._rounds >= ROUNDS_PER_NODE:
-            self._disconnect()
-
-    def _connect(self) -> zmq.Socket[bytes] | None:
-        file = self._members.read()
-        if not file.elsewhere:
-            return None
-        self._position += 1
-        name = file.elsewhere[self._position % len(file.elsewhere)].name
-        self._context = self._context or zmq.Context(io_threads=1)
-        dealer = self._dealer = self._context.socket(zmq.DEALER)
-        dealer.set(zmq.LINGER, 0)
-        dealer.set(zmq.RCVTIMEO, ANSWER_MS)
-        dealer.set(zmq.MAXMSGSIZE, MAX_FRAME_BYTES)
-        connect(dealer, file.endpoint(name, "ctl"), read_keys(self._members.directory, file))
-        return dealer
-
-    def _disconnect(self) -> None:
-        if self._dealer is not None:
-            self._dealer.close()
-        self._dealer, self._rounds = None, 0
+def _ask(members: _Members, rng: random.Random) -> None:
+    """Ask one node, and the others if it is slow. Nodes allow few connections, so none is kept."""
+    file = members.read()
+    keys = read_keys(members.directory, file)
+    endpoints = [file.endpoint(member.name, "ctl") for member in file.elsewhere]
+    endpoints = [endpoint for endpoint in endpoints if not leads_nowhere(endpoint)]
+    rng.shuffle(endpoints)
+    check_descriptors()
+    with zmq.Context(io_threads=1) as context, ExitStack() as dealers:
+        poller = zmq.Poller()
+        for group, wait_ms in ((endpoints[:1], FIRST_ANSWER_MS), (endpoints[1:], ANSWER_MS)):
+            for endpoint in group:
+                dealer = dealers.enter_context(context.socket(zmq.DEALER))
+                dealer.set(zmq.LINGER, 0)
+                dealer.set(zmq.MAXMSGSIZE, MAX_FRAME_BYTES)
+                connect(dealer, endpoint, keys)
+                dealer.send(msgspec.json.encode(GetKnown()), zmq.NOBLOCK)
+                poller.register(dealer, zmq.POLLIN)
+            for dealer, _ in poller.poll(wait_ms):
+                with suppress(msgspec.MsgspecError):  # a refusal
+                    members.learn(msgspec.json.decode(dealer.recv(), type=KnownReply).known)
+                    return

@@ -183,16 +183,16 @@ class Client(Requests):
         """Yield the answers to a question about changes; see `Requests.subscribe`."""
         self._check_owner()
         timeout_ms = to_timeout_ms(self.timeout if timeout is None else timeout)
-        with self._in_use:
-            try:
+        try:
+            with self._in_use:
                 if at is not None:
                     self._sockets.look_for(at)
                 subscription = self.core.subscribe(
                     body, wait_ms=wait_ms, timeout_ms=timeout_ms, now_ms=clock.now_ms(), target=at
                 )
-            except BaseException as error:
-                self._repair(error)
-                raise
+        except BaseException as error:
+            self._repair(error)
+            raise
         try:
             while True:
                 self._run(lambda: bool(subscription.news) or subscription.has_ended)
@@ -232,11 +232,12 @@ class Client(Requests):
             timeout = old_timeout(timeout_s)
         self._check_owner()
         timeout_ms = to_timeout_ms(self.timeout if timeout is None else timeout)
-        with self._in_use:
-            try:
+        request_id = 0
+        try:
+            with self._in_use:
                 if at is not None:
                     self._sockets.look_for(at)
-                return self.core.submit(
+                request_id = self.core.submit(
                     body,
                     consistency,
                     flags,
@@ -249,9 +250,11 @@ class Client(Requests):
                     session=session,
                     name=name,
                 )
-            except BaseException as error:
-                self._repair(error)
-                raise
+        except BaseException as error:
+            self._cancel(request_id)
+            self._repair(error)
+            raise
+        return request_id
 
     def wait(
         self, *, timeout: float | None = None, timeout_s: float | None = None
@@ -343,8 +346,9 @@ class Client(Requests):
         """Let no exception cost a later call. A signal handler may raise one at any point."""
         was_waiting, self._poller.was_interrupted = self._poller.was_interrupted, False
         if not (was_waiting or self._closed or isinstance(error, ControlError | TypeError)):
-            self._sockets.repair()
-            self._collect()
+            with self._in_use:
+                self._sockets.repair()
+                self._collect()
 
     def _take_in(self, timeout_ms: int) -> None:
         """Wait for sockets and hand in what they have: answers first, then lost connections."""

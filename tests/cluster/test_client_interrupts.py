@@ -1,0 +1,117 @@
+"""Ctrl-C, cancellation, closing and eviction never cost a later call."""
+
+import asyncio
+import sys
+from itertools import count
+from pathlib import Path
+
+import pytest
+
+import zraft
+import zraft.client
+from zraft.machine.session_ops import Fate
+
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+
+LIBRARY = str(Path(zraft.client.__file__).parent)
+MAX_SESSIONS = 4
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with zraft.start(nodes=1, settings={"sessions": {"max_sessions": MAX_SESSIONS}}) as started:
+        yield started
+
+
+def is_interrupted(call, step):
+    """Raise KeyboardInterrupt in the library, where Python may run a signal handler.
+
+    That is when a function is entered, and when one written in C returns.
+    """
+    steps = count()
+
+    def profile(frame, event, _):
+        is_ours = frame.f_code.co_filename.startswith(LIBRARY)
+        is_generator = frame.f_code.co_flags & 0x20  # its closing cannot raise
+        if event in {"call", "c_return"} and is_ours and not is_generator and next(steps) == step:
+            raise KeyboardInterrupt
+
+    sys.setprofile(profile)
+    try:
+        call()
+    except KeyboardInterrupt:
+        return True
+    finally:
+        sys.setprofile(None)
+    return False
+
+
+@pytest.mark.parametrize("is_new", [False, pytest.param(True, marks=pytest.mark.thorough)])
+def test_an_interrupt_at_any_point_costs_no_later_call(cluster, is_new):
+    """A new client is interrupted while it connects and opens its session."""
+    client = cluster.client(timeout=20)
+    try:
+        total = client.once().kv.incr("interrupts").value
+        for step in count():
+            if is_new:
+                client.close()
+                client = cluster.client(timeout=20)
+            once = client.once()
+            if not is_interrupted(lambda once=once: once.kv.incr("other"), step):
+                break
+            total += 1
+            assert once.kv.incr("interrupts").value == total, step
+            assert (client.outstanding, client.wait(), once._state.wanted) == (0, [], {}), step
+        assert step > 50
+    finally:
+        client.close()
+
+
+def test_the_librarys_session_is_replaced_when_others_push_it_out(cluster):
+    with cluster.client() as client, cluster.client() as other:
+        once = client.once()
+        assert once.kv.incr("evicted").value == 1
+        first = once.session_id
+        for _ in range(MAX_SESSIONS):
+            other.session().kv.put("k", "v")
+        assert once.kv.incr("evicted").value == 2
+        assert once.session_id not in {0, first}
+
+
+@pytest.mark.parametrize("how", ["close", "error", "async"])
+def test_a_client_closes_its_session_however_it_ends(cluster, how):
+    async def use_async():
+        client = cluster.async_client()
+        await client.once().kv.put("k", "v")
+        await client.close()
+
+    def use():
+        client = cluster.client()
+        client.once().kv.put("k", "v")
+        if how == "close":
+            client.close()
+        else:
+            with pytest.raises(KeyError), client:
+                raise KeyError
+
+    with cluster.client() as client, client.session() as session:
+        request_id = session.kv.put("k", "v").request_id
+        for _ in range(MAX_SESSIONS + 1):
+            asyncio.run(use_async()) if how == "async" else use()
+        assert client.resolve(request_id).fate is Fate.APPLIED
+
+
+def test_an_asyncio_client_can_be_closed_after_its_loop(cluster):
+    client = cluster.async_client()
+    asyncio.run(client.once().kv.put("k", "v"))
+    asyncio.run(client.close())
+    with pytest.raises(zraft.ZraftError, match="closed"):
+        asyncio.run(client.kv.get("k"))
+
+
+def test_a_call_does_not_wait_for_results_that_were_not_collected(cluster):
+    with cluster.client() as client:
+        submitted = client.submit(b"", zraft.api.Consistency.WRITE, flags=zraft.api.Flag.BARRIER)
+        client.kv.put("k", "v")
+        assert client.kv.get("k", timeout=20) == b"v"
+        assert [finished.request_id for finished in client.wait()] == [submitted]
