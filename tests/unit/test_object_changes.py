@@ -21,6 +21,9 @@ class Spot(msgspec.Struct, array_like=True):
     shelf: int
     row: int = 0
 
+class Sold(msgspec.Struct, tag=True): ...
+class Lost(msgspec.Struct, tag=True): ...
+
 @dataclass
 class Item:
     price: int
@@ -33,6 +36,7 @@ class Shop(Replicated):
     items: dict[str, Item]
     limit: int = 10
     table: list[int] = []
+    last: Sold | None = None
 
     @command
     def add(self, sku: str, cost: int = 1) -> int:
@@ -72,6 +76,7 @@ def filled(source=SHOP, level=5):
         ("items", "articles", "field items is gone (new: field articles)"),
         ("limit: int", "limit: float", "field limit: it was int, and is now float"),
         ("dict[str, Item]", "dict[int, Item]", "field items, keys: it was str, and is now int"),
+        ("Sold | None", "Sold | int | None", "field last: alternative int is new"),
         ("price: int", "cents: int", "field items, values: field price is gone"),
         ("price: int", "price: int\n    weight: int", "field weight is new"),
         ('note: str = ""', 'note: str = "-"', "the default of field note was '', and is now '-'"),
@@ -99,6 +104,7 @@ def test_a_class_that_no_longer_fits_stops_and_names_the_change(old, new, why):
         ("limit: int = 10", "limit: int = 10\n    sold: set[str]"),
         ('= ""', '= ""\n    tags: set[str] = field(default_factory=set)\n    weight: float = 0'),
         ("row: int = 0", "row: int = 0\n    bay: str = 'A'"),
+        ("Sold | None", "Sold | Lost | None"),
         ("LARGE = 2", "LARGE = 2\n    HUGE = 3"),
         ("def left(self) -> int", "def left(self, of: str = '') -> float"),
         ("sku: str", "sku: Annotated[str, msgspec.Meta(examples=['a'])]"),

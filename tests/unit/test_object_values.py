@@ -55,6 +55,12 @@ class Name:
     text: str
     note: str = field(default="", compare=False)
 
+@dataclass
+class Tagged:
+    fixed: frozenset[str] = frozenset("abcdefghij")
+    own: set[str] = field(default_factory=set)
+    text: str = ""
+
 @dataclass(eq=False)
 class Unique: ...
 
@@ -123,6 +129,7 @@ def value_of(source):
             "self.thing |= {Decimal('1.0')}; self.thing.add(1)",
             "self.thing",
         ),
+        ("set[frozenset[int]]", "{frozenset([1])}", "self.thing.discard({1})", "self.thing"),
         ("list[int]", "[1]", "self.thing *= 2", "self.thing, self.thing < [2], 2 * self.thing"),
         ("dict[int, int]", "{2: 1}", "self.thing[1] = 0", "[*reversed(self.thing.items())]"),
         ("int", "1", "self.thing += 1", "vars(self)['thing'], type(self).thing, self.orders"),
@@ -186,10 +193,24 @@ def test_a_change_that_no_snapshot_would_hold_is_refused(change, text):
     assert logged.proxy.ask("self.thing, self.orders") == "(0, [])"
 
 
-def test_an_argument_that_would_arrive_changed_is_refused_by_the_caller():
-    logged = shop("list[str]", "[]")
-    with pytest.raises(TypeError, match=r"Shop.swap\(\), argument new: .* got `Colour`"):
+def test_an_argument_that_would_arrive_changed_is_refused_from_level_5_on():
+    logged = shop("list[str]", "[]", level=4)
+    logged.proxy.swap(value_of("[Colour.RED]"))
+    logged.raise_to(5)
+    with pytest.raises(zraft.CommandError, match=r"swap\(\), argument new .* got `Colour`"):
         logged.proxy.swap(value_of("[Colour.RED]"))
+    with pytest.raises(TypeError, match=r"Shop.swap\(\), argument new: Expected `str`"):
+        logged.proxy.swap([1])
+    assert logged.proxy.swap([]) == ["red"]
+
+
+def test_the_sets_of_a_default_have_the_same_order_in_every_process():
+    logged = shop("Tagged", "Tagged()")
+    assert logged.proxy.ask("''.join(self.thing.fixed)") == "'abcdefghij'"
+    logged.proxy.run(
+        "self.thing.own.update('jihgfedcba'); self.thing.text = ''.join(self.thing.own)"
+    )
+    assert logged.proxy.ask("self.thing.text") == "'abcdefghij'"
 
 
 def test_an_initial_value_that_would_be_converted_is_refused_unless_it_has_been_before():

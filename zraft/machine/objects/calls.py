@@ -33,12 +33,14 @@ from zraft.errors import DecodeError, Unsupported
 from zraft.machine.apply import is_users
 from zraft.machine.base import CommandError
 from zraft.machine.objects.classes import AnyMethod, newest_version
-from zraft.machine.objects.tags import has_tags
+from zraft.machine.objects.exact import ExactCodec
+from zraft.machine.objects.tags import has_tags, tag, untag
 from zraft.machine.objects.values import MISFITS, Codec, to_bytes
 from zraft.wire_entry import pack
 
 RETURNED, RAISED, UNSUPPORTED = range(3)
 _ANY = Codec(Any)
+_CONVERTED = "converted"  # the tag of an argument that only the old format takes, with the reason
 _MAP_32, _ARRAY_32 = b"\xdf", b"\xdd"  # each is followed by four bytes of length
 
 
@@ -66,23 +68,35 @@ def encode_call(kind: type, method: AnyMethod, /, *args: object, **kwargs: objec
     except TypeError as error:
         raise TypeError(f"{kind.__name__}.{method.name}(): {error}") from None
     for name, value in given.items():
-        codec = signature.parameters[name]
         try:
-            data = signature.exact_parameters[name].encode(value)
+            forms = _forms(signature.exact_parameters[name], value)
         except MISFITS as error:
             raise TypeError(f"{kind.__name__}.{method.name}(), argument {name}: {error}") from None
-        items.append(pack(name) + data)
-        if not codec.is_scalar and has_tags(data):
-            with suppress(*MISFITS):
-                items.append(pack(name) + to_bytes(value))
-        if codec.may_grow and method.writes:
+        items += [pack(name) + data for data in forms]
+        if signature.parameters[name].may_grow and method.writes:
             # It may have a field that upgraded nodes would store and the others would drop.
             needs = newest_version(kind)
     return pack((method.name, needs, Raw(b"".join([_MAP_32, len(items).to_bytes(4), *items]))))
 
 
+def _forms(codec: ExactCodec, value: object) -> list[bytes]:
+    """Return an argument for level 5, and for the levels before if those could not read that."""
+    try:
+        data = codec.encode(value)
+    except MISFITS as misfit:  # the caller does not know the level, so the node has to refuse it
+        return [pack(tag(_CONVERTED, f"{misfit!s:.500}")), codec.legacy.encode(value)]
+    if not codec.is_scalar and has_tags(data):
+        with suppress(*MISFITS):
+            return [data, to_bytes(value)]
+    return [data]
+
+
 def exact_arguments(body: bytes, call: Call) -> dict[str, Raw] | None:
-    """Return the exact arguments of a call, or None if its caller knows only the old format."""
+    """Return the exact arguments of a call, or None if its caller knows only the old format.
+
+    Raises:
+        CommandError: an argument would arrive as another value.
+    """
     data = bytes(_split_call(body)[2])
     if not data.startswith(_MAP_32):
         return None
@@ -93,6 +107,10 @@ def exact_arguments(body: bytes, call: Call) -> dict[str, Raw] | None:
     arguments: dict[str, Raw] = {}
     for name, value in zip(items[::2], items[1::2], strict=True):
         arguments.setdefault(_ANY.decode(name), value)
+    for key, value in arguments.items():
+        label, why = untag(_ANY.decode(value))
+        if label == _CONVERTED and isinstance(why, str):
+            raise CommandError(f"{call.name}(), argument {key} would not arrive as it is: {why}")
     return arguments
 
 

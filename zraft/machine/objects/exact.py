@@ -529,12 +529,11 @@ class _WithFields(Shape):
 
     def _default(self, field: inspect.Field, shape: Shape, depth: int) -> Any:
         factory = field.default_factory
-        if factory is NODEFAULT:
-            return default_of(field)
-        if factory is set:  # it has to keep its order when the method fills it
+        value = default_of(field) if factory is NODEFAULT else factory()
+        if type(value) in {set, frozenset, tuple}:  # its sets need their order too
             with suppress(*MISFITS):
-                return shape.load(tag("set", ()), depth)
-        return factory()
+                return shape.load(decode(pack(shape.dump(value, depth))), depth)
+        return value
 
     def _by_name(self, items: Iterable[Any]) -> dict[str, Any]:
         return {

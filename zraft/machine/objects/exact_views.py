@@ -30,7 +30,7 @@ class _Keyed(View):
         return self._finder.find(key, self.draft, self._added) or b""
 
     def _row_for(self, key: object) -> bytes:
-        if row := self._lookup(key):
+        if row := self._finder.find(key, self.draft, self._added):
             return row
         try:
             row = self._added[key] = self._finder.encode(key)
@@ -80,6 +80,9 @@ class ExactDictView(_Keyed, DictView):
 
 class ExactSetView(_Keyed, SetView):
     """A field that is a set."""
+
+    def _lookup(self, key: object) -> bytes:
+        return super()._lookup(frozenset(key) if isinstance(key, set) else key)  # as `set` does
 
     def update(self, *others: Iterable[Any]) -> None:
         for other in others:

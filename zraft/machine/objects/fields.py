@@ -91,6 +91,10 @@ class ExactField(Field):
         except (*MISFITS, Refusal) as misfit:
             self.initial, self.misfit = legacy.initial, misfit.__cause__ or misfit
 
+    def prepare(self, rows: Rows) -> None:
+        """Do for restored rows what the first call would have to do."""
+        self._keys.prepare(rows)
+
     def _takes(self, collection: object) -> bool:
         return type_of(collection) is self.kind
 

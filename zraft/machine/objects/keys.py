@@ -3,8 +3,8 @@
 A row is named by the bytes of the key that created it, because Python too keeps the first of two
 equal keys. For most key types, equal keys have equal bytes. For the others (1 and 1.0,
 Decimal("1.0") and Decimal("1.00"), one instant in two time zones, records with their own `__eq__`)
-rows are also found by Python's `hash` and `==`. That index exists only in memory, and is built when
-it is first needed.
+rows are also found by Python's `hash` and `==`. That index exists only in memory, and is built while
+a snapshot is restored, or else when it is first needed.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from msgspec import inspect
 
 from zraft.machine.objects.exact import ExactCodec
 from zraft.machine.objects.rows import Rows
-from zraft.machine.objects.values import MISFITS, SCALARS
+from zraft.machine.objects.values import MISFITS
 from zraft.machine.objects.views import Draft
 
 EXACT = b"\xc1"
@@ -66,14 +66,19 @@ class Keys:
         if not self._prefix and self._codec.is_scalar and isinstance(key, Number | str | None):
             return self._find_scalar(key, draft)
         index = self._index(draft.rows)
+        if self._prefix and index.has_old_rows:  # first, as they may hold equal keys side by side
+            with suppress(*MISFITS):
+                if (row := self._codec.legacy.encode(key)) in draft:
+                    return row
         for row in (added.get(key, b""), *sorted(index.rows_by_hash.get(hash(key), ()))):
             if row in draft and self.load(row) == key:
                 return row
-        if self._prefix and index.has_old_rows:
-            with suppress(*MISFITS):
-                row = self._codec.legacy.encode(key)
-                return row if row in draft else None
         return None
+
+    def prepare(self, rows: Rows) -> None:
+        """Index the rows that were written, so that no call has to wait for that."""
+        if self._prefix:
+            self._index(rows)
 
     def _find_scalar(self, key: Any, draft: Draft) -> bytes | None:
         """Find 1 by True or 1.0, and a text by a member of a StrEnum, without an index."""
@@ -116,7 +121,7 @@ class _Index:
 
 def _hashable(key: Any) -> Any:
     """Earlier levels stored a tuple in `Any` as a list."""
-    if type(key) in SCALARS or type(key) not in {list, tuple}:
+    if type(key) not in {list, tuple}:
         return key
     return tuple(map(_hashable, key))
 
@@ -130,5 +135,7 @@ def _has_one_spelling(info: inspect.Type) -> bool:
             return all(map(_has_one_spelling, parts))
         case inspect.UnionType(parts):  # True is 1
             return all(_has_one_spelling(p) and type(p) is not inspect.BoolType for p in parts)
+        case inspect.LiteralType(values):
+            return bool not in map(type, values)
         case _:
             return isinstance(info, (*_ONE_SPELLING, inspect.BoolType))

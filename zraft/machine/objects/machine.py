@@ -348,6 +348,8 @@ class ObjectMachine:
         for chunk in rest:
             name, rows = read(_decode_chunk, chunk, "a snapshot")
             write(changed.setdefault(name, Rows()), [*rows.items()])
+            if name in recorded:
+                self._exact_fields[name].prepare(changed[name])
             yield
         if _digest(header.version, changed) != header.digest:
             raise DecodeError("a snapshot's rows do not have the hash of its header")

@@ -20,7 +20,7 @@ from zraft.machine.objects.views import DictView, ListView, SetView
 def type_of(value: object) -> type:
     """Return the type of a value; for zraft's stand-ins, the builtin type that they stand for."""
     kind = type(value)
-    if kind.__module__.startswith(__package__):
+    if kind.__module__.startswith("zraft.machine."):
         for stand_in, builtin in _STAND_INS:
             if issubclass(kind, stand_in):
                 return builtin

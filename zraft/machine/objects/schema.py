@@ -117,7 +117,9 @@ class _Nodes:
             case inspect.TupleType(items):
                 yield from ((f"item {at}", Part(self.add(one))) for at, one in enumerate(items))
             case inspect.UnionType(members):
-                yield from ((f"alternative {_kind(one)}", Part(self.add(one))) for one in members)
+                for one in members:  # calls with a Struct wait for the version that added it
+                    part = Part(self.add(one), may_be_new=isinstance(one, inspect.StructType))
+                    yield f"alternative {_kind(one)}", part
             case inspect.EnumType(cls):
                 for name, member in cls.__members__.items():
                     yield f"member {name}", Part(position, pack(member.value), may_be_new=True)
