@@ -39,6 +39,44 @@ def test_each_command_is_applied_once_although_the_leader_is_killed() -> None:
         asyncio.run(main(zraft.start(Inventory, environ=place.environ)))
 
 
+DOCS = """
+import json, sys, uuid, zraft
+
+class Shop(zraft.Replicated):
+    docs: dict[str, str]
+
+    def __init__(self):
+        self.id: uuid.UUID = uuid.uuid4()
+
+    @zraft.command
+    def save(self, name: str, text: str) -> int:
+        self.docs[name] = text
+        return len(self.docs) if json.loads(text) else sys.exit(1)
+
+    @zraft.query
+    def identity(self, text: str = "1") -> uuid.UUID:
+        return self.id if json.loads(text) else sys.exit(1)
+"""
+
+
+def test_no_request_stops_a_node_and_all_nodes_have_the_same_initial_value(tmp_path, monkeypatch):
+    (tmp_path / "shop.py").write_text(DOCS)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(sys, "path", [*sys.path])
+    monkeypatch.delitem(sys.modules, "shop", raising=False)
+    with home() as place, zraft.start("shop:Shop", environ=place.environ) as cluster:
+        shop = cluster.proxy(sys.modules["shop"].Shop, timeout=60)
+        for text, error in (("[" * 200_000, RecursionError), ("0", zraft.InvalidCommand)):
+            with pytest.raises(error):
+                shop.save("poison", text)
+            with pytest.raises(error):
+                shop.identity(text)
+        identities = {shop.identity(at=node) for node in cluster.nodes}
+        cluster.restart("all")
+        assert shop.save("a", "1") == 1
+        assert len(identities | {shop.identity(at=node) for node in cluster.nodes}) == 1
+
+
 @pytest.mark.timeout(600)  # without mypy's cache, on a busy machine
 def test_mypy_knows_the_methods_of_a_proxy() -> None:
     command = [sys.executable, "-m", "mypy", "tests/proxy_types.py"]

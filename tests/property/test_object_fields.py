@@ -49,11 +49,12 @@ class Collections(zraft.Replicated):
         return results
 
 
-@pytest.mark.parametrize("seed", range(4))
-def test_fields_behave_like_the_builtins(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize(("seed", "level"), [(0, 1), (1, 1), (2, 1), (3, 1), (4, 5), (5, 5)])
+def test_fields_behave_like_the_builtins(seed, level, monkeypatch) -> None:
     monkeypatch.setattr(rows, "PAGE", 8)
     random, model = Random(seed), Collections()
     steady, restored = Hosted(Collections), Hosted(Collections)
+    steady.machine.level = restored.machine.level = level
     frozen, expected = steady.machine.snapshot(), steady.state()
     for _ in range(300):
         steps = [

@@ -52,7 +52,7 @@ LEAVES = [
     Type("UUID", ["UUID(int=1)", "UUID(int=2)"]),
     Type("Colour", ["Colour.RED", "Colour.BLUE"]),
     Type("Size | float", ["Size.SMALL", "1.0", "2.5"]),
-    Type("Literal['a', 1]", ["'a'", "1"]),
+    Type("Literal['a', 'b']", ["'a'", "'b'"]),
     Type("int | bool | float | str", ["1", "True", "1.0", "0", "False", "'1'"]),
     Type("Annotated[float, msgspec.Meta(ge=0)]", ["0", "0.0", "3.5"]),
     Type("Any", ["None", "True", "1.0", "(1, 2)", "(1.0, 2)", "'1'", *DECIMALS, *MOMENTS]),

@@ -193,6 +193,14 @@ def test_a_change_that_no_snapshot_would_hold_is_refused(change, text):
     assert logged.proxy.ask("self.thing, self.orders") == "(0, [])"
 
 
+@pytest.mark.parametrize(("hint", "initial"), [("dict[int, int]", "{1: 1}"), ("set[int]", "{1}")])
+def test_a_collection_that_changes_size_ends_its_loop_as_in_python(hint, initial):
+    logged = shop(hint, initial)
+    for target in (logged.kind(), logged.proxy):
+        with pytest.raises(RuntimeError):
+            target.run("for _ in self.thing: self.thing.clear()")
+
+
 def test_an_argument_that_would_arrive_changed_is_refused_from_level_5_on():
     logged = shop("list[str]", "[]", level=4)
     logged.proxy.swap(value_of("[Colour.RED]"))

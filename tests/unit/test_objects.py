@@ -19,7 +19,7 @@ from examples.inventory import Inventory, OutOfStock, Reservation
 from tests.objects import Hosted
 from zraft.errors import ConfigError, DecodeError
 from zraft.machine.load import make_machine
-from zraft.machine.objects.calls import describe_call
+from zraft.machine.objects.calls import describe_call, encode_call
 from zraft.wire_entry import pack
 
 CTX = zraft.Ctx(1, 1, 0)
@@ -259,13 +259,14 @@ def test_a_class_that_cannot_be_replicated_is_refused(body: dict[str, Any], why:
 def test_a_million_items_slow_down_neither_commands_nor_snapshots() -> None:
     """In processor time. A busy machine stretches that too, so the best of a few rounds counts."""
     machine = Hosted(Inventory).machine
+    machine.level = 5
     rows = machine._rows("stock")
     for number in range(1_000_000):
         rows.put(pack(f"sku{number}"), b"\x01")
     command_us, step_ms = [], []
     for start in range(20):
         numbers = range(start, 1_100_000, 2_003)
-        calls = [pack(("add", 1, {"sku": f"sku{number}", "count": 1})) for number in numbers]
+        calls = [encode_call(Inventory, Inventory.add, f"sku{number}", 1) for number in numbers]
         began = time.thread_time()
         for call in calls:
             machine.apply(CTX, call)

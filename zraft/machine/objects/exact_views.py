@@ -26,6 +26,16 @@ class _Keyed(View):
         self._field_name = field_name
         self._added: dict[Any, bytes] = {}
 
+    def __iter__(self) -> Iterator[Any]:
+        return self._while_size_is(len(self), iter(self.draft))
+
+    def _while_size_is(self, size: int, rows: Iterator[bytes]) -> Iterator[Any]:
+        while len(self) == size:
+            if (row := next(rows, None)) is None:
+                return
+            yield self._finder.load(row)
+        raise RuntimeError(f"{self._field_name} changed size during iteration")
+
     def _lookup(self, key: object) -> bytes:
         return self._finder.find(key, self.draft, self._added) or b""
 
@@ -67,6 +77,9 @@ class ExactDictView(_Keyed, DictView):
     """A field that is a dict."""
 
     fromkeys = staticmethod(dict.fromkeys)
+
+    def __reversed__(self) -> Iterator[Any]:
+        return self._while_size_is(len(self), reversed(self.draft))
 
     def keys(self) -> KeysView[Any]:
         return _Keys(self)

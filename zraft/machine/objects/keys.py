@@ -3,7 +3,7 @@
 A row is named by the bytes of the key that created it, because Python too keeps the first of two
 equal keys. For most key types, equal keys have equal bytes. For the others (1 and 1.0,
 Decimal("1.0") and Decimal("1.00"), one instant in two time zones, records with their own `__eq__`)
-rows are also found by Python's `hash` and `==`. That index exists only in memory, and is built while
+rows are also found by Python's `hash` and `==`. That index exists only in memory. It is built while
 a snapshot is restored, or else when it is first needed.
 """
 
