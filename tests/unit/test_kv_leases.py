@@ -309,6 +309,19 @@ def test_leases_expire_although_leaders_change_all_the_time(bench, term_ms):
     assert bench.now_ms - began_ms >= 2000
 
 
+def test_expiry_keeps_pace_with_clients_that_never_pause():
+    """Each round trip of the leader brings many more leases than one entry ends."""
+    bench = ServerBench(1, settings=Settings(level=NEWEST.number), thorough=False)
+    bench.run_for(1000)
+    server = bench.servers[1]
+    for batch in range(6):
+        for number in range(1000):
+            bench.request(1, encode_set(Set(b"%d-%d" % (batch, number), b"", ttl_ms=1)))
+        bench.now_ms += 2
+        server.flush(now_ms=bench.now_ms)
+        assert 0 < len(server.replica.machine) <= 1000
+
+
 def test_renewals_share_an_entry(bench: ServerBench) -> None:
     """All that ask within 100 ms; each is answered once it is committed."""
     leader = bench.leader()

@@ -184,6 +184,12 @@ class KV:
             return encode_expire(leases.over(log_time_ms, MAX_EXPIRED))
         return None
 
+    def further_expiries(self, log_time_ms: int, most: int) -> list[bytes]:
+        """Return commands that end at most so many of the due leases that `duty` leaves out."""
+        due = self._keys.leases.over(log_time_ms, MAX_EXPIRED + most)
+        starts = range(MAX_EXPIRED, len(due), MAX_EXPIRED)
+        return [encode_expire(due[start : start + MAX_EXPIRED]) for start in starts]
+
     def next_end_ms(self) -> int:
         """Return when the next lease is over."""
         return self._keys.leases.next_end_ms()

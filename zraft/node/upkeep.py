@@ -29,6 +29,7 @@ from zraft.machine.replica import Replica
 
 TICK_MS = 1000
 FIRST_TICK_MS = 50
+MAX_FURTHER_EXPIRIES = 10_000  # leases; as many as requests may wait
 REVISION_NS = 10_000  # no cluster sustains 100,000 revisions a second
 
 
@@ -82,15 +83,26 @@ class Upkeep:
         if machine is None or leadership is None or not self._can_propose():
             return
         log_time_ms = self._raft.log_time_ms(now_ms)
-        body = machine.duty(log_time_ms, self.bounds)
-        if isinstance(machine, KV) and machine.awaits_advance:
-            body = encode_advance(clock.wall_time_ns() // REVISION_NS)
-        if body is not None:
-            self._propose(Command(body), now_ms)
-        elif log_time_ms >= self._next_tick_ms(leadership) and machine.next_end_ms() != NEVER_MS:
-            self._propose(Command(b"", EntryType.BARRIER), now_ms)
+        commands = [Command(body) for body in self._duties(machine, log_time_ms)]
+        has_leases = machine.next_end_ms() != NEVER_MS
+        if not commands and has_leases and log_time_ms >= self._next_tick_ms(leadership):
+            commands = [Command(b"", EntryType.BARRIER)]
+        if commands:
+            first = self._raft.propose(commands, now_ms=now_ms)
+            assert first is not None, "it takes proposals"
+            self._proposed = first._replace(index=first.index + len(commands) - 1)
 
-    def _propose(self, command: Command, now_ms: int) -> None:
-        first = self._raft.propose([command], now_ms=now_ms)
-        assert first is not None, "it takes proposals"
-        self._proposed = first
+    def _duties(self, machine: Tended, log_time_ms: int) -> list[bytes]:
+        """Return the commands that the machine needs now."""
+        if isinstance(machine, KV) and machine.awaits_advance:
+            return [encode_advance(clock.wall_time_ns() // REVISION_NS)]
+        body = machine.duty(log_time_ms, self.bounds)
+        if body is None:
+            return []
+        if not isinstance(machine, KV):
+            return [body]
+        # Each entry since the last round may have begun a lease. Expiry has to keep pace with
+        # that, but on a quiet cluster a backlog should not delay the few writes that there are.
+        appended = self._raft.last_id.index - self._proposed.index
+        most = min(max(0, appended), MAX_FURTHER_EXPIRIES)
+        return [body, *machine.further_expiries(log_time_ms, most)]
