@@ -76,6 +76,13 @@ def test_a_compaction_before_the_first_output_starts_the_listing_again():
     assert listing.revision == store.kv.revision
 
 
+def test_a_listing_that_continues_at_a_lagging_node_starts_again():
+    store = BusyStore()
+    store.put(b"z", b"")
+    store.before[2] = lambda: setattr(store, "kv", BusyStore().kv)
+    assert keys_of(store.listing()) == KEYS
+
+
 def test_a_compaction_after_the_first_output_is_an_error():
     store = BusyStore()
     store.before[HELD_PAGES + 2] = store.move_and_compact

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from zraft.cli.kv_options import ReadOptions
 from zraft.errors import Compacted, InvalidCommand, RequestError
-from zraft.machine.kv_results import NOT_KEPT, KeyValue, RangeResult
+from zraft.machine.kv_results import IN_THE_FUTURE, NOT_KEPT, KeyValue, RangeResult
 
 if TYPE_CHECKING:
     from zraft.client.sync.kv import KvClient
@@ -77,8 +77,10 @@ class Listing:
         for _ in range(ATTEMPTS - 1):
             try:
                 return read()
-            except Compacted:
-                if self._options.revision:
+            except (Compacted, InvalidCommand) as error:
+                # A stale read may continue at a node that is behind the one of the first page.
+                is_passing = isinstance(error, Compacted) or IN_THE_FUTURE in error.why
+                if self._options.revision or not is_passing:
                     raise
         return read()
 
