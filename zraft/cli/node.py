@@ -24,7 +24,7 @@ from zraft.errors import Unavailable, ZraftError
 
 if TYPE_CHECKING:
     from zraft.cli.probe import Accepted
-    from zraft.control_api import Action, ActionResult
+    from zraft.control_api import Action, ActionResult, Progress
 
 app = noun(
     "node",
@@ -168,14 +168,14 @@ def _break(
     document: dict[str, Any] = {}
     if wait and goal.names:
         with WriteProbe(goal.cluster, survivors) as probe:
-            results = _do(goal, action, for_ms, signal, timeout_ms)
+            results = _do(run, goal, action, for_ms, signal, timeout_ms)
             accepted = probe.first_accepted(run.timeout_ms(FAILOVER_TIMEOUT_MS))
         started_ns = min((r.mono_ns for r in results if r.mono_ns is not None), default=None)
         if started_ns is not None and accepted is not None:
             document = measured(started_ns, accepted, goal.cluster.statuses())
             document["unavailable_at_most"] = action == "stop"  # asked only once it had ended
     else:
-        results = _do(goal, action, for_ms, signal, timeout_ms)
+        results = _do(run, goal, action, for_ms, signal, timeout_ms)
         accepted = None
     document = {**action_document(action, goal, results, for_ms), **document}
 
@@ -198,11 +198,18 @@ def _break(
 
 
 def _do(
-    goal: Aim, action: Action, for_ms: int | None, signal: str | None, timeout_ms: int
+    run: Run, goal: Aim, action: Action, for_ms: int | None, signal: str | None, timeout_ms: int
 ) -> list[ActionResult]:
     if not goal.names:
         return []
-    return goal.cluster.act(action, goal.names, for_ms=for_ms, signal=signal, timeout_ms=timeout_ms)
+
+    def show(step: Progress) -> None:
+        if step.step == "recovering":
+            run.out.progress(f"{step.name} is {step.message}")
+
+    return goal.cluster.act(
+        action, goal.names, for_ms=for_ms, signal=signal, timeout_ms=timeout_ms, progress=show
+    )
 
 
 def measured(
@@ -342,7 +349,7 @@ def _repair(run: Run, action: Action, goal: Aim) -> int:
     begun_ms = clock.monotonic_ms()
     caught = []
     with run.out.working(f"{action} {' '.join(goal.names)}"):
-        results = _do(goal, action, None, None, run.timeout_ms(ACTION_TIMEOUT_MS))
+        results = _do(run, goal, action, None, None, run.timeout_ms(ACTION_TIMEOUT_MS))
         changed = [result for result in results if result.changed and result.failure is None]
         if action != "resume":
             run.out.progress("catching up")

@@ -55,6 +55,7 @@ from zraft.control_api import (
     DownReply,
     MemberReply,
     MemberRequest,
+    Progress,
     Serve,
     SupervisorReply,
     SupervisorRequest,
@@ -153,6 +154,7 @@ class Cluster(ClusterView):
         for_ms: int | None = None,
         signal: str | None = None,
         timeout_ms: int = DEFAULT_TIMEOUT_MS,
+        progress: Callable[[Progress], None] | None = None,
     ) -> list[ActionResult]:
         """Act on the processes of several nodes at once; return one result per name, in order.
 
@@ -161,7 +163,8 @@ class Cluster(ClusterView):
         when the node is ready. `pause` sends SIGSTOP, `resume` SIGCONT. With `for_ms`, kill, stop
         and pause are undone after that time. If the action fails for a node, its result has a
         `failure`; the other nodes are not affected. A failure with exit code 7 means that the
-        supervisor of another host took the request and did not answer in time.
+        supervisor of another host took the request and did not answer in time. `progress` hears the
+        steps of this host's nodes.
 
         Raises:
             ControlError: an unknown node or signal, an option that the action does not take, or a
@@ -185,7 +188,8 @@ class Cluster(ClusterView):
         )
         requests = {host: msgspec.structs.replace(request, names=n) for host, n in owners.items()}
         results: dict[str, ActionResult] = {}
-        for host, reply in self._ask_owners(requests, with_margin(timeout_ms, 5_000)).items():
+        replies = self._ask_owners(requests, with_margin(timeout_ms, 5_000), progress)
+        for host, reply in replies.items():
             for one in _results(action, owners[host], reply):
                 results[one.name] = one
         return [results[name] for name in names]
@@ -377,7 +381,10 @@ class Cluster(ClusterView):
     # ------------------------------------------------------------------------------- inside
 
     def _ask_owners(
-        self, requests: Mapping[Host | None, SupervisorRequest], timeout_ms: int
+        self,
+        requests: Mapping[Host | None, SupervisorRequest],
+        timeout_ms: int,
+        progress: Callable[[Progress], None] | None = None,
     ) -> dict[Host | None, SupervisorReply]:
         """Ask the supervisors of several hosts, all at once; None is this host.
 
@@ -389,7 +396,7 @@ class Cluster(ClusterView):
         own: dict[Host | None, SupervisorReply] = {}
         if None in requests:
             try:
-                own[None] = self._verb(requests[None], timeout_ms)
+                own[None] = self._verb(requests[None], timeout_ms, progress)
             except ZraftError as error:
                 if not others:
                     raise
@@ -397,10 +404,21 @@ class Cluster(ClusterView):
         own.update(asked.finish(deadline.step_ms).items())
         return own
 
-    def _verb(self, request: SupervisorRequest, timeout_ms: int) -> SupervisorReply:
+    def _verb(
+        self,
+        request: SupervisorRequest,
+        timeout_ms: int,
+        progress: Callable[[Progress], None] | None,
+    ) -> SupervisorReply:
         """Send a request to the supervisor of this host; start one if none runs."""
         check_platform()
         deadline = Deadline(timeout_ms)
+
+        def on_progress(step: Progress) -> None:
+            deadline.on_progress()
+            if progress is not None:
+                progress(step)
+
         while True:
             wish = Wish(self.link, owned=self.owned)
             found = ensure_supervisor(self._sockets, wish, self._environ)
@@ -409,7 +427,7 @@ class Cluster(ClusterView):
                     found.running,
                     request,
                     timeout_ms=deadline.step_ms,
-                    on_progress=lambda _step: deadline.on_progress(),
+                    on_progress=on_progress,
                 )
             except ZraftError as error:
                 may_repeat = error.code == STOPPING or self._may_repeat(request, error)

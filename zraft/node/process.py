@@ -5,10 +5,11 @@
      3  incarnation + 1, on disk          tells peers this run's frames from the last one's
      4  telemetry                         only the lock's holder writes into the directory
      5  the log and the newest snapshot   65 corrupt or entries missing, 74 unreadable
-     6  garbage collection frozen         no collection visits what was loaded
-     7  sockets                           after the lock, because binding an ipc path takes it from
+     6  sockets, and the state machine    after the lock, because binding an ipc path takes it from
                                           its owner; after the log, because a process that accepts
-                                          connections counts as alive
+                                          connections counts as alive; clients' and operators' come
+                                          after the snapshot is loaded
+     7  garbage collection frozen         no collection visits what was loaded
      8  node.json, readiness line         the parent can rely on the node
 
 It shuts down in the opposite order. `Loop.run` gives up leadership before any socket is closed,
@@ -40,6 +41,7 @@ from zraft.core.model import NOBODY, MemberId
 from zraft.core.raft import Raft
 from zraft.errors import EXIT_SOFTWARE, OutdatedDataError, StorageError, ZraftError
 from zraft.machine.kv import KV
+from zraft.machine.limits import query_timer
 from zraft.names import read_numbers
 from zraft.node import process_files
 from zraft.node.access import NodeAccess
@@ -175,6 +177,7 @@ class NodeProcess:
         """
         signals = Signals()
         self._stack.callback(signals.close)
+        query_timer.enable()
         collector = Collector(self.telemetry.emit)
         self._stack.callback(collector.close)
         try:
@@ -196,8 +199,8 @@ class NodeProcess:
 
         self._progress.on_step = obey_signals
         kept = self._recover()
-        collector.freeze()
         loop = self._assemble(kept, signals, collector)
+        collector.freeze()
         self._progress.on_step = None
         self._progress.clear()
         self._announce()
@@ -265,7 +268,7 @@ class NodeProcess:
         )
         return Kept(storage, store, raft)
 
-    # 7: sockets, and everything between them
+    # 6: sockets, and everything between them
 
     def _assemble(self, kept: Kept, signals: Signals, collector: Collector) -> Loop:
         plan, config, telemetry = self.plan, self.plan.config, self.telemetry
