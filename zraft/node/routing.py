@@ -198,7 +198,7 @@ class Routing:
                 continue
             self._finish(ticket)
             if self.trace is not None:
-                self.trace.answered(ticket, reply.code, reply.index)
+                self.trace.relayed(ticket, reply.code, reply.index)
             request_id = ticket.request.request_id
             self._replies.reply(ticket.client, reply._replace(request_id=request_id))
         self._park(again, now_ms)

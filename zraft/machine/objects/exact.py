@@ -528,6 +528,8 @@ class _WithFields(Shape):
         return values
 
     def _default(self, field: inspect.Field, shape: Shape, depth: int) -> Any:
+        if type(field.default) in SCALARS:
+            return field.default
         factory = field.default_factory
         value = default_of(field) if factory is NODEFAULT else factory()
         if type(value) in {set, frozenset, tuple}:  # its sets need their order too
@@ -597,7 +599,7 @@ class _Record(_WithFields):
         self._anything = shapes.anything
         self._stable_sets = shapes.stable_sets
         self._names = frozenset(field.name for field in info.fields)
-        self._defaults = [*map(default_of, info.fields)]
+        self._with_defaults = [(field, shape, default_of(field)) for field, shape in self._fields]
         self._is_struct = isinstance(info, inspect.StructType)
         self._is_array = getattr(info, "array_like", False)
         self._is_closed = getattr(info, "forbid_unknown_fields", False)
@@ -605,6 +607,7 @@ class _Record(_WithFields):
         if isinstance(info, inspect.StructType) and info.tag_field:
             self._tag[info.tag_field] = info.tag
         self._has_room_for_mark = not (self._is_array or self._is_closed)
+        self._is_plain_map = self._has_room_for_mark and not self._tag
         self._has_hooks = has_hooks(self._cls)
         # Without a `__dict__`, a hook can only have set fields, and those are stored.
         self._unmarked_needs_hooks = self._has_hooks and (
@@ -628,18 +631,19 @@ class _Record(_WithFields):
             raise
 
     def _dump_built(self, value: Any, depth: int) -> Any:
-        items = [getattr(value, field.name, NODEFAULT) for field, _ in self._fields]
-        is_needed = [
-            default is NODEFAULT or not is_same(item, default)
-            for item, default in zip(items, self._defaults, strict=True)
-        ]
-        if self._is_array:
-            count = max((at + 1 for at, needed in enumerate(is_needed) if needed), default=0)
-            is_needed = [at < count for at in range(len(items))]
-        data = dict(self._tag)
-        for (field, shape), item, needed in zip(self._fields, items, is_needed, strict=True):
-            if needed:
-                data[field.encode_name] = self._dump_field(field.name, shape, item, depth)
+        data = self._tag.copy()
+        left_out: list[tuple[inspect.Field, Shape, object]] = []
+        for field, shape, default in self._with_defaults:
+            item = getattr(value, field.name, NODEFAULT)
+            if default is not NODEFAULT and is_same(item, default):
+                left_out.append((field, shape, item))
+                continue
+            while self._is_array and left_out:  # an array can leave out only its end
+                earlier, its_shape, one = left_out.pop(0)
+                data[earlier.encode_name] = self._dump_field(earlier.name, its_shape, one, depth)
+            if type(item) not in shape.as_is:
+                item = self._dump_field(field.name, shape, item, depth)
+            data[field.encode_name] = item
         others = other_attributes(value, self._names)
         if others or self._unmarked_needs_hooks:
             if not self._has_room_for_mark:
@@ -651,7 +655,7 @@ class _Record(_WithFields):
         return tuple(data.values()) if self._is_array else data
 
     def load(self, data: Any, depth: int) -> Any:
-        given = self._given(data)
+        given = data if type(data) is dict and self._is_plain_map else self._given(data)
         if self._unmarked_needs_hooks and BUILT not in given:
             self._anything.load(data, depth)  # refuses what is too deep
             return (self._legacy.load if self._stable_sets else self._legacy.decode)(pack(data))

@@ -54,6 +54,9 @@ def is_same(one: Any, other: Any) -> bool:
     """Return whether two values are equal, and have the same types and meaning at every depth."""
     if one is other:
         return True
+    kind: type = type(one)
+    if kind is str or kind is int:
+        return type(other) is kind and one == other
     kind = type_of(one)
     if kind is not type_of(other):
         return False
