@@ -155,9 +155,15 @@ def test_a_query_that_never_returns_is_interrupted(kind, monkeypatch):
     monkeypatch.setattr(apply, "query_timer", timer)
     timer.enable(0.02)
     try:
-        code, text = Logged(kind).replica.query(request(kind, "ask", "endless loop"))
+        logged = Logged(kind)
+        answers = {logged.replica.query(request(kind, "ask", "endless loop")) for _ in range(3)}
+        assert len(logged.bugs) == 1, "the client's repetitions do not run again"
+        logged.replica.applied = zraft.Ctx(1, 1, 61_000)
+        answers.add(logged.replica.query(request(kind, "ask", "endless loop")))
+        assert len(logged.bugs) == 2
     finally:
         signal.signal(signal.SIGVTALRM, handler)
+    ((code, text),) = answers
     assert code == Code.INVALID
     assert text.endswith(b"interrupted: a query may use 0.02 s of processor time")
     assert signal.getitimer(signal.ITIMER_VIRTUAL) == (0, 0)

@@ -33,6 +33,8 @@ DEFECT = "the state machine"
 """How a result starts that reports a bug of the machine, not a command that it refused."""
 UNDONE = "the replicated class has a bug: "
 """The same, if the call is known to have changed nothing."""
+INTERRUPTED = f"{DEFECT} was interrupted: "
+"""The same, for a query that took too long."""
 
 MAX_DESCRIPTION = 2000  # characters of an exception's text in the node's diagnostics
 
@@ -110,7 +112,7 @@ def _failed(ctx: Ctx, error: BaseException, on_error: OnError | None) -> tuple[b
         on_error(ctx, error)
     text = f"{DEFECT} raised {type(error).__name__}"
     if type(error) is QueryTimeout:
-        text = f"{DEFECT} was interrupted: {error}"
+        text = f"{INTERRUPTED}{error}"
     return False, text.encode(errors="backslashreplace")
 
 

@@ -35,6 +35,7 @@ from zraft.core.model import Entries, EntryType, SnapshotMeta
 from zraft.errors import DecodeError, VersionError
 from zraft.machine.access import KeyTable
 from zraft.machine.apply import (
+    INTERRUPTED,
     OnError,
     apply_safely,
     query_safely,
@@ -66,6 +67,7 @@ SESSIONS = "sessions"
 ACCESS = "access"
 MACHINE = "machine"
 MOVED = "moved"
+INTERRUPTED_MS = 60_000  # of log time, for which an interrupted query is not run again
 
 _MASK = (1 << 64) - 1
 _ODD = 0x9E3779B97F4A7C15  # 2^64 / golden ratio: spreads small numbers over 64 bits
@@ -135,6 +137,7 @@ class Replica:
         self.runs_users_code = type(machine) is not KV
         """The built-in store needs no guards, and would only be slower with them."""
         self._is_guarded = False
+        self._interrupted: dict[bytes, tuple[int, bytes]] = {}  # query: until when, and its answer
         self._on_error = on_error
         if isinstance(machine, Versioned):
             machine.report_to(on_error)
@@ -212,10 +215,21 @@ class Replica:
         self._next_sweep_ms = (log_time_ms // SWEEP_MS + 1) * SWEEP_MS
 
     def query(self, request: bytes) -> tuple[Code, bytes]:
-        """Answer a read-only request from the state as it is now."""
+        """Answer a read-only request from the state as it is now.
+
+        A query that was interrupted is refused for a while without another try: its client has
+        repeated it in the meantime, and each copy would block the node as long again.
+        """
+        now_ms = self.applied.log_time_ms
+        if self._interrupted:
+            self._interrupted = {r: was for r, was in self._interrupted.items() if was[0] > now_ms}
+            if request in self._interrupted:
+                return _INVALID, self._interrupted[request][1]
         ok, answer = query_safely(
             self.machine, self.applied, request, self._on_error, guarded=self.runs_users_code
         )
+        if not ok and answer.startswith(INTERRUPTED.encode()):
+            self._interrupted[request] = now_ms + INTERRUPTED_MS, answer
         return (_OK if ok else _INVALID), answer
 
     def digest(self) -> int:
