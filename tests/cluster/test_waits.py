@@ -65,9 +65,19 @@ async def all_blocked(client, name):
     await client.queue(name).put("job")
 
 
-async def until_waiting(client, name):
-    for kind, count in {"lock": 2, "semaphore": 2, "rwlock": 2, "double_barrier": 1}.items():
-        await until_count(client, f"zraft/{kind}/{name}/", count)
+async def until_waiting(client, tasks):
+    """Wait until each of these new tasks has been blocked, and watches for a change."""
+    call, left, done = client.call, set(tasks), asyncio.Event()
+
+    async def noted_call(*arguments, **options):
+        if options.get("wait_ms"):
+            left.discard(asyncio.current_task())
+            if not left:
+                done.set()
+        return await call(*arguments, **options)
+
+    client.call = noted_call
+    await asyncio.wait_for(done.wait(), PATIENCE_S)
 
 
 def test_waits_raise_in_an_outage_unless_they_keep_waiting(cluster):
@@ -79,8 +89,7 @@ def test_waits_raise_in_an_outage_unless_they_keep_waiting(cluster):
             async with all_blocked(owner, "plain"), all_blocked(owner, "patient"):
                 patient = waits(client, "patient", keep_waiting=True)
                 plain = waits(client, "plain")
-                await until_waiting(owner, "patient")
-                await until_waiting(owner, "plain")
+                await until_waiting(client, patient + plain)
                 client.timeout = 0.2
                 with outage(cluster):
                     for error in await asyncio.gather(*plain, return_exceptions=True):
@@ -107,7 +116,7 @@ def test_deadlines_hold_in_an_outage_that_the_client_would_bear(cluster):
             all_blocked(client, "early"),
         ):
             early = waits(client, "early", timeout=5)
-            await until_waiting(client, "early")
+            await until_waiting(client, early)
             with outage(cluster):
                 late = waits(client, "late", timeout=0.1, keep_waiting=True)
                 late.append(asyncio.create_task(client.election("late", timeout=0.1).run(None)))
@@ -119,7 +128,8 @@ def test_deadlines_hold_in_an_outage_that_the_client_would_bear(cluster):
     asyncio.run(run())
 
 
-def test_blocking_leader_outlasts_an_outage_that_reaches_it_through_its_own_call(cluster):
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_leader_outlasts_an_outage_that_reaches_it_through_its_own_call(cluster, is_lost):
     tokens, reasons = [], []
 
     def serve(election):
@@ -127,23 +137,33 @@ def test_blocking_leader_outlasts_an_outage_that_reaches_it_through_its_own_call
         if len(tokens) == 1:
             cluster.kill("n1")
             client.timeout = 0.2
-            election.lost.wait(PATIENCE_S)
+            assert not is_lost or election.lost.wait(PATIENCE_S)
             client.kv.get("anything")
 
     def while_waiting(reason):
         reasons.append(reason)
         if len(reasons) == 1:
-            assert election.lost.is_set()
+            assert election.lost.is_set() == is_lost
             assert election.token == 0
             cluster.restart("n1")
             client.timeout = PATIENCE_S
 
     with cluster.client() as client:
-        election = client.election("primary", ttl=1.5)
+        election = client.election("primary", ttl=2 if is_lost else 3600)
         election.on_wait = while_waiting
         election.run(serve)
     assert tokens[0] < tokens[1]
     assert isinstance(reasons[0], OUTAGES)
+
+
+def test_error_of_the_work_ends_the_run_if_the_cluster_answers(client):
+    errors = [zraft.Unavailable("another cluster")]
+
+    def serve(_):
+        raise errors.pop()
+
+    with pytest.raises(zraft.Unavailable, match="another cluster"):
+        client.election("failing").run(serve)
 
 
 def test_release_in_an_outage_is_made_up_for(cluster, client):
@@ -178,7 +198,7 @@ def test_blocked_loop_is_no_outage(cluster):
         ):
             async with all_blocked(owner, "paused"):
                 waiting = waits(client, "paused")
-                await until_waiting(owner, "paused")
+                await until_waiting(client, waiting)
                 clock.pause(5000)
             await enter(owner.double_barrier("paused", 2))
             await asyncio.gather(*waiting)

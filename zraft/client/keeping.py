@@ -40,6 +40,7 @@ OUTAGES = (Unavailable, OutcomeUnknown, Busy, SessionExpired)
 """The errors that end when the cluster is back."""
 RETRY_S = 0.25  # after such an error: some come immediately
 POLL_S = 1.0  # how often the holder of a lease without a key of its own asks whether it exists
+WATCH_AFTER_S = 0.02  # a lock that is held only for a moment needs no watch
 
 Work = Callable[["AsyncRequests"], Coroutine[Any, Any, None]]
 """What goes on between the calls of a client, blocking or not."""
@@ -141,6 +142,7 @@ class Hold:
 
         `revision`: one at which the key was still there.
         """
+        await asyncio.sleep(WATCH_AFTER_S)
         while self.left_ms():
             try:
                 with suppress(Compacted):

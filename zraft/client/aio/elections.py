@@ -14,6 +14,8 @@ from zraft.client.keeping import OUTAGES
 from zraft.client.lines import Place
 from zraft.errors import LockLost
 
+PROBE_TIMEOUT_S = 1.0
+
 Result = TypeVar("Result")
 
 
@@ -34,8 +36,8 @@ class AsyncElection(AsyncLock):
 
         If the leadership is lost before that, it has to end: with asyncio it is cancelled, without
         it has to look at `lost`. Then this client is a candidate again, and `work` runs again when
-        it is elected. A candidate outlasts any outage. Other errors of `work` end the run, also the
-        LockLost of another lock.
+        it is elected. This outlasts any outage, also one that makes a call of `work` fail. Other
+        errors of `work` end the run, also the LockLost of another lock.
 
         Raises:
             LockBusy: others led for `timeout` seconds.
@@ -48,12 +50,22 @@ class AsyncElection(AsyncLock):
                 if not self._is_inherited():
                     self.check()
                 return result
-            except (LockLost, *OUTAGES):
-                # Blocking work is not cancelled: an outage reaches it as an error of its own calls.
+            except LockLost:
                 if self.left or self._is_inherited():
+                    raise
+            except OUTAGES:
+                # The calls of `work` notice an outage before the leadership runs out.
+                if self.left and await self._is_reachable():
                     raise
             finally:
                 await self._exit()
+
+    async def _is_reachable(self) -> bool:
+        try:
+            await self._line(PROBE_TIMEOUT_S)
+        except OUTAGES:
+            return False
+        return True
 
     async def observe(self) -> AsyncIterator[Place | None]:
         """Yield who leads, now and after each change; None while nobody does.

@@ -15,6 +15,8 @@ from zraft.client.keeping import OUTAGES
 from zraft.client.lines import Place
 from zraft.errors import LockLost
 
+PROBE_TIMEOUT_S = 1.0
+
 Result = TypeVar("Result")
 
 
@@ -35,8 +37,8 @@ class Election(Lock):
 
         If the leadership is lost before that, it has to end: with asyncio it is cancelled, without
         it has to look at `lost`. Then this client is a candidate again, and `work` runs again when
-        it is elected. A candidate outlasts any outage. Other errors of `work` end the run, also the
-        LockLost of another lock.
+        it is elected. This outlasts any outage, also one that makes a call of `work` fail. Other
+        errors of `work` end the run, also the LockLost of another lock.
 
         Raises:
             LockBusy: others led for `timeout` seconds.
@@ -49,12 +51,22 @@ class Election(Lock):
                 if not self._is_inherited():
                     self.check()
                 return result
-            except (LockLost, *OUTAGES):
-                # Blocking work is not cancelled: an outage reaches it as an error of its own calls.
+            except LockLost:
                 if self.left or self._is_inherited():
+                    raise
+            except OUTAGES:
+                # The calls of `work` notice an outage before the leadership runs out.
+                if self.left and self._is_reachable():
                     raise
             finally:
                 self._exit()
+
+    def _is_reachable(self) -> bool:
+        try:
+            self._line(PROBE_TIMEOUT_S)
+        except OUTAGES:
+            return False
+        return True
 
     def observe(self) -> Iterator[Place | None]:
         """Yield who leads, now and after each change; None while nobody does.
