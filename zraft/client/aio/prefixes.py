@@ -15,7 +15,6 @@ from zraft.client.aio.kv import AsyncKvClient
 from zraft.client.aio.requests import AsyncRequests
 from zraft.client.arguments import MAX_TIMEOUT_S, to_timeout_ms
 from zraft.client.keeping import OUTAGES, RETRY_S, Event
-from zraft.client.nodes import WATCH_MS
 from zraft.errors import Compacted, ZraftError
 from zraft.machine.kv_results import KeyValue
 
@@ -73,11 +72,11 @@ class AsyncWait:
         # Zero means "do not wait for others": its one attempt is a call like any other.
         self._limit_ms = None if timeout == 0 else max(self._until_ms, now_ms + MIN_WAIT_MS)
 
-    def request_timeout(self, after_ms: int = 0) -> float:
-        """Return the timeout for the next request, which first waits `after_ms` for a change."""
+    def request_timeout(self) -> float:
+        """Return the timeout for the next request."""
         if self._limit_ms is None:
             return self._client.timeout
-        left_ms = self._limit_ms - clock.now_ms() - after_ms
+        left_ms = self._limit_ms - clock.now_ms()
         return min(self._client.timeout, max(left_ms, MIN_REQUEST_MS) / 1000)
 
     async def repeat(self, attempt: Callable[[], Awaitable[Result | Blocked]]) -> Result:
@@ -131,14 +130,9 @@ class AsyncWait:
 
     async def _wait_for_change(self, prefix: bytes, after: int, lost: Event | None) -> None:
         """Wait until a key with the prefix may have changed after a revision, or the time is up."""
+        kv, left_s = self._client.kv, self._left_ms() / 1000
         with suppress(Compacted):  # the next attempt reads the keys anyway
-            while within_ms := min(self._left_ms(), WATCH_MS):
-                async for changes in self._client.kv.changes(
-                    prefix,
-                    from_revision=after + 1,
-                    within=within_ms / 1000,
-                    timeout=self.request_timeout(within_ms),
-                ):
-                    self._heard_ms, after = clock.now_ms(), max(after, changes.through)
-                    if changes.events or (lost is not None and lost.is_set()):
-                        return
+            async for changes in kv.changes(prefix, from_revision=after + 1, within=left_s):
+                self._heard_ms = clock.now_ms()
+                if changes.events or (lost is not None and lost.is_set()):
+                    return
