@@ -23,9 +23,6 @@ OWN_FILES = {ROOT / "zraft" / "telemetry.py", ROOT / "zraft" / "events.py"}
 WRITTEN_ELSEWHERE = {
     "trace.suppressed",  # by the telemetry itself
     "stderr",  # by readers, which wrap lines that are no JSON
-    "connections.full",
-    "socket.restored",
-    "socket.lost",
 }
 
 

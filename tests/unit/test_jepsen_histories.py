@@ -5,6 +5,7 @@ import json
 import pytest
 
 from zraft.cli.main import main
+from zraft.testing.judge import jepsen
 from zraft.testing.judge.edn import EdnError, read_forms, spell
 
 GOOD, BAD, UNDECIDED, REFUSED = 0, 8, 9, 65
@@ -140,6 +141,13 @@ def test_a_missing_key_of_a_store_reads_as_empty(check, seen, verdict):
 def test_a_mutex_has_one_holder(check, between, verdict):
     first, second = (f"{n} invoke acquire nil | {n} ok acquire nil" for n in (0, 1))
     assert check(edn(f"{first} | {between} | {second}")) == verdict
+
+
+def test_too_many_operations_are_refused(check, capsys, monkeypatch):
+    monkeypatch.setattr(jepsen, "MAX_OPERATIONS", 1)
+    assert check(log(WROTE_1)) == GOOD
+    assert check(log(f"{WROTE_1} | {read(1)}")) == REFUSED
+    assert "h:3: the history is too long" in capsys.readouterr().err
 
 
 def test_jepsens_events_in_json(check):

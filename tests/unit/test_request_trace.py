@@ -115,3 +115,20 @@ def test_parked_and_rejected_requests_have_events_of_their_own(tmp_path: Path) -
         {"event": "request.parked", "requests": 1},
         {"event": "request.rejected", "code": "BUSY"},
     ]
+
+
+def test_a_forwarded_request_is_rejected_by_the_leader_alone(tmp_path: Path) -> None:
+    """The follower only relays the refusal."""
+    bench = ServerBench(3)
+    bench.run_for(1000)
+    leader, follower = bench.leader(), bench.follower()
+    at_follower = trace(bench, follower, tmp_path / "follower")
+    at_leader = trace(bench, leader, tmp_path / "leader")
+    bench.request(follower, PUT[:-1])
+    bench.settle()
+    assert counted(at_follower, tmp_path / "follower") == [
+        {"event": "request.forwarded", "requests": 1, "peer": f"n{leader}"}
+    ]
+    assert counted(at_leader, tmp_path / "leader") == [
+        {"event": "request.rejected", "code": "INVALID"}
+    ]

@@ -47,7 +47,7 @@ app = noun(
 DEFAULT_LINES = 40
 POLL_MS = 100
 DISCOVER_EVERY = 10  # polls
-PLAIN_TRACE_BYTES = 64 << 20
+PLAIN_TRACE_BYTES = 32 << 20
 """How much of the traces `logs tail` searches if no option asks for particular lines."""
 FOLD_EVERY_NS = 5_000_000_000
 

@@ -86,7 +86,8 @@ def read_any_history(
             raise LineError(
                 head[0][0],
                 "this is not a history",
-                "it is neither JSON lines nor EDN, and has none of Jepsen's log lines",
+                f"it begins with {jepsen_events.shown(head[0][1])}, which is neither JSON nor EDN, "
+                "and has none of Jepsen's log lines",
                 f"lines like {EXAMPLE}",
             )
     except LineError as error:

@@ -35,6 +35,9 @@ KNOSSOS = Model("knossos", nil_is_read=False, failed_cas_compares=False, initial
 PORCUPINE = Model("porcupine", nil_is_read=True, failed_cas_compares=True, initial=(None,))
 MODELS = {model.name: model for model in (KNOSSOS, PORCUPINE)}
 
+MAX_OPERATIONS = 1_000_000
+"""Each takes about 800 bytes until all are read, far more than its lines in a log."""
+
 INITIAL = "initial"
 """The process that gives registers their first value, before the first event."""
 
@@ -108,6 +111,7 @@ class _Pairing:
 
     def calls(self, events: Iterable[Event]) -> Iterator[_Call]:
         pending: dict[str | int, _Call] = {}
+        invoked = 0
         for event in events:
             self.events += 1
             process = _process(event)
@@ -119,6 +123,10 @@ class _Pairing:
                     why = f"its operation of line {call.invocation.line} has not completed"
                     raise _unpaired(event, "begins a second operation", why)
                 _check_function(event)
+                invoked += 1
+                if invoked > MAX_OPERATIONS:
+                    why = f"the limit for Jepsen's formats is {MAX_OPERATIONS:,} operations"
+                    raise LineError(event.line, "the history is too long", why)
                 pending[process] = _Call(self.events, event)
             elif call is not None:
                 if event.f != call.invocation.f:
