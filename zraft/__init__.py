@@ -1,7 +1,7 @@
 """zraft: Raft for Python, one operating-system process per node.
 
-These are the public names. Importing this module is cheap: anything that needs ZeroMQ or
-MessagePack is imported when you first use it.
+These are the public names, with every type and error that they return or raise.
+Importing this module is cheap: anything that needs ZeroMQ or MessagePack is imported on first use.
 """
 
 import sys
@@ -11,55 +11,205 @@ from zraft._version import __version__
 from zraft.errors import (
     Busy,
     Compacted,
+    ConfigError,
     Conflict,
+    ControlError,
+    CopiedDataError,
+    CorruptLogError,
+    DecodeError,
+    DivergedError,
+    ForeignDataError,
     Full,
     InvalidCommand,
+    LevelError,
     LockBusy,
+    LockedError,
     LockLost,
+    MachineError,
+    MembershipRefused,
     NotFound,
     NotHeld,
+    NotLeader,
+    NotRunning,
     OutcomeUnknown,
+    OutdatedDataError,
+    ProtocolError,
+    RequestError,
     SessionExpired,
+    StorageError,
+    SupervisorError,
     TimedOut,
+    TooLargeError,
     Unavailable,
     Unsupported,
+    VersionError,
     Withdrawn,
     ZraftError,
 )
 from zraft.moved import MovedModules
 
 if TYPE_CHECKING:
+    from zraft.api import Answer, Reply
+    from zraft.client.aio.barriers import AsyncBarrier, AsyncDoubleBarrier
     from zraft.client.aio.client import AsyncClient
+    from zraft.client.aio.counters import AsyncCounter
+    from zraft.client.aio.elections import AsyncElection
+    from zraft.client.aio.kv import AsyncKvClient, AsyncTransaction
+    from zraft.client.aio.leases import AsyncKeyLease, AsyncLease
+    from zraft.client.aio.locks import AsyncLock
+    from zraft.client.aio.parties import AsyncParty
+    from zraft.client.aio.queues import AsyncDelivery, AsyncQueue
+    from zraft.client.aio.requests import AsyncRepeat, AsyncSession
+    from zraft.client.aio.shared_locks import AsyncReadWriteLock, AsyncSemaphore
+    from zraft.client.cache import Cache
+    from zraft.client.deprecated import Info
+    from zraft.client.lines import Place
+    from zraft.client.pending import Finished
+    from zraft.client.results import CallResult, ResolveResult
+    from zraft.client.sync.barriers import Barrier, DoubleBarrier
     from zraft.client.sync.client import Client
+    from zraft.client.sync.counters import Counter
+    from zraft.client.sync.elections import Election
+    from zraft.client.sync.kv import KvClient, Transaction
+    from zraft.client.sync.leases import KeyLease, Lease
+    from zraft.client.sync.locks import Lock
+    from zraft.client.sync.parties import Party
+    from zraft.client.sync.queues import Delivery, Queue
+    from zraft.client.sync.requests import Repeat, Session
+    from zraft.client.sync.shared_locks import ReadWriteLock, Semaphore
+    from zraft.client.transactions import Branch, Conditions, Side
+    from zraft.cluster.control import Cluster
+    from zraft.cluster.up import UpFailed
     from zraft.local import LocalCluster, start
     from zraft.machine.base import CommandError, Ctx, StateMachine
-    from zraft.machine.kv_results import KeyValue
+    from zraft.machine.kv_results import (
+        CasResult,
+        ChangesResult,
+        CompactResult,
+        DeleteResult,
+        Event,
+        GetResult,
+        IncrResult,
+        KeyValue,
+        LeaseFacts,
+        LeaseFactsResult,
+        LeaseResult,
+        LeaseSummary,
+        PutResult,
+        RangeResult,
+        RenewResult,
+        RevokeResult,
+        TxnResult,
+    )
     from zraft.machine.objects.classes import AsyncProxy, Replicated, command, query
+    from zraft.machine.session_ops import Fate
 
 __all__ = [
+    "Answer",
+    "AsyncBarrier",
     "AsyncClient",
+    "AsyncCounter",
+    "AsyncDelivery",
+    "AsyncDoubleBarrier",
+    "AsyncElection",
+    "AsyncKeyLease",
+    "AsyncKvClient",
+    "AsyncLease",
+    "AsyncLock",
+    "AsyncParty",
     "AsyncProxy",
+    "AsyncQueue",
+    "AsyncReadWriteLock",
+    "AsyncRepeat",
+    "AsyncSemaphore",
+    "AsyncSession",
+    "AsyncTransaction",
+    "Barrier",
+    "Branch",
     "Busy",
+    "Cache",
+    "CallResult",
+    "CasResult",
+    "ChangesResult",
     "Client",
+    "Cluster",
     "CommandError",
+    "CompactResult",
     "Compacted",
+    "Conditions",
+    "ConfigError",
     "Conflict",
+    "ControlError",
+    "CopiedDataError",
+    "CorruptLogError",
+    "Counter",
     "Ctx",
+    "DecodeError",
+    "DeleteResult",
+    "Delivery",
+    "DivergedError",
+    "DoubleBarrier",
+    "Election",
+    "Event",
+    "Fate",
+    "Finished",
+    "ForeignDataError",
     "Full",
+    "GetResult",
+    "IncrResult",
+    "Info",
     "InvalidCommand",
+    "KeyLease",
     "KeyValue",
+    "KvClient",
+    "Lease",
+    "LeaseFacts",
+    "LeaseFactsResult",
+    "LeaseResult",
+    "LeaseSummary",
+    "LevelError",
     "LocalCluster",
+    "Lock",
     "LockBusy",
     "LockLost",
+    "LockedError",
+    "MachineError",
+    "MembershipRefused",
     "NotFound",
     "NotHeld",
+    "NotLeader",
+    "NotRunning",
     "OutcomeUnknown",
+    "OutdatedDataError",
+    "Party",
+    "Place",
+    "ProtocolError",
+    "PutResult",
+    "Queue",
+    "RangeResult",
+    "ReadWriteLock",
+    "RenewResult",
+    "Repeat",
     "Replicated",
+    "Reply",
+    "RequestError",
+    "ResolveResult",
+    "RevokeResult",
+    "Semaphore",
+    "Session",
     "SessionExpired",
+    "Side",
     "StateMachine",
+    "StorageError",
+    "SupervisorError",
     "TimedOut",
+    "TooLargeError",
+    "Transaction",
+    "TxnResult",
     "Unavailable",
     "Unsupported",
+    "UpFailed",
+    "VersionError",
     "Withdrawn",
     "ZraftError",
     "__version__",
@@ -68,20 +218,49 @@ __all__ = [
     "start",
 ]
 
-_LAZY = {
-    "AsyncClient": "zraft.client.aio.client",
-    "AsyncProxy": "zraft.machine.objects.classes",
-    "Client": "zraft.client.sync.client",
-    "CommandError": "zraft.machine.base",
-    "Ctx": "zraft.machine.base",
-    "KeyValue": "zraft.machine.kv_results",
-    "LocalCluster": "zraft.local",
-    "Replicated": "zraft.machine.objects.classes",
-    "StateMachine": "zraft.machine.base",
-    "command": "zraft.machine.objects.classes",
-    "query": "zraft.machine.objects.classes",
-    "start": "zraft.local",
+_NAMES = {
+    "zraft.api": "Answer Reply",
+    "zraft.client.aio.barriers": "AsyncBarrier AsyncDoubleBarrier",
+    "zraft.client.aio.client": "AsyncClient",
+    "zraft.client.aio.counters": "AsyncCounter",
+    "zraft.client.aio.elections": "AsyncElection",
+    "zraft.client.aio.kv": "AsyncKvClient AsyncTransaction",
+    "zraft.client.aio.leases": "AsyncKeyLease AsyncLease",
+    "zraft.client.aio.locks": "AsyncLock",
+    "zraft.client.aio.parties": "AsyncParty",
+    "zraft.client.aio.queues": "AsyncDelivery AsyncQueue",
+    "zraft.client.aio.requests": "AsyncRepeat AsyncSession",
+    "zraft.client.aio.shared_locks": "AsyncReadWriteLock AsyncSemaphore",
+    "zraft.client.cache": "Cache",
+    "zraft.client.deprecated": "Info",
+    "zraft.client.lines": "Place",
+    "zraft.client.pending": "Finished",
+    "zraft.client.results": "CallResult ResolveResult",
+    "zraft.client.sync.barriers": "Barrier DoubleBarrier",
+    "zraft.client.sync.client": "Client",
+    "zraft.client.sync.counters": "Counter",
+    "zraft.client.sync.elections": "Election",
+    "zraft.client.sync.kv": "KvClient Transaction",
+    "zraft.client.sync.leases": "KeyLease Lease",
+    "zraft.client.sync.locks": "Lock",
+    "zraft.client.sync.parties": "Party",
+    "zraft.client.sync.queues": "Delivery Queue",
+    "zraft.client.sync.requests": "Repeat Session",
+    "zraft.client.sync.shared_locks": "ReadWriteLock Semaphore",
+    "zraft.client.transactions": "Branch Conditions Side",
+    "zraft.cluster.control": "Cluster",
+    "zraft.cluster.up": "UpFailed",
+    "zraft.local": "LocalCluster start",
+    "zraft.machine.base": "CommandError Ctx StateMachine",
+    "zraft.machine.kv_results": (
+        "CasResult ChangesResult CompactResult DeleteResult Event GetResult IncrResult KeyValue"
+        " LeaseFacts LeaseFactsResult LeaseResult LeaseSummary PutResult RangeResult RenewResult"
+        " RevokeResult TxnResult"
+    ),
+    "zraft.machine.objects.classes": "AsyncProxy Replicated command query",
+    "zraft.machine.session_ops": "Fate",
 }
+_LAZY = {name: module for module, names in _NAMES.items() for name in names.split()}
 
 sys.meta_path.append(MovedModules())
 

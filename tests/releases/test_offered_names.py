@@ -1,5 +1,6 @@
 """The first promise: whatever a release offered to programs is still there."""
 
+import copy
 import json
 import subprocess
 from pathlib import Path
@@ -9,11 +10,20 @@ import pytest
 from tests.releases.programs import RELEASES, ROOT, python, unpack
 
 POSITIONAL = {"POSITIONAL_ONLY", "POSITIONAL_OR_KEYWORD"}
+CANNOT_BE_UNDONE = (".session.state", ".repeat.state")
+"""Lost before 0.4.3, and listed in docs/UPGRADING.md. Nothing may be added."""
+PLUMBING = {"client", "core", "run_in_background"}
+"""How recipes and sessions reach their client."""
 
 
 def surface(source, wanted=()):
     script = Path(__file__).with_name("surface.py")
     return json.loads(subprocess.check_output([*python(source), script, *wanted]))
+
+
+@pytest.fixture(scope="module")
+def today():
+    return surface(ROOT)
 
 
 def lost_parameters(old, new):
@@ -64,8 +74,44 @@ def lost(old, new):
 
 @pytest.mark.slow
 @pytest.mark.needs("history")
-@pytest.mark.parametrize("release", RELEASES[1:], ids=str)
+@pytest.mark.parametrize("release", RELEASES, ids=str)
 def test_what_a_release_offered_is_still_there(release, tmp_path):
     old = surface(unpack(release, tmp_path))
     assert "zraft kv put --json" in old["words"]
-    assert lost(old, surface(ROOT, old["names"])) == []
+    gone = lost(old, surface(ROOT, old["names"]))
+    assert [path for path in gone if not path.endswith(CANNOT_BE_UNDONE)] == []
+
+
+def test_the_comparison_notices_each_kind_of_loss(today):
+    changed = copy.deepcopy(today)
+    changed["words"].remove("setting store.max_bytes")
+    del changed["names"]["zraft:Busy"]
+    del changed["classes"][today["names"]["zraft:PutResult"]["gives"][0]]["revision"]
+    put = changed["classes"][today["names"]["zraft:KvClient"]["gives"][0]]["put"]
+    put["parameters"][2][0] = "renamed"
+    gone = " ".join(lost(today, changed))
+    for expected in (
+        "store.max_bytes",
+        "zraft:Busy",
+        ".put.revision",
+        "(value=)",
+        "without renamed",
+    ):
+        assert expected in gone
+    assert lost(today, today) == []
+
+
+def test_every_error_and_every_type_that_the_api_returns_is_exported(today):
+    def given_by(prefix):
+        offered = (name for name in today["offered"] if name.startswith(prefix))
+        return {cls for name in offered for cls in today["names"][name]["gives"]}
+
+    exported = given_by("zraft:")
+    returned = {
+        cls
+        for owner in exported - {"zraft.cluster.control:Cluster"}  # its module exports its results
+        for name, member in today["classes"][owner].items()
+        for cls in member["gives"]
+        if name not in PLUMBING and "kv_codec" not in cls
+    }
+    assert (returned | given_by("zraft.errors:")) - exported == set()
