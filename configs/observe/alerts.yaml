@@ -58,12 +58,15 @@ groups:
           description: "One of 100 syncs takes {{ $value | humanizeDuration }}. A leader on this disk may lose its followers. Try: zraft doctor"
 
       - alert: ZraftStoreNearlyFull
-        expr: max by (cluster) (zraft_mvcc_db_total_size_in_bytes) > 0.8 * max by (cluster) (zraft_server_quota_backend_bytes) > 0
+        # Hosts before 0.5.0 report only the total.
+        expr: |
+          max by (cluster) (zraft_mvcc_db_total_size_in_use_in_bytes or zraft_mvcc_db_total_size_in_bytes)
+            > 0.8 * max by (cluster) (zraft_server_quota_backend_bytes) > 0
         labels:
           severity: warning
         annotations:
           summary: The store of cluster {{ $labels.cluster }} is more than 80 % full.
-          description: "When it is full, it takes no more writes. Delete keys and compact it, or raise store.max_bytes."
+          description: "When it is full, it refuses writes that add to it. Delete keys, revoke leases, or raise store.max_bytes."
 
       - alert: ZraftManyElections
         # Prometheus extrapolates: three changes may count as 3.1.

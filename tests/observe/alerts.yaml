@@ -102,6 +102,12 @@ tests:
         values: 79 81x9
       - series: zraft_server_quota_backend_bytes{cluster="c", node="n1"}
         values: 100x10
+      - series: zraft_mvcc_db_total_size_in_bytes{cluster="mostly history", node="n1"}
+        values: 100x10
+      - series: zraft_mvcc_db_total_size_in_use_in_bytes{cluster="mostly history", node="n1"}
+        values: 10x10
+      - series: zraft_server_quota_backend_bytes{cluster="mostly history", node="n1"}
+        values: 100x10
       - series: zraft_mvcc_db_total_size_in_bytes{cluster="d", node="n1"}
         values: 0x10
       - series: zraft_server_quota_backend_bytes{cluster="d", node="n1"}

@@ -39,9 +39,7 @@ def test_stdin_and_another_name(
     home: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The secret need not touch the disk twice."""
-    monkeypatch.setattr(
-        "sys.stdin", io.TextIOWrapper(io.BytesIO(render_access_file(ACCESS).encode()))
-    )
+    monkeypatch.setattr("sys.stdin", io.StringIO(render_access_file(ACCESS)))
     assert main(["cluster", "use", "-", "-C", "far"]) == 0
     assert capsys.readouterr().out.startswith("far: ")
 
@@ -49,7 +47,7 @@ def test_stdin_and_another_name(
 def test_what_is_no_access_file_is_named(home: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """With the way to one, and the exit codes of the contract."""
     assert main(["cluster", "use", "nope.zraft"]) == 2
-    assert "nope.zraft: the access file cannot be read" in capsys.readouterr().err
+    assert "nope.zraft cannot be read" in capsys.readouterr().err
     (home / "empty.zraft").touch()
     assert main(["cluster", "use", "empty.zraft"]) == 65
     assert "zraft key add" in capsys.readouterr().err
@@ -61,6 +59,6 @@ def test_a_join_code_can_come_from_stdin(
 ) -> None:
     """Arguments are visible to every user of the machine."""
     code = JoinCode("127.0.0.1", 1, bytes(32), b"s" * 32)
-    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(f"{code}\n".encode())))
+    monkeypatch.setattr("sys.stdin", io.StringIO(f"{code}\n"))
     assert main(["cluster", "join", "-", "--host", "192.0.2.1:21000"]) != 0
     assert "192.0.2.1" in capsys.readouterr().err  # it went as far as to listen there

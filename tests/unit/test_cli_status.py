@@ -184,6 +184,18 @@ def test_a_node_that_gave_up_shows_the_whole_error():
     assert "noise" not in text
 
 
+def test_history_does_not_fill_the_store_but_keys_do():
+    """A cluster that refuses writes is not healthy."""
+
+    def with_store(reclaimable):
+        sizes = {"store_bytes": 100, "store_max_bytes": 100, "store_reclaimable_bytes": reclaimable}
+        return document({name: answer(name, level=5, **sizes) for name in NAMES})
+
+    assert "store " not in shown(with_store(50))
+    assert "store   90 % full; delete keys or revoke leases\n" in shown(with_store(10))
+    assert [with_store(reclaimable)["status"] for reclaimable in (10, 0)] == ["ok", "degraded"]
+
+
 def test_a_full_disk_and_a_long_start_are_said():
     """A full disk also while the node still answers."""
     doc = document(rows={"n1": row("n1", disk_free_bytes=0)})

@@ -28,6 +28,7 @@ SCHEMA = "zraft.cluster.status/1"
 NOTHING = "–"
 SAME_TIME_MS = 1_000
 NEARLY_FULL = 0.8  # of what the store may take: time for a warning
+HISTORY_YIELDS_LEVEL = 5  # from there on, room comes back without a compaction
 ALONE = "no other host answers: they are down or cut off, or they refuse this machine's key"
 COLUMNS = (
     "NODE",
@@ -174,7 +175,8 @@ def _verdict(document: Mapping[str, Any]) -> str:
         return "no_quorum"
     sound = document["agree"] and not document["faults"] and document["state"]["equal"]
     whole = all(node["up"] and not node["disk_full"] for node in nodes)
-    return "ok" if sound and whole and not document["contact"]["apart"] else "degraded"
+    hindered = document["contact"]["apart"] or document["store"]["full"]
+    return "ok" if sound and whole and not hindered else "degraded"
 
 
 def _node(
@@ -322,11 +324,14 @@ def _store(answers: Sequence[NodeStatus]) -> dict[str, Any]:
     """Return how full the built-in store is, as its newest replica says."""
     newest = max(answers, key=lambda status: status.applied, default=None)
     used, most = (newest.store_bytes, newest.store_max_bytes) if newest else (0, 0)
+    reclaimable = newest.store_reclaimable_bytes if newest else 0
     return {
         "revision": newest.revision if newest else None,
         "bytes": used,
         "max_bytes": most,
-        "nearly_full": used > most * NEARLY_FULL,
+        "reclaimable_bytes": reclaimable,
+        "nearly_full": used - reclaimable > most * NEARLY_FULL,
+        "full": used - reclaimable >= most > 0,
     }
 
 
@@ -416,7 +421,7 @@ def print_status(document: Mapping[str, Any], out: Output) -> None:
         out.line(text if document["state"]["equal"] else out.paint(text, "bold red"))
     if (text := disk_text(document["nodes"])) is not None:
         out.line(out.paint(text, "bold red"))
-    if (text := store_text(document["store"])) is not None:
+    if (text := store_text(document["store"], document["level"]["in_force"])) is not None:
         out.line(out.paint(text, "yellow"))
     if document.get("class") is not None:
         out.line(class_text(document["class"]))
@@ -534,11 +539,13 @@ def disk_text(nodes: Sequence[Mapping[str, Any]]) -> str | None:
     return f"disk    full on {names} ({free} free); free some space, then: zraft cluster up"
 
 
-def store_text(store: Mapping[str, Any]) -> str | None:
+def store_text(store: Mapping[str, Any], level: int) -> str | None:
     """Return a warning if the store is nearly full, or None."""
     if not store["nearly_full"]:
         return None
-    used = 100 * store["bytes"] // store["max_bytes"]
+    used = 100 * (store["bytes"] - store["reclaimable_bytes"]) // store["max_bytes"]
+    if level >= HISTORY_YIELDS_LEVEL:
+        return f"store   {used} % full; delete keys or revoke leases"
     return f"store   {used} % full; delete keys, then: zraft kv compact {store['revision']}"
 
 

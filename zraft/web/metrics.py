@@ -104,9 +104,27 @@ NUMBERS = (
     ),
     Number(
         GaugeMetricFamily,
+        "zraft_mvcc_db_total_size_in_use_in_bytes",
+        "What keys and leases take: the part of the store that does not yield to writes.",
+        lambda status: status.store_bytes - status.store_reclaimable_bytes,
+    ),
+    Number(
+        GaugeMetricFamily,
         "zraft_server_quota_backend_bytes",
         "How much it may take before it refuses writes; 0 for no limit.",
         lambda status: status.store_max_bytes,
+    ),
+    Number(
+        GaugeMetricFamily,
+        "zraft_network_connections",
+        "Connections that the node has accepted and that are open.",
+        lambda status: status.counters.get("connections.open", 0),
+    ),
+    Number(
+        CounterMetricFamily,
+        "zraft_network_connections_refused_total",
+        "Connections that the node refused to keep file descriptors for its peers and files.",
+        lambda status: status.counters.get("connections.refused", 0),
     ),
 )
 
