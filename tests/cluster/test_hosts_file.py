@@ -92,3 +92,15 @@ def test_a_host_that_is_silent_might_have_the_cluster(fleet: Fleet) -> None:
     words = ("--hosts", str(fleet.file), "--host", a.address, "--absent", c.address)
     a.zraft("cluster", "up", *words)
     assert cluster_id(b) == cluster_id(a) != ""
+
+
+@pytest.mark.thorough
+def test_the_first_host_needs_no_host_run_to_get_its_key():
+    """The others expect the key of the file there, and would never join with another one."""
+    with machines(2) as (a, b), ExitStack() as stack:
+        fleet = Fleet([a, b], stack)
+        fleet.start(b)
+        key = b.home / "default" / "host.key"
+        wait_until("b waits", lambda: key.exists() or None, timeout_ms=20_000)
+        fleet.up(a)
+        assert cluster_id(b) == cluster_id(a)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import json
+import os
 from pathlib import Path
 
 import pytest
@@ -47,7 +48,7 @@ def test_stdin_and_another_name(
 def test_what_is_no_access_file_is_named(home: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """With the way to one, and the exit codes of the contract."""
     assert main(["cluster", "use", "nope.zraft"]) == 2
-    assert "nope.zraft cannot be read" in capsys.readouterr().err
+    assert "nope.zraft: the access file cannot be read" in capsys.readouterr().err
     (home / "empty.zraft").touch()
     assert main(["cluster", "use", "empty.zraft"]) == 65
     assert "zraft key add" in capsys.readouterr().err
@@ -62,3 +63,17 @@ def test_a_join_code_can_come_from_stdin(
     monkeypatch.setattr("sys.stdin", io.StringIO(f"{code}\n"))
     assert main(["cluster", "join", "-", "--host", "192.0.2.1:21000"]) != 0
     assert "192.0.2.1" in capsys.readouterr().err  # it went as far as to listen there
+
+
+def test_a_pipe_or_an_odd_file_name_gives_no_odd_cluster_name(home, capsys):
+    """`<(…)` is called /dev/fd/63, and a second download `prod (1).zraft`."""
+    text = render_access_file(ACCESS)
+    read_end, write_end = os.pipe()
+    with open(write_end, "w") as pipe:
+        pipe.write(text)
+    with open(read_end):
+        assert main(["cluster", "use", f"/dev/fd/{read_end}"]) == 0
+    assert capsys.readouterr().out.startswith(f"{ACCESS.cluster}: ")
+    (home / "prod (1).zraft").write_text(text)
+    assert main(["cluster", "use", "prod (1).zraft"]) == 2
+    assert "zraft cluster use 'prod (1).zraft' -C NAME" in capsys.readouterr().err

@@ -206,8 +206,9 @@ def keys(
     """
     from zraft.cli.key import close_to_others
     from zraft.cluster.hosts_file import new_entries, read_hosts_file, render_hosts_file
+    from zraft.cluster.ports import LAST_FIRST_PORT
 
-    file = new_entries(names, None if add is None else read_hosts_file(add))
+    file = new_entries(names, None if add is None else read_hosts_file(add), LAST_FIRST_PORT)
     text = render_hosts_file(file)
     document = {
         "schema": "zraft.host.keys/1",

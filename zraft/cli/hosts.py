@@ -34,7 +34,7 @@ def place_of_birth(
         ControlError: clusters of this file begin on another host (exit 2).
         Unavailable: a host that might have the cluster does not answer (exit 6).
     """
-    from zraft.cluster.standby import may_give_birth
+    from zraft.cluster.standby import may_give_birth, take_key
 
     try:
         run.cluster_file()
@@ -42,6 +42,7 @@ def place_of_birth(
         me = hosts.find(address)
         if not may_give_birth(hosts, me, run.cluster, absent):
             return None
+        take_key(run.directory, me)
         return address or me.place, me.port
     return address, 0
 

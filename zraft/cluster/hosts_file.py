@@ -118,7 +118,9 @@ def supervisors_of(
     }
 
 
-def new_entries(names: Iterable[str], known: HostsFile | None = None) -> HostsFile:
+def new_entries(
+    names: Iterable[str], known: HostsFile | None = None, highest_port: int = HIGHEST_STORED_PORT
+) -> HostsFile:
     """Return a hosts file with these hosts, after those of another one.
 
     Raises:
@@ -128,7 +130,7 @@ def new_entries(names: Iterable[str], known: HostsFile | None = None) -> HostsFi
     taken = {(host.place, host.port) for host in hosts}
     for name in names:
         try:
-            place, port = split_host(name)
+            place, port = split_host(name, highest_port)
             if (place, port or FIRST_PORT) in taken:
                 raise ValueError("it is there already")
         except ValueError as error:

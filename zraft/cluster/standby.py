@@ -11,6 +11,7 @@ one has said that it has no cluster. A host that is silent might have one.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
 
 import msgspec
 
@@ -61,7 +62,7 @@ class StandingBy:
 
     def wait(self) -> None:
         """Return when there is a cluster on this host."""
-        self._prepare()
+        take_key(self._directory, self._me)
         while not (self._directory / "cluster.toml").exists():
             if self._has_supervisor():  # `cluster up` is at work
                 clock.pause(LOOK_MS)
@@ -73,12 +74,6 @@ class StandingBy:
             except ZraftError as error:
                 self._tell(f"not yet: {error.what}" + (f" ({error.why})" if error.why else ""))
                 clock.pause(ASK_EVERY_MS)
-
-    def _prepare(self) -> None:
-        with DiskStep("write", self._directory):
-            self._directory.mkdir(mode=PRIVATE_DIRECTORY, parents=True, exist_ok=True)
-            if not (self._directory / "cluster.toml").exists():
-                write_key_pair(self._directory, self._me.key_pair)
 
     def _has_supervisor(self) -> bool:
         return find_supervisor(self._directory) is not None
@@ -118,6 +113,14 @@ class StandingBy:
         self._tell(f"joining the cluster on {host.name}")
         result = Joining(spec, self._environ, lambda _event: None).run()
         self._tell(f"{result.node} joined and votes")
+
+
+def take_key(directory: Path, me: HostEntry) -> None:
+    """Give this host its key from the hosts file, unless it has a cluster. The others expect it."""
+    with DiskStep("write", directory):
+        directory.mkdir(mode=PRIVATE_DIRECTORY, parents=True, exist_ok=True)
+        if not (directory / "cluster.toml").exists():
+            write_key_pair(directory, me.key_pair)
 
 
 def has_cluster(reply: SupervisorReply) -> bool:
