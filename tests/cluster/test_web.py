@@ -19,6 +19,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from tests.cluster.harness import NAME, LiveCluster, live_cluster, wait_until
 from tests.cluster.supervised import home
 from zraft import Client, clock
+from zraft.inputs.text import install_hint
 from zraft.web.door import read_door
 from zraft.web.export import packed_in
 
@@ -314,7 +315,7 @@ def test_without_its_libraries_the_cluster_goes_on(tmp_path: Path) -> None:
             "it has ended", lambda: place.events("helper.ended") or None, timeout_ms=20_000
         )
         assert (ended["exit_code"], ended["delay_ms"]) == (78, None)
-        assert "pip install 'zraft[web]'" in ended["text"]
+        assert install_hint("web") in ended["text"]
 
 
 def test_wrong_words_are_refused(tmp_path: Path) -> None:
