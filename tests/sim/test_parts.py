@@ -23,8 +23,8 @@ from zraft.testing.sim.world import World
 from zraft.testing.zoo.catalog import planted
 
 BASE = Configuration((1, 2, 3))
-WIPED = 33
-"""A seed in which one member loses its disk."""
+WIPED = 41
+"""A seed in which one of three members loses its disk."""
 
 
 @pytest.mark.parametrize("drift_ppm", [-50_000, -7, 0, 13, 50_000])

@@ -101,11 +101,10 @@ QUICK = {"quorum-off-by-one", "watch-repeats-a-revision", "only-leaders-free-lea
 """Found soon: by the invariants, by the checker of the store, and by the last phase."""
 
 FOUND_BY = {
-    "vote-before-sync": 5,
+    "vote-before-sync": 2,
     "commit-old-term-by-counting": 1,
     "wiped-node-keeps-its-id": 4,
     "commit-past-match": 2,
-    "no-up-to-date-check": 4,
     "old-snapshot-rolls-back": 25,
     "acknowledge-own-last-index": 5,
     "stale-read-without-quorum": 4,
@@ -122,7 +121,7 @@ FOUND_BY = {
     "digests-of-different-indices": 5,
     "repeats-known-at-the-door-only": 1,
     "only-the-last-result-kept": 1,
-    "transaction-half-applied": 9,  # of the small world
+    "transaction-half-applied": 12,  # of the small world
 }
 """Where the search begins, 0 where nothing stands: a seed that found the bug once.
 
