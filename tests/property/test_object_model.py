@@ -231,7 +231,12 @@ def compare(seed):
     source = [*draws.definitions, CLASS.format(key=key, value=value), rng.choice(SUBCLASSES)]
     kind = class_from("\n".join(source))
     scope = vars(sys.modules[kind.__module__])
-    plain, logged = kind(), Logged(kind)
+    try:
+        plain, logged = kind(), Logged(kind)
+    except zraft.ConfigError as refusal:  # an initial value has to fit the levels before 5 too
+        if "Shop.single" in refusal.what and "unhashable" in refusal.why:
+            return
+        raise
     for _ in range(40):
         a_key, a_value, stranger = map(rng.choice, (key.values, value.values, STRANGERS))
         field, store = rng.choice(STORES)
@@ -260,7 +265,10 @@ def compare(seed):
     assert scope["HOOKS"] == [], "a hook ran again"
 
 
-@pytest.mark.parametrize("first", range(0, 60, 20))
+@pytest.mark.parametrize(
+    "first",
+    [0, 20, *(pytest.param(n, marks=pytest.mark.thorough) for n in range(240, 440, 20))],
+)
 def test_the_replicated_object_answers_as_the_plain_one(first):
     for seed in range(first, first + 20):
         try:

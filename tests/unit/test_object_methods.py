@@ -4,6 +4,7 @@ import pytest
 
 import zraft
 from tests.objects import Logged, class_from
+from zraft.errors import LevelError
 
 BASE = """
 class Base(Replicated):
@@ -64,6 +65,18 @@ def test_an_override_also_runs_when_an_older_version_is_replayed():
     assert logged.proxy.add(5) == -5
     replayed = logged.replayed(class_from(BASE + override.format("Newer")))
     assert replayed.digest() == logged.replica.digest()
+
+
+@pytest.mark.parametrize(
+    ("changed", "why"),
+    [("n, times=3", "something with other arguments"), ("count, times=4", "was 3, and is now 4")],
+)
+def test_the_signature_of_an_override_is_recorded(changed, why):
+    source = BASE + "class Shop(Base):\n def add(self, {}): return times"
+    logged = Logged(class_from(source.format("count, times=3")))
+    assert logged.proxy.add(5) == 3
+    with pytest.raises(LevelError, match=f"command add: .*{why}"):
+        logged.replayed(class_from(source.format(changed)))
 
 
 def test_below_level_5_the_marked_method_runs_as_it_did():

@@ -119,6 +119,7 @@ def value_of(source):
             "self.thing[Decimal(1)] += 1",
             "self.thing, 1.5 in self.thing",
         ),
+        ("dict[bool, int]", "{True: 0}", "self.thing[1] += 1", "self.thing, 0.0 in self.thing"),
         ("dict[str, int]", "{'red': 0}", "self.thing[Colour.RED] += 1", "self.thing"),
         ("dict[Colour, int]", "{Colour.RED: 0}", "self.thing['red'] += 1", "self.thing"),
         ("dict[Name, int]", "{Name('a', 'x'): 0}", "self.thing[Name('a')] += 1", "self.thing"),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Coroutine
+from contextlib import suppress
 from copy import deepcopy
 from functools import cache, cached_property, partial
 from typing import (
@@ -130,6 +131,10 @@ class Method(Generic[P, R]):
             return partial(self.function, instance, ctx)
         return partial(self.function, instance)
 
+    def default_of(self, name: str) -> object:
+        """Return the default of an argument, or `inspect.Parameter.empty`."""
+        return self.signature.python.parameters[name].default
+
     @cached_property
     def signature(self) -> Signature:
         """Its types; ConfigError. Read late, because they may be defined after the class."""
@@ -181,29 +186,41 @@ class Override(Method[..., Any]):
         marker = Marker(writes=hidden.writes, version=hidden.version, name=hidden.name)
         super().__init__(hidden.function, marker)
         self._member = member
-        self._fits: bool | None = None
+        self._own = _parameters_of(member)
+        self.fits = callable(member) or hasattr(member, "__get__")
+        """Whether it can take the arguments that callers send."""
+        if self._own is not None:
+            self.fits = _takes(self._own, [*self.signature.parameters])
+
+    def default_of(self, name: str) -> object:
+        """Return the default of an argument: the attribute's own, if it names the argument."""
+        own = {} if self._own is None else self._own.parameters
+        return own[name].default if name in own else super().default_of(name)
 
     def bind(self, instance: Replicated, ctx: Ctx) -> Callable[..., Any]:
-        """Return the attribute; Refusal if it cannot take the arguments that callers send."""
+        """Return the attribute; Refusal if it does not fit."""
+        if not self.fits:
+            raise Refusal("is overridden without its decorator, by something with other arguments")
         member = self._member
         bound = member.__get__(instance, type(instance)) if hasattr(member, "__get__") else member
-        if self._fits is None:
-            self._fits = _takes(bound, [*self.signature.parameters])
-        if not self._fits:
-            raise Refusal("is overridden without its decorator, by something with other arguments")
         return cast(Callable[..., Any], bound)
 
 
-def _takes(function: Any, names: list[str]) -> bool:
-    """Return whether a function takes these arguments by name, and in this order."""
+def _parameters_of(member: Any) -> inspect.Signature | None:
+    """Return what callers pass to a plain, static or class method; None for other attributes."""
+    if inspect.isfunction(member) or isinstance(member, staticmethod | classmethod):
+        with suppress(TypeError, ValueError):
+            return inspect.signature(member.__get__(object(), object))
+    return None
+
+
+def _takes(signature: inspect.Signature, names: list[str]) -> bool:
+    """Return whether a signature takes these arguments by name, and in this order."""
     try:
-        signature = inspect.signature(function)
         signature.bind(**dict.fromkeys(names))
-    except (TypeError, ValueError):
+    except TypeError:
         return False
-    own = [
-        name for name, one in signature.parameters.items() if one.kind is one.POSITIONAL_OR_KEYWORD
-    ]
+    own = [n for n, one in signature.parameters.items() if one.kind is one.POSITIONAL_OR_KEYWORD]
     return own[: len(names)] == names[: len(own)]
 
 

@@ -42,6 +42,7 @@ class Keys:
     def __init__(self, codec: ExactCodec) -> None:
         self._codec = codec
         self._prefix = b"" if _has_one_spelling(codec.legacy.info) else EXACT
+        self._is_int_or_text = isinstance(codec.legacy.info, inspect.IntType | inspect.StrType)
 
     def encode(self, key: object) -> bytes:
         """Return the name of a new row; one of MISFITS if the key cannot be stored."""
@@ -63,7 +64,7 @@ class Keys:
                 return row
             if not self._prefix:
                 return None
-        if not self._prefix and self._codec.is_scalar and isinstance(key, Number | str | None):
+        if self._is_int_or_text and isinstance(key, Number | str | None):
             return self._find_scalar(key, draft)
         index = self._index(draft.rows)
         if self._prefix and index.has_old_rows:  # first, as they may hold equal keys side by side

@@ -16,6 +16,8 @@ from zraft.machine.objects.values import (
 )
 from zraft.machine.objects.views import DictView, ListView, SetView
 
+_OPTIONS = "maxlen", "default_factory"  # of a deque and a defaultdict
+
 
 def type_of(value: object) -> type:
     """Return the type of a value; for zraft's stand-ins, the builtin type that they stand for."""
@@ -67,6 +69,8 @@ def is_same(one: Any, other: Any) -> bool:
     if (record := record_of(kind)) is not None:
         names = [name for name, _, _ in record.fields]
         return is_same(_state(one, names), _state(other, names))
+    if any(getattr(one, name, None) != getattr(other, name, None) for name in _OPTIONS):
+        return False
     if issubclass(kind, dict):
         return is_same([*one.items()], [*other.items()])
     if issubclass(kind, list | tuple | deque | set | frozenset):

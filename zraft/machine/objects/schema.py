@@ -13,11 +13,12 @@ from __future__ import annotations
 import reprlib
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
+from inspect import Parameter
 
 import msgspec
 from msgspec import NODEFAULT, inspect
 
-from zraft.machine.objects.classes import AnyMethod
+from zraft.machine.objects.classes import AnyMethod, Override
 from zraft.machine.objects.exact import constraints_of, default_of, has_hooks
 from zraft.machine.objects.values import MISFITS, to_bytes
 from zraft.machine.objects.views import Changes
@@ -92,10 +93,14 @@ class _Nodes:
     def add_command(self, method: AnyMethod) -> int:
         signature = method.signature
         parts = {"result": Part(self.add(signature.result.info))}
-        for name, parameter in signature.python.parameters.items():
-            default = None if name in signature.required else _encoded(parameter.default)
-            parts[f"argument {name}"] = Part(self.add(signature.parameters[name].info), default)
-        self.nodes.append(Node(f"version {method.version}", parts))
+        for name, codec in signature.parameters.items():
+            value = method.default_of(name)
+            default = None if value is Parameter.empty else _encoded(value)
+            parts[f"argument {name}"] = Part(self.add(codec.info), default)
+        kind = f"version {method.version}"
+        if isinstance(method, Override) and not method.fits:
+            kind += ", overridden by something with other arguments"
+        self.nodes.append(Node(kind, parts))
         return len(self.nodes) - 1
 
     def add(self, info: inspect.Type) -> int:
