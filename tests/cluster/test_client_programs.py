@@ -190,11 +190,18 @@ def test_a_cache_follows_the_store_in_a_fork_and_in_its_parent(run, patch):
     run(program, patch)
 
 
-def test_a_cache_outlives_its_event_loop(run):
-    run("""
+@pytest.mark.parametrize("cancels", [True, False])
+def test_a_cache_outlives_its_event_loop(run, cancels):
+    run(f"""
         async def load():
             return await zraft.AsyncClient().cache("c/")
-        config = asyncio.run(load())
+        if {cancels}:
+            config = asyncio.run(load())
+        else:
+            loop = asyncio.new_event_loop()
+            loop.set_exception_handler(lambda *_: None)  # asyncio reports the abandoned task
+            config = loop.run_until_complete(load())
+            loop.close()
         with zraft.Client() as admin:
             admin.kv.put("c/flag", "new")
             assert config["flag"] == b"new"

@@ -150,6 +150,36 @@ def test_a_request_for_one_node_follows_its_replacement_or_fails():
     assert shell.run_until_sent()[0] == 9
 
 
+def test_a_leader_with_too_many_clients_is_reached_through_the_others():
+    shell = Shell()
+    shell.submit()
+    ((full, request),) = shell.turn()
+    refusal = Reply(request.request_id, Code.UNAVAILABLE, full, 0, 0, 0, b"too many", 200)
+    shell.core.on_replies(full, CLUSTER, [refusal], shell.now_ms)
+    for _ in range(10):
+        sent = shell.run_until_sent(limit_ms=100)
+        assert sent[0] != full
+        shell.answer(sent, leader=full)
+        shell.now_ms += 1000
+        shell.submit()
+    shell.now_ms += 30_000
+    shell.submit()
+    assert shell.run_until_sent()[0] == full
+
+
+def test_nothing_more_is_sent_on_a_connection_that_a_full_node_will_close():
+    """The outcome of a write would be unknown."""
+    shell = Shell(1)
+    shell.submit()
+    ((_, request),) = shell.turn()
+    refusal = Reply(request.request_id, Code.UNAVAILABLE, 1, 0, 0, 0, b"too many", 200)
+    shell.core.on_replies(1, CLUSTER, [refusal], shell.now_ms)
+    shell.submit()
+    assert shell.turn(99) == []
+    assert len(shell.turn(101)) == 2
+    assert shell.connects == [1, 1]
+
+
 # Sessions
 
 

@@ -89,7 +89,7 @@ class Cache(Mapping[str, bytes]):
         """Stop following the store. Closing the client does that, too."""
         self._closed = True
         job, self._job = self._job, None
-        if job is not None and self._follower.process is Process.current:
+        if job is not None and self._follower.is_running():
             job.cancel()
 
     def __enter__(self) -> Self:
@@ -120,7 +120,7 @@ class Cache(Mapping[str, bytes]):
         return self._copy().values.values()
 
     def _copy(self) -> _Copy:
-        if self._follower.process is not Process.current and not self.closed:
+        if not self._follower.is_running() and not self.closed:
             self._resume()
         return self._follower.copy
 
@@ -143,19 +143,24 @@ class _Follower:
 
     def __init__(self, cache: Cache, prefix: bytes, copy: _Copy) -> None:
         self.copy = copy
-        self.process: object = Process.current
-        """In which the copy is kept up to date; None once the work has ended."""
+        self._process: object = Process.current  # None once the work has ended
+        self._loop: asyncio.AbstractEventLoop | None = None
         self._cache = weakref.ref(cache)
         self._prefix = prefix
 
+    def is_running(self) -> bool:
+        """Return whether the copy is kept up to date in this process."""
+        return self._process is Process.current and not (self._loop and self._loop.is_closed())
+
     async def run(self, client: AsyncRequests) -> None:
+        self._loop = asyncio.get_running_loop()
         try:
             while self._is_needed():
                 with suppress(RequestError):  # `age` tells the program
                     await self._listen(client.kv)
                 await asyncio.sleep(RETRY_S)
         finally:
-            self.process = None
+            self._process = None
 
     def _is_needed(self) -> bool:
         cache = self._cache()

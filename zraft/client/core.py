@@ -525,6 +525,9 @@ class ClientCore:
     def _settle(self, pending: Pending, node: Node, reply: Reply, now_ms: int) -> None:
         """Take an answer that is not "ok": try again, or end the request with an error."""
         name = self._speaker(node, reply)
+        is_full = reply.code == Code.UNAVAILABLE and reply.delay_ms > 0
+        if is_full:
+            self.nodes.on_full(node, reply.delay_ms, now_ms)
         certain = reply.code in _RETRIED or not pending.is_write
         is_last = pending.target is not None or now_ms >= self._last_call_ms(pending)
         if is_last and reply.code in _RETRIED and self._ends_quietly(pending):
@@ -557,7 +560,7 @@ class ClientCore:
             pending.hints = 0
         if reply.code != Code.BUSY:
             self.nodes.leave(node)
-        self._delay(pending, now_ms, reply.delay_ms)
+        self._delay(pending, now_ms, 0 if is_full else reply.delay_ms)  # another may have room
 
     def _speaker(self, node: Node, reply: Reply) -> str:
         """Return which node wrote a reply: this one, or one that it passed the request to."""
@@ -655,7 +658,9 @@ class ClientCore:
             session = self._sessions.get(pending.name[0])  # this resolved or repeated its write
             if session is not None:
                 session.learn(pending.name, self._now_ms)
-        self._finished.append(_new(Finished, (pending.request_id, outcome, via, pending.name)))
+        # In two steps: a signal handler that uses the client in between takes the list away.
+        finished = _new(Finished, (pending.request_id, outcome, via, pending.name))
+        self._finished.append(finished)
 
     def _on_opened(self, session: ClientSession, outcome: Reply | ZraftError, via: str) -> None:
         """Send the writes that waited for a session, or end them if it could not be opened."""

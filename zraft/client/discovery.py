@@ -75,8 +75,8 @@ class Discovery:
         return self.found
 
     def _adopt(self, directory: Path, file: ClusterFile) -> None:
-        members = _reachable(file, self.found.members)
-        if file.cluster_bytes == self.found.cluster_id and members:
+        if file.cluster_bytes == self.found.cluster_id:
+            members = _reachable(file, self.found.members) or self.found.members
             keys = read_keys(directory, file)
             self.found = Found(members, file.cluster_bytes, keys, directory, file)
             self._track()

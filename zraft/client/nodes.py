@@ -31,6 +31,7 @@ PATIENCE_MS = 150  # to wait for a connection before trying others
 SILENCE_MS = 1000  # without any answer while requests wait, before asking others first
 WATCH_MS = 2000  # how long a node lets a question wait for a change, and so may say nothing
 RECREATE_MS = 2000  # to wait for a connection before making it anew
+FULL_MS = 30_000  # to prefer others to a node with too many clients, even if it leads
 RETRY_MIN_MS = 50
 RETRY_MAX_MS = 500
 
@@ -141,26 +142,27 @@ class NodeTable:
         If it is not UP, its connection is under way and worth waiting for. None: no node can be
         reached at the moment.
         """
-        for node in self._preferred(spread):
+        for node in self._preferred(spread, now_ms):
             if node.state is State.UP and not node.silent:
                 if node is not self.leader:
                     self._current = self.ring.index(node)
                 return node
             if self.want(node, now_ms):
                 return node
-        for node in self._preferred(spread):
+        for node in self._preferred(spread, now_ms):
             if node.state is State.UP:
                 return node
         return None
 
-    def _preferred(self, spread: bool) -> Iterator[Node]:
+    def _preferred(self, spread: bool, now_ms: int) -> Iterator[Node]:
         first = None if spread else self.leader
-        if first is not None:
+        if first is not None and first.full_until_ms <= now_ms:
             yield first
         for offset in range(len(self.ring)):
             node = self.ring[(self._current + offset) % len(self.ring)]
-            if node is not first:
+            if node is not first and node.full_until_ms <= now_ms:
                 yield node
+        yield from (node for node in self.ring if node.full_until_ms > now_ms)
 
     def want(self, node: Node, now_ms: int) -> bool:
         """Have a connection made if there is none; return whether it is worth waiting for."""
@@ -191,6 +193,11 @@ class NodeTable:
         node.retry_ms = now_ms + int(pause_ms * (0.5 + self._rng.random() / 2))
         node.failures += 1
         self.leave(node)
+
+    def on_full(self, node: Node, delay_ms: int, now_ms: int) -> None:
+        """A node has too many clients, and is about to close the connection: send nothing more."""
+        node.state, node.since_ms, node.problem = State.DOWN, now_ms, "has too many clients"
+        node.retry_ms, node.full_until_ms = now_ms + delay_ms, now_ms + FULL_MS
 
     def newly_silent(self, now_ms: int) -> list[Node]:
         """Return the nodes that have just become silent."""

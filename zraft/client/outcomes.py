@@ -33,10 +33,10 @@ _MAYBE = "The write may or may not have been applied"
 _CLOSED = "the client was closed"
 _NEW_CLIENT = "make a new client"
 _STATUS = "zraft cluster status"
-_COMPACT = "zraft kv compact REVISION    with the newest revision, as kv delete prints it"
-_VERSION = "zraft version  (of client and nodes)"
-_READ_BACK = "read it back before you write again: zraft kv get KEY"
-_READ_STALE = "read what one node has, which may be stale: zraft kv get KEY --consistency stale"
+_COMPACT = "zraft kv compact REVISION    # with the newest revision, as kv delete prints it"
+_VERSION = "zraft version    # of client and nodes"
+_READ_BACK = "zraft kv get KEY    # read it back before you write again"
+_READ_STALE = "zraft kv get KEY --consistency stale    # what one node has, which may be stale"
 
 
 class Case(NamedTuple):
@@ -82,7 +82,7 @@ def refused(case: Case, node: str, reply: Reply) -> ZraftError:
                 return InvalidCommand(what, why=why, try_="fix the state machine", **rest)
             if _text(reply).startswith(UNDONE):
                 what = f"the {kind} failed; nothing changed"
-                return InvalidCommand(what, why=why, try_="zraft logs tail  says more", **rest)
+                return InvalidCommand(what, why=why, try_="zraft logs tail", **rest)
             what = f"the {kind} was refused; nothing changed"
             return InvalidCommand(what, why=why, try_="correct it and send it again", **rest)
         case _ if case.unsure:
@@ -103,8 +103,10 @@ def _full(text: str, rest: dict[str, str | None]) -> Full:
     """Return the error for a full store. Below level 5, deleted values stay until a compaction."""
     needs_compaction = text.endswith("compact it")
     tries = (
-        "zraft kv delete KEY    or all keys with a prefix: zraft kv delete --prefix PREFIX",
-        "zraft lease list    then end those that you do not need: zraft lease revoke ID",
+        "zraft kv delete KEY",
+        "zraft kv delete --prefix PREFIX",
+        "zraft lease list",
+        "zraft lease revoke ID",
         *([_COMPACT] if needs_compaction else []),
         "or raise store.max_bytes",
     )
@@ -149,7 +151,7 @@ def no_session(case: Case, why: str) -> Unavailable:
 
 
 def _unknown(case: Case, what: str, why: str) -> OutcomeUnknown:
-    resolve = f"ask what became of it: zraft kv resolve {case.request_id}"
+    resolve = f"zraft kv resolve {case.request_id}    # ask what became of it"
     return OutcomeUnknown(
         f"{what}. {_MAYBE}",
         why=f"{why} (request {case.request_id})",

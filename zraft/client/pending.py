@@ -35,6 +35,7 @@ class Node:
     state: State = State.IDLE
     since_ms: int = 0  # of the state
     retry_ms: int = 0  # when DOWN: not before this
+    full_until_ms: int = 0  # it had too many clients: others are asked first until then
     failures: int = 0  # in a row
     slow: bool = False  # CONNECTING for longer than patience
     silent: bool = False

@@ -80,9 +80,9 @@ class Poller:
             self._first_returned = None
             returned.set()
 
-    def wake(self, *, always: bool = False) -> None:
-        """End the waits that are under way; with `always`, also the next one."""
-        if (always or self._waiters) and self._close_wakeup.alive:
+    def wake(self) -> None:
+        """End the waits that are under way, or else the next one."""
+        if self._close_wakeup.alive:
             os.eventfd_write(self._wakeup, 1)
 
     def close(self) -> None:

@@ -93,7 +93,7 @@ def store_result(decode: Callable[[bytes], Result], answer: CallResult) -> Resul
         raise DecodeError(
             "the answer does not come from a key-value store",
             why=error.what,
-            try_="does the cluster run the built-in state machine?  zraft cluster status",
+            try_="zraft cluster status    # does it run the built-in state machine?",
         ) from error
     return _with_origin(result, answer)
 

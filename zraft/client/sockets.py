@@ -206,7 +206,10 @@ class Sockets:
         while connection.has_frames():
             if received == most:
                 return True
-            frame = connection.socket.recv(zmq.NOBLOCK)
+            try:
+                frame = connection.socket.recv(zmq.NOBLOCK)
+            except zmq.Again:  # a signal handler has just read it
+                break
             received += 1
             try:
                 cluster, replies = decode_replies(frame)

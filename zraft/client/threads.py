@@ -147,7 +147,7 @@ def start_thread(name: str, run: Callable[[], None]) -> Callable[[], None]:
         raise ControlError(
             "the client cannot start its background thread",
             why=str(error),
-            try_="at exit, Python 3.12 starts no threads: use the client's lock or cache earlier",
+            try_="raise the limit on threads (ulimit -u); at exit, use the client earlier",
         ) from error
     finally:
         signal.pthread_sigmask(signal.SIG_SETMASK, before)

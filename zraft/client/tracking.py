@@ -132,12 +132,17 @@ def _track(members: _Members, needed: Any) -> None:
         pause_ms = members.interval_ms - members.age_ms()
         if not 0 < pause_ms <= members.interval_ms:  # otherwise another process has just asked
             with suppress(ZraftError, OSError, zmq.ZMQError):  # the next round may succeed
-                _ask(members, rng)
+                if not _ask(members, rng):
+                    read_cluster(members.directory, look_up=True)  # the hosts may have moved
             pause_ms = members.interval_ms
 
 
-def _ask(members: _Members, rng: random.Random) -> None:
-    """Ask one node, and the others if it is slow. Nodes allow few connections, so none is kept."""
+def _ask(members: _Members, rng: random.Random) -> bool:
+    """Ask one node, and the others if it is slow; return whether all is well.
+
+    That is so if one answered, and all have an IP address. Nodes allow few connections to their
+    control sockets, so none is kept.
+    """
     file = members.read()
     keys = read_keys(members.directory, file)
     endpoints = [file.endpoint(member.name, "ctl") for member in file.elsewhere]
@@ -157,4 +162,5 @@ def _ask(members: _Members, rng: random.Random) -> None:
             for dealer, _ in poller.poll(wait_ms):
                 with suppress(msgspec.MsgspecError):  # a refusal
                     members.learn(msgspec.json.decode(dealer.recv(), type=KnownReply).known)
-                    return
+                    return len(endpoints) == len(file.elsewhere)
+    return False

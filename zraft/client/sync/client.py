@@ -77,6 +77,7 @@ class Client(Requests):
         self._get_ident = original("_thread", "get_ident")  # greenlets of a thread share a client
         self._thread = self._get_ident()
         self._in_use = original("_thread", "RLock")()  # `close` may come from any thread
+        self._callers = 0  # in `_run`: more than one with greenlets and signal handlers
         self._poller = Poller()
         self._by_descriptor: dict[int, Connection] = {}
         self._unchecked: list[int] = []  # descriptors whose signal may have been consumed
@@ -110,7 +111,7 @@ class Client(Requests):
                 self._own_session.close()  # otherwise it expires by itself
         finally:
             self._closed = True
-            self._poller.wake(always=True)
+            self._poller.wake()
             with self._in_use:
                 self._end_requests()
                 self._poller.close()
@@ -314,6 +315,7 @@ class Client(Requests):
         """Send, wait and take in, until the caller is done, time is up or nothing is under way."""
         with self._in_use:
             try:
+                self._callers += 1
                 if not self._closed:
                     self._take_in(0)  # what happened since the last call, above all a lost node
                 while not self._closed and not is_done():
@@ -332,6 +334,8 @@ class Client(Requests):
             except BaseException as error:
                 self._repair(error)
                 raise
+            finally:
+                self._callers -= 1
 
     def _cancel(self, request_id: int) -> None:
         with self._in_use:
@@ -375,13 +379,17 @@ class Client(Requests):
             self._sockets.take_events(connection)
         if has_read or monitors:
             self._collect()
-            self._poller.wake()
+            self._wake_others()
             return True
         return False
 
     def _collect(self) -> None:
         for finished in self.core.results():
             self._finished[finished.request_id] = finished
+            self._wake_others()
+
+    def _wake_others(self) -> None:
+        if self._callers > 1:
             self._poller.wake()
 
     def _watch(self, connection: Connection) -> None:
