@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -22,6 +23,7 @@ from zraft.errors import (
 )
 
 if TYPE_CHECKING:
+    from zraft.client.arguments import ReadLevel
     from zraft.client.results import CallResult
     from zraft.client.sync.client import Client
     from zraft.client.sync.kv import KvClient
@@ -84,16 +86,23 @@ def no_such_lease(lease: int) -> NotFound:
     )
 
 
-def call_each(client: Client, bodies: Sequence[bytes], *, is_write: bool) -> list[CallResult]:
+def call_each(
+    client: Client, bodies: Sequence[bytes], level: ReadLevel, at: str | None = None
+) -> list[CallResult]:
     """Send requests together, and return their answers in order. A write may be applied twice."""
     from zraft.api import Consistency
     from zraft.client.results import call_result
 
-    consistency = Consistency.WRITE if is_write else Consistency.LINEARIZABLE
+    submit = partial(
+        client.submit,
+        consistency=level.consistency,
+        max_staleness_ms=level.max_staleness_ms,
+        at=at,
+        idempotent=level.consistency is Consistency.WRITE,
+    )
     answers: list[CallResult] = []
     for start in range(0, len(bodies), MAX_IN_FLIGHT):
-        batch = bodies[start : start + MAX_IN_FLIGHT]
-        ids = [client.submit(body, consistency, idempotent=is_write) for body in batch]
+        ids = [submit(body) for body in bodies[start : start + MAX_IN_FLIGHT]]
         ended: dict[int, CallResult] = {}
         while len(ended) < len(ids):
             ended |= {one.request_id: call_result(client.core, one) for one in client.wait()}

@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from itertools import chain
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, BinaryIO
+from typing import TYPE_CHECKING, Annotated, Any, BinaryIO, NamedTuple
 
 import typer
 
@@ -26,21 +26,42 @@ from zraft.cli.errors import EXIT_OK, SystemFailure
 from zraft.cli.kv_clients import call_each, connected
 from zraft.cli.kv_dumps import SCHEMA
 from zraft.cli.kv_listing import Listing
-from zraft.cli.kv_options import At, Bound, Level, Prefix, Revision, more_verbs, read_options
-from zraft.cli.kv_values import excerpt, format_lease, key_fields, spell, to_bytes, write_bytes
-from zraft.cli.options import Run, command
+from zraft.cli.kv_options import (
+    At,
+    Bound,
+    Level,
+    Prefix,
+    ReadOptions,
+    Revision,
+    more_verbs,
+    read_options,
+)
+from zraft.cli.kv_values import (
+    command_line,
+    excerpt,
+    explain_no_match,
+    format_lease,
+    key_fields,
+    spell,
+    to_bytes,
+    write_bytes,
+)
+from zraft.cli.options import Run, command, for_cluster
 from zraft.cli.output import plural, to_json
+from zraft.client.arguments import read_level
 from zraft.errors import Unsupported
 from zraft.inputs.text import printable
 from zraft.interrupts import exit_on_signals
-from zraft.machine.kv_codec import encode_lease_query
-from zraft.machine.kv_results import KeyValue, decode_lease_facts
+from zraft.machine.kv_codec import encode_get, encode_lease_query
+from zraft.machine.kv_results import KeyValue, decode_get_result, decode_lease_facts
 from zraft.storage.files import OS_FILES, sync_directory
 
 if TYPE_CHECKING:
     from zraft.client.sync.client import Client
 
 MAX_KNOWN_LEASES = 10_000
+MAX_LEASE_CHANGES = 20
+"""How often a key may get another lease while we ask for its time, before that is unknown."""
 
 verbs = more_verbs()
 
@@ -82,7 +103,7 @@ def export(
         contextlib.nullcontext() if shares_terminal else out.working("exporting"),
     ):
         listing = Listing(client.kv, to_bytes(prefix), options, target)
-        exporter = Exporter(run, client, listing, prefix)
+        exporter = Exporter(run, listing, Expiries(client, options, target), prefix)
         if file == "-":
             exporter.write(listing.stream(), partial(write_bytes, out))
         else:
@@ -105,18 +126,22 @@ def export(
         out.result(document, lambda: out.line(f"OK  {summary} to {printable(file)}"))
     elif not out.machine:
         out.message(summary)
+    if not listing.count:
+        explain_no_match(out, prefix)
+        if file == "-" and prefix.endswith((".json", ".jsonl")):
+            meant = for_cluster(command_line("kv export", file=prefix), run.suffix)
+            out.message(f"the argument is a prefix; to write a file: {meant}")
     return EXIT_OK
 
 
 class Exporter:
     """Turns the pages of a listing into the lines of an export."""
 
-    def __init__(self, run: Run, client: Client, listing: Listing, prefix: str) -> None:
+    def __init__(self, run: Run, listing: Listing, expiries: Expiries, prefix: str) -> None:
         self._out = run.out
-        self._client = client
         self._listing = listing
+        self._expiries = expiries
         self._prefix = prefix
-        self._left_ms: dict[int, int] = {}
 
     def save(self, path: Path) -> None:
         """Write a file that appears only when it is whole; a pipe or a device gets a stream."""
@@ -143,30 +168,68 @@ class Exporter:
                     why="reading an earlier revision needs zraft 0.4.0 on all members",
                     try_="upgrade all members, or stop the writers and export again",
                 )
-            self._look_up({item.lease for item in page} - {0})
-            write(_lines(map(self._record, page)))
+            expiries = self._expiries.of(page)
+            write(_lines(_record(item, expiries.get(item.key)) for item in page))
             count += len(page)
             self._out.progress(f"exported {count:,} keys")
         write(_lines([{"end": True, "keys": count}]))
 
+
+class Expiry(NamedTuple):
+    """A key's lease, and the time that it has left: 0 if the key has ended, None if unknown."""
+
+    lease: int
+    left_ms: int | None
+
+
+class Expiries:
+    """Finds out when keys expire. Leases have no history, so it asks about the present."""
+
+    def __init__(self, client: Client, options: ReadOptions, at: str | None) -> None:
+        level = read_level(options.consistency, options.max_staleness)
+        self._ask = partial(call_each, client, level=level, at=at)
+        self._left_ms: dict[int, int | None] = {}  # None: the lease has ended
+
+    def of(self, page: list[KeyValue]) -> dict[bytes, Expiry]:
+        """Return the expiry of each key that has a lease.
+
+        A put with a ttl ends the key's former lease. A key that was refreshed like this after the
+        export's revision is alive, so it gets the lease that it has now.
+        """
+        found: dict[bytes, Expiry] = {}
+        items = [item for item in page if item.lease]
+        for _ in range(MAX_LEASE_CHANGES):
+            self._look_up({item.lease for item in items})
+            found |= {item.key: Expiry(item.lease, self._left_ms[item.lease]) for item in items}
+            ended = [item for item in items if found[item.key].left_ms is None]
+            items = []
+            answers = self._ask([encode_get(item.key) for item in ended])
+            for item, answer in zip(ended, answers, strict=True):
+                now = decode_get_result(answer.body).item
+                if now is None or now.create_revision != item.create_revision:
+                    found[item.key] = Expiry(item.lease, 0)
+                elif now.lease:
+                    items.append(now)
+        return found
+
     def _look_up(self, leases: set[int]) -> None:
-        """Learn the time that these leases have left. Leases have no history, so it is today's."""
         if len(self._left_ms) > MAX_KNOWN_LEASES:
             self._left_ms.clear()
         unknown = sorted(leases.difference(self._left_ms))
-        answers = call_each(self._client, [*map(encode_lease_query, unknown)], is_write=False)
+        answers = self._ask([*map(encode_lease_query, unknown)])
         for lease, answer in zip(unknown, answers, strict=True):
             facts = decode_lease_facts(answer.body).facts
-            self._left_ms[lease] = facts.left_ms if facts else 0
+            self._left_ms[lease] = facts.left_ms if facts else None
 
-    def _record(self, item: KeyValue) -> dict[str, Any]:
-        record = key_fields(item.key)
-        record["value"], encoding = spell(item.value, None)
-        if encoding != "utf8":
-            record["encoding"] = encoding
-        if item.lease:
-            record |= {"lease": format_lease(item.lease), "left_ms": self._left_ms[item.lease]}
-        return record
+
+def _record(item: KeyValue, expiry: Expiry | None) -> dict[str, Any]:
+    record = key_fields(item.key)
+    record["value"], encoding = spell(item.value, None)
+    if encoding != "utf8":
+        record["encoding"] = encoding
+    if expiry:
+        record |= {"lease": format_lease(expiry.lease), "left_ms": expiry.left_ms}
+    return record
 
 
 def _lines(records: Iterable[dict[str, Any]]) -> bytes:

@@ -15,6 +15,7 @@ from typing import IO, TYPE_CHECKING, Annotated
 import msgpack
 import typer
 
+from zraft.api import Consistency
 from zraft.cli.errors import EXIT_OK, SystemFailure, usage_error
 from zraft.cli.kv_clients import call_each, connected, is_missing_lease, repeatable
 from zraft.cli.kv_dumps import FORMATS, Dump, Record
@@ -23,6 +24,7 @@ from zraft.cli.kv_options import more_verbs, parse_ttl_ms
 from zraft.cli.kv_values import command_line
 from zraft.cli.options import Run, command
 from zraft.cli.output import Output, plural
+from zraft.client.arguments import ReadLevel
 from zraft.errors import ControlError, InvalidCommand
 from zraft.inputs.files import STDIN, name_of, read_pieces
 from zraft.machine.kv_codec import (
@@ -238,7 +240,9 @@ class BatchWriter:
     def _grant(self, batch: list[Record]) -> None:
         # A grant that is applied twice leaves a lease without keys, which expires.
         new = {one.lease: one.left_ms or 0 for one in batch if one.lease not in self._leases}
-        answers = call_each(self._client, [*map(encode_grant, new.values())], is_write=True)
+        answers = call_each(
+            self._client, [*map(encode_grant, new.values())], ReadLevel(Consistency.WRITE)
+        )
         for lease, answer in zip(new, answers, strict=True):
             self._leases[lease] = decode_lease_result(answer.body).lease
 
@@ -255,7 +259,7 @@ class BatchWriter:
     def _still_leased(self, batch: list[Record]) -> list[Record]:
         leases = sorted({record.lease for record in batch} - {0})
         queries = [encode_lease_query(self._leases[lease]) for lease in leases]
-        answers = call_each(self._client, queries, is_write=False)
+        answers = call_each(self._client, queries, ReadLevel(Consistency.LINEARIZABLE))
         facts = (decode_lease_facts(answer.body).facts for answer in answers)
         ended = {
             one for one, fact in zip(leases, facts, strict=True) if not (fact and fact.left_ms)

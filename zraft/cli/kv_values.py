@@ -118,6 +118,12 @@ def excerpt(text: str | bytes) -> str:
     return (shown(start) if isinstance(start, bytes) else printable(start)) + more
 
 
+def explain_no_match(out: Output, prefix: str) -> None:
+    """Say why no key has a prefix, if it was written as a pattern."""
+    if "*" in prefix and not out.machine:
+        out.message("a prefix is plain text: * is no wildcard")
+
+
 def write_value(out: Output, data: bytes, encoding: str | None) -> None:
     """Write a value to stdout, and a newline unless the encoding is `raw`."""
     if encoding in {"hex", "base64"}:
