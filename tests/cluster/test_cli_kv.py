@@ -150,6 +150,35 @@ def test_keys_that_shared_a_lease_share_a_new_one(zraft, client):
     assert client.kv.lease(c).facts.ttl_ms <= 60_000
 
 
+def test_an_export_follows_a_key_whose_ttl_was_refreshed_meanwhile(zraft, client):
+    for key in ("deleted", "permanent", "recreated", "refreshed"):
+        revision = client.kv.put(key, "old", ttl=60).revision
+    client.kv.delete("deleted")
+    client.kv.put("permanent", "new")
+    client.kv.delete("recreated")
+    client.kv.put("recreated", "new", ttl=600)
+    client.kv.put("refreshed", "new", ttl=600)
+    exported = zraft("kv", "export", "--revision", revision).stdout
+    *others, refreshed = map(json.loads, exported.splitlines()[1:-1])
+    assert [line["left_ms"] for line in others] == [0, None, 0]
+    assert 60_000 < refreshed["left_ms"] <= 600_000
+    assert "of unknown length" in zraft("kv", "import", stdin=exported).stderr
+    assert client.kv.get("refreshed") == b"old"
+
+
+def test_a_stale_export_needs_no_quorum():
+    with live_cluster(3) as live, Client(live.cluster.name, environ=live.environ) as client:
+        client.kv.put("session", "up", ttl=600)
+        live.converged()
+        survivor = next(name for name in live.names if name != live.leader())
+        shell = Shell(live)
+        shell.run("node", "kill", *(name for name in live.names if name != survivor))
+        exported = shell.run("kv", "export", "--consistency", "stale", "--from", survivor).stdout
+    _, line, end = map(json.loads, exported.splitlines())
+    assert 60_000 < line["left_ms"] <= 600_000
+    assert end == {"end": True, "keys": 1}
+
+
 def test_a_lease_that_ends_during_an_import_costs_only_its_keys(zraft, client):
     writer = kv_import.BatchWriter(client, client.kv)
     writer.write([Record(b"a", b"", 7, 60_000)])
@@ -210,6 +239,44 @@ def test_a_watch_begins_with_the_present_values_and_misses_nothing(zraft, live, 
     assert (present["key"], present["initial"]) == ("w/a", True)
     assert (change["key"], change["rev"], "initial" in change) == ("w/b", revision, False)
     assert zraft("kv", "watch", "--once", "--timeout", "0.3s", expect=6).stdout == b""
+
+
+def test_a_watch_ends_with_its_reader_although_nothing_changes(zraft, live, client):
+    client.kv.put("w/a", "1")
+    with Shell(live).background("kv", "watch", "w/", "--initial") as watch:
+        assert watch.stdout.readline()
+        watch.stdout.close()
+        assert watch.wait(20) == 0
+
+
+def test_the_suggested_watch_continues_with_the_same_command(zraft, client, tmp_path):
+    revision = client.kv.put("w/", "1").revision
+    script = tmp_path / "on-change"
+    failed = zraft("kv", "watch", "--once", "--rev", revision, "w/", "--", script, expect=2)
+    assert "is no command" in failed.stderr
+    script.write_text('#!/bin/sh\ncat > "$0.seen"\n')
+    script.chmod(0o700)
+    assert not zraft(*shlex.split(failed.stderr.split("try: zraft ")[1])).stderr
+    assert json.loads(script.with_suffix(".seen").read_text())["rev"] == revision
+
+
+@pytest.mark.parametrize(
+    ("line", "code", "advice"),
+    [
+        ("kv get tmp/", 4, "try: zraft kv get tmp/ --prefix"),
+        ("kv rm tmp/*", 4, "try: zraft kv delete tmp/ --prefix"),
+        ("kv rm --prefix tmp/*", 0, "no wildcard"),
+        ("kv ls tmp/*", 0, "no wildcard"),
+        ("kv count tmp/*", 0, "no wildcard"),
+        ("kv export tmp/*", 0, "no wildcard"),
+        ("kv export all.jsonl", 0, "zraft kv export --file all.jsonl"),
+        ("kv txn", 2, "has no --ttl"),
+    ],
+)
+def test_a_habit_from_another_tool_gets_advice(zraft, client, line, code, advice):
+    client.kv.put("tmp/a", "1")
+    assert advice in zraft(*line.split(), stdin=b"put a 1 --ttl 30s", expect=code).stderr
+    assert contents(client) == {b"tmp/a": b"1"}
 
 
 @pytest.mark.parametrize("key", ["my key$(exit 9)", "-x", "it's\n\x1b[2J\udce9"])

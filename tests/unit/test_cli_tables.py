@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import os
 import re
 
 import pytest
@@ -31,6 +32,14 @@ def test_no_cell_is_cut_and_no_huge_cell_widens_the_other_rows(color):
         "東京      12",
     ]
     assert ("\x1b[31m12\x1b[0m" in out.stdout.getvalue()) == color
+
+
+def test_one_long_key_does_not_wrap_every_row_of_a_terminal(monkeypatch):
+    out = output()
+    monkeypatch.setattr(out.stdout, "fileno", lambda: 1)
+    monkeypatch.setattr(os, "get_terminal_size", lambda _: os.terminal_size((80, 24)))
+    out.table(("KEY", "REV"), [("short", "1"), ("k" * 90, "2")])
+    assert lines(out) == ["KEY    REV", "short  1", "k" * 90 + "  2"]
 
 
 def test_a_long_table_writes_each_batch_before_it_asks_for_the_next():

@@ -165,6 +165,8 @@ def put(
         )
     ttl_s = None if ttl is None else parse_ttl_ms(ttl, "--ttl") / 1000
     lease_id = 0 if lease is None else parse_lease(lease)
+    if value == "-" and not run.no_input:
+        run.out.hint("type the value, then press Ctrl-D")
     data = parse_value(value, encoding)
     again = command_line("kv put", key, value, ttl=ttl, lease=lease, encoding=encoding)
     with (
@@ -220,7 +222,8 @@ def get(
     item = result.item
     if item is None:
         who = f"{consistency} read at index {result.index}, answered by {result.node}"
-        raise NotFound(f'no key "{excerpt(key)}" ({who})', try_=f"zraft kv scan{run.suffix}")
+        search = _as_prefix("kv get", key) or f"zraft kv scan{run.suffix}"
+        raise NotFound(f'no key "{excerpt(key)}" ({who})', try_=search)
     document = {
         "schema": "zraft.kv.get/1",
         "ok": True,
@@ -262,8 +265,17 @@ def delete(
     with writing(run, at, request_id, command_line("kv delete", key)) as (kv, target):
         result = kv.delete_entry(to_bytes(key), at=target)
     if not result.deleted:
-        raise NotFound(f'no key "{excerpt(key)}"; nothing changed')
+        raise NotFound(
+            f'no key "{excerpt(key)}"; nothing changed', try_=_as_prefix("kv delete", key)
+        )
     return _written(run, "delete", key, result)
+
+
+def _as_prefix(verb: str, key: str) -> tuple[str, ...]:
+    """Return the command with --prefix, if a missing key looks like a directory or a pattern."""
+    prefix = key.rstrip("*")
+    is_meant = prefix and "*" not in prefix and key.endswith(("/", "*"))
+    return (command_line(verb, prefix, prefix=True),) if is_meant else ()
 
 
 @command(

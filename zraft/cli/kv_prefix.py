@@ -24,6 +24,7 @@ from zraft.cli.kv_options import (
 from zraft.cli.kv_values import (
     check_encoding,
     command_line,
+    explain_no_match,
     item_fields,
     served_fields,
     shown,
@@ -99,6 +100,7 @@ def scan(
         out.message(f"more keys are left: stopped at --limit {limit}")
     elif not listing.count and not out.machine:
         out.message("no keys")
+        explain_no_match(out, prefix)
     return EXIT_OK
 
 
@@ -149,6 +151,8 @@ def count(
         total = client.kv.count(to_bytes(prefix), **options._asdict(), at=target)
     document = {"schema": "zraft.kv.count/1", "ok": True, "prefix": prefix, "count": total}
     run.out.result(document, lambda: run.out.line(str(total)))
+    if not total:
+        explain_no_match(run.out, prefix)
     return EXIT_OK
 
 
@@ -186,4 +190,6 @@ def delete_prefix(run: Run, prefix: str, at: str | None, *, yes: bool) -> int:
     }
     line = f"OK  deleted {plural(deleted, 'key')}  rev {result.revision}"
     run.out.result(document, lambda: run.out.line(line))
+    if not deleted:
+        explain_no_match(run.out, prefix)
     return EXIT_OK

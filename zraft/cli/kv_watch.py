@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 import subprocess
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
@@ -83,6 +84,10 @@ def watch(
     stdin, as lines of JSON, and the revision as $ZRAFT_REVISION. If it fails, the watch ends.
     """
     check_encoding(encoding)
+    if program and not initial and not shutil.which(program[0], path=run.environ.get("PATH")):
+        run.out.warning(
+            f'"{excerpt(program[0])}" is no command, so the first change ends the watch'
+        )
     watcher = Watcher(run, program or [], encoding, from_revision or 0)
     within_ms = run.timeout_ms(0) if once else 0
     with connected(run, at, must_run=not keep_waiting) as (client, target):
@@ -105,7 +110,7 @@ def watch(
                     return EXIT_OK
         except (ControlError, RequestError) as error:
             if watcher.following and not isinstance(error, Compacted):
-                flags = {"once": once, "keep_waiting": keep_waiting, "encoding": encoding}
+                flags = {"once": once, "keep_waiting": keep_waiting, "encoding": encoding, "at": at}
                 error.try_ = (watcher.resume_command(prefix, flags), *error.try_)
             raise
     raise TimedOut(f"nothing changed within {format_ms(within_ms)}")
@@ -142,6 +147,8 @@ class Watcher:
     ) -> Iterator[tuple[int, Iterable[Event]]]:
         """Yield each revision with its events. It counts as reported when the next is taken."""
         for found in changes:
+            if not self._program and self._run.out.is_unread():
+                raise BrokenPipeError  # as the next change would, which may never come
             if not self.following:
                 what = f'keys with "{excerpt(prefix)}"' if prefix else "all keys"
                 self._run.out.message(f"watching {what} from revision {found.through + 1} on")
@@ -159,8 +166,8 @@ class Watcher:
 
     def resume_command(self, prefix: str, flags: dict[str, Any]) -> str:
         """Return the command that continues where this watch ended."""
-        if self._run.out.mode == "json":
-            flags = {**flags, "json": True}
+        out = self._run.out
+        flags = {**flags, "json": out.mode == "json", "field": out.field}
         line = command_line("kv watch", prefix, **flags, from_revision=self.following)
         return " ".join([line, "--", *map(quoted, self._program)]) if self._program else line
 

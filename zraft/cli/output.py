@@ -10,9 +10,10 @@ from __future__ import annotations
 
 import json
 import os
+import select
 import signal
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any, Literal, TextIO
 
 import msgspec.json
@@ -136,6 +137,15 @@ class Output:
         """Write many lines of data in one piece; a terminal would get them one by one."""
         self.stdout.write("".join(f"{text}\n" for text in texts))
 
+    def is_unread(self) -> bool:
+        """Return whether data is due on a pipe whose reader has gone, as `head` does."""
+        if self.quiet and not self.machine:
+            return False
+        poll = select.poll()
+        with suppress(OSError):  # it has no descriptor
+            poll.register(self.stdout, 0)  # POLLERR needs no flag
+        return bool(poll.poll(0))
+
     def message(self, text: str) -> None:
         """Write a message to stderr, unless `--quiet`."""
         if not self.quiet:
@@ -201,6 +211,7 @@ class Output:
     ) -> None:
         """Write a table whose rows arrive in batches. A later batch may widen a column."""
         widths = [0] * (len(columns) - 1)  # nothing follows the last column
+        widest = self._widest_aligned()
         header: list[Sequence[Cell]] = [[(name, "bold") for name in columns]]
         for batch in batches:
             if self.mode == "plain":
@@ -209,9 +220,17 @@ class Output:
                 rows, header = [*header, *batch], []
                 for column, width in enumerate(widths):
                     needed = {_width(_text(row[column])) for row in rows}
-                    widths[column] = max([width, *(n for n in needed if n <= MAX_ALIGNED_WIDTH)])
+                    widths[column] = max([width, *(n for n in needed if n <= widest)])
                 lines = [self._aligned(row, widths) for row in rows]
             self.lines(lines)
+
+    def _widest_aligned(self) -> int:
+        """Return the widest cell that others are padded to; one long key must not wrap all rows."""
+        try:
+            columns = os.get_terminal_size(self.stdout.fileno()).columns
+        except OSError:
+            columns = 0
+        return min(MAX_ALIGNED_WIDTH, 3 * columns // 4) or MAX_ALIGNED_WIDTH
 
     def _aligned(self, row: Sequence[Cell], widths: Sequence[int]) -> str:
         line = gap = ""  # a gap is written only if text follows it

@@ -249,6 +249,11 @@ class Parser:
                 lease_ = lease(given)
             case [_, _, given] if given.startswith("--lease="):
                 lease_ = lease(given.removeprefix("--lease="))
+            case [_, _, flag, *_] if flag.partition("=")[0] == "--ttl":
+                raise BadLine(
+                    "a put in a transaction has no --ttl",
+                    "get a lease from zraft lease grant, and write: put KEY VALUE --lease LEASE",
+                )
             case [_, _, given]:
                 lease_ = _third_word(words[1], given)
             case _:
