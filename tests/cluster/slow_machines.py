@@ -13,13 +13,13 @@ def plan():
 
 
 class Slow:
-    """Counts commands. Each slow plan takes 2.5 seconds, for 25 chunks or 25 commands."""
+    """Counts commands. Each slow plan takes 7.5 seconds, for 25 chunks or 25 commands."""
 
     count = 0
 
     def apply(self, ctx, command):
         if plan() == "replays slowly":
-            time.sleep(0.1)
+            time.sleep(0.3)
         if plan() == "cannot replay":
             os.write(2, b"the class no longer fits its log\n")
             os._exit(65)
@@ -38,9 +38,9 @@ class Slow:
     def restore(self, chunks):
         for chunk in chunks:
             self.count = int(chunk)
-            time.sleep(0.1 if plan() == "reads slowly" else 0)
+            time.sleep(0.3 if plan() == "reads slowly" else 0)
         if plan() == "computes":
-            ends = time.monotonic() + 2.5
+            ends = time.monotonic() + 7.5
             while time.monotonic() < ends:
                 pass
         if plan() == "hangs":

@@ -12,8 +12,8 @@ from zraft.cluster.deadlines import IdleTimeout
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
-SHORT = IdleTimeout(2000)
-START_TIMEOUT_S = 2
+SHORT = IdleTimeout(6000)  # room for an interpreter to start on a busy machine
+START_TIMEOUT_S = 6
 
 
 @pytest.fixture
@@ -47,7 +47,7 @@ def plan(place, text):
     [
         "reads slowly",
         pytest.param("computes", marks=pytest.mark.thorough),
-        "replays slowly",
+        pytest.param("replays slowly", marks=pytest.mark.thorough),
     ],
 )
 def test_up_outlasts_every_timeout_while_the_node_advances(place, how):
@@ -77,7 +77,7 @@ def test_a_restart_waits_for_the_load_unless_the_caller_set_a_timeout(place):
 def test_a_restore_that_neither_reads_nor_computes_counts_as_crashed(place):
     with filled(place, snapshot=True) as cluster:
         plan(place, "hangs")
-        with pytest.raises(zraft.ZraftError, match="not ready within 2000 ms"):
+        with pytest.raises(zraft.ZraftError, match="not ready within 6000 ms"):
             cluster.restart("n1")
         cluster.kill("n1")
 

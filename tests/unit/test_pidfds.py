@@ -1,13 +1,17 @@
 """Pidfds, with Python's own calls and without them, as on conda-forge's builds."""
 
 import os
+import re
 import select
 import signal
 import subprocess
+from pathlib import Path
 
 import pytest
 
 from zraft.procfs import open_pidfd, signal_pidfd
+
+ROOT = Path(__file__).parents[2]
 
 
 @pytest.fixture(params=["as built", "without the calls"])
@@ -33,3 +37,9 @@ def test_a_pidfd_signals_its_process_and_tells_of_its_end():
     os.close(pidfd)
     with pytest.raises(ProcessLookupError):
         open_pidfd(child.pid)
+
+
+def test_no_other_module_uses_the_calls_that_some_builds_lack():
+    call = re.compile(r"\bos\.(pidfd_open|P_PIDFD)\b|\bsignal\.pidfd_send_signal\b")
+    files = [path for top in ("zraft", "supervisor") for path in (ROOT / top).rglob("*.py")]
+    assert [path.name for path in files if call.search(path.read_text())] == ["procfs.py"]

@@ -21,13 +21,14 @@ import msgspec
 
 from zraft.api import ControlFailure, NodeStatus
 from zraft.cluster.ask import ControlSockets, SupervisorGone
-from zraft.cluster.conditions import Statuses, who_leads
+from zraft.cluster.conditions import unmet, who_leads
 from zraft.cluster.deadlines import Deadline, with_margin
 from zraft.cluster.failures import has_failed, why_not_serving
 from zraft.cluster.hosts import SILENT, Asked, ask_hosts, other_hosts
 from zraft.cluster.launch import Found, Wish, ensure_supervisor, greet, reap, wait_for_end
+from zraft.cluster.readiness import wait_for_level, wait_for_replay
 from zraft.cluster.refusals import check_nodes, check_place, check_platform, check_same
-from zraft.cluster.view import DEFAULT_TIMEOUT_MS, ClusterView, NotYet
+from zraft.cluster.view import DEFAULT_TIMEOUT_MS, ClusterView
 from zraft.control_api import STOPPING, Act, ActReply, NodeRow, Progress, Up, UpReply
 from zraft.core.model import quorum_size
 from zraft.errors import (
@@ -43,7 +44,6 @@ from zraft.inputs.text import quoted
 from zraft.paths import ClusterFile, cluster_dir, read_cluster
 
 SILENT_MS = 5_000  # how long there may be no leader while other hosts are silent
-LEVEL_MS = 2_000
 
 Settings = dict[str, dict[str, int | bool | str]]
 
@@ -206,7 +206,6 @@ class ComingUp:
         self._link = cluster_dir(spec.name, environ)
         self._sockets = ControlSockets(Path(os.path.realpath(self._link)))
         self._silent: list[str] = []
-        self._lost_nodes: set[str] = set()  # that did not answer at the end of the replay
         self._others: ClusterFile | None = None  # a cluster that has nodes elsewhere
         self._data = Path(spec.directory) if spec.directory is not None else None
         self._up = Up(
@@ -351,17 +350,10 @@ class ComingUp:
             timeout_ms = self._deadline.step_ms
             if silent:
                 timeout_ms = min(self._deadline.left_ms, SILENT_MS)
-            try:
-                leader = view.wait_for_leader(Deadline(timeout_ms))
-                if reply.started:
-                    reply.warnings.extend(self._wait_for_replay(view, leader))
-                    _wait_for_level(view, min(LEVEL_MS, self._deadline.step_ms))
-            except Unavailable as error:  # what there is comes with the failure
-                why = error.why
-            if not failed and (leader is None or self._lost_nodes):
-                failed = [row for row in view.table().values() if has_failed(row)]
-                if failed:
-                    leader = who_leads(view.statuses())
+            leader, why = self._wait_until_serving(view, reply, timeout_ms)
+            if not failed and reply.started:  # a node may have stopped since it was ready
+                rows = view.table() if leader is None else view.supervisor_table() or {}
+                failed = [row for row in rows.values() if has_failed(row)]
         result = self._result(cluster, reply, leader)
         result.foreground = own if isinstance(own, Foreground) else None
         if failed:
@@ -372,32 +364,28 @@ class ComingUp:
             self._tell("leader", name=leader.name, term=leader.term, elected_ms=result.elected_ms)
         return result
 
-    def _wait_for_replay(self, view: ClusterView, leader: NodeStatus) -> list[str]:
-        """Wait until the nodes have applied their logs; return a warning if they have not.
-
-        A node is ready before that, but serves no request. And a state machine that no longer fits
-        its log stops its node only now.
-        """
-        goal = max(leader.commit, min(leader.restored_index or 0, leader.last_index))
-
-        def replayed(statuses: Statuses) -> NotYet | None:
-            answers = {name: status for name, status in statuses.items() if status is not None}
-            self._lost_nodes = {*statuses} - {*answers}
-            if leader.name not in answers and view.need_help(statuses, self._deadline):
-                return None
-            for name, status in answers.items():
-                wanted = goal if name == leader.name else min(goal, status.commit)
-                if status.applied < min(wanted, status.last_index):
-                    why = f"replaying its log, entry {status.applied} of {goal}"
-                    self._tell("recovering", name=name, pid=status.pid, message=why)
-                    return NotYet(f"{name} is still {why}")
-            return None if leader.name in answers else NotYet(f"{leader.name} does not answer")
-
+    def _wait_until_serving(
+        self, view: ClusterView, reply: UpReply, timeout_ms: int
+    ) -> tuple[NodeStatus | None, str]:
+        """Return the leader once the started nodes serve; or None, and why there is none."""
         try:
-            view.watch(replayed, Deadline(self._deadline.step_ms), "the log was not applied")
+            leader = view.wait_for_leader(Deadline(timeout_ms))
         except Unavailable as error:
-            return [error.why]
-        return []
+            return None, error.why
+        if not reply.started:
+            return leader, ""
+
+        def tell(status: NodeStatus, text: str) -> None:
+            self._tell("recovering", name=status.name, pid=status.pid, message=text)
+
+        deadline = Deadline(self._deadline.step_ms)
+        try:
+            statuses = wait_for_replay(view, leader, reply.started, deadline, tell)
+        except Unavailable as error:
+            reply.warnings.append(error.why)
+            return who_leads(view.statuses()), error.why
+        wait_for_level(view, statuses, deadline.left_ms)
+        return who_leads(statuses), unmet("leader", statuses)
 
     def _result(self, cluster: ClusterFile, reply: UpReply, leader: NodeStatus | None) -> UpResult:
         for warning in reply.warnings:
@@ -432,7 +420,9 @@ class ComingUp:
                 f"zraft doctor {quoted(result.directory)}",
             )
             repair = replace if result.leader else rescue
-        elif code in {1, EXIT_SOFTWARE} and first.last_exit is not None and not result.leader:
+        elif first.progress:
+            repair = "zraft cluster wait"
+        elif code in {1, EXIT_SOFTWARE} and has_failed(first) and not result.leader:
             repair = f"zraft doctor {quoted(result.directory)} --replay"  # is it an entry?
         return UpFailed(
             f"{names} did not start; {total - len(failed)} of {total} nodes run, {rest}",
@@ -489,23 +479,6 @@ class ComingUp:
                     message=message,
                 )
             )
-
-
-def _wait_for_level(view: ClusterView, timeout_ms: int) -> None:
-    """Give the leader a moment to raise the level, so that first commands get today's rules.
-
-    It does that when it has heard from every member. With one missing, waiting is useless.
-    """
-
-    def raised(statuses: Statuses) -> NotYet | None:
-        answers = [status for status in statuses.values() if status is not None]
-        if len(answers) < len(statuses):
-            return None
-        newest = min(status.newest_level for status in answers)
-        return None if all(s.level >= newest for s in answers) else NotYet("the level is lower")
-
-    with contextlib.suppress(Unavailable):
-        view.watch(raised, Deadline(timeout_ms), "the level did not rise")
 
 
 @contextlib.contextmanager
