@@ -229,6 +229,21 @@ def test_run_ends_with_the_loss_of_another_lock(client):
     assert client.election("outer").holder() is None
 
 
+def test_run_continues_if_its_work_finds_out_first_that_it_no_longer_leads(client):
+    tokens = []
+
+    def serve(election):
+        tokens.append(election.token)
+        if len(tokens) == 1:
+            election.lease.unguard()  # as if the watch were slow
+            client.kv.delete(election.key)
+        if not passes_the_fence(client, election):
+            raise zraft.LockLost("the store says so")
+
+    client.election("fenced", ttl=LONG_TTL).run(serve)
+    assert tokens[0] < tokens[1]
+
+
 def test_names_and_owners_may_be_any_bytes_and_are_printable_in_errors(client):
     latin_1 = os.fsdecode(b"caf\xe9")
     with client.lock(latin_1, owner=f"\x1b]0;{latin_1}\a") as lock, client.lock("café", timeout=0):

@@ -50,22 +50,26 @@ class AsyncElection(AsyncLock):
                 if not self._is_inherited():
                     self.check()
                 return result
-            except LockLost:
-                if self.left or self._is_inherited():
-                    raise
-            except OUTAGES:
-                # The calls of `work` notice an outage before the leadership runs out.
-                if self.left and await self._is_reachable():
+            except (LockLost, *OUTAGES) as error:
+                if self._is_inherited() or not await self._has_ended_term(error):
                     raise
             finally:
                 await self._exit()
 
-    async def _is_reachable(self) -> bool:
+    async def _has_ended_term(self, error: Exception) -> bool:
+        """Return whether an error of the work stands for a lost leadership, or for an outage.
+
+        The work may notice either before this object does, so ask the store.
+        """
+        if not self.left:
+            return True
         try:
-            await self._line(PROBE_TIMEOUT_S)
+            _, line = await self._line(PROBE_TIMEOUT_S)
         except OUTAGES:
-            return False
-        return True
+            return not isinstance(error, LockLost)
+        if all(place.token != self.token for place in line):
+            self.lost.set()
+        return self.lost.is_set()
 
     async def observe(self) -> AsyncIterator[Place | None]:
         """Yield who leads, now and after each change; None while nobody does.
