@@ -249,6 +249,18 @@ def test_a_watch_ends_with_its_reader_although_nothing_changes(zraft, live, clie
         assert watch.wait(20) == 0
 
 
+def test_a_key_may_last_for_years(zraft):
+    zraft("kv", "put", "certificate", "", "--ttl", "730 days")
+    assert zraft("kv", "ttl", "certificate", "--json").json["ttl_ms"] == 730 * 86_400_000
+
+
+def test_a_watch_from_a_compacted_revision_suggests_the_present_values(zraft, client):
+    client.kv.put("w/a", "1")
+    client.kv.compact(client.kv.put("w/a", "2").revision)
+    failed = zraft("kv", "watch", "w/", "--rev", 1, expect=4)
+    assert "try: zraft kv watch w/ --initial " in failed.stderr
+
+
 def test_the_suggested_watch_continues_with_the_same_command(zraft, client, tmp_path):
     revision = client.kv.put("w/", "1").revision
     script = tmp_path / "on-change"
@@ -314,6 +326,7 @@ def test_a_value_cannot_steer_a_terminal(zraft, monkeypatch):
     ("line", "cause"),
     [
         ("kv put a 1 --ttl 0s", "cannot be zero"),
+        ("kv put a 1 --ttl 12000d", "31 years"),
         ("kv put a 1 --ttl 1s --lease 1f", "cannot be combined"),
         ("kv put a 1 --lease 7587818290816322434", "not a lease id"),
         ("kv put a -", "too large"),

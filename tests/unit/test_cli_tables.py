@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import json
 import os
 import re
 
@@ -52,6 +53,14 @@ def test_a_long_table_writes_each_batch_before_it_asks_for_the_next():
 
     out.long_table(("KEY", "REV"), batches())
     assert lines(out)[2:] == ["longer  2", "b       3"]
+
+
+@pytest.mark.parametrize("encoding", ["ascii", "latin-1"])
+def test_json_is_utf8_in_any_locale(encoding):
+    stdout = io.TextIOWrapper(io.BytesIO(), encoding, errors="backslashreplace", write_through=True)
+    out = Output(stdout=stdout, stderr=io.StringIO(), environ={}, mode="json")
+    out.result({"value": "é🙂"}, lambda: None)
+    assert json.loads(stdout.buffer.getvalue()) == {"value": "é🙂"}
 
 
 def test_quiet_does_not_hide_a_warning():

@@ -13,6 +13,7 @@ from zraft.cli.durations import parse_duration_ms
 from zraft.cli.errors import usage_error
 from zraft.cli.options import ZraftGroup
 from zraft.errors import ControlError
+from zraft.inputs import units
 
 if TYPE_CHECKING:
     from zraft.api import Answer
@@ -102,8 +103,15 @@ def read_options(revision: int, consistency: str, max_staleness: str | None) -> 
 
 
 def parse_ttl_ms(text: str, flag: str) -> int:
-    """Return a time to live, which is never zero."""
-    ttl_ms = parse_duration_ms(text, flag)
+    """Return a time to live, which is never zero, and may be longer than other durations."""
+    from zraft.client.arguments import MAX_TTL_S
+
+    try:
+        ttl_ms = units.parse_duration_ms(text)
+    except ValueError:
+        return parse_duration_ms(text, flag)  # refuses it in the words of all flags
+    if ttl_ms > 1000 * MAX_TTL_S:
+        raise ControlError(f'{flag}: "{text}" is too long', why="the limit is 31 years")
     if ttl_ms == 0:
         raise ControlError(f"{flag}: a time to live cannot be zero", try_=f"{flag} 30s")
     return ttl_ms

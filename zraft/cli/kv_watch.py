@@ -109,9 +109,13 @@ def watch(
                 if once:
                     return EXIT_OK
         except (ControlError, RequestError) as error:
-            if watcher.following and not isinstance(error, Compacted):
-                flags = {"once": once, "keep_waiting": keep_waiting, "encoding": encoding, "at": at}
-                error.try_ = (watcher.resume_command(prefix, flags), *error.try_)
+            flags = {"once": once, "keep_waiting": keep_waiting, "encoding": encoding, "at": at}
+            if isinstance(error, Compacted):
+                again = watcher.command_line(prefix, **flags, initial=True)
+                error.try_ = (f"{again}    # begins with the present values",)
+            elif watcher.following:
+                again = watcher.command_line(prefix, **flags, from_revision=watcher.following)
+                error.try_ = (again, *error.try_)
             raise
     raise TimedOut(f"nothing changed within {format_ms(within_ms)}")
 
@@ -164,11 +168,10 @@ class Watcher:
         else:
             self._print(events)
 
-    def resume_command(self, prefix: str, flags: dict[str, Any]) -> str:
-        """Return the command that continues where this watch ended."""
+    def command_line(self, prefix: str, **flags: object) -> str:
+        """Return the command for another watch with the same output or program."""
         out = self._run.out
-        flags = {**flags, "json": out.mode == "json", "field": out.field}
-        line = command_line("kv watch", prefix, **flags, from_revision=self.following)
+        line = command_line("kv watch", prefix, **flags, json=out.mode == "json", field=out.field)
         return " ".join([line, "--", *map(quoted, self._program)]) if self._program else line
 
     def _print(self, events: Iterable[Event], *, initial: bool = False) -> None:

@@ -8,6 +8,7 @@ colour, in this order.
 
 from __future__ import annotations
 
+import io
 import json
 import os
 import select
@@ -101,6 +102,9 @@ class Output:
         self._progress = ""
         self._progress_shown = False
         self._started_ms = 0
+        if mode == "json" and isinstance(stdout, io.TextIOWrapper):
+            # JSON is UTF-8 in any locale. Python's escapes for other encodings are not valid in it.
+            stdout.reconfigure(encoding="utf-8", errors=stdout.errors)
 
     @property
     def machine(self) -> bool:
