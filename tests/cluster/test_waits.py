@@ -80,6 +80,7 @@ async def until_waiting(client, tasks):
     await asyncio.wait_for(done.wait(), PATIENCE_S)
 
 
+@pytest.mark.thorough
 def test_waits_raise_in_an_outage_unless_they_keep_waiting(cluster):
     async def run():
         async with (
@@ -129,6 +130,7 @@ def test_deadlines_hold_in_an_outage_that_the_client_would_bear(cluster):
 
 
 @pytest.mark.parametrize("is_lost", [False, True])
+@pytest.mark.thorough
 def test_leader_outlasts_an_outage_that_reaches_it_through_its_own_call(cluster, is_lost):
     tokens, reasons = [], []
 
