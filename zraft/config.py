@@ -30,6 +30,7 @@ KIB = 1024
 MIB = 1024 * KIB
 DEFAULT_FILE = "zraft.toml"
 MAX_FILE_BYTES = MIB
+EXPLAIN = "zraft config init example.toml    (writes a file that explains every key)"
 BUILT_IN_MACHINE = "zraft.machine.kv:KV"
 
 Millis = Annotated[int, Meta(ge=1, le=3_600_000)]
@@ -317,7 +318,7 @@ def _read_file(path: Path) -> Iterator[tuple[str, object]]:
             why=str(error),
             try_=(
                 'put a value with a unit in plain quotes: max_bytes = "64 MiB"',
-                "zraft config init example.toml    (writes a file to compare with)",
+                EXPLAIN,
             ),
         ) from error
     sections = _sections()
@@ -326,7 +327,7 @@ def _read_file(path: Path) -> Iterator[tuple[str, object]]:
             raise ConfigError(
                 f"{name_of(path)}: {section!r} is not a section",
                 why=f"the sections are {', '.join(sections)}",
-                try_="write keys below a section, as in configs/default.toml",
+                try_=("write each key below its section, such as [timing]", EXPLAIN),
             )
         for name, value in content.items():
             yield f"{section}.{name}", value
@@ -358,7 +359,7 @@ def _checked(key: str, value: object, *, origin: str) -> Any:
         raise ConfigError(
             f"{origin}: {key} = {value!r} is not possible",
             why=rule if isinstance(error, msgspec.ValidationError) else f"{rule}; {error}",
-            try_="see configs/default.toml for what the key means and its unit",
+            try_=EXPLAIN,
         ) from error
 
 
@@ -406,7 +407,7 @@ def _similar(key: str) -> str:
     import difflib  # takes 5 ms, and only a misspelt key needs it
 
     close = difflib.get_close_matches(key, KEYS, n=1)
-    return f"did you mean {close[0]}?" if close else "see configs/default.toml for every key"
+    return f"did you mean {close[0]}?" if close else EXPLAIN
 
 
 def _refuse_rule(rule: Rule, values: Mapping[str, Any], origins: Origins) -> NoReturn:
@@ -417,5 +418,5 @@ def _refuse_rule(rule: Rule, values: Mapping[str, Any], origins: Origins) -> NoR
     raise ConfigError(
         f"impossible configuration: {', '.join(told)}",
         why=f"the rule is: {rule.sentence}",
-        try_="change one of them; configs/default.toml says what each does",
+        try_=("change one of them", EXPLAIN),
     )

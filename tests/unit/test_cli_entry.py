@@ -9,6 +9,7 @@ import pytest
 from zraft import __version__
 from zraft.cli.etcdctl import _EQUIVALENTS
 from zraft.cli.main import main
+from zraft.cli.options import for_cluster
 
 
 def test_the_package_runs_as_the_program():
@@ -27,6 +28,25 @@ def test_a_verb_of_etcdctl_points_to_a_command_that_exists(theirs, ours, capsys)
     assert main(theirs.split()) == 2
     assert f'did you mean "zraft {ours}"?' in capsys.readouterr().err
     assert main([*ours.split(), "--help"]) == 0
+
+
+def test_help_may_follow_a_noun(capsys):
+    assert main(["kv", "help", "put"]) == 0
+    assert "Usage: zraft kv put " in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(
+    "meant",
+    [
+        "zraft@ kv watch x -- make -C dir",
+        "zraft@ kv delete 'a -C b, then zraft c'",
+        r"zraft@ kv get $'\' -C \001'",
+        "zraft@ cluster down, then zraft@ cluster up",
+        "zraft cluster down -C one, then: zraft@ cluster up",
+    ],
+)
+def test_every_suggested_command_goes_to_the_same_cluster(meant):
+    assert for_cluster(meant.replace("@", ""), " -C two") == meant.replace("@", " -C two")
 
 
 def test_flags_of_a_wrapped_command_do_not_shape_the_error(capsys):

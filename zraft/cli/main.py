@@ -74,9 +74,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     try:
         if not given:
             return _welcome()
-        if given[0] == "help" and given[1:]:
-            given = [*given[1:], "--help"]
-        if given[0] in {"-h", "--help", "help"}:
+        if given[0] in {"-h", "--help"} or given == ["help"]:
             sys.stdout.write(HELP)
             return 0
         if given == ["--version"]:

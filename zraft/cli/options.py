@@ -30,6 +30,8 @@ from zraft.paths import DEFAULT_CLUSTER, ClusterFile, check_cluster_name, cluste
 P = ParamSpec("P")
 
 SETTINGS = {"help_option_names": ["-h", "--help"], "max_content_width": 100}
+_QUOTED = re.compile(r"""\$'(?:\\.|[^'\\])*'|'[^']*'|"[^"]*\"""")
+_COMMAND = re.compile(r"(?:^|then:? )zraft(?= )")
 
 
 def _global_flags(
@@ -194,8 +196,10 @@ class ZraftGroup(typer.core.TyperGroup):
         return [*super().get_params(ctx), *GLOBAL_FLAGS]
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
-        """Parse like a verb. A noun on its own prints its help."""
-        return _parse(super().parse_args, self, ctx, args or ["--help"])
+        """Parse like a verb. A noun on its own, or with `help`, prints its help."""
+        if args[:1] in ([], ["help"]):
+            args = [*args[1:], "--help"]
+        return _parse(super().parse_args, self, ctx, args)
 
     def format_help(self, ctx: Any, formatter: Any) -> None:
         """Write what it is, examples, the verbs, then the options."""
@@ -245,10 +249,14 @@ class GroupWithDefault(ZraftGroup):
 
 
 def for_cluster(suggestion: str, suffix: str) -> str:
-    """Return a suggested command with the flag `suffix`, unless it names a cluster already."""
-    if not suggestion.startswith("zraft ") or " -C " in suggestion:
-        return suggestion
-    return f"zraft{suffix}{suggestion.removeprefix('zraft')}"
+    """Return a suggestion with the flag `suffix` in each command that names no cluster."""
+    # Users' text, in quotes or after --, may look like a flag or a command.
+    own = _QUOTED.sub(lambda text: "_" * len(text[0]), suggestion).partition(" -- ")[0]
+    ends = [found.end() for found in _COMMAND.finditer(own)]
+    for end, following in reversed([*zip(ends, [*ends[1:], None], strict=False)]):
+        if " -C " not in own[end:following]:
+            suggestion = suggestion[:end] + suffix + suggestion[end:]
+    return suggestion
 
 
 def _parse(
@@ -333,6 +341,8 @@ def _translate(error: typer.TyperException, command: Any, ctx: Any) -> ControlEr
                 r"Got unexpected extra argument\(s\) \((.*)\)", r"too many arguments: \1", message
             )
     guess = [f"did you mean --{meant}?"] if meant else []
+    if what.startswith("too many arguments"):
+        guess = ["put quotes around an argument that has spaces"]
     if re.match(r"-\d", flag):
         guess = [f"{path} -- …    (what follows -- is no flag, even if it starts with -)"]
     return ControlError(what, try_=(*guess, f"{path} --help"))
