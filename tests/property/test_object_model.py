@@ -16,6 +16,7 @@ import pytest
 
 import zraft
 from tests.objects import Logged, class_from
+from zraft.errors import ConfigError
 
 
 class Type(NamedTuple):
@@ -233,7 +234,7 @@ def compare(seed):
     scope = vars(sys.modules[kind.__module__])
     try:
         plain, logged = kind(), Logged(kind)
-    except zraft.ConfigError as refusal:  # an initial value has to fit the levels before 5 too
+    except ConfigError as refusal:  # an initial value has to fit the levels before 5 too
         if "Shop.single" in refusal.what and "unhashable" in refusal.why:
             return
         raise
