@@ -38,7 +38,7 @@ from zraft.cluster.logfiles import LogFiles
 from zraft.cluster.merge import Merger
 from zraft.cluster.record import recorded_config
 from zraft.cluster.targets import needs_roles, resolve, views
-from zraft.config import BUILT_IN_MACHINE, Config, Machine, to_jsonable
+from zraft.config import BUILT_IN_MACHINE, EXPLAIN, Config, Machine, to_jsonable
 from zraft.control_api import Action
 from zraft.errors import ConfigError, ControlError, NotRunning
 from zraft.machine.load import directory_of, importing, load_machine
@@ -367,7 +367,7 @@ def _whole_settings(settings: GivenSettings, machine: Machine) -> Settings:
         raise ConfigError(
             "the settings are impossible",
             why=str(error),
-            try_="see configs/default.toml for every key and its rule",
+            try_=EXPLAIN,
         ) from error
     return to_jsonable(config)
 

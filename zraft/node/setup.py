@@ -14,7 +14,7 @@ from pathlib import Path
 import msgspec
 
 from zraft.addresses import ENDPOINT_KINDS
-from zraft.config import Config
+from zraft.config import EXPLAIN, Config
 from zraft.core.model import MemberId, Settings
 from zraft.errors import ConfigError, NotRunning
 from zraft.keys import KeyPair
@@ -94,7 +94,7 @@ def read_plan(directory: Path) -> Plan:
         raise ConfigError(
             f"{path}: the settings are impossible",
             why=str(error),
-            try_="see configs/default.toml for every key and its rule",
+            try_=EXPLAIN,
         ) from error
     check_socket_directory(Path(cluster.socket_dir))
     names = {cluster.member_id(name): name for name in cluster.names}
