@@ -44,8 +44,9 @@ def descriptors():
 def os_threads():
     return len(os.listdir("/proc/self/task"))
 """
-green = pytest.mark.parametrize("patch", ["gevent", "eventlet"])
-anyhow = pytest.mark.parametrize("patch", list(PATCHES))
+GREEN = ["gevent", pytest.param("eventlet", marks=pytest.mark.thorough)]
+green = pytest.mark.parametrize("patch", GREEN)
+anyhow = pytest.mark.parametrize("patch", ["threads", *GREEN])
 
 
 @pytest.fixture(scope="module")
