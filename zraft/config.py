@@ -14,7 +14,6 @@ bring its own, such as "64 MiB" or "2min".
 from __future__ import annotations
 
 import json
-import tomllib
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Annotated, Any, Literal, NoReturn, get_args, get_origin
@@ -24,7 +23,7 @@ from msgspec import Meta, Struct, field
 
 from zraft.errors import ConfigError
 from zraft.inputs import units
-from zraft.inputs.files import name_of, read_text
+from zraft.inputs.files import name_of, parse_toml, read_text
 
 KIB = 1024
 MIB = 1024 * KIB
@@ -311,8 +310,8 @@ def _read_file(path: Path) -> Iterator[tuple[str, object]]:
         path, what="the configuration file", limit_bytes=MAX_FILE_BYTES, error=ConfigError
     )
     try:
-        tree = tomllib.loads(text)
-    except (ValueError, RecursionError) as error:
+        tree = parse_toml(text)
+    except ValueError as error:
         raise ConfigError(
             f"{name_of(path)}: the configuration file is not TOML",
             why=str(error),

@@ -184,6 +184,13 @@ def test_a_wrong_setting_says_what_is_right(key, value, said):
         load_config(None, {}, {key: value})
 
 
+@pytest.mark.parametrize("text", ["a." * 100_000 + "a = 1", "a = " + "[" * 100_000])
+def test_settings_that_would_exhaust_the_parser_are_refused(tmp_path, text):
+    (tmp_path / "f").write_text(text)
+    with pytest.raises(ConfigError, match=r"dots|too deeply"):
+        load_config(tmp_path / "f", {}, {})
+
+
 def test_a_shell_reads_a_quoted_word_back():
     words = [b"", b"a b", b"$(x) `y` 'z'", b"\x1b]0;\x07", b"caf\xe9a\\'\n1", "é\u202e".encode()]
     line = " ".join(map(quoted, words))

@@ -30,6 +30,8 @@ Source: TypeAlias = str | os.PathLike[str]
 STDIN = "-"
 LINE_LIMIT = 16 * 1024 * 1024
 """Characters in a line, for files that have no limit of their own."""
+MAX_DOTS = 256
+"""In a line of TOML: tomllib's memory grows with the square of the parts of a dotted key."""
 
 _BLOCK_BYTES = 256 * 1024
 _HEAD_BYTES = 4  # enough to tell the encodings apart
@@ -105,6 +107,19 @@ def read_lines(
                 )
     if length:
         yield "".join(begun)
+
+
+def parse_toml(text: str) -> dict[str, Any]:
+    """Return what TOML text says; ValueError if it is none, or would take too much to parse."""
+    import tomllib
+
+    for number, line in enumerate(text.split("\n"), 1):
+        if line.count(".") > MAX_DOTS and not line.lstrip().startswith("#"):
+            raise ValueError(f"line {number} has more than {MAX_DOTS} dots")
+    try:
+        return tomllib.loads(text)
+    except RecursionError:
+        raise ValueError("its values are nested too deeply") from None
 
 
 class _File:
