@@ -68,7 +68,7 @@ def test_pipes_and_standard_input_are_read_once(monkeypatch):
         ("a\nb".encode("utf-16")[:-1], "line 2: the list is not UTF-16"),
         ("abc".encode("utf-16-le"), "UTF-16 without a byte order mark"),
         ("abc".encode("utf-32"), "UTF-32"),
-        (gzip.compress(b"abc"), "gzip"),
+        (gzip.compress(b"abc", mtime=0), "gzip"),
         (b"x" * 1001, "the limit is 1000 bytes"),
     ],
 )
