@@ -5,13 +5,14 @@ import io
 import json
 import os
 import sys
+import tracemalloc
 
 import pytest
 from hypothesis import given, seed, settings
 from hypothesis import strategies as st
 
 from zraft.cli.main import main
-from zraft.testing.judge import history
+from zraft.testing.judge import formats, history
 
 TIMES = {"invoke": 1, "return": 2, "status": "ok"}
 LATER = {"invoke": 3, "return": 4, "status": "ok"}
@@ -92,13 +93,49 @@ def test_times_may_be_zero_or_negative(tmp_path):
         (json.dumps([PUT], indent=2), "jq -c '.[]'"),
         (json.dumps(PUT, indent=2), "jq -c ."),
         (lines(*[PUT] * 1000), "too large"),
+        (lines(PUT | {"op": "write"}), "is one of get, put, delete, cas, append, incr"),
+        (lines(PUT | {"status": "info"}), "is one of ok, fail, unknown"),
     ],
-    ids=range(10),
+    ids=range(12),
 )
 def test_a_wrong_history_is_refused_with_its_cause(tmp_path, capsys, monkeypatch, data, said):
     monkeypatch.setattr(history, "MAX_HISTORY_BYTES", 50_000)
     assert check(tmp_path / "h", data) == 65
     assert said in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("records", [[PUT | {"value": "🙂"}], [TXN], JEPSEN])
+def test_a_pipe_past_the_limit_takes_no_more_memory_than_its_text(monkeypatch, records):
+    limit = 4 << 20
+    data = lines(*records).encode()
+    monkeypatch.setattr(history, "MAX_HISTORY_BYTES", limit)
+    monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(data * (limit // len(data) + 1))))
+    tracemalloc.start()
+    try:
+        with pytest.raises(history.HistoryError, match="too large"):
+            formats.read_any_history("-")
+        assert tracemalloc.get_traced_memory()[1] < 2 * limit
+    finally:
+        tracemalloc.stop()
+
+
+def test_lines_may_span_the_blocks_in_which_a_file_is_read(tmp_path):
+    texts = ["", "é" * 400_000, "", *["a\u2028🙂" * 99] * 999, "last"]
+    (tmp_path / "h").write_bytes("\r\n".join(texts).encode())
+    assert [*history.numbered_lines(tmp_path / "h")] == [*enumerate(texts, 1)]
+
+
+def test_a_history_that_exhausts_memory_is_undecided(tmp_path, capsys, monkeypatch):
+    monkeypatch.setattr(formats, "decode_operation", lambda line: bytes(1 << 60))
+    assert check(tmp_path / "h", lines(PUT)) == 9
+    assert "memory ran out" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(("outputs", "said"), [((True, True), "existed"), ((False,), "was none")])
+def test_a_wrong_cas_on_a_missing_key_is_explained(tmp_path, capsys, outputs, said):
+    cas = PUT | {"op": "cas", "expected": None}
+    assert check(tmp_path / "h", lines(*(cas | {"output": out} for out in outputs))) == 8
+    assert said in capsys.readouterr().out
 
 
 VALUES = st.recursive(

@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -14,7 +15,7 @@ from zraft.cli.durations import parse_duration_ms
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_INCONCLUSIVE, EXIT_OK, usage_error
 from zraft.cli.options import Run, command, noun
 from zraft.cli.output import Output, plural
-from zraft.errors import ControlError
+from zraft.errors import ControlError, ZraftError
 from zraft.inputs.files import name_of
 from zraft.inputs.text import printable, quoted
 from zraft.interrupts import exit_on_signals
@@ -36,6 +37,13 @@ app = noun(
 )
 
 DEFAULT_TIMEOUT_MS = 60_000
+
+
+class OutOfMemory(ZraftError):
+    """A history does not fit into the memory that this process may use."""
+
+    code = "undecided"
+    exit_code = EXIT_INCONCLUSIVE
 
 
 @command(
@@ -84,19 +92,20 @@ def file(
     60s) or memory ran out.
     """
     from zraft.cli.verdict import EXIT_OF, verdict_document
-    from zraft.testing.judge.linearizability import check_history
-    from zraft.testing.judge.store import check_store
 
     timeout_ms = run.timeout_ms(DEFAULT_TIMEOUT_MS)
-    result: CheckResult | StoreResult
     with run.out.working(f"checking {name_of(path)}"):
-        history = _read_history(path, model, initial)
-        is_of_store = history.format == "zraft-store"
-        if is_of_store:
-            result = check_store(history.store_lines)
-        else:
-            result = check_history([*history.initial, *history.operations], timeout_ms=timeout_ms)
-            result.operations = len(history.operations)
+        judged = None
+        with suppress(MemoryError):  # frees the history, so that there is room for the message
+            judged = _judge(_read_history(path, model, initial), timeout_ms)
+    if judged is None:
+        raise OutOfMemory(
+            f"{name_of(path)}: undecided, because memory ran out",
+            why="a history takes several times the size of its file",
+            try_="allow more memory (ulimit -v), or check a shorter history",
+        )
+    history, result = judged
+    is_of_store = history.format == "zraft-store"
     proves_nothing = not history.succeeded and EXIT_OF[result.verdict] == EXIT_OK
     if proves_nothing:
         result.verdict = "undecided"
@@ -112,6 +121,17 @@ def file(
     }
     run.out.result(document, lambda: _write_file(run.out, result, history))
     return EXIT_OF[result.verdict]
+
+
+def _judge(history: History, timeout_ms: int) -> tuple[History, CheckResult | StoreResult]:
+    from zraft.testing.judge.linearizability import check_history
+    from zraft.testing.judge.store import check_store
+
+    if history.format == "zraft-store":
+        return history, check_store(history.store_lines)
+    result = check_history([*history.initial, *history.operations], timeout_ms=timeout_ms)
+    result.operations = len(history.operations)
+    return history, result
 
 
 def _read_history(path: str, model: str | None, initial: str | None) -> History:

@@ -224,8 +224,12 @@ def _why(op: Operation, part: Sequence[Operation], states: Sequence[Value | None
             return _why_read_of_sum(op, states)
         case "get":
             return _why_read(op, part)
+        case "cas" if op.output is True and op.expected is None:
+            return "a cas that expected no key returned true, but the key existed"
         case "cas" if op.output is True:
             return f"a cas returned true, but the key cannot have been {spell(op.expected)}"
+        case "cas" if op.expected is None:
+            return "a cas that expected no key returned false, but there was none"
         case "cas":
             return f"a cas returned false, but the key can only have been {spell(op.expected)}"
         case "delete" if op.output is True:

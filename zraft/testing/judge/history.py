@@ -19,15 +19,16 @@ from __future__ import annotations
 import errno
 import os
 import stat
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from types import TracebackType
-from typing import Annotated, Any, BinaryIO, Literal, TypeVar
+from typing import Annotated, Any, BinaryIO, Literal, TypeVar, get_args
 
 import msgspec
 
 from zraft.errors import EXIT_DATA, ControlError, DecodeError
-from zraft.inputs.files import STDIN, Source, name_of, read_lines
+from zraft.inputs.files import STDIN, Source, name_of, read_lines, read_pieces
 from zraft.inputs.text import printable
 
 Value = str | int | float
@@ -143,8 +144,12 @@ def decode_operation(line: bytes) -> Operation:
     try:
         op = _decoder.decode(line)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        why = _lower(str(error))
+        for name, choices in (("op", Kind), ("status", Status)):
+            if why.endswith(f"`$.{name}`"):
+                why += f'; "{name}" is one of {", ".join(get_args(choices))}'
         raise HistoryError(
-            "this is not an operation", why=_lower(str(error)), try_=f"a line like {EXAMPLE}"
+            "this is not an operation", why=why, try_=f"a line like {EXAMPLE}"
         ) from None
     fault = find_fault(op)
     if fault is None:
@@ -186,7 +191,11 @@ def encode_operation(op: Operation) -> bytes:
 
 
 def numbered_lines(source: Source) -> Iterator[tuple[int, str]]:
-    """Yield the lines of a history with their numbers. All of it may be on one line."""
+    """Yield the lines of a history with their numbers. All of it may be on one line.
+
+    The whole text is read before the first line is parsed. Operations take several times the
+    memory of their lines, and a pipe does not tell beforehand that it will exceed the limit.
+    """
     try:
         if source != STDIN and stat.S_ISDIR(os.stat(source).st_mode):
             raise IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR))
@@ -196,11 +205,24 @@ def numbered_lines(source: Source) -> Iterator[tuple[int, str]]:
             why=getattr(error, "strerror", None) or str(error),
             try_="check the path, or record a history: zraft check run",
         ) from None
-    limit = MAX_HISTORY_BYTES
-    lines = read_lines(
-        source, what="the history", limit_bytes=limit, line_limit=limit, error=HistoryError
+    pieces = read_pieces(
+        source, what="the history", limit_bytes=MAX_HISTORY_BYTES, error=HistoryError
     )
-    return enumerate(lines, 1)
+    # As UTF-8: a single emoji makes a str take four bytes for each character.
+    return enumerate(_drain_lines(deque(piece.encode() for piece in pieces)), 1)
+
+
+def _drain_lines(pieces: deque[bytes]) -> Iterator[str]:
+    """Yield the lines in pieces of text, and free each piece once it is split."""
+    begun: list[str] = []
+    while pieces:
+        *ended, rest = pieces.popleft().decode().split("\n")
+        if ended:
+            ended[0], begun = "".join([*begun, ended[0]]), []
+        begun.append(rest)
+        yield from ended
+    if last := "".join(begun):
+        yield last
 
 
 def decode_lines(lines: Iterable[tuple[int, str]], decode: Callable[[bytes], T]) -> Iterator[T]:
