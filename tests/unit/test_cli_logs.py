@@ -363,3 +363,9 @@ def test_lines_of_the_program_itself_are_understood(
     (line,) = tail(capsys)
     assert "node.ready" in line
     assert f"{os.getpid()}" in tail(capsys, "--json")[0]
+
+
+@pytest.mark.parametrize("verb", [["tail"], ["wait", "election.won"]])
+def test_a_field_that_no_line_has_is_refused(capsys, verb):
+    assert main(["logs", *verb, "--field", "trem"]) == 2
+    assert "did you mean term?" in capsys.readouterr().err

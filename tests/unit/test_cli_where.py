@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, seed, settings
 from hypothesis import strategies as st
 
-from zraft.cluster.where import LOG_FIELDS, parse_where
+from zraft.cluster.where import LEVELS, LOG_FIELDS, parse_where
 from zraft.errors import ControlError
 
 LINE: dict[str, Any] = {
@@ -111,6 +111,7 @@ def test_everything_else_is_refused_in_words(text: str) -> None:
         ("commit > term", True),
         ("node == leader", False),
         ("role == new or role == old", False),
+        ('"lead" in role and role in "leader,candidate" and role > "l"', True),
     ],
 )
 def test_json_constants_and_comparisons_of_fields(text: str, holds: bool) -> None:
@@ -146,6 +147,12 @@ def test_text_without_quotes_is_refused_with_the_fix(text: str, what: str, meant
         ("comit > 3", "did you mean commit?"),
         ("not prevote", "did you mean pre_vote?"),
         ("term = 4", "=="),
+        ('role == "Leader"', 'did you mean "leader"?'),
+        ('role not in ("leader", "folower")', "follower, pre-candidate, candidate, leader"),
+        ('"warn" <= level', 'did you mean "warning"?'),
+        ('event == "election.wonn"', 'did you mean "election.won"?'),
+        ('term > "1"', "without quotes"),
+        ('late_ms > "20ms"', "it is a number"),
         ("term > 1 && ok", "and, or, not"),
     ],
 )
@@ -156,7 +163,21 @@ def test_typos_get_a_hint(text: str, hint: str) -> None:
     assert hint in str(caught.value)
 
 
-WORDS = """role leader term votes n1 true null range . - == != < in not is and or ( ) [ ] , "a" 'é'
+@pytest.mark.parametrize(
+    ("text", "levels"),
+    [
+        ('level >= "warning"', ["warning", "error"]),
+        ('"trace" < level <= "info"', ["debug", "info"]),
+        ('level == "info" or level in ("error",)', ["info", "error"]),
+        ("level == 2", []),
+    ],
+)
+def test_levels_are_ordered_by_severity(text, levels):
+    holds = parse_where(text, LOG_FIELDS)
+    assert [level for level in LEVELS if holds({"level": level})] == levels
+
+
+WORDS = """level role leader term votes n1 true null range . - == != < in not is and or ( ) [ ] , "a" 'é'
 b"x" 300 1e999 1j ... \\ # "\\d" \x1b \udcff""".split()
 
 

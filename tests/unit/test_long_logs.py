@@ -116,7 +116,7 @@ def test_a_plain_tail_says_where_it_stopped(cluster, capsys, monkeypatch):
     traffic.rounds(1, heartbeat=False)
     traffic.rounds(100)
     traffic.save()
-    assert main(["logs", "tail", "--json"]) == 0
+    assert main(["logs", "tail", "--json", "--quiet"]) == 0
     printed = capsys.readouterr()
     assert seqs_of(printed.out.splitlines()) == [1]
     assert "were not searched" in printed.err

@@ -26,14 +26,14 @@ from zraft.cli.output import Output
 from zraft.cluster.heartbeats import Heartbeats
 from zraft.cluster.logblocks import HELD_LINES, read_new
 from zraft.cluster.logfiles import SUPERVISOR, LogFiles
-from zraft.cluster.logsearch import LEVELS, Filters, Matches, search
+from zraft.cluster.logsearch import Filters, Matches, search
 from zraft.cluster.merge import (
     WINDOW_ELSEWHERE_NS,
     WINDOW_NS,
     Line,
     Merger,
 )
-from zraft.cluster.where import LOG_FIELDS, parse_where
+from zraft.cluster.where import LEVELS, LOG_FIELDS, parse_where
 from zraft.errors import ControlError, ZraftError, did_you_mean
 from zraft.events import EVENTS
 from zraft.inputs.text import printable
@@ -286,6 +286,7 @@ def tail(
     """
     if level not in LEVELS:
         raise usage_error(f'--level: no level "{printable(level)}"', LEVELS, level)
+    _check_field(run)
     since_ns = None if since is None else _ago_ns(since)
     filters = Filters(
         level,
@@ -314,7 +315,7 @@ def tail(
             story.fold()
         if matches.searched_from is not None:
             since = local_time(str(matches.searched_from.fields.get("ts", "")))
-            run.out.message(
+            run.out.warning(
                 f"traces before {since} were not searched and may hold more lines; "
                 f"to search them all, add -n {DEFAULT_LINES}"
             )
@@ -331,7 +332,7 @@ def tail(
 def report_gaps(run: Run, files: LogFiles) -> None:
     """Say which files lost lines before this command got to them."""
     if gaps := files.take_gaps():
-        run.out.message(
+        run.out.warning(
             f"lines of {printable(', '.join(gaps))} are missing: they were deleted by rotation, "
             "or their host fell silent, before they were read"
         )
@@ -404,6 +405,7 @@ def wait(
     ] = None,
 ) -> int:
     """Wait until an event happens, and print it. Exit 6 if it does not happen in time."""
+    _check_field(run)
     since_ns = clock.monotonic_ns() if since is None else _ago_ns(since)
     condition = None if where is None else parse_where(where, LOG_FIELDS)
     filters = Filters("trace", _globs([event], "EVENT"), (), term, since_ns, condition)
@@ -502,6 +504,17 @@ def _chosen(run: Run, targets: list[str], names: Sequence[str]) -> list[str] | N
     if needs_roles(words, names):
         run.out.message(f"{', '.join(words)}: {', '.join(chosen) or 'no node'}")
     return chosen + extra
+
+
+def _check_field(run: Run) -> None:
+    """Refuse a `--field` that no line has: it would print only empty lines."""
+    name = run.out.field
+    if name is not None and name not in LOG_FIELDS:
+        meant = did_you_mean(name, sorted(LOG_FIELDS))
+        raise ControlError(
+            f'--field: no line has a field "{printable(name)}"',
+            try_=f"did you mean {meant}?" if meant else "see docs/EVENTS.md for all fields",
+        )
 
 
 def _globs(given: Sequence[str] | None, flag: str) -> tuple[str, ...]:

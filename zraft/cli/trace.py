@@ -96,7 +96,7 @@ def read_steps(run: Run, request: str) -> list[Step]:
     if not steps:
         raise _unknown(request, found)
     for gap in found.gaps():
-        run.out.message(f"some steps may be missing: {gap}")
+        run.out.warning(f"some steps may be missing: {gap}")
     return steps
 
 

@@ -13,10 +13,9 @@ from zraft.cluster.logblocks import Block, Head, Selection, Walk
 from zraft.cluster.logfiles import our_clock, stamp
 from zraft.cluster.logstreams import Span, Stream
 from zraft.cluster.merge import Line, When
-from zraft.cluster.where import Condition
+from zraft.cluster.where import LEVELS, Condition
 from zraft.events import EVENTS
 
-LEVELS = ("trace", "debug", "info", "warning", "error")
 _RANK = {level: rank for rank, level in enumerate(LEVELS)}
 
 

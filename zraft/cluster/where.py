@@ -7,8 +7,8 @@
 
 Names are fields, `a.b` looks into a field that is an object, and text is quoted. `true`, `false`
 and `null` mean what they mean in JSON. A field that a line does not have is null. Things of
-different kinds are unequal, and none is smaller than the other. There is nothing else: no calls, no
-arithmetic, no way to reach anything but the line.
+different kinds are unequal, and none is smaller than the other. `level` is ordered by severity.
+There is nothing else: no calls, no arithmetic, no way to reach anything but the line.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from itertools import pairwise
 from typing import Any
 
+from zraft.core.model import Role
 from zraft.errors import ControlError, did_you_mean
 from zraft.event_spec import CONTEXT_FIELDS, RESERVED_FIELDS
 from zraft.events import EVENTS
@@ -32,6 +33,7 @@ Condition = Callable[[Fields], bool]
 
 MAX_LENGTH = 1000
 MAX_DEPTH = 50
+LEVELS = ("trace", "debug", "info", "warning", "error")
 LOG_FIELDS = RESERVED_FIELDS.union(
     CONTEXT_FIELDS, *(spec.fields + spec.optional for spec in EVENTS.values())
 )
@@ -41,6 +43,12 @@ _CONSTANTS = {"true": True, "false": False, "null": None, "none": None}
 _ROLE_FIELDS = frozenset({"role", "old", "new"})
 _ENUM_FIELDS = frozenset("role level event kind reason place code rule outcome socket".split())
 """Fields that hold one of a few words. Some of those words are also names of fields."""
+_CHOICES: dict[str, tuple[str, ...]] = {
+    "role": tuple(role.value for role in Role),
+    "level": LEVELS,
+    "event": (*EVENTS, "stderr"),
+}
+_NUMBER_FIELD = re.compile(r"(.*_)?(term|index|pid|seq|ms|us|ns)|commit|applied|last|count|bytes")
 _BARE_TEXT = re.compile(r"[^\W\d][\w.-]*")
 _EXAMPLE = """--where 'role == "leader" and commit > 10'"""
 _ORDERED: dict[type[ast.cmpop], Callable[[Any, Any], bool]] = {
@@ -58,8 +66,8 @@ def parse_where(text: str, known: Collection[str] | None = None) -> Condition:
 
     Args:
         text: the condition.
-        known: the fields that exist. Any other word is refused, and so is a field that may have
-            been meant as text. None takes every word as a field.
+        known: the fields that exist. Any other word is refused, and so are a field that may have
+            been meant as text and a text that its field never holds. None checks neither.
 
     Raises:
         ControlError: the text is not such a condition.
@@ -76,6 +84,7 @@ def parse_where(text: str, known: Collection[str] | None = None) -> Condition:
         raise _refused(text, f"it is nested more than {MAX_DEPTH} levels deep")
     if known is not None:
         _check_words(tree, text, known)
+        _check_texts(tree)
     value = _value(tree, text)
     return lambda fields: bool(value(fields))
 
@@ -148,16 +157,30 @@ def _field_of(word: ast.expr) -> str | None:
     return word.id if isinstance(word, ast.Name) else None
 
 
-def _comparisons(tree: ast.expr) -> Iterator[tuple[str, ast.expr]]:
-    """Yield each name that is compared with something, and that operand or each of its items."""
+def _comparisons(tree: ast.expr, *, substrings: bool = True) -> Iterator[tuple[str, ast.expr]]:
+    """Yield each name that is compared with something, and that operand or each of its items.
+
+    Without `substrings`, leave out comparisons that need no whole value: `"won" in event`, and the
+    alphabetical order of texts.
+    """
     for node in ast.walk(tree):
         if not isinstance(node, ast.Compare):
             continue
-        for left, right in pairwise([node.left, *node.comparators]):
+        pairs = pairwise([node.left, *node.comparators])
+        for kind, (left, right) in zip(node.ops, pairs, strict=True):
             for one, other in ((left, right), (right, left)):
-                if isinstance(one, ast.Name):
-                    items = other.elts if isinstance(other, ast.Tuple | ast.List) else [other]
-                    yield from ((one.id, item) for item in items)
+                if not isinstance(one, ast.Name):
+                    continue
+                if isinstance(other, ast.Tuple | ast.List):
+                    yield from ((one.id, item) for item in other.elts)
+                elif substrings or _needs_whole_value(one.id, kind):
+                    yield one.id, other
+
+
+def _needs_whole_value(field: str, kind: ast.cmpop) -> bool:
+    if isinstance(kind, ast.In | ast.NotIn):
+        return False
+    return type(kind) not in _ORDERED or field not in {"role", "event"}
 
 
 def _may_be_text(field: str, word: str) -> bool:
@@ -177,6 +200,26 @@ def _with_quotes(text: str, words: Collection[ast.expr]) -> str:
         line, start, end = lines[word.lineno - 1], word.col_offset, word.end_col_offset
         lines[word.lineno - 1] = b'%b"%b"%b' % (line[:start], line[start:end], line[end:])
     return b"".join(lines).decode()
+
+
+# Texts in quotes
+
+
+def _check_texts(tree: ast.expr) -> None:
+    """Refuse a comparison with a text that the field never holds: it would silently match none."""
+    for field, operand in _comparisons(tree, substrings=False):
+        if not (isinstance(operand, ast.Constant) and isinstance(text := operand.value, str)):
+            continue
+        what = f'--where: {field} is never "{printable(text)}"'
+        if _NUMBER_FIELD.fullmatch(field):
+            raise ControlError(what, why="it is a number", try_="write a number, without quotes")
+        choices = _CHOICES.get(field)
+        if choices is not None and text not in choices:
+            meant = did_you_mean(text.lower(), choices)
+            listed = "the events in docs/EVENTS.md" if field == "event" else ", ".join(choices)
+            raise ControlError(
+                what, why=f"it is one of {listed}", try_=f'did you mean "{meant}"?' if meant else ()
+            )
 
 
 # Evaluation
@@ -207,9 +250,17 @@ def _value(node: ast.expr, text: str) -> Value:
             return lambda fields: choose(operand(fields) for operand in operands)
         case ast.Compare(left=left, ops=kinds, comparators=rights):
             operands = [_value(part, text) for part in (left, *rights)]
+            is_of_level = any(_field_of(part) == "level" for part in (left, *rights))
+            if is_of_level and not any(isinstance(kind, ast.In | ast.NotIn) for kind in kinds):
+                return lambda fields: _holds(kinds, [_severity(one(fields)) for one in operands])
             return lambda fields: _holds(kinds, [operand(fields) for operand in operands])
         case _:
             raise _refused(text, f'"{printable(_source(node, text))}" is not a comparison')
+
+
+def _severity(value: Any) -> Any:
+    """Return what orders a level: in a tuple, so that it equals no number."""
+    return (LEVELS.index(value),) if value in LEVELS else value
 
 
 def _holds(kinds: list[ast.cmpop], values: list[Any]) -> bool:
