@@ -120,3 +120,15 @@ def test_a_wrong_source_is_explained(
     complaint = capsys.readouterr().err
     assert text in complaint
     assert "try:" in complaint
+
+
+@pytest.mark.parametrize("name", ["-", "/dev/stdout"])
+def test_stdout_gets_the_page_and_nothing_else(tmp_path, capfd, monkeypatch, name):
+    write_logs(tmp_path / "gone")
+    monkeypatch.chdir(tmp_path)
+    assert main(["dashboard", "export", name, "--from", "gone"]) == 0
+    out, err = capfd.readouterr()
+    assert out.rstrip().endswith("</html>")
+    assert json.loads(packed_in(out))["names"] == ["n1", "n2"]
+    assert "--no-values" in err
+    assert not (tmp_path / "-").exists()

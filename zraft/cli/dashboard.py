@@ -6,7 +6,10 @@ start one if there is none, and prints a link with a key in it.
 
 from __future__ import annotations
 
+import os
 import re
+import sys
+from collections.abc import Iterator
 from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
@@ -147,7 +150,9 @@ def open_(
 )
 def export(
     run: Run,
-    file: Annotated[Path, typer.Argument(metavar="FILE", help="The HTML file to write.")],
+    file: Annotated[
+        str, typer.Argument(metavar="FILE", help="The HTML file to write; - is stdout.")
+    ],
     from_: Annotated[
         str | None,
         typer.Option(
@@ -191,11 +196,17 @@ def export(
     if no_values:
         recording.drop_values()
     page = one_file(recording).encode()
+    if _is_stdout(file):
+        sys.stdout.buffer.write(page)
+        sys.stdout.buffer.flush()
+        for note in _notes(recording):
+            run.out.message(note)
+        return EXIT_OK
     try:
-        file.write_bytes(page)
+        Path(file).write_bytes(page)
     except (FileNotFoundError, IsADirectoryError, NotADirectoryError, PermissionError) as error:
         raise ControlError(
-            f"{printable(str(file))} cannot be written",
+            f"{printable(file)} cannot be written",
             why=str(error.strerror),
             try_="name a file in a directory that you may write to",
         ) from None
@@ -203,7 +214,7 @@ def export(
     document = {
         "schema": "zraft.dashboard.export/1",
         "ok": True,
-        "file": str(file),
+        "file": str(Path(file)),
         "bytes": len(page),
         "nodes": recording.names,
         "events": len(recording.events),
@@ -216,16 +227,25 @@ def export(
     def human() -> None:
         size = f"{len(page) / 1000:.0f} KB"
         amount = f"{len(recording.names)} nodes, {lasts_ms / 1000:.1f} s, {size}"
-        run.out.line(f"{printable(str(file))}   {amount}")
-        if recording.more:
-            run.out.line("It holds only the newest events; the logs have earlier ones")
-        elif recording.more_heartbeats:
-            run.out.line("It holds only the newest heartbeats; the logs have earlier ones")
-        if recording.values:
-            run.out.line("It contains keys and values; to leave them out: --no-values")
+        run.out.line(f"{printable(file)}   {amount}")
+        run.out.lines(_notes(recording))
 
     run.out.result(document, human)
     return EXIT_OK
+
+
+def _is_stdout(file: str) -> bool:
+    """Return whether the page goes where a summary would be printed into it."""
+    return file == "-" or os.path.abspath(file) in {"/dev/stdout", "/dev/fd/1", "/proc/self/fd/1"}
+
+
+def _notes(recording: Recording) -> Iterator[str]:
+    if recording.more:
+        yield "It holds only the newest events; the logs have earlier ones"
+    elif recording.more_heartbeats:
+        yield "It holds only the newest heartbeats; the logs have earlier ones"
+    if recording.values:
+        yield "It contains keys and values; to leave them out: --no-values"
 
 
 def _record_seed(
