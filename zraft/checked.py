@@ -10,7 +10,9 @@ The pytest plugin gives one to each test, as `zraft_cluster`. In other framework
 from __future__ import annotations
 
 import io
+import warnings
 from collections.abc import Mapping
+from typing import Any
 
 from zraft.cli.logs import Story, short_name
 from zraft.cli.output import Output
@@ -21,7 +23,8 @@ from zraft.cluster.logfiles import SUPERVISOR, LogFiles
 from zraft.cluster.logsearch import Filters
 from zraft.cluster.up import UpSpec
 from zraft.config import BUILT_IN_MACHINE
-from zraft.errors import ControlError
+from zraft.errors import ControlError, did_you_mean
+from zraft.events import EVENTS
 from zraft.local import LocalCluster
 from zraft.testing.judge.history import Operation
 from zraft.testing.judge.linearizability import check_history
@@ -72,11 +75,26 @@ class CheckedCluster(LocalCluster):
         """Return what the clients did with single keys, in the order in which they heard of it."""
         return list(self._recording.operations)
 
+    def events(self, *names: str) -> list[dict[str, Any]]:
+        """Do what `LocalCluster.events` does, and warn of a name that can never be among them.
+
+        `assert not cluster.events(name)` would hold for such a name whatever happened.
+        """
+        logged = [name for name, spec in EVENTS.items() if spec.stream == "log"]
+        for name in names:
+            if name not in (*logged, "stderr"):
+                meant = None if name in EVENTS else did_you_mean(name, logged)
+                hint = f"did you mean {meant}?" if meant else "it takes the names in log.jsonl"
+                message = f"events() never returns {name!r}; {hint}"
+                warnings.warn(message, RuntimeWarning, stacklevel=2)
+        return super().events(*names)
+
     def assert_linearizable(self, *, timeout: float = JUDGE_S) -> None:
         """Fail if no order of all requests explains every answer that the clients got.
 
         Whoever else writes to the same keys must be a client of this object, too: an answer that
-        comes from an unknown write looks wrong.
+        comes from an unknown write looks wrong. If no request succeeded, there is nothing to
+        contradict: it passes, with a `RuntimeWarning`.
 
         Raises:
             AssertionError: with the operations that contradict each other; or there was no verdict
@@ -90,6 +108,13 @@ class CheckedCluster(LocalCluster):
                 "this history cannot be judged",
                 why=f"it contains {how}; the judge knows get, put, delete, cas and incr",
                 try_="compare the answers in your test instead",
+            )
+        if not any(op.status == "ok" for op in self._recording.operations):
+            warnings.warn(
+                "assert_linearizable() proves nothing: no request of this cluster's client() or "
+                "async_client() succeeded",
+                RuntimeWarning,
+                stacklevel=2,
             )
         result = check_history(self._recording.operations, timeout_ms=round(timeout * 1000))
         if result.verdict != "linearizable":

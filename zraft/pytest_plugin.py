@@ -64,6 +64,9 @@ def zraft_cluster(request: pytest.FixtureRequest) -> Iterator[CheckedCluster]:
 
     marker = request.node.get_closest_marker("zraft")
     wishes = {} if marker is None else dict(marker.kwargs)
+    if unknown := wishes.keys() - {"machine", "nodes", "settings"}:
+        takes = "it takes machine, nodes and settings"
+        pytest.fail(f"pytest.mark.zraft has no argument {min(unknown)!r}: {takes}", pytrace=False)
     nodes = request.config.getoption("--zraft-nodes")
     if nodes is not None:
         wishes.setdefault("nodes", nodes)

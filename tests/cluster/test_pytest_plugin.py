@@ -20,17 +20,31 @@ from examples.bank import Bank
 
 def test_failover(zraft_cluster):
     assert len(zraft_cluster.nodes) == 1
+    with pytest.warns(RuntimeWarning, match="proves nothing"):
+        zraft_cluster.assert_linearizable()
+    with pytest.warns(RuntimeWarning, match="did you mean election.won"):
+        assert not zraft_cluster.events("election.wonn")
+    assert zraft_cluster.events("election.won")
     client = zraft_cluster.client()
     client.kv.put("x", "1")
     client.kv.incr("x")
     zraft_cluster.restart("leader")
     assert client.kv.get("x") == b"2"
     assert [operation.op for operation in zraft_cluster.history()] == ["put", "incr", "get"]
+    client.kv.put("digits", "7" * 5000)
+    assert client.kv.get("digits") == b"7" * 5000
     zraft_cluster.assert_linearizable()
     with client.kv.txn() as txn:
         txn.then.put("a", "b")
     with pytest.raises(zraft.ZraftError, match="txn"):
         zraft_cluster.assert_linearizable()
+    client.kv.put("x", "1", ttl=60)
+    with pytest.raises(zraft.ZraftError, match="put with a ttl"):
+        zraft_cluster.assert_linearizable()
+
+@pytest.mark.zraft(node=2)
+def test_typo(zraft_cluster):
+    pass
 
 @pytest.mark.zraft(Bank, nodes=2)
 def test_bank(zraft_cluster):
@@ -74,7 +88,9 @@ def run(pytester: pytest.Pytester, place: Home, text: str, *words: str) -> pytes
 def test_a_cluster_for_each_test_is_broken_judged_and_gone(pytester: pytest.Pytester) -> None:
     """Its size and state machine are the option's or the marker's."""
     with home() as place:
-        run(pytester, place, GOOD, "--zraft-nodes=1").assert_outcomes(passed=2)
+        result = run(pytester, place, GOOD, "--zraft-nodes=1", "-Werror::RuntimeWarning")
+        result.assert_outcomes(passed=2, errors=1)
+        result.stdout.fnmatch_lines(["*has no argument 'node': it takes machine, nodes and*"])
         assert not any(place.state.iterdir())
 
 

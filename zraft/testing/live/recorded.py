@@ -27,6 +27,7 @@ from zraft.machine.kv_codec import (
     Incr,
     Put,
     Renew,
+    Set,
     decode_command,
     decode_query,
 )
@@ -37,6 +38,8 @@ from zraft.machine.kv_results import (
     decode_incr_result,
 )
 from zraft.testing.judge.history import Kind, Operation, Value
+
+_MAX_DIGITS = 100  # more than `incr` counts with; `int` refuses thousands
 
 
 class Asked(NamedTuple):
@@ -98,6 +101,9 @@ class Recording:
                 return "cas", key, None if expect is None else _seen(expect), _seen(value)
             case Compact() | Grant() | Renew():  # these change no key
                 return None
+            case Set():
+                self.unjudged.add("put with a ttl or a lease")
+                return None
             case _:
                 self.unjudged.add(type(command).__name__.lower())
                 return None
@@ -127,8 +133,8 @@ def _seen(data: bytes) -> Value:
     """Return a value as the judge sees it: `incr` counts with the digits that `put` wrote."""
     text = data.decode(errors="backslashreplace")
     digits = text.removeprefix("-")
-    is_number = digits.isascii() and digits.isdigit() and str(int(text)) == text
-    return int(text) if is_number else text
+    is_digits = len(digits) <= _MAX_DIGITS and digits.isascii() and digits.isdigit()
+    return int(text) if is_digits and str(int(text)) == text else text
 
 
 def _output(asked: Asked, body: bytes) -> Value | bool | None:
