@@ -177,8 +177,8 @@ def test_levels_are_ordered_by_severity(text, levels):
     assert [level for level in LEVELS if holds({"level": level})] == levels
 
 
-WORDS = """level role leader term votes n1 true null range . - == != < in not is and or ( ) [ ] , "a" 'é'
-b"x" 300 1e999 1j ... \\ # "\\d" \x1b \udcff""".split()
+WORDS = """role leader term votes n1 true null range . - == != < in not is and or ( ) [ ] , "a" 'é'
+level b"x" 300 1e999 1j ... \\ # "\\d" \x1b \udcff""".split()
 
 
 @seed(1)

@@ -6,7 +6,6 @@ start one if there is none, and prints a link with a key in it.
 
 from __future__ import annotations
 
-import os
 import re
 import sys
 from collections.abc import Iterator
@@ -236,7 +235,7 @@ def export(
 
 def _is_stdout(file: str) -> bool:
     """Return whether the page goes where a summary would be printed into it."""
-    return file == "-" or os.path.abspath(file) in {"/dev/stdout", "/dev/fd/1", "/proc/self/fd/1"}
+    return file in {"-", "/dev/stdout", "/dev/fd/1", "/proc/self/fd/1"}
 
 
 def _notes(recording: Recording) -> Iterator[str]:
