@@ -8,13 +8,13 @@ guessing. Damage inside the text is never passed over: it could hide a host or c
 from __future__ import annotations
 
 import re
-import tomllib
 from typing import Any
+
+from zraft.inputs.files import parse_toml
 
 LIMIT_BYTES = 64 * 1024
 """Of a join code, an access file or a hosts file; the last holds more than 300 hosts."""
 
-MAX_DOTS = 256  # in a line: tomllib's memory grows with the square of the parts of a dotted key
 QUOTES = "'\"`‘’“”"
 
 _INVISIBLE = re.compile("[\u00ad\u200b-\u200f\u2060\ufeff]")  # where a chat allows a line break
@@ -41,25 +41,15 @@ def load_toml(text: str) -> dict[str, Any]:
     """
     text = _INVISIBLE.sub("", text)
     try:
-        fields = _loads(text)
+        fields = parse_toml(text)
     except ValueError as error:
         try:
-            fields = _loads(_statements(text))
+            fields = parse_toml(_statements(text))
         except ValueError:
             fields = {}
         if not fields:
             raise error from None
-    return fields or _loads(_statements(text))  # pasted as one line, it is all one comment
-
-
-def _loads(text: str) -> dict[str, Any]:
-    for number, line in enumerate(text.split("\n"), 1):
-        if line.count(".") > MAX_DOTS:
-            raise ValueError(f"line {number} is too long")
-    try:
-        return tomllib.loads(text)
-    except RecursionError:
-        raise ValueError("its values are nested too deeply") from None
+    return fields or parse_toml(_statements(text))  # pasted as one line, it is all one comment
 
 
 def _statements(pasted: str) -> str:
