@@ -109,6 +109,7 @@ def test_a_laptop_gets_a_key_and_loses_it() -> None:
         laptop.zraft("kv", "put", "hello", "world", "-C", "prod")
         assert laptop.zraft("kv", "get", "hello", "-C", "prod") == "world\n"
         laptop.zraft("node", "kill", "leader", "-C", "prod", expect=2)
+        assert laptop.json("cluster", "status", "-C", "prod")["nodes"][0]["note"] == ""
         assert "laptop" in a.zraft("key", "list")
         a.zraft("key", "revoke", "laptop")
         laptop.zraft("kv", "get", "hello", "-C", "prod", "--timeout", "2s", expect=6)

@@ -424,3 +424,23 @@ def test_an_upgrade_of_a_class_says_which_nodes_it_waits_for() -> None:
     )
     assert "class   version 1; upgrade n3 to reach version 2" in shown(doc)
     assert "class " not in shown(document())
+
+
+def test_a_node_on_a_full_disk_is_not_promised_a_restart():
+    waiting = row("n3", state="backoff", pid=None, retry_ms=0, disk_free_bytes=0)
+    note = document({"n3": None}, {"n3": waiting})["nodes"][2]["note"]
+    assert note == "ended; waits for free space; disk full"
+
+
+@pytest.mark.parametrize(
+    ("open_", "refused", "warns"), [(90, 2, True), (9, 2, False), (90, 0, False)]
+)
+def test_a_node_that_refuses_clients_is_named_while_it_is_full(open_, refused, warns):
+    """A refused client is told to look here."""
+    counters = {
+        "connections.open": open_,
+        "connections.refused": refused,
+        "connections.max_clients": 84,
+    }
+    text = shown(document({"n2": answer("n2", counters=counters)}))
+    assert ("clients too many on n2 (limit 84)" in text) == warns

@@ -12,7 +12,7 @@ import pytest
 from zraft import clock
 from zraft.addresses import Known, KnownMember, read_known
 from zraft.api import KnownReply
-from zraft.cluster.contexts import is_context, is_old, learn, use_access
+from zraft.cluster.contexts import is_context, is_old, learn, may_ask_supervisors, use_access
 from zraft.cluster.credentials import (
     AccessFile,
     JoinCode,
@@ -154,3 +154,12 @@ def test_a_context_never_replaces_another_cluster(tmp_path: Path) -> None:
     (tmp_path / "home" / "photos").mkdir(parents=True)
     with pytest.raises(ControlError, match="is in use"):
         use_access("home", ACCESS, environ)
+
+
+@pytest.mark.parametrize("role", [Role.CLIENT, Role.READER, Role.ADMIN])
+def test_a_context_knows_whether_its_key_may_ask_supervisors(tmp_path, role):
+    """The key of the latest access file counts, also if that file is older than the context."""
+    environ = {"ZRAFT_HOME": str(tmp_path)}
+    use_access("prod", msgspec.structs.replace(ACCESS, index=9, secret=HOST.secret.hex()), environ)
+    directory = use_access("prod", msgspec.structs.replace(ACCESS, role=role), environ)
+    assert may_ask_supervisors(directory, read_cluster(directory)) == (role is Role.ADMIN)

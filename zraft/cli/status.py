@@ -18,6 +18,7 @@ from zraft.cli.durations import format_ms
 from zraft.cli.fault_words import cut_off, fault_document, one_line
 from zraft.cli.output import Cell, Output, join_and, plural, printable
 from zraft.cli.voters import weak_spot
+from zraft.cluster.contexts import NOT_ASKED
 from zraft.cluster.faults import faults_of
 from zraft.cluster.hosts import NOWHERE
 from zraft.cluster.quorum import Quorum, Statuses, judge_quorum
@@ -222,11 +223,13 @@ def _node(
 
 
 def _host_note(node: Mapping[str, Any], row: NodeRow | None, statuses: Statuses) -> str:
-    """Return what is known of a node on a host whose supervisor does not answer."""
+    """Return what is known of a node on a host whose supervisor is silent or was not asked."""
     if row is None or row.state != "unknown":
         return ""
+    was_asked = row.message != NOT_ASKED
     if node["up"]:
-        return "its supervisor does not answer; the node does"
+        return "its supervisor does not answer; the node does" if was_asked else ""
+    silent = "host silent" if was_asked else "no answer"
     heard = [
         (peer.contact_ms, other)
         for other, status in statuses.items()
@@ -235,10 +238,10 @@ def _host_note(node: Mapping[str, Any], row: NodeRow | None, statuses: Statuses)
     ]
     cause = row.message if row.message.startswith(NOWHERE) else "down or cut off"
     if not heard:
-        return f"host silent: {cause}"
+        return f"{silent}: {cause}"
     last_ms = min(heard)[0]
     who = join_and([name for contact_ms, name in heard if contact_ms - last_ms < SAME_TIME_MS])
-    return f"host silent; {who} last heard {node['name']} {format_ms(last_ms)} ago: {cause}"
+    return f"{silent}; {who} last heard {node['name']} {format_ms(last_ms)} ago: {cause}"
 
 
 def _seconds(value_ms: float) -> float:
@@ -270,6 +273,8 @@ def _note(process: str, row: NodeRow | None, wall_ms: int) -> str:
 def _why_down(process: str, row: NodeRow, wall_ms: int) -> str:
     ended = _how_it_ended(row.last_exit, wall_ms)
     if process == "backoff":
+        if row.disk_is_full:  # the supervisor starts nothing that it cannot record
+            return f"{ended}; waits for free space"
         again = "" if row.retry_ms is None else f"; restarts in {format_ms(row.retry_ms)}"
         return f"{ended}{again}"
     if process == "fatal":
@@ -421,6 +426,8 @@ def print_status(document: Mapping[str, Any], out: Output) -> None:
         out.line(text if document["state"]["equal"] else out.paint(text, "bold red"))
     if (text := disk_text(document["nodes"])) is not None:
         out.line(out.paint(text, "bold red"))
+    if (text := clients_text(document["nodes"])) is not None:
+        out.line(out.paint(text, "yellow"))
     if (text := store_text(document["store"], document["level"]["in_force"])) is not None:
         out.line(out.paint(text, "yellow"))
     if document.get("class") is not None:
@@ -537,6 +544,22 @@ def disk_text(nodes: Sequence[Mapping[str, Any]]) -> str | None:
     names = join_and([node["name"] for node in full])
     free = format_size(min(node["disk_free_bytes"] for node in full))
     return f"disk    full on {names} ({free} free); free some space, then: zraft cluster up"
+
+
+def clients_text(nodes: Sequence[Mapping[str, Any]]) -> str | None:
+    """Return a warning about nodes that have refused clients and are still full, or None."""
+    full = {
+        node["name"]: counters["connections.max_clients"]
+        for node in nodes
+        if (counters := node["counters"]).get("connections.refused")
+        and counters["connections.open"] >= counters["connections.max_clients"]
+    }
+    if not full:
+        return None
+    return (
+        f"clients too many on {join_and([*full])} (limit {min(full.values())});"
+        " close some, or raise the hard limit on open files"
+    )
 
 
 def store_text(store: Mapping[str, Any], level: int) -> str | None:

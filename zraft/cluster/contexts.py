@@ -1,7 +1,7 @@
 """A context: a cluster that runs elsewhere, as a directory of a cluster without nodes of its own.
 
     STATE/prod/cluster.toml   no members, tcp
-    STATE/prod/known.json     where the members are, and their keys
+    STATE/prod/known.json     where the members are, their keys, and the role of our key
     STATE/prod/host.key       the key of the access file
 
 So whatever opens a cluster by its name opens this one as well: commands, `Client("prod")`.
@@ -17,11 +17,11 @@ from pathlib import Path
 import msgspec
 
 from zraft import clock
-from zraft.addresses import KNOWN_FILE, Known, read_known
+from zraft.addresses import KNOWN_FILE, Known, KnownKey, read_known
 from zraft.api import KnownReply
 from zraft.cluster.credentials import AccessFile
 from zraft.errors import ControlError, NotRunning
-from zraft.keys import write_key_pair
+from zraft.keys import Role, write_key_pair
 from zraft.paths import (
     FORMAT,
     ClusterFile,
@@ -33,11 +33,22 @@ from zraft.paths import (
 from zraft.storage.files import OS_FILES, PRIVATE_DIRECTORY, DiskStep, replace_file
 
 OLD_NS = 60_000_000_000
+NOT_ASKED = "only an admin's key can ask the supervisors about processes"
 
 
 def is_context(cluster: ClusterFile) -> bool:
     """Return whether a cluster file describes a cluster that has no node on this host."""
     return cluster.transport == "tcp" and not cluster.members and not cluster.host
+
+
+def may_ask_supervisors(directory: Path, cluster: ClusterFile) -> bool:
+    """Return False for a context whose key is known to be a client's or a reader's.
+
+    Supervisors refuse such a key, and the firewall rules for clients do not let it reach them.
+    """
+    known = read_known(directory) if is_context(cluster) else None
+    roles = [key.role for key in known.keys if key.key == cluster.key] if known else []
+    return not any(role in {Role.CLIENT, Role.READER} for role in roles)
 
 
 def use_access(name: str, access: AccessFile, environ: Mapping[str, str]) -> Path:
@@ -65,11 +76,13 @@ def use_access(name: str, access: AccessFile, environ: Mapping[str, str]) -> Pat
     )
     known = Known(cluster_id=access.cluster_id, index=access.index, members=access.members)
     before = read_known(directory)
+    if before is not None and before.cluster_id == known.cluster_id and before.index >= known.index:
+        known = before
+    known = msgspec.structs.replace(known, keys=[KnownKey(cluster.key, access.role, access.label)])
     with DiskStep("write", directory):
         directory.mkdir(mode=PRIVATE_DIRECTORY, parents=True, exist_ok=True)
         write_key_pair(directory, keys)
-        if before is None or before.cluster_id != known.cluster_id or before.index < known.index:
-            replace_file(OS_FILES, directory / KNOWN_FILE, msgspec.json.encode(known))
+        replace_file(OS_FILES, directory / KNOWN_FILE, msgspec.json.encode(known))
         text = render_cluster_file(cluster)  # last: with it, there is a cluster
         replace_file(OS_FILES, directory / "cluster.toml", text.encode())
     return directory

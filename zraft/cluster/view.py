@@ -37,12 +37,12 @@ from zraft.cluster.conditions import (
     unmet,
     who_leads,
 )
-from zraft.cluster.contexts import is_context, is_old, learn
+from zraft.cluster.contexts import NOT_ASKED, is_context, is_old, learn, may_ask_supervisors
 from zraft.cluster.deadlines import Deadline as Deadline  # noqa: PLC0414  # its first home
 from zraft.cluster.deadlines import IdleTimeout, ProgressMeter
 from zraft.cluster.failures import with_reason
 from zraft.cluster.files import HostFiles
-from zraft.cluster.hosts import TABLE_MS, host_of, other_hosts, silent_row
+from zraft.cluster.hosts import NOWHERE, TABLE_MS, Host, host_of, other_hosts, silent_row
 from zraft.cluster.launch import greet
 from zraft.cluster.ownership import find_owner
 from zraft.cluster.record import rows_without_supervisor
@@ -218,19 +218,24 @@ class ClusterView:
         self, *, timeout_ms: int = 1_000
     ) -> tuple[dict[str, NodeStatus | None], dict[str, NodeRow]]:
         """Return `statuses` and `table`, asked at once: a silent host is waited for only once."""
-        deadline, question = Deadline(TABLE_MS), self._ask_elsewhere(GetTable())
+        deadline, hosts = Deadline(TABLE_MS), self._hosts_to_ask()
+        question = self._ask_elsewhere(hosts, GetTable())
         statuses = self.statuses(timeout_ms=timeout_ms)
-        return statuses, self._rows(question.finish(deadline.left_ms).values())
+        return statuses, self._rows(hosts, question.finish(deadline.left_ms).values())
 
     def table(self) -> dict[str, NodeRow]:
         """Return the processes' rows, from the supervisors of all hosts.
 
         Without one here, this host's rows come from its record. A node on a host whose supervisor
-        does not answer has the state "unknown".
+        does not answer, or may not be asked with this machine's key, has the state "unknown".
         """
-        return self._rows(self._ask_elsewhere(GetTable()).finish(TABLE_MS).values())
+        hosts = self._hosts_to_ask()
+        return self._rows(hosts, self._ask_elsewhere(hosts, GetTable()).finish(TABLE_MS).values())
 
-    def _rows(self, replies: Iterable[SupervisorReply]) -> dict[str, NodeRow]:
+    def _hosts_to_ask(self) -> list[Host]:
+        return other_hosts(self.file) if may_ask_supervisors(self.directory, self.file) else []
+
+    def _rows(self, asked: list[Host], replies: Iterable[SupervisorReply]) -> dict[str, NodeRow]:
         """Return the rows in the answers of other hosts, with those of this one."""
         rows: dict[str, NodeRow] = {}
         own = self._ask_supervisor(GetTable())
@@ -242,7 +247,11 @@ class ClusterView:
         else:
             missing = rows_without_supervisor(self.directory, self.file)
         for host in other_hosts(self.file):
-            missing |= {name: silent_row(host, name) for name in host.nodes}
+            for name in host.nodes:
+                row = silent_row(host, name)
+                if host not in asked and not row.message.startswith(NOWHERE):
+                    row = msgspec.structs.replace(row, message=NOT_ASKED)
+                missing[name] = row
         return {name: rows.get(name) or missing[name] for name in self.file.names} | rows
 
     def supervisor_table(self) -> dict[str, NodeRow] | None:
@@ -257,15 +266,15 @@ class ClusterView:
 
     def ask_supervisors(self, request: GetTable | GetFaults) -> list[SupervisorReply]:
         """Ask the supervisors of all hosts; return what those say who answer. Starts nothing."""
-        question = self._ask_elsewhere(request)
+        question = self._ask_elsewhere(other_hosts(self.file), request)
         reply = self._ask_supervisor(request)
         return [*([] if reply is None else [reply]), *question.finish(TABLE_MS).values()]
 
-    def _ask_elsewhere(self, request: GetTable | GetFaults) -> Question[SupervisorReply]:
-        """Ask the supervisors of the other hosts, and return at once."""
-        return self._sockets.ask_supervisors(
-            {host.supervisor: request for host in other_hosts(self.file)}
-        )
+    def _ask_elsewhere(
+        self, hosts: list[Host], request: GetTable | GetFaults
+    ) -> Question[SupervisorReply]:
+        """Ask the supervisors of other hosts, and return at once."""
+        return self._sockets.ask_supervisors({host.supervisor: request for host in hosts})
 
     def _ask_supervisor(self, request: GetTable | GetFaults) -> SupervisorReply | None:
         """Ask the supervisor of this host; return None if none answers. Starts nothing."""
