@@ -70,11 +70,11 @@ class Host:
     address: str
     directory: Path
     network: Network
-    environ: dict[str, str]
+    environ: dict[str, str] = field(repr=False)  # a failure would print all variables
     _boot: subprocess.Popen[bytes] | None = None
     _alive: socket.socket | None = None
     _first_pid: int = 0
-    _others: list[Host] = field(default_factory=list)
+    _others: list[Host] = field(default_factory=list, repr=False)
 
     @property
     def full_name(self) -> str:

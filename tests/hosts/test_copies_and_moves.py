@@ -10,7 +10,7 @@ import pytest
 
 from tests.cluster.harness import wait_until
 from tests.hosts.clusters import AT_LENGTH, HostCluster
-from tests.hosts.network import Host, hosts
+from tests.hosts.network import PROGRAM, Host, hosts
 from zraft import clock
 from zraft.errors import EXIT_LOCKED
 
@@ -84,7 +84,8 @@ def test_the_second_of_two_copies_ends(
     copy_to(spare, original)
     spare.zraft(f"cluster up --host {spare.address}")
     begun_ns = clock.monotonic_ns()
-    original.zraft("cluster up")
+    with original.running(f"{PROGRAM} cluster up") as up:
+        assert up.wait(60) in {0, EXIT_LOCKED}  # the node may end before or after `up` returns
     (failed,) = wait_until(
         "the second one ends",
         lambda: cluster.events_after(begun_ns, "node.failed") or None,
