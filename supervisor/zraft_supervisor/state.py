@@ -61,6 +61,6 @@ class StateStore:
             raise StorageError(
                 f"{self.path} cannot be written",
                 why=error.strerror or str(error),
-                try_="free the disk, then repeat the command: the nodes go on meanwhile",
+                try_="free some space, then repeat the command; running nodes keep running",
             ) from error
         self._saved = dict(nodes)

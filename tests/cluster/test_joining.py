@@ -109,6 +109,9 @@ def test_a_laptop_gets_a_key_and_loses_it() -> None:
         laptop.zraft("kv", "put", "hello", "world", "-C", "prod")
         assert laptop.zraft("kv", "get", "hello", "-C", "prod") == "world\n"
         laptop.zraft("node", "kill", "leader", "-C", "prod", expect=2)
+        refusal = laptop.zraft("cluster", "down", "-C", "prod", expect=2)
+        assert "its role is client" in refusal
+        assert "was not running" not in refusal
         assert laptop.json("cluster", "status", "-C", "prod")["nodes"][0]["note"] == ""
         assert "laptop" in a.zraft("key", "list")
         a.zraft("key", "revoke", "laptop")

@@ -630,13 +630,13 @@ def down(
             killed = f" (killed: {' '.join(result.killed)})" if result.killed else ""
             names = " ".join([*result.stopped, *result.killed]) or "the supervisor"
             run.out.line(f"Stopped {names}{killed} in {format_ms(result.elapsed_ms)}")
-        else:
+        elif not result.failures:  # else nodes may well run on the hosts that failed
             run.out.line(f'Cluster "{result.name}" was not running')
         for name in result.foreign:
             run.out.message(f"warning: another program uses the directory of {name}; left it alone")
         if result.purged:
             run.out.line(f"Data   deleted: {_home_short(result.directory)}")
-        else:
+        elif result.was_running or not result.failures:
             s = run.suffix
             run.out.line(
                 f"Data   kept in {_home_short(result.directory)}"

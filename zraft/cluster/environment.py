@@ -161,12 +161,15 @@ def _state(environ: Mapping[str, str]) -> Iterator[Check]:
     free = free_bytes(there)
     says = f"{root}: free space unknown" if free is None else f"{root}: {free >> 20} MiB free"
     verdict: Verdict = "ok"
+    advice = ""
     if free is not None and free < SPACE_WARN_BYTES:
+        advice = "free some space, or use another disk: zraft cluster up --dir DIR"
         verdict = "error" if free < SPACE_ERROR_BYTES else "warn"
     elif (kind := file_system(there, Path("/proc/self/mountinfo").read_text())) in VOLATILE:
         verdict = "warn"
         says += f", on {kind}: writes survive a crash of processes, not of the machine"
-    yield Check(name="state", verdict=verdict, says=says, try_="" if verdict == "ok" else "--dir")
+        advice = "keep the data on a disk: zraft cluster up --dir DIR"
+    yield Check(name="state", verdict=verdict, says=says, try_=advice)
     yield _sync_latency(there)
 
 

@@ -20,9 +20,11 @@ def why_not_serving(row: NodeRow) -> str:
     if row.progress:
         return f"{row.name} is {row.progress}"
     why = f"{row.name}: {row.message or row.state}"
+    last = row.last_exit
+    if last is not None and last.signal and not last.expected and row.state != "foreign":
+        why += f"; its last process ended with {last.signal}"  # which leaves no last words
     if row.disk_is_full:
         why += "; its disk is full"  # then it could not write its last words
-    last = row.last_exit
     if last is not None and last.stderr_tail and not last.expected and row.state != "foreign":
         why += f"\n{last.stderr_tail}"
     return why
