@@ -9,7 +9,9 @@ import pytest
 
 import zraft
 from tests.cluster.harness import NAME, live_cluster, wait_until
+from tests.cluster.supervised import home
 from zraft.api import Block, TakeSnapshot
+from zraft.cluster.control import Cluster, UpSpec
 from zraft.transport.listeners import Budget
 from zraft.transport.probe import tcp_address
 
@@ -122,3 +124,27 @@ def test_a_restarted_follower_forwards_to_a_leader_that_is_full(tmp_path, held):
             client.kv.put("forwarded", "1")
         assert live.leader() == leader
         held.close()
+
+
+def test_a_full_node_survives_bytes_that_look_like_an_old_protocol(tmp_path, held):
+    """libzmq takes them for ZMTP 1.0, whose messages do not say which connection they came on."""
+    with live_cluster(1, environ=limits(tmp_path, LIMIT, LIMIT)) as live:
+        endpoint, pid = live.cluster.file.endpoint("n1", "client"), live.status("n1").pid
+        for _ in range(Budget(LIMIT).clients.regular):
+            held.enter_context(zraft.Client(endpoint)).noop()
+        stranger = held.enter_context(socket.socket(socket.AF_UNIX))
+        stranger.settimeout(10)
+        stranger.connect(endpoint.removeprefix("ipc://"))
+        stranger.sendall(b"\x01\x00\x02\x00a")
+        while stranger.recv(100):  # until the node hangs up
+            pass
+        assert live.status("n1").pid == pid
+        held.close()
+
+
+def test_a_python_without_ctypes_serves_under_a_low_limit(tmp_path):
+    environ = limits(tmp_path, LIMIT, LIMIT)
+    (tmp_path / "ctypes.py").write_text("raise ModuleNotFoundError('_ctypes')\n")
+    with home() as place:
+        cluster = Cluster.up(UpSpec(name=NAME, nodes=1), place.environ | environ)
+        assert cluster.leader == "n1"

@@ -204,13 +204,17 @@ class ClientSockets:
 
     def _receive_with_source(
         self, router: zmq.Socket[bytes]
-    ) -> tuple[list[bytes], Role | None, int]:
+    ) -> tuple[list[bytes], Role | None, int | None]:
         """Return a message, its sender's role and its connection's descriptor. This is slower."""
         frames = router.recv_multipart(zmq.NOBLOCK, copy=False)
         role: Role | None = Role.HOST
         if self._trust is not None:
             role = self._trust.access.role_of(bytes.fromhex(str(frames[1].get("User-Id"))))
-        return [frame.bytes for frame in frames], role, int(frames[1].get(zmq.SRCFD))
+        try:
+            fd = int(frames[1].get(zmq.SRCFD))
+        except zmq.ZMQError:  # ZMTP before 3.0 has no metadata, and stray bytes pass for that
+            fd = None
+        return [frame.bytes for frame in frames], role, fd
 
     def _admits(self, fd: int, batch: RequestBatch, role: Role | None) -> bool:
         """Return whether a full socket serves this connection; refuse its requests otherwise."""

@@ -8,17 +8,19 @@ But that thread accepts one connection each time that epoll reports the listenin
 module changes the socket's entry in libzmq's epoll set. With EPOLLONESHOT, the kernel reports it
 once and then waits to be asked again; further connections wait in the backlog, where they cost no
 descriptor. The entry holds a pointer of libzmq's, which must stay as it is: /proc/self/fdinfo shows
-it (proc(5)), and ctypes passes it back, since `select.epoll` would overwrite it.
+it (proc(5)), and ctypes passes it back, since `select.epoll` would overwrite it. ADR 16 has the
+alternatives, and what happens where this is not possible.
 """
 
 from __future__ import annotations
 
 import contextlib
+import functools
 import os
 import re
 import select
 import struct
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
@@ -49,13 +51,25 @@ class AcceptSwitch(NamedTuple):
         self._set(0)
 
     def _set(self, events: int) -> None:
-        import ctypes  # most processes never come near their limit
+        if (modify := _load_modify()) is not None:
+            modify(self.epoll_fd, self.listening_fd, _EPOLL_EVENT.pack(events, self.data))
 
-        event = _EPOLL_EVENT.pack(events, self.data)
-        libc = ctypes.CDLL(None, use_errno=True)
-        if libc.epoll_ctl(self.epoll_fd, _EPOLL_CTL_MOD, self.listening_fd, event) < 0:
+
+@functools.cache
+def _load_modify() -> Callable[[int, int, bytes], None] | None:
+    """Return a function that replaces an entry of an epoll set; None if Python lacks ctypes."""
+    try:
+        import ctypes  # most processes never come near their limit
+    except ImportError:
+        return None
+    epoll_ctl = ctypes.CDLL(None, use_errno=True).epoll_ctl
+
+    def modify(epoll_fd: int, fd: int, event: bytes) -> None:
+        if epoll_ctl(epoll_fd, _EPOLL_CTL_MOD, fd, event) < 0:
             code = ctypes.get_errno()
             raise OSError(code, os.strerror(code))
+
+    return modify
 
 
 def find_switch(listening_fd: int) -> AcceptSwitch | None:
