@@ -26,7 +26,7 @@ from zraft.cluster.ownership import LoadState, Owner, find_owner, find_starting,
 from zraft.cluster.record import free_bytes, recorded_config
 from zraft.config import Supervisor as SupervisorConfig
 from zraft.control_api import ALIVE, NodeRecord, NodeRow, Progress
-from zraft.errors import EXIT_LOCKED, StorageError
+from zraft.errors import EXIT_LOCKED, ConfigError, StorageError
 from zraft.paths import ClusterFile
 from zraft.procfs import signal_pidfd
 from zraft.telemetry import Telemetry
@@ -48,6 +48,7 @@ from zraft_supervisor.state import StateStore
 HOLD_MS = 1_000  # after a start without a request, what is wanted and missing is started anyway
 PAUSE_LOOK_MS = 1  # how often a process that was sent SIGSTOP is looked at
 LOAD_POLL_MS = 250  # how often a node that starts is asked how far it is
+_EXITS_WITHOUT_SOCKETS = frozenset({ConfigError.exit_code, StorageError.exit_code})
 
 
 @dataclass(slots=True)
@@ -171,12 +172,13 @@ class Fleet:
                 with contextlib.suppress(ProcessLookupError):
                     signal_pidfd(node.child.pidfd, signal.SIGHUP)
 
-    def retry_after_disk_errors(self) -> None:
-        """Start the nodes that were given up for exit code 74: they may have lacked sockets."""
+    def on_sockets_restored(self) -> None:
+        """Start the nodes that were given up, if a missing run directory may have been why."""
         for node in self:
-            last = node.process.last_exit
-            if node.process.state == "fatal" and last and last.code == StorageError.exit_code:
-                self.do(node, node.process.start())
+            process, last = node.process, node.process.last_exit
+            lacked_sockets = last is not None and last.code in _EXITS_WITHOUT_SOCKETS
+            if process.state == "fatal" and process.restart and lacked_sockets:
+                self.do(node, process.start())
 
     def leave_absent(self) -> None:
         """Start nothing of what is wanted and missing: only a verb does."""

@@ -392,7 +392,7 @@ class Supervisor:
         restored = self._listeners.restored
         self._listeners.run(found, clock.now_ms())
         if self._listeners.restored > restored:
-            self._fleet.retry_after_disk_errors()
+            self._fleet.on_sockets_restored()
         return {item for item in found if isinstance(item, int)}
 
     def _take_signals(self) -> None:

@@ -331,7 +331,7 @@ def test_python_without_asserts_is_refused() -> None:
         ("contradiction", 78, "heartbeat_ms"),
         ("unknown node", 78, "has no node"),
         ("open socket directory", 78, "is open to others"),
-        ("no socket directory", 78, "cannot be used"),
+        ("no place for the socket directory", 78, "cannot be used"),
         ("tcp without keys", 78, "has no keys yet"),
         ("lost key", 78, "host.key cannot be read"),
         ("wiped", 65, "was wiped"),
@@ -372,8 +372,8 @@ def harm(nodes: BareNodes, damage: str) -> None:
             node_dir.rename(nodes.directory / "n7")
         case "open socket directory":
             nodes.sockets.chmod(0o755)
-        case "no socket directory":
-            nodes.sockets.rmdir()
+        case "no place for the socket directory":
+            cluster_file.write_text(text.replace(str(nodes.sockets), str(cluster_file / "a/b")))
         case "wiped":
             node_dir.rename(nodes.base / "away")
             node_dir.mkdir()

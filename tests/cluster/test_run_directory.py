@@ -10,6 +10,8 @@ import zraft
 from tests.cluster.harness import NAME, live_cluster, wait_until
 from zraft.cluster.control import Cluster, UpSpec
 from zraft.cluster.launch import wait_for_end
+from zraft.cluster.record import read_state
+from zraft.node.setup import read_plan
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
@@ -53,4 +55,43 @@ def test_a_directory_that_others_could_write_is_not_used_until_it_is_private():
         assert not any(sockets.iterdir())
         sockets.chmod(0o700)
         with zraft.Client(NAME, environ=live.environ) as client:
+            client.kv.put("a", "1")
+
+
+def test_a_node_that_starts_without_the_directory_makes_it():
+    with live_cluster(1) as live:
+        live.cluster.down()
+        shutil.rmtree(live.run / "zraft")
+        plan = read_plan(live.directory / "n1")
+        assert os.stat(plan.cluster.socket_dir).st_mode & 0o777 == 0o700
+
+
+@pytest.mark.parametrize("obstacle", ["no parent", "open to others"])
+def test_a_node_that_was_given_up_without_sockets_starts_when_they_are_back(obstacle):
+    with live_cluster(1, settings={"supervisor": {"crash_limit": 2}}) as live:
+        pid, supervisor = live.status("n1").pid, live.cluster.supervisor().pid
+        os.kill(supervisor, signal.SIGSTOP)  # or it would make the directory again
+        try:
+            os.kill(pid, signal.SIGKILL)
+            wait_for_end(pid, 10_000)
+            shutil.rmtree(live.run)
+            if obstacle == "no parent":
+                live.run.touch()
+            else:
+                (live.run / "zraft").mkdir(parents=True)
+                (live.run / "zraft").chmod(0o777)
+        finally:
+            os.kill(supervisor, signal.SIGCONT)
+        try:
+            wait_until(
+                "it is given up",
+                lambda: read_state(live.directory).nodes["n1"].fatal or None,
+                timeout_ms=20_000,
+            )
+        finally:
+            if obstacle == "no parent":
+                live.run.unlink()
+            else:
+                (live.run / "zraft").chmod(0o700)
+        with zraft.Client(NAME, environ=live.environ, timeout=15) as client:
             client.kv.put("a", "1")

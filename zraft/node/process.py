@@ -59,7 +59,7 @@ from zraft.node.loop import Loop
 from zraft.node.moves import Moves
 from zraft.node.progress import LoadProgress, ReportingStore
 from zraft.node.server import Server
-from zraft.node.setup import Plan, raft_settings, server_limits
+from zraft.node.setup import Plan, prepare_socket_directory, raft_settings, server_limits
 from zraft.node.signals import STOP_SIGNALS, Signals
 from zraft.node.status import StatusSources, node_status, timer_ms
 from zraft.node.tracing import PeerTrace, RequestTrace
@@ -277,7 +277,7 @@ class NodeProcess:
         self._stack.callback(context.destroy, linger=0)
         self._stack.callback(self._unlink_sockets)
         poller, listeners = self._poller, self._listeners
-        make_socket_dir(Path(plan.cluster.socket_dir))  # it may have been deleted
+        prepare_socket_directory(Path(plan.cluster.socket_dir))  # reading the log took a while
         garbage = Garbage(telemetry.emit)
         gate = self._make_gate(context, poller, garbage)
         links = Links(random.Random())

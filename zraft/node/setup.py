@@ -6,6 +6,7 @@ creates a file.
 
 from __future__ import annotations
 
+import contextlib
 import os
 import stat
 from dataclasses import dataclass
@@ -16,7 +17,7 @@ import msgspec
 from zraft.addresses import ENDPOINT_KINDS
 from zraft.config import EXPLAIN, Config
 from zraft.core.model import MemberId, Settings
-from zraft.errors import ConfigError, NotRunning
+from zraft.errors import ConfigError, NotRunning, StorageError
 from zraft.keys import KeyPair
 from zraft.machine.base import StateMachine
 from zraft.machine.kv_history import Bounds
@@ -26,6 +27,7 @@ from zraft.machine.session_ops import Terms
 from zraft.node.ports import Limits, SnapshotLimits
 from zraft.paths import ClusterFile, read_cluster_file, read_keys
 from zraft.storage.base import Identity
+from zraft.storage.private import make_socket_dir
 
 STEADY_MS = 1000
 """How long a new member on another host answers without a gap before it gets a vote."""
@@ -73,8 +75,8 @@ def read_plan(directory: Path) -> Plan:
 
     Raises:
         ConfigError: there is no cluster file, it does not name this node, its settings are
-            impossible, the state machine cannot be loaded, the socket directory is missing or open
-            to others, or the keys for tcp are.
+            impossible, the state machine cannot be loaded, the socket directory cannot be made or
+            is open to others, or the keys for tcp are missing or open to others.
         ForeignDataError: the file is not a cluster file, or is a newer one.
     """
     path = directory.parent / "cluster.toml"
@@ -96,15 +98,18 @@ def read_plan(directory: Path) -> Plan:
             why=str(error),
             try_=EXPLAIN,
         ) from error
-    check_socket_directory(Path(cluster.socket_dir))
+    prepare_socket_directory(Path(cluster.socket_dir))
     names = {cluster.member_id(name): name for name in cluster.names}
     keys = read_keys(directory.parent, cluster)
     machine = load_machine(config.machine.name, config.machine.directory)
     return Plan(directory.name, cluster, config, names, machine, keys)
 
 
-def check_socket_directory(path: Path) -> None:
-    """Raise ConfigError if a directory for sockets does not exist, or if others could use it."""
+def prepare_socket_directory(path: Path) -> None:
+    """Make the directory for sockets if it is gone; ConfigError unless it is then private."""
+    if not os.path.lexists(path):
+        with contextlib.suppress(StorageError):  # reported below
+            make_socket_dir(path)
     try_ = "zraft cluster up creates it again"
     try:
         found = path.lstat()
