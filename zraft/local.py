@@ -33,9 +33,10 @@ from zraft.client.sockets import Process
 from zraft.client.sync.client import Client
 from zraft.cluster.ask import error_of
 from zraft.cluster.control import Cluster, Settings, UpSpec
-from zraft.cluster.deadlines import IdleTimeout
+from zraft.cluster.deadlines import Deadline, IdleTimeout
 from zraft.cluster.logfiles import LogFiles
 from zraft.cluster.merge import Merger
+from zraft.cluster.readiness import wait_for_restarted
 from zraft.cluster.record import recorded_config
 from zraft.cluster.targets import needs_roles, resolve, views
 from zraft.config import BUILT_IN_MACHINE, EXPLAIN, Config, Machine, to_jsonable
@@ -253,8 +254,13 @@ class LocalCluster:
         return self._act("kill", targets)
 
     def restart(self, *targets: str) -> list[str]:
-        """Start these nodes; those that run are stopped in order first. Returns when they serve."""
-        return self._act("restart", targets)
+        """Start these nodes; those that run are stopped in order first.
+
+        Returns when they have applied their logs, or cannot because they have no leader.
+        """
+        names = self._act("restart", targets)
+        wait_for_restarted(self.up(), names, Deadline(_ms(None)))
+        return names
 
     def pause(self, *targets: str) -> list[str]:
         """Stop these processes with SIGSTOP: they look as if they were dead, and come back."""

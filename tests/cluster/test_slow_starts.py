@@ -104,3 +104,29 @@ def test_start_gives_the_reason_of_a_node_that_stops_during_its_replay(place):
     with pytest.raises(UpFailed, match="the class no longer fits its log") as caught:
         cluster.up()
     assert caught.value.exit_code == 65
+
+
+@pytest.mark.thorough
+def test_restart_returns_when_the_log_is_applied(place):
+    with filled(place, snapshot=False) as cluster:
+        plan(place, "replays slowly")
+        cluster.restart("n1")
+        status = cluster.up().statuses()["n1"]
+        assert status.applied >= status.restored_index
+
+
+def test_restart_gives_the_reason_of_a_node_that_stops_during_its_replay(place):
+    with filled(place, snapshot=False) as cluster:
+        plan(place, "cannot replay")
+        with pytest.raises(zraft.ZraftError, match="the class no longer fits its log"):
+            cluster.restart("n1")
+
+
+@pytest.mark.thorough
+def test_restart_returns_for_a_node_that_cannot_reach_a_majority(place):
+    with zraft.start(nodes=3, environ=place.environ) as cluster:
+        cluster.partition("n1")
+        assert cluster.restart("n1") == ["n1"]
+        cluster.kill("n2", "n3")
+        assert cluster.restart("n1") == ["n1"]
+        assert cluster.up().statuses()["n1"].leader is None

@@ -1,4 +1,4 @@
-"""What `up` still waits for once there is a leader: applied logs, and the newest level.
+"""What a start still waits for once its nodes are ready: applied logs, and the newest level.
 
 A node takes part in elections before it has applied its log, but serves no request until then. And
 a state machine that no longer fits its log stops its node only during that replay.
@@ -12,10 +12,12 @@ from collections.abc import Callable, Collection
 from zraft.api import NodeStatus
 from zraft.cluster.conditions import Statuses, unmet, who_leads
 from zraft.cluster.deadlines import Deadline
+from zraft.cluster.failures import has_failed, why_not_serving
 from zraft.cluster.view import ClusterView, NotYet
 from zraft.errors import Unavailable
 
 LEVEL_MS = 2_000
+ELECTIONS = 5  # how many a restarted node gets to learn what is committed
 
 
 def wait_for_replay(
@@ -47,6 +49,44 @@ def wait_for_replay(
         return statuses
 
     return view.watch(replayed, deadline, "the log was not applied")
+
+
+def wait_for_restarted(view: ClusterView, names: Collection[str], deadline: Deadline) -> None:
+    """Wait until these nodes have applied the logs that they started with, as far as they can.
+
+    A node applies only what a leader says is committed. So this does not wait for one that has no
+    majority, and only for a few elections for one that hears of no leader: it may be cut off.
+
+    Raises:
+        Unavailable: one of them stopped and will not come back, or the time is up.
+    """
+
+    def replayed(statuses: Statuses) -> NotYet | None:
+        has_majority = 2 * sum(status is not None for status in statuses.values()) > len(statuses)
+        for name in names:
+            status = statuses.get(name)
+            if status is None:
+                row = view.table().get(name)
+                if name not in view.need_help(statuses, deadline):
+                    return NotYet(f"{name} does not answer")
+                if row is not None and has_failed(row):
+                    raise Unavailable(
+                        f"{name} stopped before it had applied its log",
+                        why=why_not_serving(row),
+                        try_=f"zraft logs tail {name} -C {view.name}",
+                    )
+            elif _is_replaying(status, has_majority=has_majority):
+                return NotYet(f"{name} is still replaying its log, at entry {status.applied}")
+        return None
+
+    view.watch(replayed, deadline, "the log was not applied")
+
+
+def _is_replaying(status: NodeStatus, *, has_majority: bool) -> bool:
+    if status.applied >= min(status.restored_index or 0, status.last_index):
+        return False
+    may_learn_more = has_majority and status.uptime_ms < ELECTIONS * status.election_max_ms
+    return status.applied < status.commit or may_learn_more
 
 
 def wait_for_level(view: ClusterView, statuses: Statuses, timeout_ms: int) -> None:
