@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
+import os
+import socket
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -16,6 +19,7 @@ from zraft.control_api import AskToJoin, JoinOffer
 from zraft.errors import ControlError
 from zraft.keys import KeyPair, new_key_pair
 from zraft.names import keep_numbers
+from zraft.transport.listeners import Budget
 from zraft_supervisor import inviting
 from zraft_supervisor.inviting import PendingOffer
 
@@ -138,10 +142,11 @@ def test_an_address_at_which_another_process_answers_is_noticed(port: int) -> No
 def test_a_caller_may_hang_up_before_the_answer(port: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Its greeting is still there to read, and its connection is gone."""
     greetings = [[b"gone", b'{"version":"1"}']]
+    really_receive = zmq.Socket.recv_multipart
 
-    def receive(router: zmq.Socket[bytes], _flags: int) -> list[bytes]:
+    def receive(router: zmq.Socket[bytes], flags: int = 0) -> list[bytes]:
         if router.type != zmq.ROUTER or not greetings:
-            raise zmq.Again
+            return really_receive(router, flags)
         return greetings.pop()
 
     monkeypatch.setattr(zmq.Socket, "recv_multipart", receive)
@@ -150,3 +155,18 @@ def test_a_caller_may_hang_up_before_the_answer(port: int, monkeypatch: pytest.M
         assert not greetings
         monkeypatch.undo()
         assert door.reaches_itself(HOST, 5_000)
+
+
+def test_a_burst_of_connections_takes_only_a_share_of_the_open_files(port, monkeypatch):
+    """The others wait in the backlog, and the host is reached again when they are gone."""
+    budget = Budget(256)
+    monkeypatch.setattr(doorstep, "current_budget", lambda: budget)
+    with Doorstep(HOST, port, NEW, []) as door:
+        with contextlib.ExitStack() as held:
+            before = len(os.listdir("/proc/self/fd"))
+            for _ in range(100):
+                held.enter_context(socket.create_connection((HOST, port)))
+                door.serve(1)
+            accepted = len(os.listdir("/proc/self/fd")) - before - 100
+            assert 0 < accepted <= sum(budget.members) + 2  # the count lags behind the accepts
+        assert door.reaches_itself(HOST, 10_000)

@@ -25,8 +25,11 @@ from zraft.core.model import MemberId
 from zraft.errors import StorageError, SupervisorError
 from zraft.interrupts import interrupt_later
 from zraft.keys import KeyPair, Role
+from zraft.storage.base import no_report
+from zraft.storage.private import make_socket_dir
 from zraft.transport.bind import make_router
 from zraft.transport.gate import Gate
+from zraft.transport.listeners import Listeners, current_budget
 from zraft.transport.tcp import connect
 
 MAX_FRAME_BYTES = 64 << 10
@@ -75,6 +78,8 @@ class Doorstep:
         with interrupt_later():
             self._context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
         self._gate = Gate(self._context, _Callers({keys.public, *callers}), lambda _why: None)
+        self._poller = zmq.Poller()
+        self._listeners = Listeners(current_budget(), self._poller, no_report, make_socket_dir)
         try:
             self._router = make_router(
                 self._context,
@@ -83,6 +88,7 @@ class Doorstep:
                 mandatory=False,  # a caller may have hung up: then its answer is dropped
                 now_ms=clock.now_ms,
                 keys=keys,
+                listeners=self._listeners,
             )
         except (SupervisorError, StorageError):
             self._gate.close()
@@ -93,6 +99,7 @@ class Doorstep:
         return self
 
     def __exit__(self, *_error: object) -> None:
+        self._listeners.close()
         self._router.close(0)
         self._gate.close()
         self._context.destroy(0)  # also a socket that an interrupt kept from being closed
@@ -132,10 +139,13 @@ class Doorstep:
 
     def serve(self, wait_ms: int, wake: Sequence[zmq.Socket[bytes]] = ()) -> None:
         """Answer whoever calls, and return after a while; sooner, if one of `wake` is ready."""
-        poller = zmq.Poller()
-        for socket in (self._router, self._gate.socket, *wake):
-            poller.register(socket, zmq.POLLIN)
-        poller.poll(wait_ms)
+        sockets = (self._router, self._gate.socket, *wake)
+        for socket in sockets:
+            self._poller.register(socket, zmq.POLLIN)
+        self._poller.poll(wait_ms)
+        for socket in sockets:
+            self._poller.unregister(socket)
+        self._listeners.update()
         self._gate.answer()
         self._answer_callers()
 

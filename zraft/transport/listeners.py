@@ -92,6 +92,11 @@ def raise_limit() -> Budget:
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     with contextlib.suppress(OSError, ValueError):  # a sandbox may forbid it
         resource.setrlimit(resource.RLIMIT_NOFILE, (attainable_limit(), hard))
+    return current_budget()
+
+
+def current_budget() -> Budget:
+    """Return the budget for the soft limit on open files as it is."""
     return Budget(resource.getrlimit(resource.RLIMIT_NOFILE)[0])
 
 
