@@ -5,6 +5,7 @@ succeeds without writing them.
 """
 
 import errno
+from random import Random
 
 import pytest
 
@@ -14,6 +15,7 @@ from tests.wal_logs import (
     DIRECTORY,
     IDENTITY,
     LOSE_ALL,
+    new_disk,
     open_log,
     put,
     segment_path,
@@ -22,7 +24,7 @@ from tests.wal_logs import (
 from zraft.errors import StorageError
 from zraft.storage.directory import NamedMember, create_member
 from zraft.storage.wal import Wal
-from zraft.testing.sim.disk import SimulatedDisk
+from zraft.testing.sim.disk import SimulatedDisk, Stopped
 
 
 class ForgetfulDisk(SimulatedDisk):
@@ -76,6 +78,27 @@ def test_what_a_restart_calls_durable_survives_a_power_cut(syncs):
 
     _, after = open_log(disk, segment_bytes=4096)
     assert after.entries.payloads == [*recovered.entries.payloads, b"acknowledged"]
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_a_power_cut_while_a_start_rewrites_the_last_batch_loses_nothing(seed):
+    disk, payloads = new_disk(), [b"first", b"acknowledged" * 200]
+    wal, _ = open_log(disk, segment_bytes=8192)
+    start_term(wal, 1)
+    put(wal, 1, payloads[0])
+    put(wal, 2, payloads[1])
+    disk.kill()
+
+    def stop_before_sync(step, _path):
+        if step == "sync":
+            raise Stopped
+
+    disk.on_step, before = stop_before_sync, disk.on_step
+    with pytest.raises(Stopped):
+        open_log(disk)
+    disk.on_step = before
+    disk.cut_power(Random(seed))
+    assert open_log(disk)[1].entries.payloads == payloads
 
 
 def write_until_refused(wal):
