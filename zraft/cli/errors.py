@@ -41,6 +41,7 @@ NO_ERRORS = {
     EXIT_DEGRADED: "cluster status: the cluster works, but something is missing.",
     EXIT_NO_QUORUM: "cluster status: no majority can answer, so nothing is written.",
     EXIT_INTERRUPTED: "Interrupted, for example by Ctrl-C.",
+    143: "Ended by SIGTERM. A supervisor that ends so leaves its nodes running for the next one.",
 }
 """What the exit codes mean that belong to no error of `zraft.errors`."""
 

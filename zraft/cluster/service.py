@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import re
 import shlex
-import signal
 import subprocess
 import sys
 from collections.abc import Mapping, Sequence
@@ -29,7 +28,7 @@ STATE_VARIABLES = ("ZRAFT_HOME", "XDG_STATE_HOME")
 KEPT = (*STATE_VARIABLES, "PYTHONPATH")
 """Variables that decide where clusters are, and where zraft is. The rest is systemd's."""
 
-EXIT_REPLACED = 128 + signal.SIGTERM
+EXIT_REPLACED = 143  # 128 + SIGTERM
 """The exit code of a supervisor that left its nodes running for the next one."""
 
 IF_SUPERVISOR_RUNS = """/bin/sh -c 'test -z "$$MAINPID" || exec "$$@"' sh"""
