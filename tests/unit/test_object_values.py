@@ -13,7 +13,7 @@ from zraft.machine.objects.tags import tag
 from zraft.wire_entry import pack
 
 SHOP = """
-import functools, re
+import functools, re, types
 
 class Colour(enum.StrEnum):
     RED = "red"
@@ -131,6 +131,9 @@ def value_of(source):
             "self.thing",
         ),
         ("set[frozenset[int]]", "{frozenset([1])}", "self.thing.discard({1})", "self.thing"),
+        ("set[int]", "{1}", "self.thing.add(2)", "self.thing & {1}, self.thing.copy()"),
+        ("Any", "None", "self.thing = types.MappingProxyType({1: (2,)})", "self.thing"),
+        ("frozenset[int]", "frozenset()", "self.thing = {2: 0, 1: 0}.keys()", "self.thing"),
         ("list[int]", "[1]", "self.thing *= 2", "self.thing, self.thing < [2], 2 * self.thing"),
         ("dict[int, int]", "{2: 1}", "self.thing[1] = 0", "[*reversed(self.thing.items())]"),
         ("int", "1", "self.thing += 1", "vars(self)['thing'], type(self).thing, self.orders"),
@@ -158,6 +161,7 @@ def test_it_answers_as_the_plain_object(hint, initial, change, question):
         ("Any", "None", "self.thing = defaultdict(lambda: 1)", "factory"),
         ("Any", "None", "self.thing = datetime(2030, 1, 1, tzinfo=Elsewhere())", "ZoneInfo"),
         ("Any", "None", "self.thing = []; self.thing.append(self.thing)", "contains itself"),
+        ("Any", "None", "self.thing = types.MappingProxyType(Counter())", "proxy of a dict"),
         ("Decimal", "0", "self.thing = 0.1", "got `float`"),
         ("dict[str, int]", "{}", "self.thing = Counter('a')", "got Counter"),
         ("dict[float, int]", "{}", "self.thing[float('nan')] = 1", "not equal to a copy"),

@@ -19,6 +19,7 @@ from contextlib import suppress
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from functools import cache, cached_property
+from types import MappingProxyType
 from typing import Annotated, Any, Literal, get_origin
 from uuid import UUID
 
@@ -26,7 +27,7 @@ import msgspec
 from msgspec import NODEFAULT, UNSET, Raw, inspect
 from msgspec.msgpack import Decoder, Ext, decode
 
-from zraft.machine.objects.sameness import is_same, other_attributes, type_of
+from zraft.machine.objects.sameness import DICT_KEYS, is_same, is_slot, other_attributes, type_of
 from zraft.machine.objects.tags import CODE, is_utc, tag, tag_moment, untag, untag_moment
 from zraft.machine.objects.values import (
     EMPTY,
@@ -41,12 +42,18 @@ from zraft.machine.objects.values import (
 from zraft.wire_entry import pack
 
 BUILT = ""
-"""The key that marks a record whose hooks have run. Its value holds any other attributes."""
+"""The key that marks a record whose hooks have run. Its value is a map of any other attributes; or
+an array of that map, if the record also has attributes that only its hooks can provide."""
 
-_HOOKS = ("__post_init__", "__attrs_pre_init__", "__attrs_post_init__")
+_POST_INIT = ("__post_init__", "__attrs_post_init__")
+_HOOKS = (*_POST_INIT, "__attrs_pre_init__")
 _CONSTRAINTS = ("gt", "ge", "lt", "le", "multiple_of", "pattern", "min_length", "max_length", "tz")
-_SEQUENCES: dict[str, Any] = {one.__name__: one for one in (list, tuple, set, frozenset, deque)}
-_MAPPINGS: dict[str, Any] = {one.__name__: one for one in (dict, OrderedDict, Counter, defaultdict)}
+_SEQUENCES: dict[str, Any] = {
+    one.__name__: one for one in (list, tuple, set, frozenset, deque, DICT_KEYS)
+}
+_MAPPINGS: dict[str, Any] = {
+    one.__name__: one for one in (dict, OrderedDict, Counter, defaultdict, MappingProxyType)
+}
 _FACTORIES: dict[str, Any] = {one.__name__: one for one in (*EMPTY, int, float, bool, str, Decimal)}
 _LEAVES: dict[type, type] = {
     inspect.NoneType: type(None),
@@ -300,7 +307,7 @@ class _Raw(Shape):
 # Collections
 
 
-class _Set(StableSet):
+class ExactSet(StableSet):
     """Prints like the builtin."""
 
     def __repr__(self) -> str:
@@ -314,11 +321,11 @@ class _FrozenSet(StableFrozenSet):
         return f"frozenset({{{repr([*self])[1:-1]}}})" if self else "frozenset()"
 
 
-_STABLE = {set: _Set, frozenset: _FrozenSet}
+_STABLE = {set: ExactSet, frozenset: _FrozenSet}
 
 
 class _Sequence(Shape):
-    """A list, tuple, set, frozenset or deque; each may stand for the others."""
+    """A list, tuple, set, frozenset, deque or the keys of a dict; each may stand for the others."""
 
     def __init__(self, kind: type, item: Shape, shapes: _Shapes, info: object = None) -> None:
         self._kind = kind
@@ -345,6 +352,8 @@ class _Sequence(Shape):
         if kind is None or type(content) not in {list, tuple}:
             raise _misfit("array", data)
         items = self._translate(content, _deeper(depth), dumping=False)
+        if kind is DICT_KEYS:
+            return dict.fromkeys(items).keys()
         return deque(items, limit) if kind is deque else self._stand_ins.get(kind, kind)(items)
 
     def _translate(self, items: Any, depth: int, *, dumping: bool) -> list[Any]:
@@ -368,7 +377,7 @@ class _Tuple(_Sequence):
 
 
 class _Mapping(Shape):
-    """A dict, or one of its subclasses in `collections`."""
+    """A dict, a read-only proxy of one, or one of its subclasses in `collections`."""
 
     def __init__(self, keys: Shape, values: Shape, info: object = None) -> None:
         self._keys = keys
@@ -379,6 +388,8 @@ class _Mapping(Shape):
         kind, depth = type_of(value), _deeper(depth)
         if _MAPPINGS.get(kind.__name__) is not kind:
             raise _misfit("dict", value)
+        if kind is MappingProxyType and not _is_proxy_of_dict(value):
+            raise _misfit("a proxy of a dict", value)
         _check_length(value, self._limits)
         keys = self._keys.dump_all(value, depth)
         values = self._values.dump_all(value.values(), depth)
@@ -406,6 +417,12 @@ class _Mapping(Shape):
         if name == "defaultdict":
             return defaultdict(_FACTORIES.get(factory), items)
         return _MAPPINGS[name](items) if name else items
+
+
+def _is_proxy_of_dict(proxy: MappingProxyType[Any, Any]) -> bool:
+    with suppress(AttributeError):  # the mapping behind it has no `copy`
+        return type(proxy.copy()) is dict
+    return False
 
 
 # Alternatives
@@ -588,9 +605,13 @@ def _without_hook(struct: Any) -> Any:
 class _Record(_WithFields):
     """A dataclass, an attrs class or a Struct.
 
-    A record that has hooks, but not the mark BUILT, is decoded by msgspec, which runs them. That is
-    how earlier levels stored it. It is also the only way to keep an attribute that is no data, such
-    as a compiled pattern, and is used for that if the hooks rebuild exactly the same record.
+    It is stored in the first of these ways that gives back exactly the same record:
+
+    1. Its fields and other attributes. No hook runs when it is loaded.
+    2. The same without the attributes that are no data, such as a compiled pattern. Its own hook
+       runs to provide those; whatever else the hook assigns is overwritten by what was stored.
+    3. As earlier levels did, without the mark BUILT: msgspec decodes it and runs all hooks, also
+       those of the records in it. That restores what a parent's hook sets on its children.
     """
 
     def __init__(self, info: inspect.StructType | inspect.DataclassType, shapes: _Shapes) -> None:
@@ -622,15 +643,42 @@ class _Record(_WithFields):
         if type(value) is not self._cls:
             raise _misfit(self._cls.__name__, value)
         try:
-            return self._dump_built(value, _deeper(depth))
+            return self._dump_built(value, depth)
         except MISFITS:
-            with suppress(*MISFITS, AttributeError):
-                data = self._legacy.encode(value)
-                if is_same(value, self.load(decode(data), depth)):
-                    return Raw(data)
+            if data := self._if_rebuilt(value, lambda: self._legacy.encode(value), depth):
+                return data
             raise
 
+    def _if_rebuilt(self, value: Any, encode: Callable[[], bytes], depth: int) -> Raw | None:
+        """Return an encoding that needs hooks, if they make the same record of it."""
+        try:
+            data = encode()
+            return Raw(data) if is_same(value, self.load(decode(data), depth)) else None
+        except MemoryError:
+            raise
+        except Exception:  # noqa: BLE001  # hooks may raise anything
+            return None
+
     def _dump_built(self, value: Any, depth: int) -> Any:
+        data = self._dump_fields(value, _deeper(depth))
+        others = other_attributes(value, self._names)
+        if not (others or self._unmarked_needs_hooks):
+            return tuple(data.values()) if self._is_array else data
+        if not self._has_room_for_mark:
+            raise TypeError(f"{self._cls.__name__} has attributes that are not fields")
+        stored, misfits = {}, []
+        for name, one in others.items():
+            try:
+                stored[name] = self._dump_field(name, self._anything, one, depth - 1)
+            except MISFITS as misfit:
+                misfits.append(misfit)
+        if not misfits:
+            return data | {BUILT: stored}
+        if rebuilt := self._if_rebuilt(value, lambda: pack(data | {BUILT: [stored]}), depth):
+            return rebuilt
+        raise TypeError(f"{misfits[0]}, or let __post_init__ compute it from the fields")
+
+    def _dump_fields(self, value: Any, depth: int) -> dict[str, Any]:
         data = self._tag.copy()
         left_out: list[tuple[inspect.Field, Shape, object]] = []
         for field, shape, default in self._with_defaults:
@@ -644,15 +692,7 @@ class _Record(_WithFields):
             if type(item) not in shape.as_is:
                 item = self._dump_field(field.name, shape, item, depth)
             data[field.encode_name] = item
-        others = other_attributes(value, self._names)
-        if others or self._unmarked_needs_hooks:
-            if not self._has_room_for_mark:
-                raise TypeError(f"{self._cls.__name__} has attributes that are not fields")
-            data[BUILT] = {
-                name: self._dump_field(name, self._anything, one, depth)
-                for name, one in others.items()
-            }
-        return tuple(data.values()) if self._is_array else data
+        return data
 
     def load(self, data: Any, depth: int) -> Any:
         given = data if type(data) is dict and self._is_plain_map else self._given(data)
@@ -667,11 +707,24 @@ class _Record(_WithFields):
             record = self._cls(**values)
         else:
             record = object.__new__(self._cls)
-            for name, item in values.items():
-                object.__setattr__(record, name, item)
-        if given.get(BUILT):
-            vars(record).update(self._anything.load(given[BUILT], depth))
+            self._assign(record, values)
+        if others := given.get(BUILT):
+            if type(others) is list:
+                [others] = others
+                for hook in filter(None, (getattr(record, name, None) for name in _POST_INIT)):
+                    hook()
+                self._assign(record, values)
+            self._assign(record, dict(self._anything.load(others, depth)))
         return record
+
+    def _assign(self, record: Any, values: dict[str, Any]) -> None:
+        """Set attributes, also of a frozen record."""
+        assign = msgspec.structs.force_setattr if self._is_struct else object.__setattr__
+        for name, item in values.items():
+            if name in self._names or is_slot(self._cls, name):
+                assign(record, name, item)
+            else:
+                vars(record)[name] = item
 
     def _given(self, data: Any) -> dict[str, Any]:
         """Return the data of the fields by their encoded names."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import ItemsView, Iterable, Iterator, KeysView, ValuesView
 from typing import Any, Self
 
+from zraft.machine.objects.exact import ExactSet
 from zraft.machine.objects.keys import Keys
 from zraft.machine.objects.values import MISFITS
 from zraft.machine.objects.views import DictView, Draft, ListView, SetView, View
@@ -93,6 +94,8 @@ class ExactDictView(_Keyed, DictView):
 
 class ExactSetView(_Keyed, SetView):
     """A field that is a set."""
+
+    _from_iterable = ExactSet
 
     def _lookup(self, key: object) -> bytes:
         return super()._lookup(frozenset(key) if isinstance(key, set) else key)  # as `set` does

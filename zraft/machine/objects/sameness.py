@@ -3,9 +3,20 @@
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import KeysView
+from contextlib import suppress
 from datetime import datetime, time
 from decimal import Decimal
-from functools import cached_property
+from enum import Enum
+from functools import cache, cached_property
+from threading import Lock, RLock
+from types import (
+    BuiltinMethodType,
+    FunctionType,
+    MappingProxyType,
+    MemberDescriptorType,
+    MethodType,
+)
 from typing import Any
 
 from zraft.machine.objects.values import (
@@ -16,7 +27,10 @@ from zraft.machine.objects.values import (
 )
 from zraft.machine.objects.views import DictView, ListView, SetView
 
-_OPTIONS = "maxlen", "default_factory"  # of a deque and a defaultdict
+DICT_KEYS: Any = type({}.keys())
+
+_EXACTLY_EQUAL = frozenset({type(None), bool, int, str, bytes})
+_LOCKS = type(Lock()), type(RLock())
 
 
 def type_of(value: object) -> type:
@@ -35,12 +49,41 @@ _STAND_INS: tuple[tuple[type, type], ...] = (
     (DictView, dict),
     (ListView, list),
     (SetView, set),
+    (KeysView, DICT_KEYS),
 )
+
+
+def attributes_of(value: object) -> dict[str, Any]:
+    """Return what an object has in its `__dict__` and in its `__slots__`."""
+    attributes: dict[str, Any] = getattr(value, "__dict__", {})
+    kind: type = type(value)
+    for name, slot in _slots(kind):
+        with suppress(AttributeError):  # it is empty
+            attributes = attributes | {name: slot.__get__(value)}
+    return attributes
+
+
+@cache
+def _slots(kind: type) -> list[tuple[str, MemberDescriptorType]]:
+    return [
+        (name, slot)
+        for base in kind.__mro__
+        if "__slots__" in vars(base)
+        for name, slot in vars(base).items()
+        if isinstance(slot, MemberDescriptorType)
+    ]
+
+
+def is_slot(kind: type, name: str) -> bool:
+    """Return whether the objects of a class keep an attribute outside their `__dict__`."""
+    return isinstance(getattr(kind, name, None), MemberDescriptorType)
 
 
 def other_attributes(record: object, fields: frozenset[str]) -> dict[str, Any]:
     """Return the attributes of a record that are neither fields nor cached."""
-    attributes = getattr(record, "__dict__", {})
+    kind: type = type(record)
+    has_other_slots = _has_other_slots(kind, fields)
+    attributes = attributes_of(record) if has_other_slots else getattr(record, "__dict__", {})
     if fields.issuperset(attributes):
         return {}
     return {
@@ -48,44 +91,76 @@ def other_attributes(record: object, fields: frozenset[str]) -> dict[str, Any]:
         for name, value in attributes.items()
         if name not in fields
         and name != "__orig_class__"  # `Box[int](1)` sets it
-        and not isinstance(getattr(type(record), name, None), cached_property)
+        and not isinstance(getattr(kind, name, None), cached_property)
     }
 
 
+@cache
+def _has_other_slots(kind: type, fields: frozenset[str]) -> bool:
+    """attrs has such slots only for its caches."""
+    return not hasattr(kind, "__attrs_attrs__") and not fields.issuperset(dict(_slots(kind)))
+
+
 def is_same(one: Any, other: Any) -> bool:
-    """Return whether two values are equal, and have the same types and meaning at every depth."""
-    if one is other:
-        return True
-    kind: type = type(one)
-    if kind is str or kind is int:
-        return type(other) is kind and one == other
-    kind = type_of(one)
-    if kind is not type_of(other):
-        return False
+    """Return whether two values are equal, and have the same types and meaning at every depth.
+
+    They may contain themselves, as a tree does whose nodes know their parent.
+    """
+    if type(one) in _EXACTLY_EQUAL:
+        return type(other) is type(one) and bool(one == other)
+    pending = [(one, other)]
+    seen = {}  # it holds the objects, so that their ids stay theirs
+    while pending:
+        one, other = pair = pending.pop()
+        if one is other or (id(one), id(other)) in seen:
+            continue
+        kind = type_of(one)
+        if kind is not type_of(other):
+            return False
+        parts = None if kind in _EXACTLY_EQUAL else _parts(one, kind)
+        if parts is None:
+            if one != other:
+                return False
+            continue
+        other_parts = _parts(other, kind)
+        if other_parts is None or len(parts) != len(other_parts):
+            return False
+        seen[id(one), id(other)] = pair
+        pending += zip(parts, other_parts, strict=True)
+    return True
+
+
+def _parts(value: Any, kind: type) -> list[Any] | None:
+    """Return all that distinguishes a value from others of its type; None to leave that to `==`."""
     if kind is float or kind is Decimal:
-        return str(one) == str(other)
+        return [str(value)]
     if kind is datetime or kind is time:
-        return is_same(_wall_time(one), _wall_time(other))
+        return [value.isoformat(), value.fold, value.tzinfo, value.tzname()]
     if (record := record_of(kind)) is not None:
         names = [name for name, _, _ in record.fields]
-        return is_same(_state(one, names), _state(other, names))
-    if any(getattr(one, name, None) != getattr(other, name, None) for name in _OPTIONS):
-        return False
-    if issubclass(kind, dict):
-        return is_same([*one.items()], [*other.items()])
-    if issubclass(kind, list | tuple | deque | set | frozenset):
-        return len(one) == len(other) and all(map(is_same, _items(one), _items(other)))
-    return bool(one == other)
+        others = sorted(other_attributes(value, frozenset(names)).items())
+        return [*(getattr(value, name, ...) for name in names), *others]
+    if issubclass(kind, dict | MappingProxyType):
+        return [getattr(value, "default_factory", None), *value, *value.values()]
+    if issubclass(kind, list | tuple | deque | set | frozenset | DICT_KEYS):
+        items = in_stable_order(value.copy() if isinstance(value, SetView) else value)
+        return [getattr(value, "maxlen", None), *items]
+    return _parts_of_object(value, kind)
 
 
-def _wall_time(value: datetime | time) -> tuple[object, ...]:
-    return value.isoformat(), value.fold, value.tzinfo, value.tzname()
-
-
-def _state(record: object, names: list[str]) -> list[object]:
-    others = sorted(other_attributes(record, frozenset(names)).items())
-    return [*(getattr(record, name, ...) for name in names), *others]
-
-
-def _items(collection: Any) -> list[Any]:
-    return in_stable_order(collection.copy() if isinstance(collection, SetView) else collection)
+def _parts_of_object(value: Any, kind: type) -> list[Any] | None:
+    """Look into what a hook creates anew each time, and `==` would compare by identity."""
+    if kind is MethodType:
+        return [value.__func__, value.__self__]
+    if kind is BuiltinMethodType:
+        return [value.__name__, value.__self__]
+    if kind is FunctionType:
+        cells = [cell.cell_contents for cell in value.__closure__ or ()]
+        return [value.__code__, value.__defaults__, value.__kwdefaults__, vars(value), *cells]
+    if kind in _LOCKS:
+        return [repr(value).startswith("<locked")]
+    has_own_eq = any("__eq__" in vars(base) for base in kind.__mro__[:-1])
+    if not has_own_eq and not issubclass(kind, Enum | type):
+        with suppress(TypeError):  # it does not show its state
+            return [value.__reduce_ex__(4)]  # as `copy` does
+    return None

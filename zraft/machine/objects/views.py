@@ -204,9 +204,7 @@ class DictView(View, MutableMapping[Any, Any]):
 class SetView(View, MutableSet[Any]):
     """A field that is a set. Like a dict, it keeps the order of insertion."""
 
-    @classmethod
-    def _from_iterable(cls, members: Iterable[Any]) -> StableSet:
-        return StableSet(members)
+    _from_iterable: type[StableSet] = StableSet  # what its operators and methods return
 
     def __iter__(self) -> Iterator[Any]:
         return map(self._keys.load, self.draft)
@@ -253,16 +251,16 @@ class SetView(View, MutableSet[Any]):
             (self.discard if member in self else self.add)(member)
 
     def union(self, *others: Iterable[Any]) -> StableSet:
-        return StableSet(chain(self, *others))
+        return self._from_iterable(chain(self, *others))
 
     def difference(self, *others: Iterable[Any]) -> StableSet:
-        return StableSet(set(self).difference(*others))
+        return self._from_iterable(set(self).difference(*others))
 
     def intersection(self, *others: Iterable[Any]) -> StableSet:
-        return StableSet(set(self).intersection(*others))
+        return self._from_iterable(set(self).intersection(*others))
 
     def symmetric_difference(self, other: Iterable[Any]) -> StableSet:
-        return StableSet(set(self).symmetric_difference(other))
+        return self._from_iterable(set(self).symmetric_difference(other))
 
     def issubset(self, other: Iterable[Any]) -> bool:
         return self <= set(other)
@@ -271,7 +269,7 @@ class SetView(View, MutableSet[Any]):
         return self >= set(other)
 
     def copy(self) -> StableSet:
-        return StableSet(self)
+        return self._from_iterable(self)
 
 
 class ListView(View, MutableSequence[Any]):
