@@ -2,7 +2,7 @@
 
     call     [method, version that it needs, {parameter: value}]
     result   [0, value]                                   the method returned
-             [1, [class names, arguments, attributes]]    it raised
+             [1, [class names, arguments, attributes]]    it raised; see `_describe` for a group
              [2, version in force]                        that version cannot run the call
 
 Two details let programs of zraft 0.4 and later ones share a cluster; 0.4 notices neither:
@@ -34,6 +34,7 @@ from zraft.machine.apply import is_users
 from zraft.machine.base import CommandError
 from zraft.machine.objects.classes import AnyMethod, newest_version
 from zraft.machine.objects.exact import ExactCodec
+from zraft.machine.objects.sameness import attributes_of, is_slot
 from zraft.machine.objects.tags import has_tags, tag, untag
 from zraft.machine.objects.values import MISFITS, Codec, to_bytes
 from zraft.wire_entry import pack
@@ -41,6 +42,7 @@ from zraft.wire_entry import pack
 RETURNED, RAISED, UNSUPPORTED = range(3)
 _ANY = Codec(Any)
 _CONVERTED = "converted"  # the tag of an argument that only the old format takes, with the reason
+_MAX_GROUP_DEPTH = 16
 _MAP_32, _ARRAY_32 = b"\xdf", b"\xdd"  # each is followed by four bytes of length
 
 
@@ -56,7 +58,8 @@ decode_call = msgspec.msgpack.Decoder(Call).decode
 _split_call = msgspec.msgpack.Decoder(tuple[str, int, Raw]).decode
 _decode_items = msgspec.msgpack.Decoder(list[Raw]).decode
 split_result = msgspec.msgpack.Decoder(tuple[int, Raw]).decode
-_decode_error = msgspec.msgpack.Decoder(tuple[list[str], list[Any], dict[str, Any]]).decode
+_Error = tuple[list[str], list[Any], dict[str, Any]]
+_decode_error = msgspec.msgpack.Decoder(_Error).decode
 
 
 def encode_call(kind: type, method: AnyMethod, /, *args: object, **kwargs: object) -> bytes:
@@ -127,7 +130,8 @@ def describe_call(body: bytes) -> str | None:
 def is_accident(error: Exception) -> bool:
     """Return whether an exception came from anywhere but a `raise` in the user's code."""
     trace = error.__traceback__
-    assert trace is not None, "it was raised"
+    if trace is None:  # a member of a group, which the user's code constructed
+        return False
     while trace.tb_next is not None:
         trace = trace.tb_next
     frame = trace.tb_frame
@@ -138,14 +142,27 @@ def is_accident(error: Exception) -> bool:
     )
 
 
-def encode_error(error: Exception, *, with_details: bool) -> bytes:
+def encode_error(error: Exception, *, is_replicated: bool, is_exact: bool) -> bytes:
     """Return the result of a method that raised. Details that are not data become None."""
+    return pack((RAISED, _describe(error, is_replicated, is_exact, _MAX_GROUP_DEPTH)))
+
+
+def _describe(error: Exception, is_replicated: bool, is_exact: bool, depth: int) -> _Error:
+    """From level 5 on, the arguments of a group are its message and its described members."""
     classes = type(error).__mro__
     names = [kind.__name__ for kind in classes[: classes.index(Exception)]]
-    if not with_details:
-        return pack((RAISED, (names, [], {})))
-    attributes = {name: _data(value) for name, value in vars(error).items() if name[:1] != "_"}
-    return pack((RAISED, (names, [*map(_data, error.args)], attributes)))
+    if is_replicated and is_accident(error) and type(error) is not KeyError:  # it holds the key
+        return names, [], {}
+    arguments: list[Any] = [*map(_data, error.args)]
+    attributes = {name: value for name, value in vars(error).items() if name[:1] != "_"}
+    if is_exact:
+        attributes = {key: one for key, one in attributes_of(error).items() if key[:2] != "__"}
+        if isinstance(error, OSError) and error.filename is not None:
+            attributes |= {"filename": error.filename, "filename2": error.filename2}
+        if isinstance(error, ExceptionGroup) and depth:
+            members = [_describe(one, is_replicated, True, depth - 1) for one in error.exceptions]
+            arguments = [_data(error.message) or "", members]
+    return names, arguments, {name: _data(value) for name, value in attributes.items()}
 
 
 def _data(value: object) -> Raw | None:
@@ -179,14 +196,47 @@ def decode_result(kind: type, method: AnyMethod, body: bytes) -> Any:
             why=f"it runs version {details} of its class; this program has {newest_version(kind)}",
             try_="install the same class on every node, then: zraft cluster restart",
         )
-    names, arguments, attributes = details
-    found = _exception_class(kind, names)
-    error = found.__new__(found, *arguments)  # its __init__ may take other arguments
-    error.args = tuple(arguments)
-    vars(error).update(attributes)
+    names, arguments, _ = details
+    error = _rebuild(kind, details)
     hint = "" if arguments else "; if that is a bug, `zraft logs tail` shows where"
     error.add_note(f"{called} raised {names[0] if names else 'it'} in the cluster{hint}")
     raise error
+
+
+def _rebuild(kind: type, details: _Error) -> Exception:
+    """Return the exception that `_describe` was given, as far as this program knows its class."""
+    names, arguments, attributes = details
+    found = _exception_class(kind, names)
+    if issubclass(found, ExceptionGroup):
+        try:
+            message, members = msgspec.convert(arguments, tuple[str, list[_Error]])
+        except msgspec.ValidationError:  # an accident, or a level before 5
+            message, members = "", []
+        unknown = Exception("the cluster did not report the members of this group")
+        arguments = [message, [_rebuild(kind, member) for member in members] or [unknown]]
+    error = _construct(found, arguments)
+    error.args = tuple(arguments)
+    for name, value in attributes.items():
+        if not is_slot(found, name):
+            vars(error)[name] = value
+        elif value is not None or not hasattr(error, name):  # OSError would print "-> None"
+            with suppress(AttributeError, TypeError):  # it is read-only, or has a type
+                object.__setattr__(error, name, value)
+    return error
+
+
+def _construct(found: type[Exception], arguments: list[Any]) -> Exception:
+    """Run only Python's own constructor, because the user's may take other arguments."""
+    bases: list[Any] = [base for base in found.__mro__ if base.__module__ == "builtins"]
+    for base in bases:
+        try:
+            error: Exception = base.__new__(found, *arguments)
+        except TypeError:  # its layout is that of another base
+            continue
+        with suppress(TypeError):  # an accident has no arguments
+            base.__init__(error, *arguments)  # sets `errno`, `value`, `reason` and the like
+        return error
+    return found.__new__(found, *arguments)  # a class of an extension module
 
 
 def _exception_class(kind: type, names: list[str]) -> type[Exception]:

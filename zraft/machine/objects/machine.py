@@ -196,12 +196,12 @@ class ObjectMachine:
         return isinstance(error, MemoryError | RecursionError) or not isinstance(error, Exception)
 
     def _raised(self, ctx: Ctx, method: AnyMethod, error: Exception) -> bytes:
-        is_accident = calls.is_accident(error)
-        if is_accident:
+        if calls.is_accident(error):
             self._report(ctx, error)
-        # A query's result is not replicated, and a KeyError holds only the key.
-        is_safe = not is_accident or not method.writes or type(error) is KeyError
-        return calls.encode_error(error, with_details=is_safe)
+        result = calls.encode_error(error, is_replicated=method.writes, is_exact=self._is_exact)
+        if self._is_exact and len(result) > MAX_RESULT_BYTES:
+            raise Refusal(f"raised {type(error).__name__} with more than {MAX_RESULT_BYTES} bytes")
+        return result
 
     def report_to(self, on_error: OnError | None) -> None:
         """Say who hears of accidents, and of calls that were undone."""
