@@ -112,7 +112,12 @@ def _find(module: object, module_name: str, class_name: str) -> type:
         and value.__module__ == module_name
         and (hasattr(value, "apply") or issubclass(value, Replicated))
     ]
-    why = f"{class_name} is a {type(found).__name__}" if found is not None else "no such name"
+    place = getattr(module, "__file__", None) or "that module"  # it may be one of Python's own
+    why = (
+        f"{class_name} is a {type(found).__name__}"
+        if found is not None
+        else f"no such name in {place}"
+    )
     raise ConfigError(
         f"{module_name} has no class {class_name}",
         why=f"{why}; its state machines are {', '.join(classes) or 'none'}",
