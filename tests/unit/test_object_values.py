@@ -152,7 +152,7 @@ def test_it_answers_as_the_plain_object(hint, initial, change, question):
 @pytest.mark.parametrize(
     ("hint", "initial", "change", "why"),
     [
-        ("str", "''", "self.thing = Colour.RED", "Expected `str`, got `Colour`"),
+        ("str", "''", "self.thing = Colour.RED", "got `Colour` (use its `.value`, or declare"),
         ("Account", "Account('')", "self.thing = Savings('')", "got `Savings`"),
         ("Account", "Account('')", "self.thing = dict(owner='', balance=1)", "got `dict`"),
         ("Account", "Account('')", "del self.thing.owner", "Account.owner"),

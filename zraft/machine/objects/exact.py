@@ -18,6 +18,7 @@ from collections.abc import Callable, Iterable, Sized
 from contextlib import suppress
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
+from enum import Enum
 from functools import cache, cached_property
 from types import MappingProxyType
 from typing import Annotated, Any, Literal, get_origin
@@ -212,7 +213,8 @@ def _converts(info: inspect.Type) -> tuple[bool, bool]:
 
 
 def _misfit(expected: str, value: object) -> TypeError:
-    return TypeError(f"Expected `{expected}`, got `{type_of(value).__name__}`")
+    hint = " (use its `.value`, or declare the enum)" if isinstance(value, Enum) else ""
+    return TypeError(f"Expected `{expected}`, got `{type_of(value).__name__}`{hint}")
 
 
 def _deeper(depth: int) -> int:
@@ -645,19 +647,21 @@ class _Record(_WithFields):
         try:
             return self._dump_built(value, depth)
         except MISFITS:
-            if data := self._if_rebuilt(value, lambda: self._legacy.encode(value), depth):
-                return data
+            with suppress(TypeError):
+                return self._if_rebuilt(value, self._legacy.encode, depth)
             raise
 
-    def _if_rebuilt(self, value: Any, encode: Callable[[], bytes], depth: int) -> Raw | None:
-        """Return an encoding that needs hooks, if they make the same record of it."""
+    def _if_rebuilt(self, value: Any, encode: Callable[[Any], bytes], depth: int) -> Raw:
+        """Return an encoding that needs hooks; TypeError unless they make the same record of it."""
         try:
-            data = encode()
-            return Raw(data) if is_same(value, self.load(decode(data), depth)) else None
+            data = encode(value)
+            if is_same(value, self.load(decode(data), depth)):
+                return Raw(data)
         except MemoryError:
             raise
-        except Exception:  # noqa: BLE001  # hooks may raise anything
-            return None
+        except Exception as error:  # hooks may raise anything
+            raise TypeError(f"rebuilding it raises {type(error).__name__}") from error
+        raise TypeError("__post_init__ does not rebuild it")
 
     def _dump_built(self, value: Any, depth: int) -> Any:
         data = self._dump_fields(value, _deeper(depth))
@@ -674,9 +678,10 @@ class _Record(_WithFields):
                 misfits.append(misfit)
         if not misfits:
             return data | {BUILT: stored}
-        if rebuilt := self._if_rebuilt(value, lambda: pack(data | {BUILT: [stored]}), depth):
-            return rebuilt
-        raise TypeError(f"{misfits[0]}, or let __post_init__ compute it from the fields")
+        try:
+            return self._if_rebuilt(value, lambda _: pack(data | {BUILT: [stored]}), depth)
+        except TypeError as failure:
+            raise TypeError(f"{misfits[0]} ({failure})") from None
 
     def _dump_fields(self, value: Any, depth: int) -> dict[str, Any]:
         data = self._tag.copy()

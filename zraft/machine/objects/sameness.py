@@ -9,7 +9,6 @@ from datetime import datetime, time
 from decimal import Decimal
 from enum import Enum
 from functools import cache, cached_property
-from threading import Lock, RLock
 from types import (
     BuiltinMethodType,
     FunctionType,
@@ -30,7 +29,7 @@ from zraft.machine.objects.views import DictView, ListView, SetView
 DICT_KEYS: Any = type({}.keys())
 
 _EXACTLY_EQUAL = frozenset({type(None), bool, int, str, bytes})
-_LOCKS = type(Lock()), type(RLock())
+_LOCKS = {("_thread", "lock"), ("_thread", "RLock")}
 
 
 def type_of(value: object) -> type:
@@ -157,7 +156,7 @@ def _parts_of_object(value: Any, kind: type) -> list[Any] | None:
     if kind is FunctionType:
         cells = [cell.cell_contents for cell in value.__closure__ or ()]
         return [value.__code__, value.__defaults__, value.__kwdefaults__, vars(value), *cells]
-    if kind in _LOCKS:
+    if (kind.__module__, kind.__name__) in _LOCKS:
         return [repr(value).startswith("<locked")]
     has_own_eq = any("__eq__" in vars(base) for base in kind.__mro__[:-1])
     if not has_own_eq and not issubclass(kind, Enum | type):
