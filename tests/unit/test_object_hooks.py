@@ -136,7 +136,7 @@ def test_it_works_for_each_kind_of_record(hint, new, change, question):
         ("random.Random(1)", "it.helper.random()"),
         ("threading.Lock()", "it.helper.acquire()"),
         ("lambda: 1", "it.helper = lambda: 2"),
-        ("re.compile(self.name)", "it.name = '('"),
+        ("re.compile(self.name)", "it.name = 'b'"),
         ("(letter for letter in 'ab') if self.name == 'b' else None", "self.things += [Job('b')]"),
     ],
 )
@@ -146,6 +146,13 @@ def test_a_helper_that_the_hook_would_not_rebuild_is_refused(helper, change):
     with pytest.raises(zraft.CommandError, match=r"of the wrong type into things$"):
         logged.proxy.run(change)
     assert "Job.helper" in str(logged.bugs[-1].__cause__)
+
+
+def test_a_hook_that_raises_while_it_rebuilds_undoes_the_command():
+    logged = shop("Job", "re.compile(self.name)")
+    with pytest.raises(zraft.CommandError, match=r"of the wrong type into things$"):
+        logged.proxy.run("self.things.append(new_job()); self.things[0].name = '('")
+    assert "unterminated subpattern" in str(logged.bugs[-1].__cause__)
 
 
 def test_a_record_of_an_earlier_level_can_be_read_and_changed():

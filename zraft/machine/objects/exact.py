@@ -647,21 +647,15 @@ class _Record(_WithFields):
         try:
             return self._dump_built(value, depth)
         except MISFITS:
-            with suppress(TypeError):
-                return self._if_rebuilt(value, self._legacy.encode, depth)
+            with suppress(*MISFITS, AttributeError):
+                return self._if_rebuilt(value, self._legacy.encode(value), depth)
             raise
 
-    def _if_rebuilt(self, value: Any, encode: Callable[[Any], bytes], depth: int) -> Raw:
+    def _if_rebuilt(self, value: Any, data: bytes, depth: int) -> Raw:
         """Return an encoding that needs hooks; TypeError unless they make the same record of it."""
-        try:
-            data = encode(value)
-            if is_same(value, self.load(decode(data), depth)):
-                return Raw(data)
-        except MemoryError:
-            raise
-        except Exception as error:  # hooks may raise anything
-            raise TypeError(f"rebuilding it raises {type(error).__name__}") from error
-        raise TypeError("__post_init__ does not rebuild it")
+        if not is_same(value, self.load(decode(data), depth)):
+            raise TypeError("__post_init__ does not rebuild it")
+        return Raw(data)
 
     def _dump_built(self, value: Any, depth: int) -> Any:
         data = self._dump_fields(value, _deeper(depth))
@@ -679,8 +673,8 @@ class _Record(_WithFields):
         if not misfits:
             return data | {BUILT: stored}
         try:
-            return self._if_rebuilt(value, lambda _: pack(data | {BUILT: [stored]}), depth)
-        except TypeError as failure:
+            return self._if_rebuilt(value, pack(data | {BUILT: [stored]}), depth)
+        except (*MISFITS, AttributeError) as failure:
             raise TypeError(f"{misfits[0]} ({failure})") from None
 
     def _dump_fields(self, value: Any, depth: int) -> dict[str, Any]:

@@ -182,7 +182,7 @@ class ObjectMachine:
             if not isinstance(error, Exception):  # raising it would end the caller's program
                 raise Refusal(f"raised {type(error).__name__}") from error
             return self._raised(state.ctx, method, error)
-        returned = _returned(result, value)
+        returned = self._returned(result, value)
         for field, rows, changed in self._changes(method, instance):
             write(rows, changed)
             self._changed[field] = rows
@@ -194,6 +194,21 @@ class ObjectMachine:
         if self._is_exact:
             return isinstance(error, MemoryError)
         return isinstance(error, MemoryError | RecursionError) or not isinstance(error, Exception)
+
+    def _is_misfit(self, error: Exception) -> bool:
+        """Return whether an exception refuses a value. Hooks and `__eq__` may raise any class."""
+        return isinstance(error, MISFITS) or (self._is_exact and not self._stops_node(error))
+
+    def _returned(self, codec: ValueCodec, value: object) -> bytes:
+        try:
+            result = pack((calls.RETURNED, msgspec.Raw(codec.encode(value))))
+        except Exception as misfit:
+            if not self._is_misfit(misfit):
+                raise
+            raise Refusal("returned a value of the wrong type") from misfit
+        if len(result) > MAX_RESULT_BYTES:
+            raise Refusal(f"returned more than {MAX_RESULT_BYTES} bytes")
+        return result
 
     def _raised(self, ctx: Ctx, method: AnyMethod, error: Exception) -> bytes:
         if calls.is_accident(error):
@@ -240,7 +255,9 @@ class ObjectMachine:
             before = self._rows(name)
             try:
                 rows, changes = self._fields[name].changes(before, value)
-            except MISFITS as misfit:
+            except Exception as misfit:
+                if not self._is_misfit(misfit):
+                    raise
                 raise Refusal(f"put a value of the wrong type into {name}") from misfit
             if changes or rows is not before:
                 if not method.writes:
@@ -367,16 +384,6 @@ def _legacy_arguments(method: AnyMethod, given: dict[str, msgspec.Raw]) -> dict[
         if not codec.is_scalar:
             to_bytes(value)  # refuses what is so deep that another node could not decode it
     return arguments
-
-
-def _returned(codec: ValueCodec, value: object) -> bytes:
-    try:
-        result = pack((calls.RETURNED, msgspec.Raw(codec.encode(value))))
-    except MISFITS as misfit:
-        raise Refusal("returned a value of the wrong type") from misfit
-    if len(result) > MAX_RESULT_BYTES:
-        raise Refusal(f"returned more than {MAX_RESULT_BYTES} bytes")
-    return result
 
 
 def _digest(version: int, fields: dict[str, Rows]) -> int:
