@@ -27,6 +27,7 @@ from zraft.lab.lesson import load, names
 app = typer.Typer(add_completion=False, rich_markup_mode=None)
 
 WITH_ERRORS = (
+    "zraft.cli.check",
     "zraft.cli.logs",
     "zraft.cluster.ask",
     "zraft.cluster.up",

@@ -48,6 +48,13 @@ def check_place(link: Path, data: Path | None, *, ephemeral: bool) -> None:
         data: what `--dir` says.
         ephemeral: what `--ephemeral` says.
     """
+    directory = os.path.realpath(data or link)
+    if any("\udc80" <= character <= "\udcff" for character in directory):
+        raise ControlError(
+            f"{directory} cannot hold a cluster",
+            why="its path is not UTF-8, and the cluster's files and messages have to name it",
+            try_="choose another directory with --dir or ZRAFT_HOME",
+        )
     if data is None:
         return
     if ephemeral:
