@@ -11,7 +11,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import pytest
@@ -93,7 +93,6 @@ def started(environ, *arguments):
         "WRAP yes | head -1; echo ${PIPESTATUS[0]}",
         "env --ignore-signal=CHLD WRAP sh -c 'exit 9'; echo $?",
         "echo 'echo $0 $1' >plain; chmod +x plain; WRAP ./plain word",
-        "WRAP ./missing; echo $?; touch data; WRAP ./data; echo $?; WRAP /; echo $?",
     ],
 )
 def test_same_output_with_and_without_the_lock(environ, tmp_path, script):
@@ -171,6 +170,30 @@ def test_elect_starts_its_command_again_after_a_deleted_key_and_an_outage(enviro
         assert line(candidate)
         candidate.terminate()
         assert candidate.wait(PATIENCE_S) == 128 + signal.SIGTERM
+
+
+@pytest.mark.parametrize("noun", ["lock", "elect"])
+@pytest.mark.parametrize(("mode", "code"), [(None, 2), (0o644, 2), (0o755, 126)])
+def test_exit_code_for_a_command_that_cannot_run(environ, tmp_path, noun, mode, code):
+    """As in 0.4.3: a usage error if that shows before the wait, and 126 afterwards."""
+    script = tmp_path / "script"
+    if mode is not None:
+        script.write_text("#!/no/such/interpreter\n")
+        script.chmod(mode)
+    with started(environ, noun, "cannot", "--", str(script)) as holder:
+        assert holder.wait(PATIENCE_S) == code
+
+
+def test_command_that_is_removed_during_the_wait_gives_126(environ, client, tmp_path):
+    script = tmp_path / "script"
+    script.touch(0o755)
+    with ExitStack() as held:
+        held.enter_context(client.lock("removed"))
+        with started(environ, "lock", "removed", "--", str(script)) as waiter:
+            assert "waiting for" in waiter.stderr.readline()
+            script.unlink()
+            held.close()
+            assert waiter.wait(PATIENCE_S) == 126
 
 
 def test_elect_that_was_told_to_end_does_not_run_again(environ, client):

@@ -133,7 +133,7 @@ def test_command_can_ask_questions_on_a_terminal(one: BareNodes) -> None:
 
 
 def test_mistakes_are_told_before_anybody_waits(one: BareNodes) -> None:
-    assert 'no command "nonsense"' in run(one, "lock", "x", "--", "nonsense", expect=127).stderr
+    assert 'no command "nonsense"' in run(one, "lock", "x", "--", "nonsense", expect=2).stderr
     assert "before --: y" in run(one, "lock", "x", "y", "--", "true", expect=2).stderr
 
 

@@ -27,7 +27,6 @@ from zraft.errors import ControlError
 from zraft.inputs.text import printable
 
 EXIT_NOT_RUN = 126  # as shells say it
-EXIT_NOT_FOUND = 127
 SHELL = "/bin/sh"
 
 _PR_SET_PDEATHSIG = 1
@@ -39,27 +38,27 @@ def find_program(name: str) -> str:
     """Return the file that a command's first word names.
 
     Raises:
-        ControlError: there is none (exit code 127), or it cannot be executed (126).
+        ControlError: there is none, or it cannot be executed.
     """
     if (path := shutil.which(name)) is not None:
         return path
     if shutil.which(name, os.F_OK) is not None or ("/" in name and Path(name).is_dir()):
-        raise _not_run(name, "it is not an executable file")
-    error = ControlError(
+        raise _cannot_run(name, "it is not an executable file")
+    raise ControlError(
         f'there is no command "{printable(name)}"',
         why="there is no such file" if "/" in name else "it is not in $PATH",
         try_="a line of shell needs one:  -- sh -c 'make && make install'",
     )
-    raise _exiting_with(EXIT_NOT_FOUND, error)
 
 
-def _not_run(name: str, why: str) -> ControlError:
-    error = ControlError(f'the command "{printable(name)}" cannot be run', why=why)
-    return _exiting_with(EXIT_NOT_RUN, error)
+def _cannot_run(name: str, why: str) -> ControlError:
+    return ControlError(f'the command "{printable(name)}" cannot be run', why=why)
 
 
-def _exiting_with(code: int, error: ControlError) -> ControlError:
-    error.exit_code = code  # type: ignore[misc]  # what a shell would have answered
+def _not_started(name: str, why: str) -> ControlError:
+    """Return the error for a command that passed `find_program` before the wait for the lock."""
+    error = _cannot_run(name, why)
+    error.exit_code = EXIT_NOT_RUN  # type: ignore[misc]
     return error
 
 
@@ -72,7 +71,7 @@ class Child:
         """Start it, with more environment variables, and with these signals blocked.
 
         Raises:
-            ControlError: it could not be started.
+            ControlError: it could not be started (exit code 126).
         """
         self.shares_group = _has_terminal()
         """Whether it is in zraft's process group, and so gets the terminal's signals itself."""
@@ -90,7 +89,10 @@ class Child:
             process_group=None if self.shares_group else 0,
             preexec_fn=partial(_prepare, os.getpid(), set(mask), self._ignored_before),
         )
-        path = find_program(program[0])
+        try:
+            path = find_program(program[0])
+        except ControlError as error:  # it went away during the wait
+            raise _not_started(program[0], error.why) from None
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # or the kernel discards the exit status
         try:
             try:
@@ -101,7 +103,7 @@ class Child:
                 self._process = start([SHELL, path, *program[1:]])  # a script without #!
         except OSError as error:
             why = "its interpreter is missing" if error.errno == errno.ENOENT else error.strerror
-            raise _not_run(program[0], why or str(error)) from None
+            raise _not_started(program[0], why or str(error)) from None
 
     def poll(self) -> int | None:
         """Return the exit code, or minus the signal that ended it; None while it exists."""
