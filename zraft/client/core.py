@@ -88,6 +88,8 @@ class ClientCore:
         self, members: Sequence[Member], *, rng: Random, cluster: bytes = ANY_CLUSTER
     ) -> None:
         self.nodes = NodeTable(members, rng)
+        self.unanswered = 0
+        """How many requests have failed because the cluster could not serve them."""
         self.cluster = cluster
         self.counters: Counter[str] = Counter()
         self._rng = rng

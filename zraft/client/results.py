@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from zraft.api import STALENESS_UNKNOWN_MS, Answer, Code, Reply
 from zraft.client.core import ClientCore
 from zraft.client.pending import Finished
-from zraft.errors import DecodeError, NotFound, ZraftError
+from zraft.errors import Busy, DecodeError, NotFound, OutcomeUnknown, Unavailable, ZraftError
 from zraft.machine.session_ops import Fate, decode_resolution
 from zraft.machine.tuples import TupleResult
 from zraft.request_ids import shown_id
@@ -63,6 +63,8 @@ def call_result(core: ClientCore, finished: Finished) -> CallResult:
     """Return the result of a request; raise the error with which it ended instead."""
     reply, via = finished.outcome, finished.via
     if isinstance(reply, ZraftError):
+        if isinstance(reply, Unavailable | OutcomeUnknown | Busy):
+            core.unanswered += 1
         raise reply
     member = core.nodes.of_member(reply.member_id)
     age_ms = reply.staleness_ms

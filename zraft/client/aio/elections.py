@@ -10,7 +10,7 @@ from functools import partial
 from typing import TypeVar
 
 from zraft.client.aio.locks import AsyncLock
-from zraft.client.keeping import OUTAGES
+from zraft.client.keeping import OUTAGES, RETRY_S
 from zraft.client.lines import Place
 from zraft.errors import LockLost
 
@@ -37,7 +37,8 @@ class AsyncElection(AsyncLock):
         If the leadership is lost before that, it has to end: with asyncio it is cancelled, without
         it has to look at `lost`. Then this client is a candidate again, and `work` runs again when
         it is elected. This outlasts any outage, also one that makes a call of `work` fail. Other
-        errors of `work` end the run, also the LockLost of another lock.
+        errors of `work` end the run, also the LockLost of another lock. An ExceptionGroup ends it
+        if any of its errors would.
 
         Raises:
             LockBusy: others led for `timeout` seconds.
@@ -45,28 +46,36 @@ class AsyncElection(AsyncLock):
         """
         while True:
             await self._enter(keep_waiting=True)
+            unanswered = self._client.core.unanswered
             try:
                 result = await self._client.run_until(self.lost, partial(work, self))
                 if not self._is_inherited():
                     self.check()
                 return result
-            except (LockLost, *OUTAGES) as error:
-                if self._is_inherited() or not await self._has_ended_term(error):
+            except (LockLost, ExceptionGroup, *OUTAGES) as error:
+                saw_outage = self._client.core.unanswered > unanswered
+                if self._is_inherited() or not await self._has_ended_term(error, saw_outage):
                     raise
             finally:
                 await self._exit()
+            await self._client.sleep(RETRY_S)  # the work may fail in the same way at once
 
-    async def _has_ended_term(self, error: Exception) -> bool:
+    async def _has_ended_term(self, error: Exception, saw_outage: bool) -> bool:
         """Return whether an error of the work stands for a lost leadership, or for an outage.
 
-        The work may notice either before this object does, so ask the store.
+        The work may notice either before this object does, so ask the store. A short outage is
+        over by then: only `saw_outage`, that a request of this client failed, tells its error from
+        one of another cluster.
         """
-        if not self.left:
+        if not _consists_of(error, (LockLost, *OUTAGES)):
+            return False
+        is_outage = _consists_of(error, OUTAGES)
+        if not self.left or (is_outage and saw_outage):
             return True
         try:
             _, line = await self._line(PROBE_TIMEOUT_S)
         except OUTAGES:
-            return not isinstance(error, LockLost)
+            return is_outage
         if all(place.token != self.token for place in line):
             self.lost.set()
         return self.lost.is_set()
@@ -83,3 +92,10 @@ class AsyncElection(AsyncLock):
             if is_first or leader != told:
                 yield leader
             told, is_first = leader, False
+
+
+def _consists_of(error: Exception, kinds: tuple[type[Exception], ...]) -> bool:
+    """Return whether an error is of one of these kinds; for a group, whether all of its are."""
+    if isinstance(error, ExceptionGroup):
+        return all(_consists_of(one, kinds) for one in error.exceptions)
+    return isinstance(error, kinds)

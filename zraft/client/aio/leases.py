@@ -15,8 +15,8 @@ from zraft.errors import ControlError, LockLost, NotHeld, RequestError
 
 END_TIMEOUT_S = 1.0
 WHY_LOST = (
-    "this process was paused, no node that has a leader could be reached, or another client"
-    " removed it"
+    "this process was paused, no node that has a leader could be reached, this client was closed,"
+    " or another client removed it"
 )
 
 
@@ -127,7 +127,7 @@ class AsyncLease:
         self._stop(hold)
         self._hold, is_revoked = None, False
         try:
-            is_revoked = waits and await self._revoke()
+            is_revoked = waits and not self._client.is_closed and await self._revoke()
         finally:
             if not is_revoked:  # also if this task was cancelled meanwhile
                 with suppress(ControlError):  # the client is closed, so the lease has to expire

@@ -114,6 +114,8 @@ class AsyncQueue:
         `value` is anything that MessagePack can hold: bytes, text, numbers, lists, dicts. For
         another one, or one that a worker could not decode, this raises TypeError.
         """
+        if not hasattr(priority, "__index__"):
+            raise TypeError(f"a priority is an int, not {type(priority).__name__}")
         if abs(priority) > MAX_PRIORITY:
             raise ControlError(f"priority {priority} is beyond ±{MAX_PRIORITY}")
         data = _encoded(value)

@@ -10,7 +10,7 @@ handlers may use it while another call waits (`zraft.client.polling`).
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
 from types import TracebackType
 from typing import TYPE_CHECKING
 
@@ -280,7 +280,11 @@ class Client(Requests):
 
     def run_until(self, lost: Event, work: Callable[[], Result]) -> Result:
         """Run work. Nothing can cancel it: it has to look at `lost` itself."""
-        return work()
+        result = work()
+        if isinstance(result, Coroutine):
+            result.close()
+            raise TypeError("a blocking client cannot run an `async def`: use zraft.AsyncClient")
+        return result
 
     def run_in_background(self, work: Work) -> Job:
         """Begin what goes on between the calls of this client, in a thread with its own sockets."""

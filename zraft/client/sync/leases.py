@@ -16,8 +16,8 @@ from zraft.errors import ControlError, LockLost, NotHeld, RequestError
 
 END_TIMEOUT_S = 1.0
 WHY_LOST = (
-    "this process was paused, no node that has a leader could be reached, or another client"
-    " removed it"
+    "this process was paused, no node that has a leader could be reached, this client was closed,"
+    " or another client removed it"
 )
 
 
@@ -128,7 +128,7 @@ class Lease:
         self._stop(hold)
         self._hold, is_revoked = None, False
         try:
-            is_revoked = waits and self._revoke()
+            is_revoked = waits and not self._client.is_closed and self._revoke()
         finally:
             if not is_revoked:  # also if this task was cancelled meanwhile
                 with suppress(ControlError):  # the client is closed, so the lease has to expire

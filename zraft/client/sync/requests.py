@@ -60,6 +60,11 @@ class Requests(ABC):
         self._revision = 0
 
     @property
+    def is_closed(self) -> bool:
+        """Whether `close` was called."""
+        return self._closed
+
+    @property
     @abstractmethod
     def _found(self) -> Found:
         """The nodes as this client knows them, to make another client of the same cluster."""
