@@ -37,7 +37,6 @@ NO_ERRORS = {
     EXIT_CHECK_FAILED: "What was checked is wrong: a history, a simulated run, or a lesson.",
     EXIT_INCONCLUSIVE: "A check could not decide, or too little happened to prove anything.",
     126: "`zraft lock` or `zraft elect` could not start your command.",
-    127: "`zraft lock` or `zraft elect` did not find your command.",
     EXIT_DEGRADED: "cluster status: the cluster works, but something is missing.",
     EXIT_NO_QUORUM: "cluster status: no majority can answer, so nothing is written.",
     EXIT_INTERRUPTED: "Interrupted, for example by Ctrl-C.",
