@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import asynccontextmanager, contextmanager, suppress
+from functools import partial
 
 import pytest
 
@@ -187,6 +188,14 @@ def test_deadline_holds_with_a_ttl_shorter_than_a_write(client):
     with suppress(zraft.TimedOut, zraft.LockLost):  # a very fast disk may let it claim the job
         client.queue("tiny").consume(visibility=0.0001, timeout=0.3).__enter__()
     assert client.noop().index - before < 100
+
+
+def test_free_lock_whose_lease_keeps_expiring_times_out_with_its_usual_error(client, monkeypatch):
+    """Programs catch LockBusy when `timeout` ends, whatever kept them waiting."""
+    monkeypatch.setattr(zraft.KeyLease, "left", 0.0)
+    for recipe in (client.lock, client.election, partial(client.semaphore, limit=2)):
+        with pytest.raises(zraft.LockBusy, match="expires before the cluster has answered"):
+            recipe("free", timeout=0).__enter__()
 
 
 @pytest.mark.thorough

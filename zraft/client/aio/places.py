@@ -206,8 +206,10 @@ class AsyncInLine(ABC):
 
     def _expired(self, others: list[Place]) -> ZraftError:
         """Return the error for a wait whose own lease keeps expiring."""
-        what = f"no place in line for {self._title} could be kept"
-        error = self._gave_up(others) if others else TimedOut(what)
+        error = self._gave_up(others)  # the class that the recipe documents for its timeout
+        if not others:
+            error.what = f"no place in line for {self._title} could be kept"
+            error.args = (error.what,)
         error.why = f"a ttl of {self.ttl:g} s expires before the cluster has answered"
         error.try_ = ("take a ttl of several seconds",)
         return error
