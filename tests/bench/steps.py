@@ -21,6 +21,7 @@ from zraft.machine.base import Ctx
 from zraft.machine.kv import MAX_EXPIRED
 from zraft.machine.kv_codec import Compare, DeleteRange, Range, RangeFlag, Relation, Target, Txn
 from zraft.machine.kv_history import Bounds
+from zraft.machine.kv_leases import LeaseKind
 
 KEYS = 1_000_000
 LEASES = 100_000
@@ -39,7 +40,7 @@ def filled() -> Store:
     keys = store.kv._keys
     history, keys.history = keys.history, None  # as if all this had been compacted
     for lease in range(1, LEASES + ROUNDS + 1):
-        keys.leases.add(lease, HOUR_MS, HOUR_MS)
+        keys.leases.add(lease, HOUR_MS, HOUR_MS, LeaseKind.GRANTED)
     for number in range(KEYS):
         scattered = LEASES + 1 + number % 100 if number % 100 < ROUNDS else 0
         keys.put(key(number), b"value", 1, number + 1 if number < LEASES else scattered)

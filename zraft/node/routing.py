@@ -43,7 +43,7 @@ ROUTE_RETRY_MS = 5
 """How often to retry parked requests while a leader is known but cannot be reached."""
 MAX_DEADLINE_MS = 600_000
 GATHER_MS = 100  # between two entries that renew leases
-MAX_GATHERED = 10_000  # renewals in one of them
+MAX_GATHERED = 4_000  # renewals in one of them
 
 _BARRIER = int(Flag.BARRIER)  # plain numbers: every operation on a flag creates an object
 _SESSION = int(Flag.SESSION)
