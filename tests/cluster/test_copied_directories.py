@@ -8,7 +8,8 @@ import shutil
 import pytest
 
 from tests.cluster.bare_nodes import BareNodes, bare_nodes
-from tests.cluster.harness import wait_until
+from tests.cluster.harness import live_cluster, wait_until
+from tests.cluster.test_cli import Shell
 from zraft.api import Code
 
 pytestmark = [pytest.mark.cluster]
@@ -49,3 +50,19 @@ def test_a_restored_directory_with_the_same_boot_count_ends_for_good() -> None:
             assert nodes.start(name).end() == 65
         assert "must not vote" in nodes.err(name)
         assert nodes.put(nodes.leader(others), b"z", b"x").code == Code.OK
+
+
+@pytest.mark.slow
+@pytest.mark.local_paths
+def test_node_start_fails_if_the_node_ends_before_it_has_caught_up(tmp_path):
+    with live_cluster(3) as live:
+        zraft, directory = Shell(live), live.directory / "n1"
+        zraft.run("node", "stop", "n1")
+        shutil.copytree(directory, tmp_path / "copy")
+        zraft.run("node", "start", "n1")
+        zraft.run("node", "stop", "n1")
+        shutil.rmtree(directory)
+        shutil.copytree(tmp_path / "copy", directory)
+        error = zraft.error("node", "start", "n1", expect=75)
+        assert "another process" in error["why"]
+        assert "node replace n1" in error["try"][0]

@@ -6,14 +6,17 @@ import contextlib
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
-from zraft.api import NodeStatus
+import msgspec
+
+from zraft.api import ControlFailure, NodeStatus
 from zraft.cli.durations import format_ms
-from zraft.errors import Unavailable
+from zraft.cluster.failures import why_not_serving
+from zraft.errors import EXIT_DATA, EXIT_LOCKED, Unavailable
 
 if TYPE_CHECKING:
     from zraft.cluster.conditions import Statuses
     from zraft.cluster.control import Cluster
-    from zraft.control_api import ActionResult
+    from zraft.control_api import ActionResult, NodeRow
 
 
 class CaughtUp(NamedTuple):
@@ -31,7 +34,8 @@ def wait_caught_up(
 ) -> list[CaughtUp]:
     """Wait until each started node follows the leader and has applied what that had committed.
 
-    If a majority is down, there is no leader to catch up with, so it returns at once.
+    If a majority is down, there is no leader to catch up with, so it returns at once. It also
+    stops waiting for a node that the supervisor has given up.
     """
     from zraft.cluster.conditions import who_leads
     from zraft.cluster.view import Deadline, NotYet
@@ -52,7 +56,11 @@ def wait_caught_up(
             status = statuses.get(result.name)
             if status is not None and status.leader == leader.name and status.applied >= goal:
                 reached.setdefault(result.name, status)
-        return None if len(reached) == len(results) else NotYet("not all have caught up")
+        behind = [result.name for result in results if result.name not in reached]
+        if behind and all(statuses.get(name) is None for name in behind):
+            rows = cluster.table()
+            behind = [name for name in behind if name not in rows or rows[name].state != "fatal"]
+        return NotYet("not all have caught up") if behind else None
 
     with contextlib.suppress(Unavailable):  # report what is known by then
         cluster.watch(all_have, Deadline(timeout_ms), "the nodes did not catch up")
@@ -60,6 +68,37 @@ def wait_caught_up(
         _caught_up(result.name, seen.get(result.name), reached.get(result.name), goal or 0)
         for result in results
     ]
+
+
+def with_late_failures(
+    cluster: Cluster, results: Sequence[ActionResult], caught: Sequence[CaughtUp]
+) -> list[ActionResult]:
+    """Return the results, with a failure for each node that ended before it caught up.
+
+    A node learns only from its peers that its directory is outdated, and only from its log that
+    its class no longer fits. Both happen after it has started.
+    """
+    silent = {one.name for one in caught if not one.done and one.role is None}
+    rows = cluster.table() if silent else {}
+    failures = {name: _failure(row) for name, row in rows.items() if row.state == "fatal"}
+    return [
+        msgspec.structs.replace(result, failure=failures[result.name])
+        if result.name in silent and result.name in failures
+        else result
+        for result in results
+    ]
+
+
+def _failure(row: NodeRow) -> ControlFailure:
+    code = (row.last_exit and row.last_exit.code) or 1
+    replace = [f"zraft node replace {row.name}"] if code in {EXIT_DATA, EXIT_LOCKED} else []
+    return ControlFailure(
+        "supervisor",
+        f"{row.name} started, and then ended",
+        why=why_not_serving(row),
+        try_=[*replace, f"zraft logs tail {row.name}"],
+        exit_code=code,
+    )
 
 
 def _caught_up(

@@ -344,7 +344,7 @@ def resume(run: Run, targets: Targets, seed: Seed = None) -> int:
 
 
 def _repair(run: Run, action: Action, goal: Aim) -> int:
-    from zraft.cli.catchup import caught_up_lines, wait_caught_up
+    from zraft.cli.catchup import caught_up_lines, wait_caught_up, with_late_failures
 
     begun_ms = clock.monotonic_ms()
     caught = []
@@ -354,6 +354,9 @@ def _repair(run: Run, action: Action, goal: Aim) -> int:
         if action != "resume":
             run.out.progress("catching up")
             caught = wait_caught_up(goal.cluster, changed, CAUGHT_UP_TIMEOUT_MS)
+            results = with_late_failures(goal.cluster, results, caught)
+            failed = {result.name for result in results if result.failure is not None}
+            caught = [one for one in caught if one.name not in failed]
     document = action_document(action, goal, results, None)
     document["caught_up"] = [one._asdict() for one in caught]
     document["elapsed_ms"] = clock.monotonic_ms() - begun_ms
