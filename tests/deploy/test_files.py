@@ -87,7 +87,7 @@ def test_ports_are_those_of_the_first_node(pod: Any) -> None:
 
 
 def test_the_network_is_open_where_it_must_be() -> None:
-    """All ports among hosts, two for clients, one for whoever asks over HTTP."""
+    """All ports among hosts, two for clients, one for HTTP monitors."""
     hosts, clients, everybody = read("network-policy.yaml")["spec"]["ingress"]
     assert hosts["ports"] == [{"port": FIRST_PORT, "endPort": LAST}]
     assert clients["ports"] == [{"port": NODE.port("ctl")}, {"port": NODE.port("client")}]

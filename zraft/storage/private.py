@@ -34,7 +34,7 @@ def make_private(path: Path) -> None:
     """Make a directory that is ours alone, or check that it is.
 
     Raises:
-        ConfigError: it is a link, no directory, somebody else's, or open to others (exit 78).
+        ConfigError: it is a link, not a directory, another user's, or open to others (exit 78).
         StorageError: the disk refused (exit 74).
     """
     with disk_errors(path):

@@ -24,7 +24,7 @@ class AsyncLock(AsyncInLine):
 
     What it promises, as long as clocks are equally fast, whatever time they show:
 
-    - Nobody else gets the lock while `lock.check()` passes. It fails while you only wait.
+    - No other client gets the lock while `lock.check()` passes. It fails while you only wait.
     - If the holder is killed, the next one gets it after `ttl` seconds, and at most a second and an
       election later. The same holds if the holder is paused or cut off.
     - Then `lock.lost` is set, `check` raises LockLost, and so does the end of the block.
