@@ -7,6 +7,7 @@ Importing this module is cheap: anything that needs ZeroMQ or MessagePack is imp
 import sys
 from typing import TYPE_CHECKING
 
+from zraft._compat import MovedFinder
 from zraft._version import __version__
 from zraft.errors import (
     Busy,
@@ -46,7 +47,6 @@ from zraft.errors import (
     Withdrawn,
     ZraftError,
 )
-from zraft.moved import MovedModules
 
 if TYPE_CHECKING:
     from zraft.api import Answer, Reply
@@ -262,7 +262,7 @@ _NAMES = {
 }
 _LAZY = {name: module for module, names in _NAMES.items() for name in names.split()}
 
-sys.meta_path.append(MovedModules())
+sys.meta_path.insert(0, MovedFinder())
 
 if not TYPE_CHECKING:  # otherwise type checkers would accept any name
 

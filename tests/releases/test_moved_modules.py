@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from zraft.moved import MODULES
+from zraft._moved import MODULES
 
 
 @pytest.mark.parametrize(("old", "new"), MODULES.items())

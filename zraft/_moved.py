@@ -1,12 +1,4 @@
-"""Import paths of earlier releases: an import hook serves them from where the code is today."""
-
-from __future__ import annotations
-
-import sys
-import warnings
-from importlib import import_module
-from importlib.machinery import ModuleSpec
-from types import ModuleType
+"""Where the modules and names of released versions are today. `zraft._compat` serves them."""
 
 MODULES = {
     "zraft.client.aio_kv": "zraft.client.aio.kv",
@@ -31,21 +23,7 @@ MODULES = {
     "zraft.testing.safety": "zraft.testing.bare.safety",
     "zraft.testing.solo": "zraft.testing.bare.one_core",
 }
-"""Old path → today's."""
+"""Old import path → today's."""
 
-
-class MovedModules:
-    """The finder and loader. It stands last in `sys.meta_path`, so other imports pay nothing."""
-
-    def find_spec(self, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
-        """Claim the old paths."""
-        return ModuleSpec(name, self) if name in MODULES else None  # type: ignore[arg-type]
-
-    def create_module(self, spec: ModuleSpec) -> None:
-        """Let Python make an empty module, which `exec_module` replaces."""
-
-    def exec_module(self, module: ModuleType) -> None:
-        """Make the old path a second name of today's module, so that both have the same classes."""
-        old, new = module.__name__, MODULES[module.__name__]
-        warnings.warn(f"{old} has moved: import {new}", DeprecationWarning, stacklevel=2)
-        sys.modules[old] = import_module(new)
+NAMES: dict[str, dict[str, str]] = {}
+"""By today's module: each name that it has lost → `new_name` there, or `module:name`."""
