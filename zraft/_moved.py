@@ -16,6 +16,10 @@ MODULES = {
     "zraft.client.view": "zraft.cluster.view",
     "zraft.core.changes": "zraft.core.configuration",
     "zraft.core.configurations": "zraft.core.configuration",
+    "zraft.durations": "zraft.events.histogram",
+    "zraft.event_spec": "zraft.events.spec",
+    "zraft.events_core": "zraft.events.core",
+    "zraft.telemetry": "zraft.events.writer",
     "zraft.testing.compact": "zraft.testing.bare.notation",
     "zraft.testing.core_cluster": "zraft.testing.bare.core_cluster",
     "zraft.testing.core_disk": "zraft.testing.bare.core_disk",
@@ -25,5 +29,11 @@ MODULES = {
 }
 """Old import path → today's."""
 
-NAMES: dict[str, dict[str, str]] = {}
+NAMES: dict[str, dict[str, str]] = {
+    "zraft.events": {
+        "ABOUT_MESSAGES": "zraft.events.catalog:ABOUT_MESSAGES",
+        "EVENTS": "zraft.events.catalog:EVENTS",
+        "render_events_markdown": "zraft.events.catalog:render_events_markdown",
+    },
+}
 """By today's module: each name that it has lost → `new_name` there, or `module:name`."""

@@ -24,7 +24,7 @@ from zraft.cluster.logsearch import Filters
 from zraft.cluster.up import UpSpec
 from zraft.config import BUILT_IN_MACHINE
 from zraft.errors import ControlError, did_you_mean
-from zraft.events import EVENTS
+from zraft.events.catalog import EVENTS
 from zraft.local import LocalCluster
 from zraft.testing.judge.history import Operation
 from zraft.testing.judge.linearizability import check_history

@@ -14,7 +14,7 @@ import zmq
 
 from zraft import clock
 from zraft.errors import StorageError
-from zraft.telemetry import Telemetry
+from zraft.events.writer import Telemetry
 
 RETRY_MS = 1_000
 

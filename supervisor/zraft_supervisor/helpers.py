@@ -25,7 +25,7 @@ from zraft.cluster.launch import child_environment
 from zraft.cluster.record import supervisor_dir
 from zraft.control_api import Up
 from zraft.errors import EXIT_LOCKED, HOPELESS_EXITS
-from zraft.event_spec import Report
+from zraft.events.spec import Report
 from zraft.inputs.text import install_hint
 from zraft.paths import ClusterFile
 from zraft.procfs import open_pidfd

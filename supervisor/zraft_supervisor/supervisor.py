@@ -66,11 +66,11 @@ from zraft.errors import (
     Unavailable,
     ZraftError,
 )
+from zraft.events.writer import Telemetry
 from zraft.names import is_name
 from zraft.node.signals import Signals
 from zraft.paths import ClusterFile, read_cluster, read_keys, socket_dir
 from zraft.storage.private import make_socket_dir
-from zraft.telemetry import Telemetry
 from zraft.transport.listeners import Listeners, raise_limit
 from zraft_supervisor import creation
 from zraft_supervisor.children import DEFAULT_PROGRAM, NodeProgram

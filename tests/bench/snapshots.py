@@ -3,7 +3,7 @@
 Three nodes hold a million keys of 100 B; all three are told to take a snapshot at the same time, on
 one machine, while 1,000 writes a second go on, half of them of new keys, so that every table grows.
 The nodes count the lengths of their turns and the silences of their leader
-(`zraft.durations`); what they counted before is taken off.
+(`zraft.events.histogram`); what they counted before is taken off.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ PATIENCE_MS = 300_000
 SETTINGS: dict[str, dict[str, int | bool | str]] = {"snapshot": {"min_log_bytes": 16 << 30}}
 """No node takes one on its own."""
 
-MAX_SLICE_MS = 10  # of the limits of `zraft.durations`, as the others
+MAX_SLICE_MS = 10  # of the limits of `zraft.events.histogram`, as the others
 LONG_TURN_MS, MAX_TURN_MS = 20, 75
 MAX_LONG_TURNS = 0.001
 MAX_SILENCE_MS = 125

@@ -17,7 +17,7 @@ from typing import Any
 from zraft.core.messages import Message, facts
 from zraft.core.model import MemberId, Settings
 from zraft.core.ready import Ready
-from zraft.telemetry import MEMBER_FIELDS
+from zraft.events.writer import MEMBER_FIELDS
 from zraft.testing.bare.core_cluster import CoreCluster, CrashPoint
 
 STEPS = 60

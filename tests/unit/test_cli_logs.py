@@ -18,7 +18,7 @@ from zraft.cluster.logfiles import LogFile, LogFiles, boot_time
 from zraft.cluster.logsearch import Filters
 from zraft.cluster.merge import Line
 from zraft.cluster.where import parse_where
-from zraft.telemetry import Telemetry
+from zraft.events.writer import Telemetry
 
 BASE_NS = clock.monotonic_ns() - 600_000_000_000
 

@@ -12,8 +12,8 @@ from typing import NamedTuple
 
 import pytest
 
-from zraft.event_spec import CONTEXT_FIELDS, RESERVED_FIELDS
-from zraft.events import EVENTS, render_events_markdown
+from zraft.events.catalog import EVENTS, render_events_markdown
+from zraft.events.spec import CONTEXT_FIELDS, RESERVED_FIELDS
 
 ROOT = Path(__file__).parents[2]
 SOURCES = sorted(p for top in ("zraft", "supervisor") for p in (ROOT / top).rglob("*.py"))

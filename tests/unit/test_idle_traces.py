@@ -9,8 +9,8 @@ import pytest
 from zraft.cluster.logfiles import LogFiles
 from zraft.core.messages import AppendEntries, AppendEntriesResponse
 from zraft.core.model import Entries
+from zraft.events.writer import Telemetry
 from zraft.node.tracing import PeerTrace
-from zraft.telemetry import Telemetry
 from zraft.transport.reports import Frame
 from zraft.web.feed import Feed, is_beat
 

@@ -16,13 +16,13 @@ from zraft.cli.explain import all_topics
 from zraft.cli.lab import wrap
 from zraft.cli.main import main
 from zraft.errors import ControlError, ZraftError
-from zraft.events import EVENTS
+from zraft.events.catalog import EVENTS
+from zraft.events.writer import sentence
 from zraft.lab.core_world import CoreWorld
 from zraft.lab.lesson import LESSONS, Lesson, load, names, parse
 from zraft.lab.runner import Play
 from zraft.lab.steps import Stage
 from zraft.lab.world import Setup
-from zraft.telemetry import sentence
 
 ROOT = Path(__file__).parents[2]
 SHORT = """

@@ -9,10 +9,10 @@ import msgspec.json
 
 from tests.server_bench import ServerBench
 from zraft.core.model import MemberId
+from zraft.events.writer import Telemetry
 from zraft.machine.kv_codec import encode_put
 from zraft.node.ports import Limits
 from zraft.node.tracing import RequestTrace
-from zraft.telemetry import Telemetry
 
 PUT = encode_put(b"k", b"v")
 

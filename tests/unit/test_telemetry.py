@@ -14,7 +14,7 @@ from typing import Any, ClassVar
 import msgspec.json
 import pytest
 
-from zraft.telemetry import BUFFER_LINES, LineFile, Telemetry, TraceMode
+from zraft.events.writer import BUFFER_LINES, LineFile, Telemetry, TraceMode
 
 SECOND_NS = 1_000_000_000
 
@@ -349,14 +349,14 @@ def test_line_cut_by_a_crash_does_not_swallow_the_next_one(tmp_path: Path) -> No
 @pytest.mark.parametrize("module", ["structlog", "rich", "asyncio", "zmq"])
 def test_import_is_cheap(module: str) -> None:
     """Importing the telemetry loads nothing heavy: readers need only the list of events."""
-    code = f"import sys, zraft.telemetry; sys.exit({module!r} in sys.modules)"
+    code = f"import sys, zraft.events.writer; sys.exit({module!r} in sys.modules)"
     assert subprocess.run([sys.executable, "-c", code], check=False, timeout=60).returncode == 0
 
 
 def test_making_a_telemetry_imports_neither_rich_nor_asyncio(tmp_path: Path) -> None:
     """Through structlog they would slow down the start of every node."""
     code = (
-        "import sys, pathlib, zraft.telemetry as t;"
+        "import sys, pathlib, zraft.events.writer as t;"
         f"t.Telemetry(pathlib.Path({str(tmp_path)!r}), node='n1', cluster='c').close();"
         "sys.exit(any(name.startswith(('rich', 'asyncio')) for name in sys.modules))"
     )
@@ -366,7 +366,7 @@ def test_making_a_telemetry_imports_neither_rich_nor_asyncio(tmp_path: Path) -> 
 def test_structlog_still_serves_coroutines(tmp_path: Path) -> None:
     """A user's code shares the structlog that was imported without asyncio."""
     code = (
-        "import pathlib, zraft.telemetry as t;"
+        "import pathlib, zraft.events.writer as t;"
         f"t.Telemetry(pathlib.Path({str(tmp_path)!r}), node='n1', cluster='c').close();"
         "import asyncio, structlog; asyncio.run(structlog.get_logger().ainfo('hello'))"
     )

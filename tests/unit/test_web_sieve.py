@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from zraft.cluster.logfiles import LogFile
-from zraft.telemetry import Telemetry
+from zraft.events.writer import Telemetry
 from zraft.web.sieve import AROUND, SILENCE, Sieve
 
 APPEND = {"kind": "AppendEntries", "message_term": 1, "epoch": 1, "bytes": 70, "heartbeat": False}

@@ -275,7 +275,7 @@ def _faults(cluster: str | None, environ: Mapping[str, str]) -> Iterator[Word]:
 
 
 def _events(cluster: str | None, environ: Mapping[str, str]) -> Iterator[Word]:
-    from zraft.events import EVENTS
+    from zraft.events.catalog import EVENTS
 
     yield from (Word(name, event.meaning) for name, event in EVENTS.items())
 

@@ -1,6 +1,6 @@
 """`zraft explain`: the idea behind a word, in a few lines.
 
-Nothing is written here. Ideas come from docs/concepts, events from `zraft.events`, errors from
+Nothing is written here. Ideas come from docs/concepts, events from `zraft.events.catalog`, errors from
 `zraft.errors`, and each answer names the lesson that shows it.
 """
 
@@ -21,7 +21,7 @@ from zraft.cli.errors import EXIT_INTERNAL, EXIT_OK, NO_ERRORS
 from zraft.cli.lab import WIDTH, wrap
 from zraft.cli.options import Run, command
 from zraft.errors import ConfigError, ControlError, ZraftError
-from zraft.events import EVENTS
+from zraft.events.catalog import EVENTS
 from zraft.lab.lesson import load, names
 
 app = typer.Typer(add_completion=False, rich_markup_mode=None)

@@ -35,7 +35,7 @@ from zraft.cluster.merge import (
 )
 from zraft.cluster.where import LEVELS, LOG_FIELDS, parse_where
 from zraft.errors import ControlError, ZraftError, did_you_mean
-from zraft.events import EVENTS
+from zraft.events.catalog import EVENTS
 from zraft.inputs.text import printable
 
 app = noun(

@@ -14,7 +14,7 @@ from zraft.cluster.logfiles import our_clock, stamp
 from zraft.cluster.logstreams import Span, Stream
 from zraft.cluster.merge import Line, When
 from zraft.cluster.where import LEVELS, Condition
-from zraft.events import EVENTS
+from zraft.events.catalog import EVENTS
 
 _RANK = {level: rank for rank, level in enumerate(LEVELS)}
 

@@ -23,8 +23,8 @@ from typing import Any
 
 from zraft.core.model import Role
 from zraft.errors import ControlError, did_you_mean
-from zraft.event_spec import CONTEXT_FIELDS, RESERVED_FIELDS
-from zraft.events import EVENTS
+from zraft.events.catalog import EVENTS
+from zraft.events.spec import CONTEXT_FIELDS, RESERVED_FIELDS
 from zraft.inputs.text import printable, quoted
 
 Fields = Mapping[str, Any]

@@ -31,7 +31,8 @@ from zraft.core.messages import (
 from zraft.core.model import Command, EntryId, EntryType, HardState, MemberId, Role
 from zraft.core.model import Settings as CoreSettings
 from zraft.errors import NotFound, NotRunning, OutcomeUnknown, Unavailable
-from zraft.events import EVENTS
+from zraft.events.catalog import EVENTS
+from zraft.events.writer import with_names
 from zraft.lab.world import TIMING, Action, Answer, Bad, Event, Link, Log, Settings, Setup
 from zraft.machine.kv_codec import encode_get, encode_incr, encode_put
 from zraft.machine.kv_results import decode_get_result, decode_incr_result, decode_put_result
@@ -40,7 +41,6 @@ from zraft.machine.levels import NEWEST, encode_level
 from zraft.machine.load import load_machine
 from zraft.machine.replica import Outcome, Replica
 from zraft.request_ids import WITHOUT_SESSION, format_request_id
-from zraft.telemetry import with_names
 from zraft.testing.bare.core_cluster import CoreCluster
 
 LATENCY_MS = (5, 15)

@@ -20,11 +20,11 @@ from zraft.cluster.logfiles import LogFiles
 from zraft.cluster.merge import WINDOW_NS, Merger
 from zraft.core.model import Entries, HardState
 from zraft.errors import NotFound, NotRunning, Unavailable
+from zraft.events.writer import BUFFER_MS
 from zraft.lab.world import TIMING, Action, Answer, Bad, Event, Log, Setup
 from zraft.storage.directory import open_member
 from zraft.storage.inspection import inspect_log
 from zraft.storage.wal import Wal
-from zraft.telemetry import BUFFER_MS
 from zraft.testing.bare.core_disk import payload_at
 
 LOOK_EVERY_MS = 20

@@ -25,11 +25,11 @@ import msgspec
 
 from zraft.cluster.where import Condition, parse_where
 from zraft.errors import ControlError, NotFound, ZraftError
+from zraft.events.writer import sentence
 from zraft.lab.commands import nodes, parse_ms, run_command
 from zraft.lab.figure_16 import draw, measure
 from zraft.lab.lesson import Choice, Lesson, Step
 from zraft.lab.world import Answer, Event, Settings, Setup, World
-from zraft.telemetry import sentence
 
 PATIENCE_MS = 20_000
 """How long something that is expected may take: several elections."""

@@ -53,6 +53,7 @@ from zraft.api import (
 from zraft.core.model import NOBODY, MemberId
 from zraft.core.transfer import TransferRefusal
 from zraft.errors import ControlError, NotLeader, ZraftError
+from zraft.events.writer import TraceMode
 from zraft.keys import Role
 from zraft.node.change_keys import KeyVerbs
 from zraft.node.change_members import MemberVerbs
@@ -60,7 +61,6 @@ from zraft.node.clients import Polled
 from zraft.node.faults import LinkFaults
 from zraft.node.joining import OWNER, Asker, Joining
 from zraft.node.server import Server
-from zraft.telemetry import TraceMode
 from zraft.transport.bind import make_router
 from zraft.transport.gate import Trust
 from zraft.transport.listeners import Listeners

@@ -40,7 +40,7 @@ from zraft.core.model import NOBODY, Configuration, MemberId, Reason, quorum_siz
 from zraft.core.raft import Raft
 from zraft.core.state import FAR_MS
 from zraft.errors import DivergedError
-from zraft.event_spec import Report
+from zraft.events.spec import Report
 from zraft.machine.history import DigestHistory
 from zraft.transport.base import Peers
 

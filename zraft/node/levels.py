@@ -23,7 +23,7 @@ from zraft.core.messages import AppendEntriesResponse
 from zraft.core.model import Command, EntryType, MemberId
 from zraft.core.raft import Raft
 from zraft.core.state import Leadership
-from zraft.event_spec import Report
+from zraft.events.spec import Report
 from zraft.machine.levels import (
     WITH_GUARDED_COMMANDS,
     WITH_STRICT_OBJECTS,

@@ -24,14 +24,14 @@ import zmq
 
 from zraft import clock
 from zraft.core.model import NOBODY, Role
-from zraft.durations import Lengths
+from zraft.events.histogram import Lengths
+from zraft.events.writer import Telemetry
 from zraft.node.clients import ClientSockets, Polled
 from zraft.node.control import Control
 from zraft.node.housekeeping import Housekeeping
 from zraft.node.server import Server
 from zraft.node.signals import REOPEN_SIGNAL, STOP_SIGNALS, Signals
 from zraft.node.turn import Turn
-from zraft.telemetry import Telemetry
 from zraft.transport.bulk import BulkSockets
 from zraft.transport.gate import Gate
 from zraft.transport.listeners import Listeners

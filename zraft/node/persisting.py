@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from zraft.core.ready import Ready
-from zraft.event_spec import Report
+from zraft.events.spec import Report
 from zraft.node.ports import Limits
 from zraft.storage.base import Storage
 

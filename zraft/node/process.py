@@ -40,6 +40,7 @@ from zraft.config import to_toml
 from zraft.core.model import NOBODY, MemberId
 from zraft.core.raft import Raft
 from zraft.errors import EXIT_SOFTWARE, OutdatedDataError, StorageError, ZraftError
+from zraft.events.writer import Telemetry
 from zraft.machine.kv import KV
 from zraft.machine.limits import query_timer
 from zraft.names import read_numbers
@@ -70,7 +71,6 @@ from zraft.storage.private import make_socket_dir
 from zraft.storage.recovery import recover
 from zraft.storage.snapshots import SnapshotStore
 from zraft.storage.wal import Wal
-from zraft.telemetry import Telemetry
 from zraft.transport.bulk import BulkSockets
 from zraft.transport.gate import Gate, Trust
 from zraft.transport.links import Links

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from zraft import clock
 from zraft.core.model import SnapshotMeta
-from zraft.event_spec import Report
+from zraft.events.spec import Report
 from zraft.node.process_files import ReadyPipe, remove_progress_file, write_progress_file
 from zraft.storage.base import Identity
 from zraft.storage.snapshot_file import Chunk

@@ -25,7 +25,7 @@ from zraft.core.model import NOBODY, Command, MemberId
 from zraft.core.raft import Raft
 from zraft.core.ready import Ready
 from zraft.core.state import FAR_MS
-from zraft.event_spec import Report
+from zraft.events.spec import Report
 from zraft.machine.base import CommandError
 from zraft.machine.kv_leases import NEVER_MS
 from zraft.machine.levels import Tended

@@ -22,7 +22,7 @@ from zraft.core.model import NOBODY, MemberId, Reason
 from zraft.core.notices import Notice
 from zraft.core.raft import Raft
 from zraft.core.transfer import TransferRefusal
-from zraft.event_spec import Report
+from zraft.events.spec import Report
 from zraft.machine.apply import describe_error
 from zraft.machine.base import Ctx, StateMachine
 from zraft.machine.replica import Applying, Replica

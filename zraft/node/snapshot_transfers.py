@@ -27,7 +27,7 @@ from zraft.core.model import MemberId, SnapshotMeta
 from zraft.core.raft import Raft
 from zraft.core.state import FAR_MS
 from zraft.errors import DecodeError, StorageError, VersionError
-from zraft.event_spec import Report
+from zraft.events.spec import Report
 from zraft.node.ports import SnapshotLimits
 from zraft.storage.snapshot_reading import SnapshotReader
 from zraft.storage.snapshots import SnapshotStore

@@ -26,9 +26,9 @@ from zraft.core.model import SnapshotMeta
 from zraft.core.raft import Raft
 from zraft.core.ready import Ready
 from zraft.core.state import FAR_MS
-from zraft.durations import Lengths
 from zraft.errors import CorruptLogError, DecodeError, MachineError, StorageError
-from zraft.event_spec import Report
+from zraft.events.histogram import Lengths
+from zraft.events.spec import Report
 from zraft.machine.base import Ctx, Steps, at_once
 from zraft.machine.replica import Replica, Section
 from zraft.node.ports import SnapshotLimits

@@ -23,7 +23,7 @@ from typing import NamedTuple, TypeAlias
 
 from zraft.core.model import EntryId, SnapshotMeta
 from zraft.errors import CorruptLogError, DecodeError, VersionError
-from zraft.event_spec import Report
+from zraft.events.spec import Report
 from zraft.storage.base import Identity, no_report
 from zraft.storage.files import OS_FILES, SUFFIX_TEMPORARY, Files
 from zraft.storage.snapshot_file import (

@@ -41,8 +41,8 @@ from zraft.core.model import (
     Recovered,
     SnapshotMeta,
 )
-from zraft.durations import SYNC_LIMITS_MS, Lengths
-from zraft.event_spec import Report
+from zraft.events.histogram import SYNC_LIMITS_MS, Lengths
+from zraft.events.spec import Report
 from zraft.storage.base import Identity, StorageStats, no_report
 from zraft.storage.batch import BatchType, batch_bytes, encode_batch, make_seed
 from zraft.storage.files import OS_FILES, Files

@@ -25,7 +25,7 @@ import zmq
 from zraft.core.messages import Message
 from zraft.core.model import MemberId
 from zraft.errors import DecodeError
-from zraft.event_spec import Report
+from zraft.events.spec import Report
 from zraft.transport import filter as rules
 from zraft.transport.bind import make_router
 from zraft.transport.filter import FOREIGN_COUNTERS, HeaderFilter, Refused

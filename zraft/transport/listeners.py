@@ -30,7 +30,7 @@ import zmq
 
 from zraft import clock
 from zraft.errors import ZraftError
-from zraft.event_spec import Report
+from zraft.events.spec import Report
 from zraft.transport.accepting import AcceptSwitch, find_switch
 from zraft.transport.bind import HANDSHAKE_MS, private_files
 from zraft.transport.poller import has_message

@@ -13,7 +13,7 @@ from collections.abc import Callable
 
 from zraft.core.model import MemberId
 from zraft.errors import CopiedDataError, OutdatedDataError
-from zraft.event_spec import Report
+from zraft.events.spec import Report
 from zraft.transport.reports import REPORT_MS, RolledBack
 from zraft.wire import REJECTED_COPY, REJECTED_REMOVED, REJECTED_ROLLED_BACK, Rejected
 

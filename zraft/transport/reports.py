@@ -7,7 +7,7 @@ from typing import Literal, NamedTuple, Protocol
 
 from zraft.core.messages import Message
 from zraft.core.model import MemberId
-from zraft.event_spec import Report
+from zraft.events.spec import Report
 from zraft.transport.filter import DROP_COUNTERS
 from zraft.wire import KIND_NAMES, Here, PeerHeader
 

@@ -14,7 +14,7 @@ from typing import Any
 
 from zraft.cluster.heartbeats import Heartbeats
 from zraft.cluster.merge import Line
-from zraft.telemetry import REPEAT_WINDOW_NS
+from zraft.events.writer import REPEAT_WINDOW_NS
 
 Event = dict[str, Any]
 

@@ -21,7 +21,7 @@ from prometheus_client.registry import Collector
 
 from zraft.api import NodeStatus, PeerStatus
 from zraft.cluster.quorum import is_in_contact
-from zraft.durations import SYNC_LIMITS_MS
+from zraft.events.histogram import SYNC_LIMITS_MS
 from zraft.web.watch import Host
 
 LABELS = ("cluster", "node")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from zraft.core.model import Recovered
-from zraft.event_spec import Report
+from zraft.events.spec import Report
 from zraft.machine.kv import KV
 from zraft.machine.load import load_machine
 from zraft.node.server import Server

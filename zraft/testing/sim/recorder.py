@@ -12,9 +12,9 @@ from zraft.cluster.merge import Line
 from zraft.core.messages import Message, facts
 from zraft.core.model import MemberId
 from zraft.core.notices import EntriesAppended, Notice
-from zraft.events import EVENTS
+from zraft.events.catalog import EVENTS
+from zraft.events.writer import with_names
 from zraft.node.status import timer_ms
-from zraft.telemetry import with_names
 from zraft.testing.sim.listener import Life, Listener
 
 if TYPE_CHECKING:

@@ -24,7 +24,7 @@ from zraft.core.model import (
     Recovered,
     SnapshotMeta,
 )
-from zraft.event_spec import Report
+from zraft.events.spec import Report
 from zraft.storage.base import Identity, StorageStats
 from zraft.storage.wal import Wal
 from zraft.testing.sim.disk import SimulatedDisk

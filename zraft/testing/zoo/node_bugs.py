@@ -8,7 +8,7 @@ from __future__ import annotations
 from itertools import count
 
 from zraft.core.messages import DigestPurpose, StateDigest
-from zraft.event_spec import Report
+from zraft.events.spec import Report
 from zraft.machine.replica import Outcome, Replica
 from zraft.machine.sessions import EXPIRED, RESULT_OVERHEAD_BYTES, Kept, Session, Sessions
 from zraft.node.digests import DigestWatch, View

@@ -1,10 +1,10 @@
-"""Events of Raft itself: roles and elections, the log, membership, snapshots (`zraft.events`)."""
+"""Events of Raft itself: roles and elections, the log, membership, snapshots (`zraft.events.catalog`)."""
 
 from __future__ import annotations
 
-from zraft.event_spec import EventSpec
-from zraft.event_spec import log_event as _log
-from zraft.event_spec import trace_event as _trace
+from zraft.events.spec import EventSpec
+from zraft.events.spec import log_event as _log
+from zraft.events.spec import trace_event as _trace
 
 CORE_EVENTS: dict[str, EventSpec] = {
     # ---------------------------------------------------------------------- roles and elections

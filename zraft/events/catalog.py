@@ -2,7 +2,7 @@
 
 An event is named `noun.verb_past`. Facts are fields, never text. Decisions go to the stream `log`,
 which is always written. Single messages, entries and state steps go to the stream `trace`, which is
-limited or off (see `zraft.telemetry`). To add an event, add one entry here and run
+limited or off (see `zraft.events.writer`). To add an event, add one entry here and run
 `python -m zraft.events > docs/EVENTS.md`. tests/unit/test_events.py compares this list with the
 code that emits events and with that page.
 
@@ -11,12 +11,10 @@ This module imports nothing heavy, so that the command line can explain events q
 
 from __future__ import annotations
 
-import sys
-
-from zraft.event_spec import CONTEXT_FIELDS, EventSpec
-from zraft.event_spec import log_event as _log
-from zraft.event_spec import trace_event as _trace
-from zraft.events_core import CORE_EVENTS
+from zraft.events.core import CORE_EVENTS
+from zraft.events.spec import CONTEXT_FIELDS, EventSpec
+from zraft.events.spec import log_event as _log
+from zraft.events.spec import trace_event as _trace
 
 ABOUT_MESSAGES = "pre_vote ok first count match_index"
 """What `zraft.core.messages.facts` tells of some kinds of messages only."""
@@ -477,7 +475,7 @@ def render_events_markdown() -> str:
         "# Events",
         "",
         "Every event that a node or a supervisor writes. This page is generated from",
-        "`zraft/events.py` by `python -m zraft.events > docs/EVENTS.md`; a test compares the two.",
+        "`zraft/events/catalog.py` by `python -m zraft.events > docs/EVENTS.md`; a test compares the two.",
         "",
         "Each line of a log file is one JSON object. Every line has these fields:",
         "",
@@ -518,7 +516,3 @@ def render_events_markdown() -> str:
                 fields += "".join(f", `{field}`?" for field in spec.optional)
                 lines.append(f"| `{name}` | {spec.level} | {fields} | {spec.meaning} |")
     return "\n".join(lines) + "\n"
-
-
-if __name__ == "__main__":
-    sys.stdout.write(render_events_markdown())

@@ -3,7 +3,7 @@
     emit(event, **fields)   decisions   → log.jsonl     always written
     trace(event, **fields)  messages    → trace.jsonl   off | auto (limited per second) | full
     repeat(key, event, …)   heartbeats  → trace.jsonl   with auto, one line for a run of equal ones
-    notice(fact)            the core's typed facts      → the stream that `zraft.events` names
+    notice(fact)            the core's typed facts      → the stream that `zraft.events.catalog` names
 
 This module buffers lines (at most 64, for at most 100 ms, and not at all from warning on) and
 rotates the files by size. It is their only writer, so there are no races. It never blocks on
@@ -34,8 +34,8 @@ from typing import Any, Literal, NamedTuple, Protocol, cast
 import msgspec.json
 
 from zraft import clock
-from zraft.event_spec import EventSpec
-from zraft.events import EVENTS, render_events_markdown
+from zraft.events.catalog import EVENTS, render_events_markdown
+from zraft.events.spec import EventSpec
 
 __all__ = ["EVENTS", "EventSpec", "Fact", "Telemetry", "TraceMode", "render_events_markdown"]
 
@@ -193,7 +193,7 @@ class Telemetry:
         From warning on, the line is in the file when this returns.
         """
         spec = EVENTS.get(event)
-        assert spec is not None, f"event {event!r} is not in zraft/events.py"
+        assert spec is not None, f"event {event!r} is not in zraft/events/catalog.py"
         assert fields.keys() == _FIELDS[event] or (
             _FIELDS[event] <= fields.keys() <= _POSSIBLE[event]
         ), f"event {event!r} has the fields {spec.fields + spec.optional}, got {tuple(fields)}"
@@ -264,7 +264,7 @@ class Telemetry:
     def notice(self, fact: Fact) -> None:
         """Write a typed fact of the core, with names for the member ids."""
         spec = EVENTS.get(fact.event)
-        assert spec is not None, f"event {fact.event!r} is not in zraft/events.py"
+        assert spec is not None, f"event {fact.event!r} is not in zraft/events/catalog.py"
         if spec.stream == "trace" and not self.takes(fact.event):
             return
         self.report(fact.event, **{name: getattr(fact, name) for name in spec.fields})

@@ -1,4 +1,4 @@
-"""What an event is: its stream, its level, its fields, and its meaning (`zraft.events`)."""
+"""What an event is: its stream, its level, its fields, and its meaning (`zraft.events.catalog`)."""
 
 from __future__ import annotations
 

@@ -1,0 +1,7 @@
+"""`python -m zraft.events` prints docs/EVENTS.md."""
+
+import sys
+
+from zraft.events.catalog import render_events_markdown
+
+sys.stdout.write(render_events_markdown())
