@@ -33,11 +33,11 @@ from zraft.errors import (
     ZraftError,
     say_last_words,
 )
-from zraft.node.signals import reset_inherited
-from zraft.procfs import open_pidfd
 from zraft.storage.directory import LOCK_FILE, lock_holder
 from zraft.storage.files import PRIVATE_FILE
 from zraft.storage.private import disk_errors
+from zraft.system.procfs import open_pidfd
+from zraft.system.signals import reset_inherited
 from zraft_supervisor.children import DEFAULT_PROGRAM, ERR_ROTATE_BYTES, NodeProgram
 from zraft_supervisor.layout import Place, make_place
 from zraft_supervisor.supervisor import Supervisor, no_step

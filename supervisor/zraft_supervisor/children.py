@@ -18,12 +18,13 @@ from typing import NamedTuple
 
 import msgspec
 
-from zraft import clock, procfs
+from zraft import clock
 from zraft.cluster.launch import child_environment
 from zraft.cluster.ownership import NODE_PROGRAM, Owner, last_exit_of
 from zraft.cluster.record import supervisor_dir
 from zraft.control_api import LastExit
 from zraft.storage.files import PRIVATE_FILE
+from zraft.system import procfs
 
 STDERR_TAIL_BYTES = 2048
 ERR_ROTATE_BYTES = 1 << 20

@@ -28,13 +28,14 @@ from pathlib import Path
 import msgspec
 import zmq
 
-from zraft import clock, procfs
+from zraft import clock
 from zraft.api import ControlFailure, FaultRule, FaultsSet, NodeReply, SetFaults
 from zraft.cluster.record import supervisor_dir
 from zraft.control_api import FaultsReply, HealFaults, HeldFault, PutFault
 from zraft.errors import ControlError, NotFound, StorageError
-from zraft.procfs import open_pidfd
 from zraft.storage.files import OS_FILES, replace_file
+from zraft.system import procfs
+from zraft.system.procfs import open_pidfd
 from zraft.transport.fault_kinds import check
 from zraft_supervisor.fleet import Node
 

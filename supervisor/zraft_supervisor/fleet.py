@@ -29,7 +29,7 @@ from zraft.control_api import ALIVE, NodeRecord, NodeRow, Progress
 from zraft.errors import EXIT_LOCKED, ConfigError, StorageError
 from zraft.events.writer import Telemetry
 from zraft.paths import ClusterFile
-from zraft.procfs import signal_pidfd
+from zraft.system.procfs import signal_pidfd
 from zraft_supervisor import children
 from zraft_supervisor.children import Child, Closed, NodeProgram, Serving, StillRecovering
 from zraft_supervisor.process import (

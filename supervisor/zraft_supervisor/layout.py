@@ -31,10 +31,10 @@ from zraft.paths import (
     check_cluster_name,
     read_cluster_file,
 )
-from zraft.procfs import VOLATILE, file_system
 from zraft.storage.directory import LOCK_FILE
 from zraft.storage.files import OS_FILES, PRIVATE_DIRECTORY, write_new_file
 from zraft.storage.private import disk_errors, make_private, not_private
+from zraft.system.procfs import VOLATILE, file_system
 
 EPHEMERAL_PREFIX = "zraft-ephemeral-"
 

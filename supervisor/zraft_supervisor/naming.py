@@ -15,7 +15,7 @@ from pathlib import Path
 from zraft import clock
 from zraft.lookups import Lookups
 from zraft.names import keep_numbers
-from zraft.node.signals import end_with_parent, reset_inherited
+from zraft.system.signals import end_with_parent, reset_inherited
 
 EVERY_MS = 5_000
 

@@ -12,11 +12,11 @@ from pathlib import Path
 
 import msgspec
 
-from zraft import procfs
 from zraft.cluster.record import STATE_FORMAT, read_state, supervisor_dir
 from zraft.control_api import NodeRecord, StateFile
 from zraft.errors import ForeignDataError, StorageError
 from zraft.storage.files import OS_FILES, replace_file
+from zraft.system import procfs
 
 
 class StateStore:

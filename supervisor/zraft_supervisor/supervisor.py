@@ -68,9 +68,9 @@ from zraft.errors import (
 )
 from zraft.events.writer import Telemetry
 from zraft.names import is_name
-from zraft.node.signals import Signals
 from zraft.paths import ClusterFile, read_cluster, read_keys, socket_dir
 from zraft.storage.private import make_socket_dir
+from zraft.system.signals import Signals
 from zraft.transport.listeners import Listeners, raise_limit
 from zraft_supervisor import creation
 from zraft_supervisor.children import DEFAULT_PROGRAM, NodeProgram

@@ -24,7 +24,7 @@ import psutil
 from zraft import __version__
 from zraft.cluster.control import Cluster, Foreground, Settings, UpSpec
 from zraft.errors import ConfigError, NotRunning
-from zraft.interrupts import ENDING, exit_on_signals
+from zraft.system.interrupts import ENDING, exit_on_signals
 
 BUILD = Path(__file__).parents[2] / "build"  # of this checkout
 MEMORY = frozenset({"tmpfs", "ramfs"})

@@ -25,10 +25,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Literal, TypeVar
 
-from zraft import clock, procfs
+from zraft import clock
 from zraft.api import NodeStatus
 from zraft.cluster.control import Cluster, Settings, UpResult, UpSpec, leadership
 from zraft.storage.directory import lock_holder
+from zraft.system import procfs
 
 NAME = "t"
 SPREAD = os.environ.get("ZRAFT_TEST_SPREAD") == "1"

@@ -21,12 +21,12 @@ from tests.cluster.harness import (
     read_events,
     wait_until,
 )
-from zraft import procfs
 from zraft.cluster.ask import ControlSockets
 from zraft.cluster.control import Cluster, Settings, UpResult, UpSpec
 from zraft.cluster.launch import greet
 from zraft.cluster.record import find_supervisor, supervisor_dir
 from zraft.control_api import NodeRow, ProcessState, Up, UpReply
+from zraft.system import procfs
 
 HERE = Path(__file__).parent
 NAME = "t"

@@ -25,7 +25,7 @@ from tests.cluster.recipe_fixtures import (  # noqa: F401
 )
 from tests.cluster.test_cli_locks import PROGRAM, line, wait_until_gone
 from zraft import clock
-from zraft.procfs import read_stat
+from zraft.system.procfs import read_stat
 
 # ruff: noqa: F811
 pytestmark = pytest.mark.cluster

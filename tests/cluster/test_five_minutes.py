@@ -16,8 +16,8 @@ from typing import Any
 
 import pytest
 
-from zraft import procfs
 from zraft.storage.directory import lock_holder
+from zraft.system import procfs
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.thorough]
 

@@ -14,7 +14,7 @@ import pytest
 
 from tests.cluster.bare_nodes import BareNodes, bare_nodes
 from tests.cluster.harness import read_events, wait_until
-from zraft import clock, procfs, wire
+from zraft import clock, wire
 from zraft.api import (
     Code,
     Consistency,
@@ -28,6 +28,7 @@ from zraft.api import (
 )
 from zraft.machine.kv_codec import encode_put
 from zraft.storage.directory import lock_holder
+from zraft.system import procfs
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

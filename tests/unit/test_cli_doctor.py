@@ -113,7 +113,7 @@ def test_a_sandbox_without_pidfds_is_an_error(state, monkeypatch):
     def refuse(_pid):
         raise PermissionError(1, "Operation not permitted")
 
-    monkeypatch.setattr("zraft.procfs.open_pidfd", refuse)
+    monkeypatch.setattr("zraft.system.procfs.open_pidfd", refuse)
     kernel = named(check_environment(os.environ), "kernel")
     assert kernel.verdict == "error"
     assert "pidfd" in kernel.says

@@ -9,7 +9,8 @@ from typing import Any
 import pytest
 import zmq
 
-from zraft import clock, procfs
+from zraft import clock
+from zraft.system import procfs
 from zraft_supervisor.helpers import Helper, Helpers
 
 Events = list[tuple[str, dict[str, Any]]]

@@ -21,7 +21,7 @@ from zraft.control_api import LastExit, NodeRecord, StateFile, Up
 from zraft.errors import ConfigError, ControlError, ForeignDataError, StorageError, ZraftError
 from zraft.keys import KEY_FILE, read_key_pair
 from zraft.paths import ClusterFile, read_cluster_file, render_cluster_file
-from zraft.procfs import file_system
+from zraft.system.procfs import file_system
 from zraft_supervisor.creation import (
     make_members,
     new_cluster,

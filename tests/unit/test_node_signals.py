@@ -24,7 +24,7 @@ from zraft.node.collector import (
     YOUNG_EVERY_MS,
     Collector,
 )
-from zraft.node.signals import Signals
+from zraft.system.signals import Signals
 
 Report = list[tuple[str, dict[str, object]]]
 

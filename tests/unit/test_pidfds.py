@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from zraft.procfs import open_pidfd, signal_pidfd
+from zraft.system.procfs import open_pidfd, signal_pidfd
 
 ROOT = Path(__file__).parents[2]
 

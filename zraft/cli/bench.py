@@ -19,7 +19,7 @@ from zraft.cli.kv_clients import DEFAULT_TIMEOUT_MS, check_runs, connected
 from zraft.cli.options import GroupWithDefault, Run, command, noun
 from zraft.cli.output import plural, printable
 from zraft.errors import ControlError, NotRunning, OutcomeUnknown, Unavailable
-from zraft.interrupts import exit_on_signals
+from zraft.system.interrupts import exit_on_signals
 from zraft.testing.load.plot import Chart, bars, figure, svg
 
 if TYPE_CHECKING:

@@ -18,7 +18,7 @@ from zraft.cli.output import Output, plural
 from zraft.errors import ControlError, ZraftError
 from zraft.inputs.files import name_of
 from zraft.inputs.text import printable, quoted
-from zraft.interrupts import exit_on_signals
+from zraft.system.interrupts import exit_on_signals
 
 if TYPE_CHECKING:
     from zraft.testing.judge.formats import History

@@ -27,7 +27,7 @@ from zraft.cli.errors import EXIT_OK
 from zraft.cli.kv_clients import DEFAULT_TIMEOUT_MS, connected
 from zraft.errors import LockBusy, LockLost, ZraftError
 from zraft.inputs.text import printable
-from zraft.interrupts import exit_on_signals
+from zraft.system.interrupts import exit_on_signals
 
 if TYPE_CHECKING:
     from zraft.cli.options import Run

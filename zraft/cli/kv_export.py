@@ -51,10 +51,10 @@ from zraft.cli.output import plural, to_json
 from zraft.client.arguments import read_level
 from zraft.errors import Unsupported
 from zraft.inputs.text import printable
-from zraft.interrupts import exit_on_signals
 from zraft.machine.kv_codec import encode_get, encode_lease_query
 from zraft.machine.kv_results import KeyValue, decode_get_result, decode_lease_facts
 from zraft.storage.files import OS_FILES, sync_directory
+from zraft.system.interrupts import exit_on_signals
 
 if TYPE_CHECKING:
     from zraft.client.sync.client import Client

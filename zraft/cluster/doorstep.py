@@ -23,10 +23,10 @@ from zraft.addresses import tcp_endpoint
 from zraft.control_api import SUPERVISOR_CONTROL_VERSION, Hello, HelloReply
 from zraft.core.model import MemberId
 from zraft.errors import StorageError, SupervisorError
-from zraft.interrupts import interrupt_later
 from zraft.keys import KeyPair, Role
 from zraft.storage.base import no_report
 from zraft.storage.private import make_socket_dir
+from zraft.system.interrupts import interrupt_later
 from zraft.transport.bind import make_router
 from zraft.transport.gate import Gate
 from zraft.transport.listeners import Listeners, current_budget

@@ -20,7 +20,7 @@ from typing import Literal
 
 import msgspec
 
-from zraft import clock, procfs
+from zraft import clock
 from zraft.cluster.ownership import find_owner
 from zraft.cluster.record import find_supervisor, free_bytes, read_state, recorded_config
 from zraft.cluster.refusals import check_platform
@@ -37,7 +37,8 @@ from zraft.paths import (
     socket_dir,
     state_root,
 )
-from zraft.procfs import VOLATILE, file_system
+from zraft.system import procfs
+from zraft.system.procfs import VOLATILE, file_system
 from zraft.transport.listeners import Budget, attainable_limit
 
 OLDEST_PYTHON = (3, 11)

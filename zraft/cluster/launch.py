@@ -30,7 +30,7 @@ from zraft.cluster.ask import ControlSockets, Running, SupervisorGone, error_of
 from zraft.cluster.record import find_supervisor
 from zraft.control_api import SUPERVISOR_CONTROL_VERSION, Hello, HelloReply, Retire
 from zraft.errors import EXIT_LOCKED, SupervisorError
-from zraft.procfs import open_pidfd
+from zraft.system.procfs import open_pidfd
 
 START_TIMEOUT_MS = 10_000
 HELLO_TIMEOUT_MS = 1_000

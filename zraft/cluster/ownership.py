@@ -16,9 +16,9 @@ from typing import Literal, NamedTuple, TypeVar
 
 import msgspec
 
-from zraft import procfs
 from zraft.control_api import LastExit
 from zraft.storage.directory import LOCK_FILE, lock_holder
+from zraft.system import procfs
 
 T = TypeVar("T")
 

@@ -13,13 +13,14 @@ from typing import NamedTuple
 
 import msgspec
 
-from zraft import clock, procfs
+from zraft import clock
 from zraft.cluster.ownership import Owner, find_owner, last_exit_noted, read_load_state
 from zraft.config import Config
 from zraft.control_api import NodeRecord, NodeRow, ProcessState, StateFile
 from zraft.errors import ConfigError, ForeignDataError, StorageError, ZraftError
 from zraft.paths import ClusterFile
 from zraft.storage.directory import LOCK_FILE, lock_holder
+from zraft.system import procfs
 
 STATE_FORMAT = 1
 

@@ -21,7 +21,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from zraft.errors import EXIT_CONFIG, EXIT_SOFTWARE, ConfigError, ZraftError, say_last_words
-from zraft.node.signals import end_with_parent, reset_inherited
+from zraft.system.signals import end_with_parent, reset_inherited
 
 OLDEST_KERNEL = (5, 4)
 

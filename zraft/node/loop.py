@@ -30,8 +30,8 @@ from zraft.node.clients import ClientSockets, Polled
 from zraft.node.control import Control
 from zraft.node.housekeeping import Housekeeping
 from zraft.node.server import Server
-from zraft.node.signals import REOPEN_SIGNAL, STOP_SIGNALS, Signals
 from zraft.node.turn import Turn
+from zraft.system.signals import REOPEN_SIGNAL, STOP_SIGNALS, Signals
 from zraft.transport.bulk import BulkSockets
 from zraft.transport.gate import Gate
 from zraft.transport.listeners import Listeners

@@ -61,7 +61,6 @@ from zraft.node.moves import Moves
 from zraft.node.progress import LoadProgress, ReportingStore
 from zraft.node.server import Server
 from zraft.node.setup import Plan, prepare_socket_directory, raft_settings, server_limits
-from zraft.node.signals import STOP_SIGNALS, Signals
 from zraft.node.status import StatusSources, node_status, timer_ms
 from zraft.node.tracing import PeerTrace, RequestTrace
 from zraft.node.turn import Turn
@@ -71,6 +70,7 @@ from zraft.storage.private import make_socket_dir
 from zraft.storage.recovery import recover
 from zraft.storage.snapshots import SnapshotStore
 from zraft.storage.wal import Wal
+from zraft.system.signals import STOP_SIGNALS, Signals
 from zraft.transport.bulk import BulkSockets
 from zraft.transport.gate import Gate, Trust
 from zraft.transport.links import Links

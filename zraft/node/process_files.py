@@ -17,7 +17,8 @@ from pathlib import Path
 
 import msgspec
 
-from zraft import clock, procfs
+from zraft import clock
+from zraft.system import procfs
 
 NODE_FILE = "node.json"
 EXIT_FILE = "exit.json"

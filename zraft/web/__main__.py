@@ -26,7 +26,7 @@ from zraft.errors import (
     say_last_words,
 )
 from zraft.inputs.text import install_hint
-from zraft.node.signals import end_with_parent, reset_inherited
+from zraft.system.signals import end_with_parent, reset_inherited
 
 NICE = 5  # nodes go first
 
