@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from zraft.paths import ClusterFile
+from zraft.topology.paths import ClusterFile
 
 
 def tcp_cluster_file(**fields: Any) -> ClusterFile:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tests.ports import reserved_ports
-from zraft.addresses import PORTS_PER_CLUSTER
+from zraft.topology.addresses import PORTS_PER_CLUSTER
 
 
 def test_ports_are_reserved_before_anybody_listens() -> None:

@@ -41,8 +41,11 @@ BANNED_BUT_HERE = {
     ("zraft/client/sync/queues.py", "threading"): "the same",
     ("zraft/client/sync/requests.py", "threading"): "the same",
     ("zraft/client/threads.py", "threading"): "real threads, also under gevent and eventlet",
-    ("zraft/lookups.py", "threading"): "nothing else ends a lookup early; nodes never begin one",
-    ("zraft/lookups.py", "queue"): "the same",
+    (
+        "zraft/topology/resolver.py",
+        "threading",
+    ): "nothing else ends a lookup early; nodes never begin one",
+    ("zraft/topology/resolver.py", "queue"): "the same",
 }
 
 CLOCK_READERS = frozenset({"time"})

@@ -1,6 +1,7 @@
 """Where the modules and names of released versions are today. `zraft._compat` serves them."""
 
 MODULES = {
+    "zraft.addresses": "zraft.topology.addresses",
     "zraft.client.aio_kv": "zraft.client.aio.kv",
     "zraft.client.aio_named": "zraft.client.aio.requests",
     "zraft.client.conditions": "zraft.cluster.conditions",
@@ -20,7 +21,11 @@ MODULES = {
     "zraft.event_spec": "zraft.events.spec",
     "zraft.events_core": "zraft.events.core",
     "zraft.interrupts": "zraft.system.interrupts",
+    "zraft.keys": "zraft.topology.keys",
+    "zraft.lookups": "zraft.topology.resolver",
+    "zraft.names": "zraft.topology.hostnames",
     "zraft.node.signals": "zraft.system.signals",
+    "zraft.paths": "zraft.topology.paths",
     "zraft.procfs": "zraft.system.procfs",
     "zraft.telemetry": "zraft.events.writer",
     "zraft.testing.compact": "zraft.testing.bare.notation",

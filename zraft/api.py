@@ -12,7 +12,7 @@ from typing import Annotated, Any, Literal, NamedTuple
 
 import msgspec
 
-from zraft.addresses import Known
+from zraft.topology.addresses import Known
 
 PROTOCOL_VERSION = 1
 CONTROL_VERSION = 1
@@ -283,7 +283,7 @@ class ChangeHostKey(msgspec.Struct, tag="change-host-key", frozen=True, kw_only=
 
 
 class NewKey(msgspec.Struct, frozen=True, kw_only=True):
-    """A key to let in; `role` is one of `zraft.keys.Role`, but not `host`."""
+    """A key to let in; `role` is one of `zraft.topology.keys.Role`, but not `host`."""
 
     key: str  # 64 hex digits
     role: str

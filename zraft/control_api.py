@@ -20,8 +20,8 @@ from typing import Annotated, Literal
 
 import msgspec
 
-from zraft.addresses import Known
 from zraft.api import ControlFailure, FaultKind, FaultRule, FaultSpec
+from zraft.topology.addresses import Known
 
 SUPERVISOR_CONTROL_VERSION = 1
 

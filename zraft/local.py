@@ -45,7 +45,7 @@ from zraft.errors import ConfigError, ControlError, NotRunning
 from zraft.machine.load import directory_of, importing, load_machine
 from zraft.machine.locate import locate_machine
 from zraft.machine.objects.classes import AsyncProxy, Object
-from zraft.paths import ClusterFile, read_cluster_file
+from zraft.topology.paths import ClusterFile, read_cluster_file
 
 TIMEOUT_S = 30.0
 LOG_BYTES = 64 << 20  # of each log file, at most

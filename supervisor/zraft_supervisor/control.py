@@ -18,7 +18,7 @@ from zraft import clock
 from zraft.cluster.ask import failure_of
 from zraft.control_api import STOPPING, SupervisorReply, SupervisorRequest
 from zraft.errors import EXIT_LOCKED, ControlError, SupervisorError
-from zraft.keys import Role
+from zraft.topology.keys import Role
 from zraft.transport.bind import make_router
 from zraft.transport.listeners import Listeners
 from zraft_supervisor.door import Door, check_role

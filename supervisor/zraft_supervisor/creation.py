@@ -28,8 +28,12 @@ from zraft.cluster.refusals import DEFAULT_NODES, check_nodes
 from zraft.config import Config, to_jsonable
 from zraft.control_api import Progress, Up
 from zraft.errors import ConfigError, ControlError
-from zraft.keys import KEY_FILE, new_key_pair, read_key_pair, write_key_pair
-from zraft.paths import (
+from zraft.storage.backups import open_backup, seed_member
+from zraft.storage.directory import Member, NamedMember, create_member, new_id
+from zraft.storage.files import OS_FILES, OsFiles, replace_file
+from zraft.storage.private import disk_errors, make_socket_dir
+from zraft.topology.keys import KEY_FILE, new_key_pair, read_key_pair, write_key_pair
+from zraft.topology.paths import (
     FORMAT,
     LOOPBACK,
     ClusterFile,
@@ -37,10 +41,6 @@ from zraft.paths import (
     render_cluster_file,
     socket_dir,
 )
-from zraft.storage.backups import open_backup, seed_member
-from zraft.storage.directory import Member, NamedMember, create_member, new_id
-from zraft.storage.files import OS_FILES, OsFiles, replace_file
-from zraft.storage.private import disk_errors, make_socket_dir
 from zraft_supervisor.layout import Place
 
 Settings = dict[str, dict[str, Any]]

@@ -28,8 +28,8 @@ from zraft.config import Supervisor as SupervisorConfig
 from zraft.control_api import ALIVE, NodeRecord, NodeRow, Progress
 from zraft.errors import EXIT_LOCKED, ConfigError, StorageError
 from zraft.events.writer import Telemetry
-from zraft.paths import ClusterFile
 from zraft.system.procfs import signal_pidfd
+from zraft.topology.paths import ClusterFile
 from zraft_supervisor import children
 from zraft_supervisor.children import Child, Closed, NodeProgram, Serving, StillRecovering
 from zraft_supervisor.process import (

@@ -27,9 +27,9 @@ from zraft.control_api import Up
 from zraft.errors import EXIT_LOCKED, HOPELESS_EXITS
 from zraft.events.spec import Report
 from zraft.inputs.text import install_hint
-from zraft.paths import ClusterFile
 from zraft.storage.files import PRIVATE_FILE
 from zraft.system.procfs import open_pidfd
+from zraft.topology.paths import ClusterFile
 from zraft_supervisor.children import signal_name
 
 FIRST_DELAY_MS = 1000

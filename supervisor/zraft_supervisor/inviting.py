@@ -2,7 +2,7 @@
 
 The new host wants the log to hold its address and key. So this host calls there first. Whoever
 answers has proved the key; whoever does not would be a member that nobody hears. A name is looked
-up by a helper meanwhile (`zraft.names`).
+up by a helper meanwhile (`zraft.topology.hostnames`).
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ import zmq
 
 from zraft import clock
 from zraft._version import __version__
-from zraft.addresses import PORTS_PER_CLUSTER, Known, NodeAddress
 from zraft.control_api import AskToJoin, Hello, HelloReply, JoinOffer
 from zraft.errors import ControlError
-from zraft.keys import KeyPair
-from zraft.names import is_name, read_numbers
-from zraft.paths import ClusterFile
+from zraft.topology.addresses import PORTS_PER_CLUSTER, Known, NodeAddress
+from zraft.topology.hostnames import is_name, read_numbers
+from zraft.topology.keys import KeyPair
+from zraft.topology.paths import ClusterFile
 from zraft.transport.tcp import connect, leads_nowhere
 
 CALL_MS = 4_000  # the new host waits five seconds for its answer

@@ -20,21 +20,17 @@ from typing import NamedTuple
 
 import msgspec
 
-from zraft.addresses import ENDPOINT_KINDS, KNOWN_FILE, WEB_FILE
 from zraft.cluster.container import is_own_volume
 from zraft.cluster.record import LockFile, supervisor_dir
 from zraft.errors import ControlError, NotRunning, StorageError
-from zraft.keys import KEY_FILE
-from zraft.names import NAMES_FILE
-from zraft.paths import (
-    ClusterFile,
-    check_cluster_name,
-    read_cluster_file,
-)
 from zraft.storage.directory import LOCK_FILE
 from zraft.storage.files import OS_FILES, PRIVATE_DIRECTORY, write_new_file
 from zraft.storage.private import disk_errors, make_private, not_private
 from zraft.system.procfs import VOLATILE, file_system
+from zraft.topology.addresses import ENDPOINT_KINDS, KNOWN_FILE, WEB_FILE
+from zraft.topology.hostnames import NAMES_FILE
+from zraft.topology.keys import KEY_FILE
+from zraft.topology.paths import ClusterFile, check_cluster_name, read_cluster_file
 
 EPHEMERAL_PREFIX = "zraft-ephemeral-"
 

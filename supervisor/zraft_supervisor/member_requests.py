@@ -23,7 +23,7 @@ from zraft.control_api import (
     ReplaceMember,
 )
 from zraft.errors import ControlError
-from zraft.paths import ClusterFile, MemberRecord, read_cluster
+from zraft.topology.paths import ClusterFile, MemberRecord, read_cluster
 from zraft_supervisor.creation import make_members, write_cluster_file
 from zraft_supervisor.fleet import Fleet
 from zraft_supervisor.layout import Place, remove_sockets_of

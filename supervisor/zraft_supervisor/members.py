@@ -23,13 +23,13 @@ from typing import Literal
 import msgspec
 
 from zraft import clock
-from zraft.addresses import PORTS_PER_CLUSTER
 from zraft.cluster.ports import can_bind, ports_of
 from zraft.control_api import AddMember, DropMember, ReplaceMember
 from zraft.errors import Conflict, ControlError, SupervisorError
-from zraft.paths import MAX_NODES, ClusterFile, FormerMember, MemberRecord, check_node_name
 from zraft.storage.files import OS_FILES, sync_directory
 from zraft.storage.private import disk_errors
+from zraft.topology.addresses import PORTS_PER_CLUSTER
+from zraft.topology.paths import MAX_NODES, ClusterFile, FormerMember, MemberRecord, check_node_name
 from zraft_supervisor.creation import write_cluster_file
 from zraft_supervisor.layout import Place
 

@@ -1,4 +1,4 @@
-"""A helper that looks up the names of hosts, every five seconds: see `zraft.names`.
+"""A helper that looks up the names of hosts, every five seconds: see `zraft.topology.hostnames`.
 
     python -m zraft_supervisor.naming --dir STATE/<cluster> --parent PID NAME…
 
@@ -13,9 +13,9 @@ import sys
 from pathlib import Path
 
 from zraft import clock
-from zraft.lookups import Lookups
-from zraft.names import keep_numbers
 from zraft.system.signals import end_with_parent, reset_inherited
+from zraft.topology.hostnames import keep_numbers
+from zraft.topology.resolver import Lookups
 
 EVERY_MS = 5_000
 

@@ -25,7 +25,6 @@ import zmq
 
 from zraft import clock
 from zraft._version import __version__
-from zraft.addresses import read_known, tcp_endpoint
 from zraft.cluster.ask import failure_of
 from zraft.cluster.record import LockFile, recorded_config, supervisor_dir
 from zraft.cluster.refusals import check_same
@@ -67,10 +66,11 @@ from zraft.errors import (
     ZraftError,
 )
 from zraft.events.writer import Telemetry
-from zraft.names import is_name
-from zraft.paths import ClusterFile, read_cluster, read_keys, socket_dir
 from zraft.storage.private import make_socket_dir
 from zraft.system.signals import Signals
+from zraft.topology.addresses import read_known, tcp_endpoint
+from zraft.topology.hostnames import is_name
+from zraft.topology.paths import ClusterFile, read_cluster, read_keys, socket_dir
 from zraft.transport.listeners import Listeners, raise_limit
 from zraft_supervisor import creation
 from zraft_supervisor.children import DEFAULT_PROGRAM, NodeProgram

@@ -8,7 +8,7 @@ import pytest
 import zraft
 from tests.cluster.harness import wait_until
 from tests.cluster.machines import CODE, PROGRAM, machines
-from zraft.addresses import read_known
+from zraft.topology.addresses import read_known
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

@@ -14,8 +14,8 @@ from tests.cluster.machines import CODE, PROGRAM, Machine, machines
 from zraft import clock
 from zraft.api import GetKnown
 from zraft.cluster.ask import ControlSockets
-from zraft.keys import read_key_pair
-from zraft.paths import read_cluster
+from zraft.topology.keys import read_key_pair
+from zraft.topology.paths import read_cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

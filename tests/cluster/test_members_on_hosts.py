@@ -18,7 +18,7 @@ from zraft.api import (
     NodeStatus,
     TransferLeadership,
 )
-from zraft.keys import new_key_pair, write_key_pair
+from zraft.topology.keys import new_key_pair, write_key_pair
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

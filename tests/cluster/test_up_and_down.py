@@ -25,7 +25,7 @@ from zraft.errors import (
     SupervisorError,
     ZraftError,
 )
-from zraft.paths import cluster_dir
+from zraft.topology.paths import cluster_dir
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

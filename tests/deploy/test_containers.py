@@ -15,7 +15,7 @@ import yaml
 
 from tests.cluster.harness import wait_until
 from tests.hosts.network import PROGRAM, Host, hosts
-from zraft.addresses import FIRST_PORT, read_known
+from zraft.topology.addresses import FIRST_PORT, read_known
 
 pytestmark = [
     pytest.mark.cluster,

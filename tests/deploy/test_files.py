@@ -12,11 +12,11 @@ import pytest
 import yaml
 
 from zraft import __version__
-from zraft.addresses import FIRST_PORT, PORTS_PER_CLUSTER, WEB_PORT, NodeAddress
 from zraft.cluster.launch import HELLO_TIMEOUT_MS
 from zraft.cluster.service import unit_for
 from zraft.cluster.view import TABLE_TIMEOUT_MS
 from zraft.config import load_config
+from zraft.topology.addresses import FIRST_PORT, PORTS_PER_CLUSTER, WEB_PORT, NodeAddress
 
 DEPLOY = Path(__file__).parents[2] / "configs" / "deploy"
 KUBERNETES = DEPLOY / "kubernetes"

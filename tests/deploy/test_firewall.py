@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.hosts.network import Host, hosts
-from zraft.addresses import ENDPOINT_KINDS, FIRST_PORT, WEB_PORT, NodeAddress
+from zraft.topology.addresses import ENDPOINT_KINDS, FIRST_PORT, WEB_PORT, NodeAddress
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("namespaces", "nft")]
 

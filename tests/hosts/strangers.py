@@ -22,11 +22,11 @@ from pathlib import Path
 import zmq
 
 from zraft import clock, wire
-from zraft.addresses import ENDPOINT_KINDS, Known, NodeAddress, read_known, split_endpoint
 from zraft.api import Consistency, Flag, Request
 from zraft.core.messages import RequestVote
-from zraft.keys import KeyPair, new_key_pair, read_key_pair
 from zraft.machine.kv_codec import encode_incr
+from zraft.topology.addresses import ENDPOINT_KINDS, Known, NodeAddress, read_known, split_endpoint
+from zraft.topology.keys import KeyPair, new_key_pair, read_key_pair
 from zraft.transport.tcp import connect
 
 AT_ONCE = 50

@@ -15,10 +15,10 @@ from tests.hosts.clusters import AT_LENGTH, HostCluster, give_access
 from tests.hosts.counting import counting
 from tests.hosts.network import PROGRAM, Host, hosts
 from zraft import clock
-from zraft.addresses import read_known
 from zraft.errors import Unavailable
-from zraft.names import read_numbers
-from zraft.paths import read_cluster_file
+from zraft.topology.addresses import read_known
+from zraft.topology.hostnames import read_numbers
+from zraft.topology.paths import read_cluster_file
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("namespaces")]
 

@@ -7,7 +7,6 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from zraft.addresses import KnownMember, NodeAddress, host_and_port
 from zraft.cluster.credentials import (
     AccessFile,
     JoinCode,
@@ -26,7 +25,8 @@ from zraft.cluster.hosts_file import (
 from zraft.cluster.pasted import LIMIT_BYTES
 from zraft.cluster.ports import parse_address, parse_host, parse_http
 from zraft.errors import ConfigError, ControlError, ForeignDataError
-from zraft.keys import Role, pair_of
+from zraft.topology.addresses import KnownMember, NodeAddress, host_and_port
+from zraft.topology.keys import Role, pair_of
 
 quick = settings(derandomize=True, max_examples=200, deadline=None)
 

@@ -22,10 +22,10 @@ import pytest
 import zmq
 
 from zraft import clock, wire
-from zraft.addresses import split_endpoint, tcp_endpoint
 from zraft.core.messages import Message, RequestVote
 from zraft.errors import ZraftError
-from zraft.keys import KeyPair, Role, new_key_pair
+from zraft.topology.addresses import split_endpoint, tcp_endpoint
+from zraft.topology.keys import KeyPair, Role, new_key_pair
 from zraft.transport.base import PeerDown
 from zraft.transport.gate import Gate, Trust
 from zraft.transport.links import Links

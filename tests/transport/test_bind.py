@@ -11,9 +11,9 @@ from collections.abc import Iterator
 import pytest
 import zmq
 
-from zraft.addresses import tcp_endpoint
 from zraft.errors import SupervisorError
-from zraft.keys import new_key_pair
+from zraft.topology.addresses import tcp_endpoint
+from zraft.topology.keys import new_key_pair
 from zraft.transport.bind import BIND_PATIENCE_MS, make_router
 
 IPV6 = pytest.mark.needs("ipv6")

@@ -12,13 +12,13 @@ import pytest
 import zmq
 
 from tests.cluster_files import tcp_cluster_file
-from zraft.addresses import Known, NodeAddress
 from zraft.cluster import doorstep
 from zraft.cluster.doorstep import Doorstep
 from zraft.control_api import AskToJoin, JoinOffer
 from zraft.errors import ControlError
-from zraft.keys import KeyPair, new_key_pair
-from zraft.names import keep_numbers
+from zraft.topology.addresses import Known, NodeAddress
+from zraft.topology.hostnames import keep_numbers
+from zraft.topology.keys import KeyPair, new_key_pair
 from zraft.transport.listeners import Budget
 from zraft_supervisor import inviting
 from zraft_supervisor.inviting import PendingOffer

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING
 import pytest
 import zmq
 
-from zraft.addresses import split_endpoint
 from zraft.errors import ConfigError
-from zraft.keys import KeyPair, Role, new_key_pair
+from zraft.topology.addresses import split_endpoint
+from zraft.topology.keys import KeyPair, Role, new_key_pair
 from zraft.transport.tcp import connect
 from zraft.wire_entry import MAX_FRAME_BYTES
 

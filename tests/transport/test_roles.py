@@ -23,12 +23,12 @@ from zraft.api import (
     Whoami,
     WhoamiReply,
 )
-from zraft.keys import KeyPair, Role, new_key_pair
 from zraft.node.clients import ClientSockets
 from zraft.node.control import Control
 from zraft.node.faults import LinkFaults
 from zraft.node.ports import RequestBatch
 from zraft.node.server import Server
+from zraft.topology.keys import KeyPair, Role, new_key_pair
 from zraft.transport.gate import Gate, Trust
 from zraft.transport.links import Links
 from zraft.transport.poller import Poller

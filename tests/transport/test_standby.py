@@ -10,14 +10,14 @@ from pathlib import Path
 import pytest
 
 from zraft import clock
-from zraft.addresses import tcp_endpoint
 from zraft.cluster import standby
 from zraft.cluster.doorstep import Doorstep
 from zraft.cluster.hosts_file import new_entries
 from zraft.cluster.record import Holder
 from zraft.control_api import Hello
-from zraft.keys import new_key_pair
-from zraft.lookups import Lookups
+from zraft.topology.addresses import tcp_endpoint
+from zraft.topology.keys import new_key_pair
+from zraft.topology.resolver import Lookups
 
 HOST = "127.0.0.1"
 LONG_MS = 20_000

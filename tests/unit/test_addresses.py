@@ -8,9 +8,9 @@ import msgspec
 import pytest
 import zmq
 
-from zraft.addresses import KNOWN_FILE, Known, KnownMember, NodeAddress, read_known
 from zraft.errors import ControlError, Unavailable
-from zraft.keys import new_key_pair
+from zraft.topology.addresses import KNOWN_FILE, Known, KnownMember, NodeAddress, read_known
+from zraft.topology.keys import new_key_pair
 from zraft.transport.tcp import connect
 
 KEY = "ab" * 32

@@ -6,7 +6,7 @@ import pytest
 from zraft.cluster.record import recorded_config
 from zraft.config import Config, to_jsonable
 from zraft.errors import ConfigError, ForeignDataError
-from zraft.paths import (
+from zraft.topology.paths import (
     FORMAT,
     ClusterFile,
     FormerMember,

@@ -10,7 +10,6 @@ import msgspec
 import pytest
 
 from zraft import clock
-from zraft.addresses import Known, KnownMember, read_known
 from zraft.api import KnownReply
 from zraft.cluster.contexts import is_context, is_old, learn, may_ask_supervisors, use_access
 from zraft.cluster.credentials import (
@@ -20,8 +19,9 @@ from zraft.cluster.credentials import (
     render_access_file,
 )
 from zraft.errors import ControlError, ForeignDataError
-from zraft.keys import Role, new_key_pair, read_key_pair
-from zraft.paths import read_cluster
+from zraft.topology.addresses import Known, KnownMember, read_known
+from zraft.topology.keys import Role, new_key_pair, read_key_pair
+from zraft.topology.paths import read_cluster
 
 HOST = new_key_pair()
 GUEST = new_key_pair()

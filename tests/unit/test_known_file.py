@@ -7,13 +7,13 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from zraft.addresses import Known, KnownKey, read_known
 from zraft.core.model import Command, Configuration, EntryType, MemberInfo
 from zraft.machine.kv import KV
 from zraft.machine.replica import Replica
 from zraft.node.access import NodeAccess
 from zraft.node.known_file import KnownFile
 from zraft.node.whereabouts import Whereabouts
+from zraft.topology.addresses import Known, KnownKey, read_known
 from zraft.wire_entry import EntryCodec
 
 CLUSTER = "c" * 16

@@ -11,7 +11,6 @@ import msgspec
 import pytest
 
 from tests.ports import own_address
-from zraft.addresses import FIRST_PORT, PORTS_PER_CLUSTER
 from zraft.cluster.ownership import runs_node
 from zraft.cluster.ports import free_block, parse_host, parse_listen
 from zraft.cluster.record import read_state, rows_without_supervisor
@@ -19,9 +18,10 @@ from zraft.cluster.refusals import check_place, check_platform, check_same
 from zraft.config import Config, to_jsonable
 from zraft.control_api import LastExit, NodeRecord, StateFile, Up
 from zraft.errors import ConfigError, ControlError, ForeignDataError, StorageError, ZraftError
-from zraft.keys import KEY_FILE, read_key_pair
-from zraft.paths import ClusterFile, read_cluster_file, render_cluster_file
 from zraft.system.procfs import file_system
+from zraft.topology.addresses import FIRST_PORT, PORTS_PER_CLUSTER
+from zraft.topology.keys import KEY_FILE, read_key_pair
+from zraft.topology.paths import ClusterFile, read_cluster_file, render_cluster_file
 from zraft_supervisor.creation import (
     make_members,
     new_cluster,

@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 
 from tests.server_bench import ServerBench
-from zraft.addresses import Known
 from zraft.core.model import Configuration, MemberId, MemberInfo, Settings
 from zraft.errors import DecodeError
 from zraft.machine.levels import WITH_KEYS
 from zraft.node.moves import ASK_MS, Moves
 from zraft.node.whereabouts import Whereabouts, to_known
+from zraft.topology.addresses import Known
 from zraft.wire import Here
 
 

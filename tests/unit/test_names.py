@@ -14,18 +14,19 @@ import pytest
 from tests.cluster.harness import wait_until
 from tests.cluster_files import tcp_cluster_file
 from tests.server_bench import ServerBench
-from zraft import clock, lookups
-from zraft.addresses import KNOWN_FILE, Known, KnownMember
+from zraft import clock
 from zraft.client.discovery import Discovery, Found
 from zraft.client.nodes import Member
 from zraft.core.model import MemberInfo
-from zraft.keys import new_key_pair, write_key_pair
-from zraft.lookups import fresh_numbers, look_up
-from zraft.names import NAMES_FILE, is_name, keep_numbers, read_numbers
 from zraft.node.address_book import NUMBERS_MS, AddressBook
 from zraft.node.whereabouts import to_known
-from zraft.paths import MemberRecord, render_cluster_file
 from zraft.testing.sim.finding import SimLanes
+from zraft.topology import resolver as lookups
+from zraft.topology.addresses import KNOWN_FILE, Known, KnownMember
+from zraft.topology.hostnames import NAMES_FILE, is_name, keep_numbers, read_numbers
+from zraft.topology.keys import new_key_pair, write_key_pair
+from zraft.topology.paths import MemberRecord, render_cluster_file
+from zraft.topology.resolver import fresh_numbers, look_up
 from zraft.transport.bulk import BulkSockets
 from zraft.transport.peers import PeerSockets
 from zraft.transport.tcp import leads_nowhere

@@ -5,15 +5,15 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from zraft.addresses import Known, KnownKey
 from zraft.core.model import Command, Configuration, EntryType, MemberInfo
-from zraft.keys import KEY_BYTES, Role
 from zraft.machine.access import AddKey, KeyChange, RevokeKey
 from zraft.machine.kv import KV
 from zraft.machine.levels import encode_level
 from zraft.machine.replica import Replica
 from zraft.node.access import NodeAccess
 from zraft.node.whereabouts import Whereabouts
+from zraft.topology.addresses import Known, KnownKey
+from zraft.topology.keys import KEY_BYTES, Role
 from zraft.wire_entry import EntryCodec
 
 OWN, OTHER, LAPTOP, TABLET = (bytes([letter]) * 32 for letter in b"oxlt")

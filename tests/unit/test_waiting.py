@@ -17,7 +17,7 @@ from zraft.cluster.membership import MemberEvent, Members
 from zraft.cluster.view import Deadline, NotYet
 from zraft.control_api import MemberReply, MemberRequest, NodeRow
 from zraft.errors import MembershipRefused, Unavailable
-from zraft.paths import ClusterFile, MemberRecord
+from zraft.topology.paths import ClusterFile, MemberRecord
 
 VOTERS = ["n1", "n2", "n3", "n4", "n5"]
 ID_OF = {name: f"{number:016x}" for number, name in enumerate(VOTERS, start=1)}

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from zraft.addresses import Known
 from zraft.core.model import Configuration, MemberInfo
 from zraft.node.whereabouts import Whereabouts, from_known, to_known
+from zraft.topology.addresses import Known
 
 A, B, C, D = (bytes([letter]) * 32 for letter in b"abcd")
 N1 = MemberInfo(1, "n1", "10.0.0.1:21000/0", A)

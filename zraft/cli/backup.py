@@ -19,8 +19,8 @@ from zraft.inputs.text import quoted
 
 if TYPE_CHECKING:
     from zraft.cluster.control import UpResult
-    from zraft.paths import ClusterFile
     from zraft.storage.backups import Backup, Note
+    from zraft.topology.paths import ClusterFile
 
 UP_TIMEOUT_MS = IdleTimeout(30_000)
 

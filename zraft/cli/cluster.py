@@ -25,7 +25,7 @@ from zraft.inputs.text import quoted
 
 if TYPE_CHECKING:
     from zraft.cluster.control import Cluster, UpEvent, UpResult
-    from zraft.paths import ClusterFile
+    from zraft.topology.paths import ClusterFile
 
 app = noun(
     "cluster",
@@ -347,7 +347,7 @@ def _up_document(result: UpResult) -> dict[str, Any]:
 
 
 def _print_up(run: Run, result: UpResult, invitation: str) -> None:
-    from zraft.paths import read_cluster
+    from zraft.topology.paths import read_cluster
 
     out = run.out
     file = run.cluster_file()

@@ -23,7 +23,7 @@ from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import GLOBAL_FLAGS, Run, command, noun
 from zraft.cli.output import MODES
 from zraft.errors import ZraftError
-from zraft.paths import cluster_dir, read_cluster_file, state_root
+from zraft.topology.paths import cluster_dir, read_cluster_file, state_root
 
 app = noun(
     "completion",

@@ -52,9 +52,9 @@ def place_to_serve(run: Run, http: str | None) -> str | None:
         ControlError: it is told not to.
         ConfigError: what serves it is not installed.
     """
-    from zraft.addresses import FIRST_PORT, PORTS_PER_CLUSTER, WEB_PORT, host_and_port
     from zraft.cluster.ports import HIGHEST_PORT, can_bind
-    from zraft.paths import LOOPBACK
+    from zraft.topology.addresses import FIRST_PORT, PORTS_PER_CLUSTER, WEB_PORT, host_and_port
+    from zraft.topology.paths import LOOPBACK
 
     if find_spec("uvicorn") is None:
         raise ConfigError("this zraft was installed without its web part", try_=install_hint("web"))

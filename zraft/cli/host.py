@@ -107,7 +107,7 @@ def run_(
     from zraft.cluster.launch import become_supervisor
     from zraft.cluster.ports import parse_host, parse_http
     from zraft.cluster.standby import StandingBy
-    from zraft.paths import runtime_root
+    from zraft.topology.paths import runtime_root
 
     address, port = ("", 0) if host is None else parse_host(host, "--host")
     listen = parse_http(http)

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from zraft.addresses import NodeAddress
 from zraft.cli.cluster import Listen, app
 from zraft.cli.durations import format_ms, parse_duration_ms
 from zraft.cli.errors import EXIT_OK
@@ -21,6 +20,7 @@ from zraft.cli.voters import may_fail
 from zraft.errors import ControlError
 from zraft.inputs.files import STDIN, name_of, read_text
 from zraft.inputs.text import printable, quoted
+from zraft.topology.addresses import NodeAddress
 
 if TYPE_CHECKING:
     from zraft.cluster.joining import JoinResult
@@ -219,7 +219,7 @@ def use(
 
 def _name_after(file: str) -> str:
     """Return the name that a cluster gets from its access file; empty for a pipe."""
-    from zraft.paths import check_cluster_name
+    from zraft.topology.paths import check_cluster_name
 
     path = Path(file)
     if file in {STDIN, "/dev/stdin"} or not path.is_file():

@@ -13,10 +13,10 @@ from zraft.cli.options import Run, command, noun
 from zraft.cli.output import Cell
 from zraft.errors import ControlError
 from zraft.inputs.text import printable
-from zraft.keys import Role
+from zraft.topology.keys import Role
 
 if TYPE_CHECKING:
-    from zraft.addresses import Known
+    from zraft.topology.addresses import Known
 
 app = noun(
     "key",
@@ -120,7 +120,7 @@ def list_(run: Run) -> int:
 
 def keys_document(known: Known) -> dict[str, Any]:
     """Return the document of `key list`: hosts first."""
-    from zraft.addresses import NodeAddress
+    from zraft.topology.addresses import NodeAddress
 
     hosts: dict[str, dict[str, Any]] = {}
     for member in known.members:

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from zraft.client.results import CallResult
     from zraft.client.sync.client import Client
     from zraft.client.sync.kv import KvClient
-    from zraft.paths import ClusterFile
+    from zraft.topology.paths import ClusterFile
 
 DEFAULT_TIMEOUT_MS = 5_000
 MAX_IN_FLIGHT = 128

@@ -227,7 +227,7 @@ def _welcome() -> int:
 
 
 def _state_root() -> Path:
-    """Return the directory of all clusters, as `zraft.paths` does, without its imports."""
+    """Return the directory of all clusters, as `zraft.topology.paths` does, without its imports."""
     if home := os.environ.get("ZRAFT_HOME"):
         return Path(home)
     if state := os.environ.get("XDG_STATE_HOME"):

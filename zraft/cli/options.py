@@ -25,7 +25,7 @@ from zraft.cli.etcdctl import equivalent
 from zraft.cli.numbers import give_units
 from zraft.cli.output import MODES, Output
 from zraft.errors import ControlError, ZraftError, did_you_mean
-from zraft.paths import DEFAULT_CLUSTER, ClusterFile, check_cluster_name, cluster_dir
+from zraft.topology.paths import DEFAULT_CLUSTER, ClusterFile, check_cluster_name, cluster_dir
 
 P = ParamSpec("P")
 
@@ -123,7 +123,7 @@ class Run(typer.Context):
 
     def cluster_file(self) -> ClusterFile:
         """Return the cluster's description; raise NotRunning if there is no such cluster."""
-        from zraft.paths import read_cluster
+        from zraft.topology.paths import read_cluster
 
         return read_cluster(self.directory)
 

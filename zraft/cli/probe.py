@@ -20,7 +20,7 @@ from zraft import clock
 from zraft.api import Code, Consistency, Flag, Reply, Request
 from zraft.cluster.view import ClusterView
 from zraft.errors import ProtocolError
-from zraft.paths import read_keys
+from zraft.topology.paths import read_keys
 from zraft.transport.tcp import connect
 from zraft.wire import decode_replies, encode_requests
 

@@ -27,10 +27,16 @@ from zraft.config import BUILT_IN_MACHINE
 from zraft.core.model import EntryType
 from zraft.errors import Conflict, ControlError, LockedError, NotRunning
 from zraft.inputs.text import quoted
-from zraft.paths import ClusterFile, check_cluster_name, cluster_dir, read_cluster_file, state_root
 from zraft.storage.backups import Note
 from zraft.storage.directory import LOCK_FILE, lock_holder
 from zraft.storage.survivors import Finding, Survivor, compare
+from zraft.topology.paths import (
+    ClusterFile,
+    check_cluster_name,
+    cluster_dir,
+    read_cluster_file,
+    state_root,
+)
 from zraft.wire_entry import decode_entry
 
 if TYPE_CHECKING:

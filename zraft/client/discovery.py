@@ -13,13 +13,13 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from zraft.addresses import KNOWN_FILE
 from zraft.client.core import ANY_CLUSTER
 from zraft.client.nodes import Member
 from zraft.errors import ConfigError, ControlError, Unavailable, ZraftError
-from zraft.keys import KeyPair
-from zraft.names import NAMES_FILE
-from zraft.paths import (
+from zraft.topology.addresses import KNOWN_FILE
+from zraft.topology.hostnames import NAMES_FILE
+from zraft.topology.keys import KeyPair
+from zraft.topology.paths import (
     DEFAULT_CLUSTER,
     ClusterFile,
     cluster_dir,

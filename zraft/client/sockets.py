@@ -31,8 +31,8 @@ from zraft.client.discovery import Discovery, Found
 from zraft.client.pending import State
 from zraft.client.threads import Process, original
 from zraft.errors import DecodeError, VersionError
-from zraft.keys import KeyPair
 from zraft.system.interrupts import interrupt_later
+from zraft.topology.keys import KeyPair
 from zraft.transport.poller import has_message
 from zraft.transport.tcp import connect
 from zraft.wire import decode_replies, encode_requests

@@ -24,9 +24,9 @@ from zraft.api import ControlFailure, NodeReply, NodeRequest, NodeStatus
 from zraft.cluster.deadlines import Deadline
 from zraft.control_api import HelloReply, Progress, SupervisorReply, SupervisorRequest
 from zraft.errors import ControlError, RequestError, SupervisorError, ZraftError
-from zraft.keys import KeyPair, read_key_pair
 from zraft.system.interrupts import interrupt_later
 from zraft.system.procfs import open_pidfd
+from zraft.topology.keys import KeyPair, read_key_pair
 from zraft.transport.probe import Probe
 from zraft.transport.tcp import connect, is_tcp, leads_nowhere
 

@@ -17,12 +17,13 @@ from pathlib import Path
 import msgspec
 
 from zraft import clock
-from zraft.addresses import KNOWN_FILE, Known, KnownKey, read_known
 from zraft.api import KnownReply
 from zraft.cluster.credentials import AccessFile
 from zraft.errors import ControlError, NotRunning
-from zraft.keys import Role, write_key_pair
-from zraft.paths import (
+from zraft.storage.files import OS_FILES, PRIVATE_DIRECTORY, DiskStep, replace_file
+from zraft.topology.addresses import KNOWN_FILE, Known, KnownKey, read_known
+from zraft.topology.keys import Role, write_key_pair
+from zraft.topology.paths import (
     FORMAT,
     ClusterFile,
     cluster_dir,
@@ -30,7 +31,6 @@ from zraft.paths import (
     render_cluster_file,
     socket_dir,
 )
-from zraft.storage.files import OS_FILES, PRIVATE_DIRECTORY, DiskStep, replace_file
 
 OLD_NS = 60_000_000_000
 NOT_ASKED = "only an admin's key can ask the supervisors about processes"

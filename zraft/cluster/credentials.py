@@ -14,13 +14,13 @@ from typing import NamedTuple, Self
 
 import msgspec
 
-from zraft.addresses import KnownMember, NodeAddress, tcp_endpoint
 from zraft.cluster.pasted import load_toml, unquoted
 from zraft.cluster.ports import HIGHEST_STORED_PORT, split_host
 from zraft.errors import ControlError, ForeignDataError
 from zraft.inputs.text import printable, quoted
-from zraft.keys import KEY_BYTES, KeyPair, Role, pair_of
-from zraft.paths import HexId, toml_pairs
+from zraft.topology.addresses import KnownMember, NodeAddress, tcp_endpoint
+from zraft.topology.keys import KEY_BYTES, KeyPair, Role, pair_of
+from zraft.topology.paths import HexId, toml_pairs
 
 CODE_PREFIX = "zr1"
 ACCESS_FORMAT = 1

@@ -19,14 +19,14 @@ import zmq
 
 from zraft import clock
 from zraft._version import __version__
-from zraft.addresses import tcp_endpoint
 from zraft.control_api import SUPERVISOR_CONTROL_VERSION, Hello, HelloReply
 from zraft.core.model import MemberId
 from zraft.errors import StorageError, SupervisorError
-from zraft.keys import KeyPair, Role
 from zraft.storage.base import no_report
 from zraft.storage.private import make_socket_dir
 from zraft.system.interrupts import interrupt_later
+from zraft.topology.addresses import tcp_endpoint
+from zraft.topology.keys import KeyPair, Role
 from zraft.transport.bind import make_router
 from zraft.transport.gate import Gate
 from zraft.transport.listeners import Listeners, current_budget

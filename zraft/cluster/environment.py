@@ -28,7 +28,9 @@ from zraft.config import Config
 from zraft.control_api import FULL_DISK_BYTES
 from zraft.errors import ControlError, NotRunning, ZraftError
 from zraft.inputs.text import pip_install, quoted
-from zraft.paths import (
+from zraft.system import procfs
+from zraft.system.procfs import VOLATILE, file_system
+from zraft.topology.paths import (
     MAX_SOCKET_PATH_BYTES,
     ClusterFile,
     cluster_dir,
@@ -37,8 +39,6 @@ from zraft.paths import (
     socket_dir,
     state_root,
 )
-from zraft.system import procfs
-from zraft.system.procfs import VOLATILE, file_system
 from zraft.transport.listeners import Budget, attainable_limit
 
 OLDEST_PYTHON = (3, 11)

@@ -9,12 +9,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from zraft.addresses import NodeAddress
 from zraft.api import Locate, Whoami
 from zraft.cluster.ask import ControlSockets
 from zraft.cluster.view import ClusterView
-from zraft.lookups import FIRST_MS, look_up
-from zraft.names import is_name, keep_numbers
+from zraft.topology.addresses import NodeAddress
+from zraft.topology.hostnames import is_name, keep_numbers
+from zraft.topology.resolver import FIRST_MS, look_up
 
 ASK_MS = 1000
 

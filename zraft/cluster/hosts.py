@@ -29,7 +29,7 @@ from zraft.control_api import (
     SupervisorRequest,
 )
 from zraft.errors import EXIT_LOCKED, OutcomeUnknown, Unavailable
-from zraft.paths import ClusterFile
+from zraft.topology.paths import ClusterFile
 from zraft.transport.tcp import leads_nowhere
 
 GREETING_MS = 1_000

@@ -14,15 +14,15 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
-from zraft.addresses import FIRST_PORT, host_and_port, tcp_endpoint
 from zraft.cluster.pasted import LIMIT_BYTES, load_toml
 from zraft.cluster.ports import HIGHEST_STORED_PORT, HOST_FORMS, split_host
 from zraft.errors import ConfigError, ControlError
 from zraft.inputs.files import Source, name_of, read_text
 from zraft.inputs.text import printable
-from zraft.keys import KEY_BYTES, KeyPair, new_key_pair, pair_of
-from zraft.names import is_name
-from zraft.paths import toml_pairs
+from zraft.topology.addresses import FIRST_PORT, host_and_port, tcp_endpoint
+from zraft.topology.hostnames import is_name
+from zraft.topology.keys import KEY_BYTES, KeyPair, new_key_pair, pair_of
+from zraft.topology.paths import toml_pairs
 
 FORMAT = 1
 _KEY = re.compile(f"[0-9a-fA-F]{{{2 * KEY_BYTES}}}")

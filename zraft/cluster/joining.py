@@ -18,7 +18,6 @@ from typing import NamedTuple
 import msgspec
 
 from zraft import clock
-from zraft.addresses import KNOWN_FILE, Known, NodeAddress, read_known
 from zraft.api import (
     ControlFailure,
     GetKnown,
@@ -40,10 +39,12 @@ from zraft.cluster.ports import address_towards, free_block
 from zraft.cluster.view import ClusterView, Deadline, NotYet
 from zraft.control_api import AskToJoin, JoinOffer, SupervisorReply
 from zraft.errors import ControlError, NotRunning, SupervisorError, Unavailable
-from zraft.keys import KEY_FILE, KeyPair, Role, new_key_pair, read_key_pair, write_key_pair
-from zraft.lookups import FIRST_MS, look_up
-from zraft.names import is_name, keep_numbers
-from zraft.paths import (
+from zraft.storage.directory import new_id
+from zraft.storage.files import OS_FILES, PRIVATE_DIRECTORY, DiskStep, replace_file
+from zraft.topology.addresses import KNOWN_FILE, Known, NodeAddress, read_known
+from zraft.topology.hostnames import is_name, keep_numbers
+from zraft.topology.keys import KEY_FILE, KeyPair, Role, new_key_pair, read_key_pair, write_key_pair
+from zraft.topology.paths import (
     FORMAT,
     ClusterFile,
     MemberRecord,
@@ -52,8 +53,7 @@ from zraft.paths import (
     render_cluster_file,
     socket_dir,
 )
-from zraft.storage.directory import new_id
-from zraft.storage.files import OS_FILES, PRIVATE_DIRECTORY, DiskStep, replace_file
+from zraft.topology.resolver import FIRST_MS, look_up
 
 JOINING_FILE = "joining.json"
 ASK_MS = 5_000

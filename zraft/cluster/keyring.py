@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from zraft.addresses import Known, KnownKey
 from zraft.api import (
     Accepted,
     ChangeKeys,
@@ -27,7 +26,8 @@ from zraft.cluster.pasted import QUOTES, unquoted
 from zraft.cluster.view import ClusterView, Deadline, NotYet
 from zraft.errors import ControlError, NotFound
 from zraft.inputs.text import printable
-from zraft.keys import KeyPair, Role, new_key_pair
+from zraft.topology.addresses import Known, KnownKey
+from zraft.topology.keys import KeyPair, Role, new_key_pair
 
 MAX_LABEL = 64  # bytes, as the replicated table has it
 SHORTEST_KEY = 8  # hex digits that select one

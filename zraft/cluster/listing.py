@@ -13,7 +13,7 @@ import msgspec
 from zraft.cluster.ownership import find_owner
 from zraft.cluster.record import find_supervisor
 from zraft.errors import ControlError, NotRunning, ZraftError
-from zraft.paths import cluster_dir, read_cluster, read_cluster_file, state_root
+from zraft.topology.paths import cluster_dir, read_cluster, read_cluster_file, state_root
 
 ClusterState = Literal["running", "degraded", "stopped", "elsewhere", "broken"]
 

@@ -7,7 +7,9 @@ import ipaddress
 import re
 import socket
 
-from zraft.addresses import (
+from zraft.errors import ControlError, SupervisorError, Unavailable
+from zraft.inputs.text import printable
+from zraft.topology.addresses import (
     BLOCKS,
     ENDPOINT_KINDS,
     FIRST_PORT,
@@ -16,11 +18,9 @@ from zraft.addresses import (
     NodeAddress,
     host_and_port,
 )
-from zraft.errors import ControlError, SupervisorError, Unavailable
-from zraft.inputs.text import printable
-from zraft.lookups import FIRST_MS, look_up
-from zraft.names import is_name, is_number
-from zraft.paths import LOOPBACK, loopback_of
+from zraft.topology.hostnames import is_name, is_number
+from zraft.topology.paths import LOOPBACK, loopback_of
+from zraft.topology.resolver import FIRST_MS, look_up
 
 LAST_FIRST_PORT = FIRST_PORT + (BLOCKS - 1) * PORTS_PER_CLUSTER
 LOWEST_PORT = 1024  # below it, only root may listen

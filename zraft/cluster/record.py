@@ -18,9 +18,9 @@ from zraft.cluster.ownership import Owner, find_owner, last_exit_noted, read_loa
 from zraft.config import Config
 from zraft.control_api import NodeRecord, NodeRow, ProcessState, StateFile
 from zraft.errors import ConfigError, ForeignDataError, StorageError, ZraftError
-from zraft.paths import ClusterFile
 from zraft.storage.directory import LOCK_FILE, lock_holder
 from zraft.system import procfs
+from zraft.topology.paths import ClusterFile
 
 STATE_FORMAT = 1
 

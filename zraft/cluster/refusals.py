@@ -13,7 +13,7 @@ from pathlib import Path
 from zraft.control_api import Up
 from zraft.errors import ConfigError, ControlError
 from zraft.inputs.text import quoted
-from zraft.paths import MAX_NODES, ClusterFile
+from zraft.topology.paths import MAX_NODES, ClusterFile
 
 DEFAULT_NODES = 5
 OLDEST_LINUX = (5, 4)

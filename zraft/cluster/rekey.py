@@ -19,7 +19,6 @@ from pathlib import Path
 import msgspec
 
 from zraft import clock
-from zraft.addresses import Known
 from zraft.api import ChangeHostKey, ChangeKeys, ControlFailure, GetKnown, KnownReply, NodeStatus
 from zraft.cluster.ask import ControlSockets, error_of
 from zraft.cluster.conditions import majority, unmet, who_leads
@@ -29,9 +28,10 @@ from zraft.cluster.leadership import NOT_LEADER
 from zraft.cluster.up import UpSpec
 from zraft.cluster.view import LOOK_MS, Deadline
 from zraft.errors import ControlError, Unavailable
-from zraft.keys import KEY_FILE, KeyPair, new_key_pair, read_key_pair, write_key_pair
-from zraft.paths import read_cluster_file, render_cluster_file
 from zraft.storage.files import OS_FILES, PRIVATE_DIRECTORY, DiskStep, replace_file
+from zraft.topology.addresses import Known
+from zraft.topology.keys import KEY_FILE, KeyPair, new_key_pair, read_key_pair, write_key_pair
+from zraft.topology.paths import read_cluster_file, render_cluster_file
 
 ASIDE = "rekey"
 OLD_FILE = "old"

@@ -21,8 +21,8 @@ from zraft.cluster.ask import ControlSockets
 from zraft.cluster.hosts import other_hosts
 from zraft.cluster.launch import child_environment
 from zraft.control_api import FaultsReply, RenewFaults
-from zraft.paths import read_cluster
 from zraft.system.procfs import open_pidfd
+from zraft.topology.paths import read_cluster
 
 RENEW_MS = 500
 _started: dict[tuple[int, Path], subprocess.Popen[bytes]] = {}  # by owner and cluster

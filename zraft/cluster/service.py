@@ -21,8 +21,8 @@ from typing import NamedTuple
 from zraft.cluster.launch import child_environment
 from zraft.cluster.record import find_supervisor
 from zraft.errors import ControlError, SupervisorError
-from zraft.paths import DEFAULT_CLUSTER
 from zraft.storage.files import DiskStep
+from zraft.topology.paths import DEFAULT_CLUSTER
 
 STATE_VARIABLES = ("ZRAFT_HOME", "XDG_STATE_HOME")
 KEPT = (*STATE_VARIABLES, "PYTHONPATH")

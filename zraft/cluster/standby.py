@@ -29,11 +29,11 @@ from zraft.cluster.view import ClusterView
 from zraft.control_api import Hello, HelloReply, SupervisorReply
 from zraft.errors import ControlError, Unavailable, ZraftError
 from zraft.inputs.text import quoted
-from zraft.keys import Role, write_key_pair
-from zraft.lookups import Lookups, look_up
-from zraft.names import is_number
-from zraft.paths import cluster_dir
 from zraft.storage.files import PRIVATE_DIRECTORY, DiskStep
+from zraft.topology.hostnames import is_number
+from zraft.topology.keys import Role, write_key_pair
+from zraft.topology.paths import cluster_dir
+from zraft.topology.resolver import Lookups, look_up
 
 ASK_MS = 3_000
 ASK_EVERY_MS = 1_000

@@ -41,7 +41,7 @@ from zraft.errors import (
     ZraftError,
 )
 from zraft.inputs.text import quoted
-from zraft.paths import ClusterFile, cluster_dir, read_cluster
+from zraft.topology.paths import ClusterFile, cluster_dir, read_cluster
 
 SILENT_MS = 5_000  # how long there may be no leader while other hosts are silent
 

@@ -56,7 +56,7 @@ from zraft.control_api import (
     TableReply,
 )
 from zraft.errors import ControlError, NotRunning, Unavailable
-from zraft.paths import ClusterFile, cluster_dir, read_cluster
+from zraft.topology.paths import ClusterFile, cluster_dir, read_cluster
 
 DEFAULT_TIMEOUT_MS = IdleTimeout(30_000)
 TABLE_TIMEOUT_MS = 2_000

@@ -137,7 +137,7 @@ class HardState(NamedTuple):
 class MemberInfo(NamedTuple):
     """A member's name for people, and what the transport needs; the core only stores them.
 
-    With tcp, `address` says where the member listens (`zraft.addresses`) and `key` is the public
+    With tcp, `address` says where the member listens (`zraft.topology.addresses`) and `key` is the public
     key of its host. Both are empty with ipc, where the name decides.
     """
 

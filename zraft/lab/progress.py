@@ -8,7 +8,7 @@ from pathlib import Path
 
 import msgspec
 
-from zraft.paths import state_root
+from zraft.topology.paths import state_root
 
 
 class Progress(msgspec.Struct, frozen=True):

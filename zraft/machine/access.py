@@ -25,7 +25,7 @@ import msgspec
 
 from zraft.api import Code, KeyLifeMs, KeyUses, Natural
 from zraft.errors import DecodeError
-from zraft.keys import KEY_BYTES, Role
+from zraft.topology.keys import KEY_BYTES, Role
 from zraft.wire_entry import pack, read
 
 MAX_KEYS: Final = 1000

@@ -11,11 +11,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from zraft.addresses import Known, KnownKey
 from zraft.core.model import MemberId
-from zraft.keys import Role
 from zraft.machine.replica import Replica
 from zraft.node.whereabouts import Whereabouts
+from zraft.topology.addresses import Known, KnownKey
+from zraft.topology.keys import Role
 
 
 def ignore(_key: bytes) -> None:

@@ -9,7 +9,7 @@ a member whose addition it has not read yet (thesis §4.1).
     it shrinks, committed        end lanes to old members, after they had time to hear of it
     an unknown member sends      read the file again, at most five times a second
     a member has moved           connect to where it is now
-    its name leads elsewhere     the same; see `zraft.names`
+    its name leads elsewhere     the same; see `zraft.topology.hostnames`
     a former member calls        call it back to say so: its key is refused
 
 If a process asks for votes although a committed configuration does not include it, it is told so.
@@ -21,15 +21,15 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
-from zraft.addresses import EndpointKind, Known, NodeAddress
 from zraft.core.membership import committed_configuration, is_member
 from zraft.core.model import Configuration, MemberId, MemberInfo
 from zraft.core.raft import Raft
 from zraft.errors import ControlError, NotRunning, StorageError
-from zraft.names import is_name
 from zraft.node.moves import Moves
 from zraft.node.whereabouts import Whereabouts
-from zraft.paths import ClusterFile, read_cluster_file
+from zraft.topology.addresses import EndpointKind, Known, NodeAddress
+from zraft.topology.hostnames import is_name
+from zraft.topology.paths import ClusterFile, read_cluster_file
 from zraft.transport.bulk import BulkSockets
 from zraft.transport.peers import PeerSockets
 from zraft.wire import Here

@@ -15,10 +15,10 @@ from zraft.api import Accepted, ChangeKeys
 from zraft.core.model import Command, EntryId, EntryType
 from zraft.core.raft import Raft
 from zraft.errors import ControlError, DecodeError, MembershipRefused, NotLeader
-from zraft.keys import KEY_BYTES
 from zraft.machine.access import AddKey, KeyChange, RevokeKey, UseInvitation, decode_key_change
 from zraft.machine.levels import WITH_KEYS
 from zraft.machine.replica import Replica
+from zraft.topology.keys import KEY_BYTES
 
 TICK_MS = 10_000
 """How old the log time in the log may get while a key waits for its end. Followers know no other,

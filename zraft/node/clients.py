@@ -47,8 +47,8 @@ from zraft import clock, crashpoints
 from zraft.api import Code, Consistency, Flag, Reply, Request
 from zraft.core.model import NOBODY, MemberId
 from zraft.errors import DecodeError, VersionError
-from zraft.keys import Role
 from zraft.node.ports import ForwardBatch, RequestBatch
+from zraft.topology.keys import Role
 from zraft.transport.bind import HANDSHAKE_MS, make_router
 from zraft.transport.gate import Trust
 from zraft.transport.links import Links

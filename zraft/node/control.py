@@ -19,7 +19,6 @@ import msgspec
 import zmq
 
 from zraft import clock
-from zraft.addresses import Known, NodeAddress
 from zraft.api import (
     Accepted,
     Block,
@@ -54,13 +53,14 @@ from zraft.core.model import NOBODY, MemberId
 from zraft.core.transfer import TransferRefusal
 from zraft.errors import ControlError, NotLeader, ZraftError
 from zraft.events.writer import TraceMode
-from zraft.keys import Role
 from zraft.node.change_keys import KeyVerbs
 from zraft.node.change_members import MemberVerbs
 from zraft.node.clients import Polled
 from zraft.node.faults import LinkFaults
 from zraft.node.joining import OWNER, Asker, Joining
 from zraft.node.server import Server
+from zraft.topology.addresses import Known, NodeAddress
+from zraft.topology.keys import Role
 from zraft.transport.bind import make_router
 from zraft.transport.gate import Trust
 from zraft.transport.listeners import Listeners

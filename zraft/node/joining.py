@@ -14,15 +14,15 @@ from typing import NamedTuple
 
 import msgspec
 
-from zraft.addresses import NodeAddress
 from zraft.api import Accepted, ChangeHostKey, Join, JoinReply
 from zraft.core.model import ChangeKind, MemberChange, MemberId, MemberInfo
 from zraft.core.raft import Raft
 from zraft.errors import ControlError, MembershipRefused
-from zraft.keys import Role
 from zraft.node.change_keys import KeyVerbs, key_in
 from zraft.node.change_members import MemberVerbs, id_in
-from zraft.paths import check_node_name
+from zraft.topology.addresses import NodeAddress
+from zraft.topology.keys import Role
+from zraft.topology.paths import check_node_name
 
 LOST_MS = 10_000
 """How long a member must be silent before a mere invitation replaces it: a restart is shorter."""

@@ -12,11 +12,11 @@ from pathlib import Path
 
 import msgspec
 
-from zraft.addresses import KNOWN_FILE, Known, read_known
 from zraft.core.model import MemberId, MemberInfo
 from zraft.machine.replica import Replica
 from zraft.node.access import NodeAccess
 from zraft.node.whereabouts import Whereabouts
+from zraft.topology.addresses import KNOWN_FILE, Known, read_known
 
 
 class KnownFile:

@@ -9,13 +9,13 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from zraft.addresses import NodeAddress
 from zraft.core.model import NOBODY, ChangeKind, MemberChange, MemberId
 from zraft.core.raft import Raft
 from zraft.errors import ControlError, DecodeError
 from zraft.machine.levels import WITH_KEYS
 from zraft.machine.replica import Replica
 from zraft.node.whereabouts import Whereabouts
+from zraft.topology.addresses import NodeAddress
 from zraft.wire import Here
 from zraft.wire_entry import decode_configuration, encode_configuration
 

@@ -34,7 +34,6 @@ import zmq
 
 from zraft import clock
 from zraft._version import __version__
-from zraft.addresses import read_known
 from zraft.api import CONTROL_VERSION, NodeStatus, WhoamiReply
 from zraft.config import to_toml
 from zraft.core.model import NOBODY, MemberId
@@ -43,7 +42,6 @@ from zraft.errors import EXIT_SOFTWARE, OutdatedDataError, StorageError, ZraftEr
 from zraft.events.writer import Telemetry
 from zraft.machine.kv import KV
 from zraft.machine.limits import query_timer
-from zraft.names import read_numbers
 from zraft.node import process_files
 from zraft.node.access import NodeAccess
 from zraft.node.address_book import AddressBook
@@ -71,6 +69,8 @@ from zraft.storage.recovery import recover
 from zraft.storage.snapshots import SnapshotStore
 from zraft.storage.wal import Wal
 from zraft.system.signals import STOP_SIGNALS, Signals
+from zraft.topology.addresses import read_known
+from zraft.topology.hostnames import read_numbers
 from zraft.transport.bulk import BulkSockets
 from zraft.transport.gate import Gate, Trust
 from zraft.transport.links import Links

@@ -14,20 +14,20 @@ from pathlib import Path
 
 import msgspec
 
-from zraft.addresses import ENDPOINT_KINDS
 from zraft.config import EXPLAIN, Config
 from zraft.core.model import MemberId, Settings
 from zraft.errors import ConfigError, NotRunning, StorageError
-from zraft.keys import KeyPair
 from zraft.machine.base import StateMachine
 from zraft.machine.kv_history import Bounds
 from zraft.machine.levels import NEWEST
 from zraft.machine.load import load_machine
 from zraft.machine.session_ops import Terms
 from zraft.node.ports import Limits, SnapshotLimits
-from zraft.paths import ClusterFile, read_cluster_file, read_keys
 from zraft.storage.base import Identity
 from zraft.storage.private import make_socket_dir
+from zraft.topology.addresses import ENDPOINT_KINDS
+from zraft.topology.keys import KeyPair
+from zraft.topology.paths import ClusterFile, read_cluster_file, read_keys
 
 STEADY_MS = 1000
 """How long a new member on another host answers without a gap before it gets a vote."""

@@ -14,8 +14,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from zraft.addresses import Known, KnownMember
 from zraft.core.model import Configuration, MemberId, MemberInfo
+from zraft.topology.addresses import Known, KnownMember
 
 NOTHING = Configuration(())
 

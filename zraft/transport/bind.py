@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING
 import zmq
 
 from zraft import clock
-from zraft.addresses import split_endpoint, tcp_endpoint
 from zraft.errors import EXIT_LOCKED, StorageError, SupervisorError
-from zraft.keys import KeyPair
-from zraft.names import is_number
+from zraft.topology.addresses import split_endpoint, tcp_endpoint
+from zraft.topology.hostnames import is_number
+from zraft.topology.keys import KeyPair
 from zraft.transport.probe import tcp_address
 from zraft.transport.tcp import before_bind, is_tcp
 

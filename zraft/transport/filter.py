@@ -23,7 +23,7 @@ from typing import NamedTuple
 
 from zraft.core.model import MemberId
 from zraft.errors import DecodeError, VersionError
-from zraft.keys import Role
+from zraft.topology.keys import Role
 from zraft.transport.gate import Access
 from zraft.wire import PeerHeader, decode_header, process_of
 from zraft.wire_entry import MAX_FRAME_BYTES

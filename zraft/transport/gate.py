@@ -20,7 +20,7 @@ from typing import NamedTuple, Protocol
 import zmq
 
 from zraft.core.model import MemberId
-from zraft.keys import KeyPair, Role
+from zraft.topology.keys import KeyPair, Role
 
 ENDPOINT = "inproc://zeromq.zap.01"  # where libzmq asks
 MAX_ANSWERS = 16  # per turn: a flood of connections must not keep the loop from its work

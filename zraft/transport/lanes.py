@@ -29,7 +29,7 @@ import zmq
 
 from zraft import crashpoints
 from zraft.core.model import MemberId
-from zraft.keys import KeyPair
+from zraft.topology.keys import KeyPair
 from zraft.transport.bind import HANDSHAKE_MS
 from zraft.transport.tcp import connect
 

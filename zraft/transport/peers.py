@@ -18,10 +18,10 @@ from typing import Unpack
 import zmq
 
 from zraft import clock
-from zraft.addresses import split_endpoint
 from zraft.core.messages import Message
 from zraft.core.model import MemberId
 from zraft.errors import DecodeError, VersionError
+from zraft.topology.addresses import split_endpoint
 from zraft.transport import filter as rules
 from zraft.transport.base import Lane, PeerDown
 from zraft.transport.distances import Distances

@@ -21,8 +21,8 @@ import socket
 
 import zmq
 
-from zraft.addresses import split_endpoint
-from zraft.names import is_number
+from zraft.topology.addresses import split_endpoint
+from zraft.topology.hostnames import is_number
 
 PROBE_MS = 1000  # from the first connect until it gives up
 MAX_CONNECTS = 5  # of a probe that is accepted and hung up on

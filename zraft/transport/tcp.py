@@ -2,17 +2,17 @@
 
 There is no tcp without CURVE, on loopback neither. Whoever binds proves the key of its host and
 learns that of the other side, which libzmq asks a `Gate` about. Whoever connects demands the key in
-the endpoint (see `zraft.addresses`). Sockets on ipc have none of this: their files are private.
+the endpoint (see `zraft.topology.addresses`). Sockets on ipc have none of this: their files are private.
 """
 
 from __future__ import annotations
 
 import zmq
 
-from zraft.addresses import split_endpoint
 from zraft.errors import ConfigError, Unavailable
-from zraft.keys import KeyPair
-from zraft.names import is_number
+from zraft.topology.addresses import split_endpoint
+from zraft.topology.hostnames import is_number
+from zraft.topology.keys import KeyPair
 from zraft.transport.probe import tcp_address
 
 ZAP_DOMAIN = b"zraft"

@@ -16,7 +16,6 @@ import sys
 from contextlib import suppress
 from pathlib import Path
 
-from zraft.addresses import host_and_port
 from zraft.cluster.ports import parse_listen
 from zraft.errors import (
     EXIT_LOCKED,
@@ -27,6 +26,7 @@ from zraft.errors import (
 )
 from zraft.inputs.text import install_hint
 from zraft.system.signals import end_with_parent, reset_inherited
+from zraft.topology.addresses import host_and_port
 
 NICE = 5  # nodes go first
 

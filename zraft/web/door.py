@@ -15,8 +15,8 @@ from typing import Literal
 
 import msgspec
 
-from zraft.addresses import WEB_FILE
 from zraft.storage.files import OS_FILES, replace_file
+from zraft.topology.addresses import WEB_FILE
 
 Right = Literal["look", "act"]
 KEY_HEADER = "X-Zraft-Token"

@@ -29,7 +29,7 @@ from zraft.cluster.merge import WINDOW_ELSEWHERE_NS, WINDOW_NS, Merger
 from zraft.cluster.remote_logs import open_logs
 from zraft.cluster.view import ASK_MS, ClusterView
 from zraft.errors import ZraftError
-from zraft.paths import DEFAULT_CLUSTER
+from zraft.topology.paths import DEFAULT_CLUSTER
 from zraft.web.door import KEY_HEADER, Door, Right
 from zraft.web.export import PAGE
 from zraft.web.feed import Event, Feed

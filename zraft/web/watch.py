@@ -17,7 +17,7 @@ from zraft.cluster.view import ASK_MS, ClusterView
 from zraft.config import Timing
 from zraft.control_api import NodeRow
 from zraft.errors import ZraftError
-from zraft.paths import ClusterFile, read_cluster_file
+from zraft.topology.paths import ClusterFile, read_cluster_file
 from zraft.web.recent import Recent
 
 

@@ -17,14 +17,14 @@ from collections.abc import Collection
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
-from zraft.addresses import Known
 from zraft.core.model import ChangeKind, MemberChange, MemberId, MemberInfo
 from zraft.node.access import NodeAccess
 from zraft.node.address_book import AddressBook
 from zraft.node.known_file import KnownFile
 from zraft.node.moves import Moves
 from zraft.node.whereabouts import to_known
-from zraft.paths import ClusterFile
+from zraft.topology.addresses import Known
+from zraft.topology.paths import ClusterFile
 from zraft.transport.bulk import BulkSockets
 from zraft.transport.peers import PeerSockets
 

@@ -6,7 +6,7 @@ This is the truth. Nodes know only what they were told; see `finding`.
 from __future__ import annotations
 
 from zraft.core.model import MemberId, MemberInfo
-from zraft.paths import ClusterFile, MemberRecord
+from zraft.topology.paths import ClusterFile, MemberRecord
 
 FIRST_PORT = 21000
 

@@ -8,7 +8,7 @@ thread that serves all connections of a process, and they stand still while a na
 
 A helper of the supervisor looks every name up every five seconds and writes this file
 (`zraft_supervisor.naming`); nodes read it twice a second. Where no helper runs, as on a laptop,
-commands and clients do it themselves (`zraft.lookups`). It is a cache: a name that nobody answers
+commands and clients do it themselves (`zraft.topology.resolver`). It is a cache: a name that nobody answers
 for keeps its last number, and so do all names if the helper is gone.
 """
 

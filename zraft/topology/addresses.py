@@ -7,7 +7,7 @@ A host gives each of its clusters a block of ports: the first one is the supervi
 one for every socket of a node, and the last one serves HTTP. All of them are below the ephemeral
 range, because a connection from an ephemeral port can reach itself.
 
-The host in them is a number, or a name (`zraft.names`). Only endpoints with a number can be
+The host in them is a number, or a name (`zraft.topology.hostnames`). Only endpoints with a number can be
 connected to.
 
 The log holds the address and the key of every member. `known.json` is this host's copy of that,
@@ -24,7 +24,7 @@ from typing import Annotated, Literal, NamedTuple, Self, get_args
 import msgspec
 
 from zraft.errors import ControlError
-from zraft.names import is_name
+from zraft.topology.hostnames import is_name
 
 EndpointKind = Literal["ctl", "client", "peer", "bulk"]
 ENDPOINT_KINDS: tuple[EndpointKind, ...] = get_args(EndpointKind)
@@ -136,7 +136,7 @@ class KnownMember(msgspec.Struct, frozen=True):
 
 
 class KnownKey(msgspec.Struct, frozen=True):
-    """A key that is no host's, and its role (`zraft.keys.Role`)."""
+    """A key that is no host's, and its role (`zraft.topology.keys.Role`)."""
 
     key: Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{64}$")]
     role: str

@@ -1,8 +1,8 @@
 """Where a cluster is on disk and in the run directory, and the file that describes it.
 
     STATE/<cluster>/cluster.toml                        this file's `ClusterFile`
-    STATE/<cluster>/{host.key,known.json}               with tcp: `zraft.keys`, `zraft.addresses`
-    STATE/<cluster>/names.json                          where names lead: `zraft.names`
+    STATE/<cluster>/{host.key,known.json}               with tcp: `zraft.topology.keys`, `zraft.topology.addresses`
+    STATE/<cluster>/names.json                          where names lead: `zraft.topology.hostnames`
     STATE/<cluster>/supervisor/{lock,state.json,log.jsonl,err}
     STATE/<cluster>/n1/{member.json,boot.json,lock,node.json,exit.json,wal/,
                         log.jsonl,trace.jsonl,err}
@@ -30,7 +30,8 @@ from typing import Annotated, Literal
 
 import msgspec
 
-from zraft.addresses import (
+from zraft.errors import ConfigError, ControlError, ForeignDataError, NotRunning, StorageError
+from zraft.topology.addresses import (
     WEB_PORT,
     EndpointKind,
     KnownMember,
@@ -38,9 +39,8 @@ from zraft.addresses import (
     read_known,
     tcp_endpoint,
 )
-from zraft.errors import ConfigError, ControlError, ForeignDataError, NotRunning, StorageError
-from zraft.keys import KEY_FILE, KeyPair, read_key_pair
-from zraft.names import is_name, read_numbers
+from zraft.topology.hostnames import is_name, read_numbers
+from zraft.topology.keys import KEY_FILE, KeyPair, read_key_pair
 
 FORMAT = 1
 """Of `cluster.toml`: the fields and settings that 0.4.3 knows. Readers refuse any other key, so a
@@ -395,7 +395,7 @@ def read_cluster(directory: Path, *, look_up: bool = False) -> ClusterFile:
     names = _names_in(elsewhere)
     numbers: dict[str, str] = {}
     if names and look_up:
-        from zraft.lookups import fresh_numbers  # few commands need it
+        from zraft.topology.resolver import fresh_numbers  # few commands need it
 
         numbers = fresh_numbers(directory, names)
     elif names:
@@ -407,7 +407,7 @@ def renew_numbers(directory: Path, cluster: ClusterFile) -> None:
     """Look the names of hosts up, unless somebody has done so lately; return before it is done."""
     names = _names_in(cluster.elsewhere)
     if names:
-        from zraft.lookups import begin_lookup  # few programs need it
+        from zraft.topology.resolver import begin_lookup  # few programs need it
 
         begin_lookup(directory, names)
 

@@ -1,4 +1,4 @@
-"""Looking up the names of hosts: see `zraft.names`. It takes as long as a name server likes."""
+"""Looking up the names of hosts: see `zraft.topology.hostnames`. It takes as long as a name server likes."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from queue import Empty, SimpleQueue
 from threading import Thread
 
 from zraft import clock
-from zraft.names import NAMES_FILE, is_number, keep_numbers, read_numbers
+from zraft.topology.hostnames import NAMES_FILE, is_number, keep_numbers, read_numbers
 
 FRESH_NS = 15_000_000_000
 """How long commands rely on a lookup: three times as long as a helper takes for the next one."""
