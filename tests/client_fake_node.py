@@ -24,11 +24,11 @@ import sys
 
 import zmq
 
-from zraft.api import Code, Consistency, Flag, Reply, Request
 from zraft.machine.apply import apply_safely, query_safely
 from zraft.machine.base import Ctx
 from zraft.machine.kv import KV
-from zraft.wire import decode_requests, encode_replies
+from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
+from zraft.protocol.wire import decode_requests, encode_replies
 
 CLUSTER = bytes(range(8))
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import random
 
-from zraft.api import Code, Consistency, Flag, Reply, Request
 from zraft.client.core import ClientCore
 from zraft.client.nodes import Member
 from zraft.client.pending import Finished
@@ -12,7 +11,8 @@ from zraft.client.sessions import ClientSession
 from zraft.errors import (
     ZraftError,
 )
-from zraft.request_ids import Name
+from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
+from zraft.protocol.request_ids import Name
 
 CLUSTER = b"cluster!"
 WRITE, READ, STALE = Consistency.WRITE, Consistency.LINEARIZABLE, Consistency.STALE

@@ -7,13 +7,13 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from zraft.control_api import Up
 from zraft.core.model import Command, Entries, EntryType, HardState
 from zraft.machine.kv_codec import encode_put
+from zraft.protocol.entries import EntryCodec
+from zraft.protocol.supervisor import Up
 from zraft.storage.directory import Member, next_incarnation, open_member
 from zraft.storage.wal import Wal
 from zraft.topology.paths import ClusterFile
-from zraft.wire_entry import EntryCodec
 from zraft_supervisor.creation import make_members, new_cluster, write_cluster_file
 from zraft_supervisor.layout import Place, make_place
 

@@ -7,7 +7,7 @@ from zraft.core.model import Command, EntryType
 from zraft.machine.kv import KV
 from zraft.machine.levels import encode_level
 from zraft.machine.replica import Replica
-from zraft.wire_entry import EntryCodec, pack
+from zraft.protocol.entries import EntryCodec, pack
 
 KEYS = [b"k%d" % number for number in range(12)]
 

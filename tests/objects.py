@@ -8,7 +8,6 @@ from textwrap import dedent
 from types import ModuleType, SimpleNamespace
 from typing import Generic, cast
 
-from zraft.api import Code
 from zraft.core.model import Command, EntryType
 from zraft.machine.base import CommandError, Ctx
 from zraft.machine.levels import NEWEST, encode_class_version, encode_level
@@ -17,7 +16,8 @@ from zraft.machine.objects.calls import decode_result, encode_call
 from zraft.machine.objects.classes import AnyMethod, Object, newest_methods
 from zraft.machine.objects.machine import ObjectMachine
 from zraft.machine.replica import Replica
-from zraft.wire_entry import EntryCodec
+from zraft.protocol.client import Code
+from zraft.protocol.entries import EntryCodec
 
 
 class Hosted(Generic[Object]):

@@ -20,7 +20,7 @@ from zraft.core.model import Command, EntryType
 from zraft.machine.objects.calls import encode_call
 from zraft.machine.objects.machine import ObjectMachine
 from zraft.machine.replica import Replica
-from zraft.wire_entry import EntryCodec, pack
+from zraft.protocol.entries import EntryCodec, pack
 
 
 class Mode(StrEnum):

@@ -12,7 +12,6 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from tests.memory_storage import MemoryStorage
-from zraft.api import Consistency, Flag, Reply, Request
 from zraft.core.messages import InstallSnapshot, Message
 from zraft.core.model import Configuration, MemberId, Role, Settings
 from zraft.core.notices import Notice
@@ -21,12 +20,13 @@ from zraft.machine.base import StateMachine
 from zraft.machine.kv import KV
 from zraft.node.ports import Limits
 from zraft.node.server import Server
+from zraft.protocol.client import Consistency, Flag, Reply, Request
+from zraft.protocol.entries import EntryCodec
+from zraft.protocol.wire import decode_header, decode_message, encode_message
 from zraft.storage.base import Identity
 from zraft.storage.snapshots import SnapshotStore
 from zraft.testing.sim.disk import SimulatedDisk
 from zraft.transport.base import PeerDown
-from zraft.wire import decode_header, decode_message, encode_message
-from zraft.wire_entry import EntryCodec
 
 CLUSTER = b"\x01" * 8
 

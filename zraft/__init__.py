@@ -49,7 +49,6 @@ from zraft.errors import (
 )
 
 if TYPE_CHECKING:
-    from zraft.api import Answer, Reply
     from zraft.client.aio.barriers import AsyncBarrier, AsyncDoubleBarrier
     from zraft.client.aio.client import AsyncClient
     from zraft.client.aio.counters import AsyncCounter
@@ -103,6 +102,7 @@ if TYPE_CHECKING:
     )
     from zraft.machine.objects.classes import AsyncProxy, Replicated, command, query
     from zraft.machine.session_ops import Fate
+    from zraft.protocol.client import Answer, Reply
 
 __all__ = [
     "Answer",
@@ -219,7 +219,7 @@ __all__ = [
 ]
 
 _NAMES = {
-    "zraft.api": "Answer Reply",
+    "zraft.protocol.node": "Answer Reply",
     "zraft.client.aio.barriers": "AsyncBarrier AsyncDoubleBarrier",
     "zraft.client.aio.client": "AsyncClient",
     "zraft.client.aio.counters": "AsyncCounter",

@@ -2,6 +2,7 @@
 
 MODULES = {
     "zraft.addresses": "zraft.topology.addresses",
+    "zraft.api": "zraft.protocol.node",
     "zraft.client.aio_kv": "zraft.client.aio.kv",
     "zraft.client.aio_named": "zraft.client.aio.requests",
     "zraft.client.conditions": "zraft.cluster.conditions",
@@ -15,6 +16,7 @@ MODULES = {
     "zraft.client.restarts": "zraft.cluster.restarts",
     "zraft.client.up": "zraft.cluster.up",
     "zraft.client.view": "zraft.cluster.view",
+    "zraft.control_api": "zraft.protocol.supervisor",
     "zraft.core.changes": "zraft.core.configuration",
     "zraft.core.configurations": "zraft.core.configuration",
     "zraft.durations": "zraft.events.histogram",
@@ -27,6 +29,7 @@ MODULES = {
     "zraft.node.signals": "zraft.system.signals",
     "zraft.paths": "zraft.topology.paths",
     "zraft.procfs": "zraft.system.procfs",
+    "zraft.request_ids": "zraft.protocol.request_ids",
     "zraft.telemetry": "zraft.events.writer",
     "zraft.testing.compact": "zraft.testing.bare.notation",
     "zraft.testing.core_cluster": "zraft.testing.bare.core_cluster",
@@ -34,6 +37,8 @@ MODULES = {
     "zraft.testing.interaction": "zraft.testing.bare.interaction",
     "zraft.testing.safety": "zraft.testing.bare.safety",
     "zraft.testing.solo": "zraft.testing.bare.one_core",
+    "zraft.wire": "zraft.protocol.wire",
+    "zraft.wire_entry": "zraft.protocol.entries",
 }
 """Old import path → today's."""
 
@@ -42,6 +47,18 @@ NAMES: dict[str, dict[str, str]] = {
         "ABOUT_MESSAGES": "zraft.events.catalog:ABOUT_MESSAGES",
         "EVENTS": "zraft.events.catalog:EVENTS",
         "render_events_markdown": "zraft.events.catalog:render_events_markdown",
+    },
+    "zraft.protocol.node": {
+        "Answer": "zraft.protocol.client:Answer",
+        "Code": "zraft.protocol.client:Code",
+        "Consistency": "zraft.protocol.client:Consistency",
+        "Flag": "zraft.protocol.client:Flag",
+        "Natural": "zraft.protocol.client:Natural",
+        "PROTOCOL_VERSION": "zraft.protocol.client:PROTOCOL_VERSION",
+        "Part": "zraft.protocol.client:Part",
+        "Reply": "zraft.protocol.client:Reply",
+        "Request": "zraft.protocol.client:Request",
+        "STALENESS_UNKNOWN_MS": "zraft.protocol.client:STALENESS_UNKNOWN_MS",
     },
 }
 """By today's module: each name that it has lost → `new_name` there, or `module:name`."""

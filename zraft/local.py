@@ -40,11 +40,11 @@ from zraft.cluster.readiness import wait_for_restarted
 from zraft.cluster.record import recorded_config
 from zraft.cluster.targets import needs_roles, resolve, views
 from zraft.config import BUILT_IN_MACHINE, EXPLAIN, Config, Machine, to_jsonable
-from zraft.control_api import Action
 from zraft.errors import ConfigError, ControlError, NotRunning
 from zraft.machine.load import directory_of, importing, load_machine
 from zraft.machine.locate import locate_machine
 from zraft.machine.objects.classes import AsyncProxy, Object
+from zraft.protocol.supervisor import Action
 from zraft.topology.paths import ClusterFile, read_cluster_file
 
 TIMEOUT_S = 30.0

@@ -22,7 +22,7 @@ from zraft import clock
 from zraft.cluster.launch import child_environment
 from zraft.cluster.ownership import NODE_PROGRAM, Owner, last_exit_of
 from zraft.cluster.record import supervisor_dir
-from zraft.control_api import LastExit
+from zraft.protocol.supervisor import LastExit
 from zraft.storage.files import PRIVATE_FILE
 from zraft.system import procfs
 

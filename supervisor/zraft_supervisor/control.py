@@ -16,8 +16,8 @@ import zmq
 
 from zraft import clock
 from zraft.cluster.ask import failure_of
-from zraft.control_api import STOPPING, SupervisorReply, SupervisorRequest
 from zraft.errors import EXIT_LOCKED, ControlError, SupervisorError
+from zraft.protocol.supervisor import STOPPING, SupervisorReply, SupervisorRequest
 from zraft.topology.keys import Role
 from zraft.transport.bind import make_router
 from zraft.transport.listeners import Listeners

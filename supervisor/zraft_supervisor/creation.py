@@ -26,8 +26,8 @@ from zraft import clock
 from zraft.cluster.ports import free_block
 from zraft.cluster.refusals import DEFAULT_NODES, check_nodes
 from zraft.config import Config, to_jsonable
-from zraft.control_api import Progress, Up
 from zraft.errors import ConfigError, ControlError
+from zraft.protocol.supervisor import Progress, Up
 from zraft.storage.backups import open_backup, seed_member
 from zraft.storage.directory import Member, NamedMember, create_member, new_id
 from zraft.storage.files import OS_FILES, OsFiles, replace_file

@@ -20,9 +20,9 @@ import zmq
 
 from zraft import clock
 from zraft._version import __version__
-from zraft.control_api import AskToJoin, Hello, HelloReply
 from zraft.core.model import MemberId
 from zraft.errors import EXIT_LOCKED, ControlError, StorageError, SupervisorError
+from zraft.protocol.supervisor import AskToJoin, Hello, HelloReply
 from zraft.topology.addresses import KNOWN_FILE, Known, read_known, split_endpoint, tcp_endpoint
 from zraft.topology.hostnames import is_number, read_numbers
 from zraft.topology.keys import KeyPair, Role

@@ -29,10 +29,10 @@ import msgspec
 import zmq
 
 from zraft import clock
-from zraft.api import ControlFailure, FaultRule, FaultsSet, NodeReply, SetFaults
 from zraft.cluster.record import supervisor_dir
-from zraft.control_api import FaultsReply, HealFaults, HeldFault, PutFault
 from zraft.errors import ControlError, NotFound, StorageError
+from zraft.protocol.node import ControlFailure, FaultRule, FaultsSet, NodeReply, SetFaults
+from zraft.protocol.supervisor import FaultsReply, HealFaults, HeldFault, PutFault
 from zraft.storage.files import OS_FILES, replace_file
 from zraft.system import procfs
 from zraft.system.procfs import open_pidfd

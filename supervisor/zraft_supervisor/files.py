@@ -13,8 +13,8 @@ from pathlib import Path
 
 from zraft import clock
 from zraft.cluster.record import supervisor_dir
-from zraft.control_api import MAX_PIECES_BYTES, FileEntry, FilesReply, Piece, ReadFiles
 from zraft.errors import ControlError
+from zraft.protocol.supervisor import MAX_PIECES_BYTES, FileEntry, FilesReply, Piece, ReadFiles
 
 
 def read_files(directory: Path, request: ReadFiles) -> FilesReply:

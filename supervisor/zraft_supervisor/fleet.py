@@ -21,13 +21,13 @@ import msgspec
 import zmq
 
 from zraft import clock
-from zraft.api import Stop
 from zraft.cluster.ownership import LoadState, Owner, find_owner, find_starting, read_load_state
 from zraft.cluster.record import free_bytes, recorded_config
 from zraft.config import Supervisor as SupervisorConfig
-from zraft.control_api import ALIVE, NodeRecord, NodeRow, Progress
 from zraft.errors import EXIT_LOCKED, ConfigError, StorageError
 from zraft.events.writer import Telemetry
+from zraft.protocol.node import Stop
+from zraft.protocol.supervisor import ALIVE, NodeRecord, NodeRow, Progress
 from zraft.system.procfs import signal_pidfd
 from zraft.topology.paths import ClusterFile
 from zraft_supervisor import children

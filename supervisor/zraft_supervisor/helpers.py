@@ -23,10 +23,10 @@ import zmq
 from zraft import clock
 from zraft.cluster.launch import child_environment
 from zraft.cluster.record import supervisor_dir
-from zraft.control_api import Up
 from zraft.errors import EXIT_LOCKED, HOPELESS_EXITS
 from zraft.events.spec import Report
 from zraft.inputs.text import install_hint
+from zraft.protocol.supervisor import Up
 from zraft.storage.files import PRIVATE_FILE
 from zraft.system.procfs import open_pidfd
 from zraft.topology.paths import ClusterFile

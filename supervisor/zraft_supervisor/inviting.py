@@ -15,8 +15,8 @@ import zmq
 
 from zraft import clock
 from zraft._version import __version__
-from zraft.control_api import AskToJoin, Hello, HelloReply, JoinOffer
 from zraft.errors import ControlError
+from zraft.protocol.supervisor import AskToJoin, Hello, HelloReply, JoinOffer
 from zraft.topology.addresses import PORTS_PER_CLUSTER, Known, NodeAddress
 from zraft.topology.hostnames import is_name, read_numbers
 from zraft.topology.keys import KeyPair

@@ -12,7 +12,8 @@ from collections.abc import Callable
 
 import msgspec
 
-from zraft.control_api import (
+from zraft.errors import ControlError
+from zraft.protocol.supervisor import (
     ALIVE,
     Act,
     ActReply,
@@ -22,7 +23,6 @@ from zraft.control_api import (
     MemberRequest,
     ReplaceMember,
 )
-from zraft.errors import ControlError
 from zraft.topology.paths import ClusterFile, MemberRecord, read_cluster
 from zraft_supervisor.creation import make_members, write_cluster_file
 from zraft_supervisor.fleet import Fleet

@@ -24,8 +24,8 @@ import msgspec
 
 from zraft import clock
 from zraft.cluster.ports import can_bind, ports_of
-from zraft.control_api import AddMember, DropMember, ReplaceMember
 from zraft.errors import Conflict, ControlError, SupervisorError
+from zraft.protocol.supervisor import AddMember, DropMember, ReplaceMember
 from zraft.storage.files import OS_FILES, sync_directory
 from zraft.storage.private import disk_errors
 from zraft.topology.addresses import PORTS_PER_CLUSTER

@@ -25,8 +25,8 @@ from typing import NamedTuple, Protocol
 
 import msgspec
 
-from zraft.control_api import ALIVE, Desired, LastExit, NodeRecord, ProcessState
 from zraft.errors import EXIT_DATA, HOPELESS_EXITS
+from zraft.protocol.supervisor import ALIVE, Desired, LastExit, NodeRecord, ProcessState
 
 SETTLED: frozenset[ProcessState] = frozenset({"down", "fatal", "foreign"})
 _EXPONENT_LIMIT = 30  # 2**30 times the shortest delay is beyond every longest one

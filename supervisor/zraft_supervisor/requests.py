@@ -12,8 +12,9 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from zraft import clock
-from zraft.api import ControlFailure
-from zraft.control_api import (
+from zraft.errors import EXIT_DATA, EXIT_LOCKED, ControlError
+from zraft.protocol.node import ControlFailure
+from zraft.protocol.supervisor import (
     ALIVE,
     Act,
     ActionResult,
@@ -23,7 +24,6 @@ from zraft.control_api import (
     Up,
     UpReply,
 )
-from zraft.errors import EXIT_DATA, EXIT_LOCKED, ControlError
 from zraft_supervisor.children import Child, signal_name
 from zraft_supervisor.fleet import Fleet, Node
 from zraft_supervisor.process import SETTLED

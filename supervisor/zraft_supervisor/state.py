@@ -13,8 +13,8 @@ from pathlib import Path
 import msgspec
 
 from zraft.cluster.record import STATE_FORMAT, read_state, supervisor_dir
-from zraft.control_api import NodeRecord, StateFile
 from zraft.errors import ForeignDataError, StorageError
+from zraft.protocol.supervisor import NodeRecord, StateFile
 from zraft.storage.files import OS_FILES, replace_file
 from zraft.system import procfs
 

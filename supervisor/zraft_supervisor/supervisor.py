@@ -29,7 +29,16 @@ from zraft.cluster.ask import failure_of
 from zraft.cluster.record import LockFile, recorded_config, supervisor_dir
 from zraft.cluster.refusals import check_same
 from zraft.config import Logging
-from zraft.control_api import (
+from zraft.errors import (
+    EXIT_LOCKED,
+    ControlError,
+    NotRunning,
+    SupervisorError,
+    Unavailable,
+    ZraftError,
+)
+from zraft.events.writer import Telemetry
+from zraft.protocol.supervisor import (
     SUPERVISOR_CONTROL_VERSION,
     Act,
     AddMember,
@@ -57,15 +66,6 @@ from zraft.control_api import (
     TableReply,
     Up,
 )
-from zraft.errors import (
-    EXIT_LOCKED,
-    ControlError,
-    NotRunning,
-    SupervisorError,
-    Unavailable,
-    ZraftError,
-)
-from zraft.events.writer import Telemetry
 from zraft.storage.private import make_socket_dir
 from zraft.system.signals import Signals
 from zraft.topology.addresses import read_known, tcp_endpoint

@@ -16,10 +16,10 @@ from itertools import pairwise
 from typing import NamedTuple
 
 from zraft import Client, clock
-from zraft.api import Consistency
 from zraft.client.sync.requests import Session
 from zraft.errors import ZraftError
 from zraft.machine.kv_codec import encode_put
+from zraft.protocol.client import Consistency
 
 OUTSTANDING = 8
 KEYS = 1_000

@@ -12,9 +12,9 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from zraft import clock
-from zraft.api import Accepted, TakeSnapshot
 from zraft.cluster.control import Cluster
 from zraft.errors import SupervisorError
+from zraft.protocol.node import Accepted, TakeSnapshot
 from zraft.testing.load.cluster_load import ClusterLoad
 
 NODES = 3

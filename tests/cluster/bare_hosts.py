@@ -21,7 +21,9 @@ import msgspec
 from tests.cluster.bare_nodes import ROOT, read_ready_line
 from tests.cluster.harness import print_last_events, wait_until
 from tests.ports import reserved_ports
-from zraft.api import (
+from zraft.cluster.ask import ControlSockets
+from zraft.machine.levels import NEWEST
+from zraft.protocol.node import (
     ControlFailure,
     GetKnown,
     GetStatus,
@@ -32,8 +34,6 @@ from zraft.api import (
     NodeRequest,
     NodeStatus,
 )
-from zraft.cluster.ask import ControlSockets
-from zraft.machine.levels import NEWEST
 from zraft.storage.directory import NamedMember, create_member, new_id
 from zraft.topology.addresses import KNOWN_FILE, NodeAddress, read_known
 from zraft.topology.keys import KeyPair, new_key_pair, write_key_pair

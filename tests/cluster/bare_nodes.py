@@ -29,12 +29,14 @@ import msgspec
 import zmq
 
 from tests.cluster.harness import print_last_events, wait_until
-from zraft import clock, wire
-from zraft.api import Code, Consistency, Flag, GetStatus, NodeReply, NodeRequest, NodeStatus
-from zraft.api import Reply as ClientReply
-from zraft.api import Request as ClientRequest
+from zraft import clock
 from zraft.machine.kv_codec import encode_get, encode_put
 from zraft.machine.kv_results import decode_get_result
+from zraft.protocol import wire
+from zraft.protocol.client import Code, Consistency, Flag
+from zraft.protocol.client import Reply as ClientReply
+from zraft.protocol.client import Request as ClientRequest
+from zraft.protocol.node import GetStatus, NodeReply, NodeRequest, NodeStatus
 from zraft.storage.directory import NamedMember, create_member, new_id
 
 READY_MS = 20_000

@@ -12,9 +12,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from zraft import wire
 from zraft.machine import kv
-from zraft.wire_entry import pack, read, unpack
+from zraft.protocol import wire
+from zraft.protocol.entries import pack, read, unpack
 
 OLD_NODE = "n2"
 UNNAMED = 200

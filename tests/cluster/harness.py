@@ -26,8 +26,8 @@ from pathlib import Path
 from typing import Any, Literal, TypeVar
 
 from zraft import clock
-from zraft.api import NodeStatus
 from zraft.cluster.control import Cluster, Settings, UpResult, UpSpec, leadership
+from zraft.protocol.node import NodeStatus
 from zraft.storage.directory import lock_holder
 from zraft.system import procfs
 

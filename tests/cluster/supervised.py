@@ -25,7 +25,7 @@ from zraft.cluster.ask import ControlSockets
 from zraft.cluster.control import Cluster, Settings, UpResult, UpSpec
 from zraft.cluster.launch import greet
 from zraft.cluster.record import find_supervisor, supervisor_dir
-from zraft.control_api import NodeRow, ProcessState, Up, UpReply
+from zraft.protocol.supervisor import NodeRow, ProcessState, Up, UpReply
 from zraft.system import procfs
 
 HERE = Path(__file__).parent

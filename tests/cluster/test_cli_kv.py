@@ -19,7 +19,7 @@ from zraft.cli.kv_dumps import Record
 from zraft.client.sync.kv import KvClient
 from zraft.errors import OutcomeUnknown, Unavailable
 from zraft.machine.kv_codec import MAX_KEY_BYTES
-from zraft.wire import MAX_REQUEST_BYTES
+from zraft.protocol.wire import MAX_REQUEST_BYTES
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

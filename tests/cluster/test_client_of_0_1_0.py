@@ -6,7 +6,6 @@ import inspect
 import pytest
 
 import zraft
-from zraft.api import Code, Consistency, Flag
 from zraft.machine.kv_codec import (
     Compare,
     Put,
@@ -18,6 +17,7 @@ from zraft.machine.kv_codec import (
     encode_put,
 )
 from zraft.machine.session_ops import Fate
+from zraft.protocol.client import Code, Consistency, Flag
 
 pytestmark = [
     pytest.mark.cluster,

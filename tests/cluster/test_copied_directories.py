@@ -10,7 +10,7 @@ import pytest
 from tests.cluster.bare_nodes import BareNodes, bare_nodes
 from tests.cluster.harness import live_cluster, wait_until
 from tests.cluster.test_cli import Shell
-from zraft.api import Code
+from zraft.protocol.client import Code
 
 pytestmark = [pytest.mark.cluster]
 

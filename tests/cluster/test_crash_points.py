@@ -11,11 +11,11 @@ from tests.cluster.harness import LiveCluster, live_cluster, wait_until
 from tests.cluster.test_durability import check_states, check_writes
 from tests.cluster.writers import writers_on
 from zraft import Client, clock
-from zraft.api import CrashAt, StepDown
 from zraft.cluster.control import Settings
-from zraft.control_api import NodeRow
 from zraft.crashpoints import POINTS
 from zraft.errors import ZraftError
+from zraft.protocol.node import CrashAt, StepDown
+from zraft.protocol.supervisor import NodeRow
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

@@ -10,8 +10,8 @@ import pytest
 import zraft
 from tests.cluster.harness import NAME, live_cluster, wait_until
 from tests.cluster.supervised import home
-from zraft.api import Block, TakeSnapshot
 from zraft.cluster.control import Cluster, UpSpec
+from zraft.protocol.node import Block, TakeSnapshot
 from zraft.transport.listeners import Budget
 from zraft.transport.probe import tcp_address
 

@@ -18,8 +18,8 @@ import pytest
 from tests.cluster.harness import LiveCluster, elections_won, live_cluster, wait_until
 from tests.cluster.writers import Write, Writers, value_of, writers_on
 from zraft import Client, clock
-from zraft.api import NodeStatus
-from zraft.control_api import Action
+from zraft.protocol.node import NodeStatus
+from zraft.protocol.supervisor import Action
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

@@ -6,10 +6,11 @@ import pytest
 
 from tests.cluster.harness import LiveCluster, elections_won, live_cluster, wait_until
 from zraft import Client
-from zraft.api import Consistency, Heal, Isolate, NodeStatus
 from zraft.cluster.control import Settings
 from zraft.errors import OutcomeUnknown, RequestError, Unavailable
 from zraft.machine.kv_codec import encode_put
+from zraft.protocol.client import Consistency
+from zraft.protocol.node import Heal, Isolate, NodeStatus
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

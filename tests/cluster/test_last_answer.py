@@ -10,8 +10,8 @@ import pytest
 
 from zraft.cluster import ask
 from zraft.cluster.ask import ControlSockets, Running, SupervisorGone
-from zraft.control_api import Down
 from zraft.errors import StorageError
+from zraft.protocol.supervisor import Down
 
 pytestmark = pytest.mark.cluster
 

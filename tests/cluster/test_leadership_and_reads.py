@@ -11,20 +11,20 @@ import pytest
 
 from tests.cluster.harness import LiveCluster, live_cluster, wait_until
 from zraft import Client
-from zraft.api import (
-    Accepted,
-    Campaign,
-    Consistency,
-    ControlFailure,
-    Heal,
-    Isolate,
-    TransferLeadership,
-)
 from zraft.client.arguments import ReadConsistency
 from zraft.cluster.control import Settings
 from zraft.errors import NotRunning, Unavailable, ZraftError
 from zraft.machine.kv_codec import encode_put
 from zraft.machine.kv_results import GetResult
+from zraft.protocol.client import Consistency
+from zraft.protocol.node import (
+    Accepted,
+    Campaign,
+    ControlFailure,
+    Heal,
+    Isolate,
+    TransferLeadership,
+)
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

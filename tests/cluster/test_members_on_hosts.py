@@ -7,7 +7,7 @@ import pytest
 from tests.cluster.bare_hosts import WAIT_MS, BareHost, BareHosts, bare_hosts
 from tests.cluster.harness import wait_until
 from zraft import clock
-from zraft.api import (
+from zraft.protocol.node import (
     Accepted,
     ChangeKeys,
     ChangeMembers,

@@ -8,7 +8,8 @@ import pytest
 
 from tests.cluster.bare_nodes import BareNodes, bare_nodes
 from tests.cluster.harness import wait_until
-from zraft.api import Accepted, ChangeMembers, ChangeSpec, Code, ControlFailure
+from zraft.protocol.client import Code
+from zraft.protocol.node import Accepted, ChangeMembers, ChangeSpec, ControlFailure
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

@@ -14,15 +14,14 @@ import pytest
 
 from tests.cluster.bare_nodes import BareNodes
 from tests.cluster.harness import read_events, wait_until
-from zraft import clock, wire
-from zraft.api import (
+from zraft import clock
+from zraft.protocol import wire
+from zraft.protocol.client import Code, Consistency, Flag
+from zraft.protocol.node import (
     Block,
     Campaign,
-    Code,
-    Consistency,
     ControlDone,
     ControlFailure,
-    Flag,
     Heal,
     Isolate,
     StepDown,

@@ -11,8 +11,8 @@ from tests.cluster.harness import wait_until
 from tests.cluster.supervised import Home, held, home, living
 from zraft.cluster.control import Cluster
 from zraft.cluster.record import find_supervisor
-from zraft.control_api import Action
 from zraft.errors import NotRunning, SupervisorError
+from zraft.protocol.supervisor import Action
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

@@ -14,12 +14,12 @@ import pytest
 from tests.cluster.bare_nodes import BareNodes, bare_nodes
 from tests.cluster.harness import wait_until
 from zraft import Client
-from zraft.api import Consistency, Reply
 from zraft.client.sessions import ClientSession
 from zraft.errors import Busy, OutcomeUnknown, SessionExpired, Unavailable, Withdrawn
 from zraft.machine.kv_codec import encode_put
 from zraft.machine.kv_results import decode_put_result
 from zraft.machine.session_ops import Fate
+from zraft.protocol.client import Consistency, Reply
 
 pytestmark = pytest.mark.cluster
 

@@ -6,9 +6,9 @@ import zraft
 from tests.cluster.harness import wait_until
 from tests.cluster.slow_machines import PLAN, Slow
 from tests.cluster.supervised import home
-from zraft.api import TakeSnapshot
 from zraft.cluster.control import Cluster, UpFailed, UpSpec
 from zraft.cluster.deadlines import IdleTimeout
+from zraft.protocol.node import TakeSnapshot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

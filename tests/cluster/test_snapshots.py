@@ -9,12 +9,13 @@ import pytest
 
 from tests.cluster.bare_nodes import BareNodes, bare_nodes
 from tests.cluster.harness import wait_until
-from zraft import wire
-from zraft.api import Accepted, Code, Consistency, CrashAt, Heal, Isolate, NodeStatus, TakeSnapshot
-from zraft.api import Request as ClientRequest
 from zraft.crashpoints import POINTS
 from zraft.machine.kv_codec import encode_put
 from zraft.node.faults import ARM_AFTER_MS
+from zraft.protocol import wire
+from zraft.protocol.client import Code, Consistency
+from zraft.protocol.client import Request as ClientRequest
+from zraft.protocol.node import Accepted, CrashAt, Heal, Isolate, NodeStatus, TakeSnapshot
 
 pytestmark = pytest.mark.cluster
 

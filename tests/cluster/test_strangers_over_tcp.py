@@ -14,11 +14,12 @@ import zmq
 
 from tests.cluster.bare_hosts import BareHost, bare_hosts
 from tests.cluster.harness import LiveCluster, live_cluster, wait_until
-from zraft import Client, clock, wire
-from zraft.api import Accepted, Campaign, ChangeKeys, NewKey
+from zraft import Client, clock
 from zraft.cluster.control import Settings
 from zraft.core.messages import AppendEntries, RequestVote
 from zraft.core.model import Entries
+from zraft.protocol import wire
+from zraft.protocol.node import Accepted, Campaign, ChangeKeys, NewKey
 from zraft.topology.addresses import ENDPOINT_KINDS, split_endpoint, tcp_endpoint
 from zraft.topology.keys import KeyPair, new_key_pair, read_key_pair
 from zraft.transport.probe import tcp_address

@@ -13,8 +13,8 @@ from tests.cluster.harness import check_nothing_left, wait_until
 from tests.cluster.supervised import QUICK, home, living
 from zraft import clock
 from zraft.cluster.record import find_supervisor
-from zraft.control_api import Action, ActionResult
 from zraft.errors import ControlError, ZraftError
+from zraft.protocol.supervisor import Action, ActionResult
 from zraft.system import procfs
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]

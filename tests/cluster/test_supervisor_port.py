@@ -14,12 +14,12 @@ import zmq
 
 from tests.cluster.supervised import Home, home
 from tests.ports import own_address
-from zraft.api import ControlFailure, NewKey
 from zraft.cluster.ask import ControlSockets
 from zraft.cluster.hosts import Host, ask_hosts
 from zraft.cluster.keyring import let_in, revoke_keys
-from zraft.control_api import Act, ActReply, AskToJoin, GetTable, TableReply
 from zraft.errors import EXIT_LOCKED, SupervisorError
+from zraft.protocol.node import ControlFailure, NewKey
+from zraft.protocol.supervisor import Act, ActReply, AskToJoin, GetTable, TableReply
 from zraft.topology.addresses import tcp_endpoint
 from zraft.topology.keys import KeyPair, Role, new_key_pair, write_key_pair
 from zraft.transport.tcp import connect

@@ -17,7 +17,6 @@ from msgspec.structs import replace
 
 from tests.client_fake_nodes import FakeNodes
 from zraft import Client, clock
-from zraft.api import Answer, Consistency, Reply
 from zraft.errors import (
     Busy,
     ConfigError,
@@ -49,6 +48,7 @@ from zraft.machine.kv_results import (
     RangeResult,
     decode_get_result,
 )
+from zraft.protocol.client import Answer, Consistency, Reply
 
 pytestmark = pytest.mark.cluster
 

@@ -19,7 +19,7 @@ import pytest
 from tests.cluster.bare_nodes import BareNodes, bare_nodes
 from tests.cluster.harness import wait_until
 from zraft import Client
-from zraft.api import Campaign
+from zraft.protocol.node import Campaign
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("strace")]
 
@@ -47,7 +47,7 @@ asyncio.run(main())
 }
 PRELUDE = """
 import asyncio, sys, zraft
-from zraft.api import Code, Consistency
+from zraft.protocol.node import Code, Consistency
 from zraft.machine.kv_codec import encode_put
 endpoint, count, body = sys.argv[1], int(sys.argv[2]), encode_put(b"key", b"value")
 def rounds():

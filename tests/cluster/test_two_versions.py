@@ -8,10 +8,11 @@ import pytest
 
 from tests.cluster.first_version import OLD_NODE, notes
 from tests.cluster.harness import LiveCluster, live_cluster, wait_until
-from zraft import Client, wire
-from zraft.api import Accepted, Campaign, ControlDone, StepDown
+from zraft import Client
 from zraft.cluster.control import Settings
 from zraft.node.digests import INTERVAL
+from zraft.protocol import wire
+from zraft.protocol.node import Accepted, Campaign, ControlDone, StepDown
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.thorough]
 

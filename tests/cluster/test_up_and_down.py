@@ -14,7 +14,6 @@ import pytest
 
 from tests.cluster.harness import check_nothing_left, processes_of, wait_until
 from tests.cluster.supervised import NAME, Home, home, living
-from zraft.api import Isolate, Stop
 from zraft.cluster.control import Cluster, UpEvent, UpFailed, UpSpec, list_clusters
 from zraft.cluster.record import find_supervisor
 from zraft.errors import (
@@ -25,6 +24,7 @@ from zraft.errors import (
     SupervisorError,
     ZraftError,
 )
+from zraft.protocol.node import Isolate, Stop
 from zraft.topology.paths import cluster_dir
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]

@@ -22,9 +22,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from zraft import Client, clock
-from zraft.api import Consistency
 from zraft.errors import OutcomeUnknown, ZraftError
 from zraft.machine.kv_codec import encode_put
+from zraft.protocol.client import Consistency
 
 if TYPE_CHECKING:  # as a program this file is not in a package
     from tests.cluster.harness import LiveCluster

@@ -21,10 +21,11 @@ from pathlib import Path
 
 import zmq
 
-from zraft import clock, wire
-from zraft.api import Consistency, Flag, Request
+from zraft import clock
 from zraft.core.messages import RequestVote
 from zraft.machine.kv_codec import encode_incr
+from zraft.protocol import wire
+from zraft.protocol.client import Consistency, Flag, Request
 from zraft.topology.addresses import ENDPOINT_KINDS, Known, NodeAddress, read_known, split_endpoint
 from zraft.topology.keys import KeyPair, new_key_pair, read_key_pair
 from zraft.transport.tcp import connect

@@ -7,13 +7,13 @@ import random
 import pytest
 
 from tests.client_shell import CLUSTER, READ, WRITE, Shell
-from zraft.api import Code, Consistency, Reply, Request
 from zraft.client.pending import Finished
 from zraft.errors import (
     Busy,
     OutcomeUnknown,
     Unavailable,
 )
+from zraft.protocol.client import Code, Consistency, Reply, Request
 
 # All of it together
 

@@ -10,7 +10,7 @@ import random
 from zraft.core.messages import Message
 from zraft.core.model import Configuration, Entries, HardState, MemberId, Recovered, Role, Settings
 from zraft.core.raft import Raft
-from zraft.wire_entry import EntryCodec
+from zraft.protocol.entries import EntryCodec
 
 ONE_WAY_MS = 25
 TRIALS = 60

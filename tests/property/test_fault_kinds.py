@@ -9,10 +9,11 @@ from collections.abc import Sequence
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from zraft import wire, wire_entry
 from zraft.core.messages import AppendEntries, AppendEntriesResponse, Message, RequestVote
 from zraft.core.model import Command, Entries, EntryType
 from zraft.errors import DecodeError
+from zraft.protocol import entries as wire_entry
+from zraft.protocol import wire
 from zraft.transport.fault_kinds import (
     REORDER_MS,
     Corrupt,

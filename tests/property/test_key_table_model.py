@@ -6,13 +6,13 @@ import msgspec
 from hypothesis import given
 from hypothesis import strategies as st
 
-from zraft.api import Code
 from zraft.core.model import Command, EntryType
 from zraft.machine.access import AddKey, KeyChange, RevokeKey, UseInvitation
 from zraft.machine.kv import KV
 from zraft.machine.levels import encode_level
 from zraft.machine.replica import Outcome, Replica
-from zraft.wire_entry import EntryCodec, pack
+from zraft.protocol.client import Code
+from zraft.protocol.entries import EntryCodec, pack
 
 keys = st.integers(1, 4).map(lambda number: bytes([number]) * 32)
 roles = st.sampled_from([b"client", b"join", b"host"])

@@ -7,14 +7,14 @@ from dataclasses import dataclass, field
 from hypothesis import given
 from hypothesis import strategies as st
 
-from zraft.api import Code
 from zraft.core.model import Command, EntryType
 from zraft.machine.kv import KV
 from zraft.machine.kv_codec import encode_put
 from zraft.machine.replica import Outcome, Replica
 from zraft.machine.session_ops import SessionOp, Terms, encode_op, encode_open
 from zraft.machine.sessions import _number
-from zraft.wire_entry import EntryCodec
+from zraft.protocol.client import Code
+from zraft.protocol.entries import EntryCodec
 
 Step = tuple[str, int, int, int, int, int]
 TERMS = (Terms(500, 3, 10_000), Terms(1500, 2, 10_000))

@@ -14,8 +14,6 @@ import msgpack
 import pytest
 
 from tests.server_bench import ServerBench
-from zraft import wire
-from zraft.api import Code, Consistency, Flag, Reply, Request
 from zraft.core.messages import (
     AppendEntries,
     AppendEntriesResponse,
@@ -48,7 +46,9 @@ from zraft.machine.session_ops import (
     encode_resolution,
 )
 from zraft.machine.sessions import Kept, Session, Sessions
-from zraft.wire_entry import EntryCodec, decode_configuration, decode_entry, pack, unpack
+from zraft.protocol import wire
+from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
+from zraft.protocol.entries import EntryCodec, decode_configuration, decode_entry, pack, unpack
 
 STRANGE: list[Any] = [
     None,

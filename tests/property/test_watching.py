@@ -7,13 +7,13 @@ import random
 import pytest
 
 from tests.server_bench import ServerBench
-from zraft.api import Code, Consistency, Flag
 from zraft.client.watches import WatchPosition
 from zraft.core.model import Settings
 from zraft.machine.kv_codec import Delete, Put, Txn, encode_txn
 from zraft.machine.kv_results import Event, decode_changes_result
 from zraft.machine.levels import NEWEST
 from zraft.node.ports import Limits, SnapshotLimits
+from zraft.protocol.client import Code, Consistency, Flag
 
 KEYS = [b"a", b"ab", b"abc", b"b", b"ba"]
 PREFIXES = ["", "a", "ab", "b"]

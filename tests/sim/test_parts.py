@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from zraft.api import Request
 from zraft.core.model import Configuration, Entries, HardState, Recovered
 from zraft.errors import ConfigError
+from zraft.protocol.client import Request
 from zraft.testing.sim.agenda import Agenda
 from zraft.testing.sim.campaign import Progress, parse_seeds, run_campaign
 from zraft.testing.sim.clock import NodeClock

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from zraft.api import Code, Reply
 from zraft.core.model import Command, EntryType
 from zraft.machine.kv_codec import encode_put
 from zraft.machine.kv_results import encode_result
@@ -17,11 +16,12 @@ from zraft.machine.session_ops import (
     encode_open,
     encode_resolution,
 )
+from zraft.protocol.client import Code, Reply
+from zraft.protocol.entries import EntryCodec, decode_entry
 from zraft.testing.sim.history import Operation
 from zraft.testing.sim.plan import draw_plan
 from zraft.testing.sim.trace import Violation
 from zraft.testing.sim.world import World
-from zraft.wire_entry import EntryCodec, decode_entry
 
 PUT = encode_put(b"k", b"v")
 RESOLVE, CLOSE = encode_op(SessionOp.RESOLVE), encode_op(SessionOp.CLOSE)

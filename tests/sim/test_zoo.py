@@ -14,7 +14,6 @@ from pathlib import Path
 import pytest
 
 from tests.server_bench import ServerBench
-from zraft.api import Code, Flag
 from zraft.core.model import Command, EntryType, Settings
 from zraft.errors import DivergedError
 from zraft.machine.kv import KV
@@ -23,12 +22,13 @@ from zraft.machine.kv_history import Bounds
 from zraft.machine.replica import Replica
 from zraft.machine.session_ops import SessionOp, Terms, encode_op, encode_open
 from zraft.node.ports import Limits
+from zraft.protocol.client import Code, Flag
+from zraft.protocol.entries import EntryCodec
 from zraft.testing.bare.interaction import rewritten
 from zraft.testing.sim.campaign import Worker
 from zraft.testing.sim.plan import draw_plan
 from zraft.testing.sim.runner import Simulation
 from zraft.testing.zoo.catalog import ZOO, planted
-from zraft.wire_entry import EntryCodec
 
 MAX_SEEDS = 50
 TIME_S = 15.0

@@ -21,9 +21,10 @@ from typing import Any
 import pytest
 import zmq
 
-from zraft import clock, wire
+from zraft import clock
 from zraft.core.messages import Message, RequestVote
 from zraft.errors import ZraftError
+from zraft.protocol import wire
 from zraft.topology.addresses import split_endpoint, tcp_endpoint
 from zraft.topology.keys import KeyPair, Role, new_key_pair
 from zraft.transport.base import PeerDown

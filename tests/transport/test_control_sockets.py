@@ -10,9 +10,9 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from zraft import clock
-from zraft.api import ControlDone, Heal, NodeRequest, Whoami
 from zraft.cluster.ask import ControlSockets, Running, SupervisorGone
-from zraft.control_api import GetTable
+from zraft.protocol.node import ControlDone, Heal, NodeRequest, Whoami
+from zraft.protocol.supervisor import GetTable
 
 NODE = """
 import json, sys, zmq

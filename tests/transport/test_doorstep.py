@@ -14,8 +14,8 @@ import zmq
 from tests.cluster_files import tcp_cluster_file
 from zraft.cluster import doorstep
 from zraft.cluster.doorstep import Doorstep
-from zraft.control_api import AskToJoin, JoinOffer
 from zraft.errors import ControlError
+from zraft.protocol.supervisor import AskToJoin, JoinOffer
 from zraft.topology.addresses import Known, NodeAddress
 from zraft.topology.hostnames import keep_numbers
 from zraft.topology.keys import KeyPair, new_key_pair

@@ -9,10 +9,10 @@ import pytest
 import zmq
 
 from zraft.errors import ConfigError
+from zraft.protocol.entries import MAX_FRAME_BYTES
 from zraft.topology.addresses import split_endpoint
 from zraft.topology.keys import KeyPair, Role, new_key_pair
 from zraft.transport.tcp import connect
-from zraft.wire_entry import MAX_FRAME_BYTES
 
 if TYPE_CHECKING:
     from tests.transport.conftest import Net

@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING
 import pytest
 import zmq
 
+from zraft.protocol.entries import MAX_FRAME_BYTES
 from zraft.transport.base import PeerDown
 from zraft.transport.probe import Probe
-from zraft.wire_entry import MAX_FRAME_BYTES
 
 if TYPE_CHECKING:
     from tests.transport.conftest import Net

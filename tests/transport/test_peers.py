@@ -10,7 +10,7 @@ import pytest
 import zmq
 
 from tests.transport.traced import Traced
-from zraft import clock, wire
+from zraft import clock
 from zraft.core.messages import AppendEntries, Message, RequestVote
 from zraft.core.model import Command, Entries, MemberId, Random
 from zraft.errors import (
@@ -20,9 +20,10 @@ from zraft.errors import (
     StorageError,
     SupervisorError,
 )
+from zraft.protocol import wire
+from zraft.protocol.entries import MAX_FRAME_BYTES, EntryCodec
 from zraft.transport.distances import Distances
 from zraft.transport.links import Delivery, Fault
-from zraft.wire_entry import MAX_FRAME_BYTES, EntryCodec
 
 if TYPE_CHECKING:
     from tests.transport.conftest import Net, Node

@@ -10,24 +10,23 @@ import msgspec
 import pytest
 import zmq
 
-from zraft import clock, wire
-from zraft.api import (
-    Consistency,
-    ControlDone,
-    ControlFailure,
-    Flag,
-    NodeReply,
-    NodeRequest,
-    Request,
-    Stop,
-    Whoami,
-    WhoamiReply,
-)
+from zraft import clock
 from zraft.node.clients import ClientSockets
 from zraft.node.control import Control
 from zraft.node.faults import LinkFaults
 from zraft.node.ports import RequestBatch
 from zraft.node.server import Server
+from zraft.protocol import wire
+from zraft.protocol.client import Consistency, Flag, Request
+from zraft.protocol.node import (
+    ControlDone,
+    ControlFailure,
+    NodeReply,
+    NodeRequest,
+    Stop,
+    Whoami,
+    WhoamiReply,
+)
 from zraft.topology.keys import KeyPair, Role, new_key_pair
 from zraft.transport.gate import Gate, Trust
 from zraft.transport.links import Links

@@ -14,7 +14,7 @@ from zraft.cluster import standby
 from zraft.cluster.doorstep import Doorstep
 from zraft.cluster.hosts_file import new_entries
 from zraft.cluster.record import Holder
-from zraft.control_api import Hello
+from zraft.protocol.supervisor import Hello
 from zraft.topology.addresses import tcp_endpoint
 from zraft.topology.keys import new_key_pair
 from zraft.topology.resolver import Lookups

@@ -9,13 +9,13 @@ from typing import Any, cast
 
 import zmq
 
-from zraft.api import Reply, Request
 from zraft.core.messages import InstallSnapshot, Message, RequestVote
 from zraft.core.model import MemberId, Role
 from zraft.node.housekeeping import Housekeeping
 from zraft.node.loop import Loop
 from zraft.node.ports import ForwardBatch, RequestBatch
 from zraft.node.turn import Turn
+from zraft.protocol.client import Reply, Request
 from zraft.transport.base import PeerDown
 
 HEARTBEAT_MS = 50

@@ -11,7 +11,7 @@ from zraft.machine.apply import apply_safely, query_safely, restore_safely, snap
 from zraft.machine.base import CommandError, Ctx, StateMachine, at_once
 from zraft.machine.kv import KV
 from zraft.machine.kv_codec import encode_get, encode_put
-from zraft.wire import MAX_RESULT_BYTES
+from zraft.protocol.wire import MAX_RESULT_BYTES
 
 CTX = Ctx(7, 2, 1000)
 

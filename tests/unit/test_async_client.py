@@ -13,10 +13,10 @@ import pytest
 
 from scripts.unasync import unasync
 from zraft import AsyncClient, Client, clock
-from zraft.api import Code, Consistency, Reply, Request
 from zraft.client.core import ClientCore
 from zraft.client.results import CallResult
 from zraft.errors import ControlError, OutcomeUnknown, Unavailable
+from zraft.protocol.client import Code, Consistency, Reply, Request
 
 CLUSTER = b"cluster!"
 WRITE, READ = Consistency.WRITE, Consistency.LINEARIZABLE

@@ -11,20 +11,20 @@ import pytest
 from tests.data_directories import DiskCluster, append, make_cluster, noop, put
 from zraft.cluster.backups import save_backup, verify_backup
 from zraft.cluster.refusals import check_same
-from zraft.control_api import Up
 from zraft.core.model import EntryId, SnapshotMeta
 from zraft.errors import ControlError, CorruptLogError, ForeignDataError, StorageError
 from zraft.machine.base import Ctx
 from zraft.machine.kv import KV
 from zraft.machine.kv_codec import Range, Txn, encode_txn
 from zraft.machine.replica import MARK, Replica
+from zraft.protocol.entries import pack
+from zraft.protocol.supervisor import Up
 from zraft.storage.backups import Backup, Note, open_backup, read_sections
 from zraft.storage.directory import open_member
 from zraft.storage.recovery import recover
 from zraft.storage.snapshot_file import MAGIC, RecordType, encode_end, encode_record
 from zraft.storage.snapshots import SnapshotStore
 from zraft.storage.wal import Wal
-from zraft.wire_entry import pack
 from zraft_supervisor.creation import make_members, new_cluster, write_cluster_file
 from zraft_supervisor.layout import make_place
 

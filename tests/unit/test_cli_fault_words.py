@@ -8,7 +8,6 @@ from typing import Any
 
 import pytest
 
-from zraft.api import CUTS, FaultKind
 from zraft.cli.fault_words import (
     cut_off,
     explain,
@@ -27,6 +26,7 @@ from zraft.cli.fault_words import (
 from zraft.cluster.faults import FaultView
 from zraft.cluster.targets import NodeView
 from zraft.errors import ControlError
+from zraft.protocol.node import CUTS, FaultKind
 from zraft.transport.fault_kinds import KINDS, MESSAGE_KINDS
 
 NAMES = ["n1", "n2", "n3", "n4", "n5"]

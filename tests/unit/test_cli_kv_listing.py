@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from tests.kv_store import Store
-from zraft.api import Code, Reply
 from zraft.cli.kv_listing import HELD_PAGES, Listing
 from zraft.cli.kv_options import ReadOptions
 from zraft.client.outcomes import Case, refused
@@ -15,6 +14,7 @@ from zraft.errors import Compacted
 from zraft.machine.base import CommandError
 from zraft.machine.kv import KV
 from zraft.machine.kv_codec import encode_compact
+from zraft.protocol.client import Code, Reply
 
 KEYS = [b"k%02d" % number for number in range(HELD_PAGES + 3)]
 

@@ -13,7 +13,7 @@ from zraft import clock
 from zraft.cluster.logfiles import tails_of
 from zraft.cluster.merge import Line
 from zraft.cluster.remote_logs import WAIT_MS, RemoteLogs
-from zraft.control_api import FilesReply, ReadFiles
+from zraft.protocol.supervisor import FilesReply, ReadFiles
 from zraft_supervisor.files import read_files
 
 HOUR_NS = 3_600_000_000_000

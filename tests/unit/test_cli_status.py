@@ -9,11 +9,11 @@ import msgspec
 import pytest
 
 from zraft import clock
-from zraft.api import FaultRule, FaultStatus, NodeStatus, PeerStatus
 from zraft.cli.output import Output
 from zraft.cli.status import print_status, status_document
 from zraft.cli.voters import may_fail, weak_spot
-from zraft.control_api import LastExit, NodeRow
+from zraft.protocol.node import FaultRule, FaultStatus, NodeStatus, PeerStatus
+from zraft.protocol.supervisor import LastExit, NodeRow
 
 NAMES = ["n1", "n2", "n3", "n4", "n5"]
 BASE = NodeStatus(

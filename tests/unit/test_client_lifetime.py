@@ -3,11 +3,11 @@
 import pytest
 
 from tests.client_shell import CLUSTER, READ, Shell
-from zraft.api import Code, Flag, Reply
 from zraft.client.nodes import Member
 from zraft.client.sessions import ClientSession
 from zraft.errors import OutcomeUnknown, SessionExpired, Unavailable
-from zraft.wire_entry import pack
+from zraft.protocol.client import Code, Flag, Reply
+from zraft.protocol.entries import pack
 
 
 def pause(shell, ms):

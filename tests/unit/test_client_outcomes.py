@@ -7,7 +7,6 @@ import random
 import pytest
 
 from tests.client_shell import CLUSTER, READ, STALE, WRITE, Shell
-from zraft.api import Code, Consistency, Reply
 from zraft.client.nodes import SILENCE_MS
 from zraft.errors import (
     Busy,
@@ -19,7 +18,8 @@ from zraft.errors import (
     Unsupported,
     ZraftError,
 )
-from zraft.request_ids import format_request_id
+from zraft.protocol.client import Code, Consistency, Reply
+from zraft.protocol.request_ids import format_request_id
 
 # Ids
 

@@ -8,7 +8,6 @@ from itertools import pairwise
 import pytest
 
 from tests.client_shell import CLUSTER, READ, STALE, WRITE, Shell
-from zraft.api import Code, Flag, Reply
 from zraft.client.core import (
     ANY_CLUSTER,
     ClientCore,
@@ -21,7 +20,8 @@ from zraft.errors import (
     OutcomeUnknown,
     Unavailable,
 )
-from zraft.wire import MAX_CLIENT_FRAME_BYTES, MAX_REQUEST_BYTES, encode_requests
+from zraft.protocol.client import Code, Flag, Reply
+from zraft.protocol.wire import MAX_CLIENT_FRAME_BYTES, MAX_REQUEST_BYTES, encode_requests
 
 # Where a request goes
 

@@ -8,7 +8,6 @@ from typing import cast
 import pytest
 
 from tests.client_shell import CLUSTER, READ, WRITE, Shell
-from zraft.api import Code, Flag, Reply, Request
 from zraft.client.core import ClientCore
 from zraft.client.nodes import Member
 from zraft.client.sessions import MAX_UNKNOWN, ClientSession
@@ -20,8 +19,9 @@ from zraft.errors import (
     Withdrawn,
 )
 from zraft.machine.session_ops import SessionOp, encode_op
-from zraft.request_ids import WITHOUT_SESSION, format_name, parse_name
-from zraft.wire_entry import pack
+from zraft.protocol.client import Code, Flag, Reply, Request
+from zraft.protocol.entries import pack
+from zraft.protocol.request_ids import WITHOUT_SESSION, format_name, parse_name
 
 TTL_MS = 60_000
 SESSION = 0x1F

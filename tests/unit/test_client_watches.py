@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 
 from tests.client_shell import CLUSTER, READ, Shell
-from zraft.api import Code, Part, Reply, Request
 from zraft.client.nodes import SILENCE_MS, WATCH_MS
 from zraft.client.pending import Subscription
 from zraft.client.watches import WatchPosition
 from zraft.errors import DecodeError, Unavailable
 from zraft.machine.kv_results import ChangesResult, Event
-from zraft.wire import encode_part
+from zraft.protocol.client import Code, Part, Reply, Request
+from zraft.protocol.wire import encode_part
 
 
 def ask(shell: Shell, timeout_ms: int = 5000) -> int:

@@ -5,9 +5,9 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from zraft.api import NodeStatus, PeerStatus
 from zraft.cluster.conditions import check_conditions, leadership, unmet
 from zraft.errors import ControlError
+from zraft.protocol.node import NodeStatus, PeerStatus
 
 
 def view(name: str, leader: str | None, term: int, *, last: int = 5, commit: int = 5) -> NodeStatus:

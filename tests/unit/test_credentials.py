@@ -10,7 +10,6 @@ import msgspec
 import pytest
 
 from zraft import clock
-from zraft.api import KnownReply
 from zraft.cluster.contexts import is_context, is_old, learn, may_ask_supervisors, use_access
 from zraft.cluster.credentials import (
     AccessFile,
@@ -19,6 +18,7 @@ from zraft.cluster.credentials import (
     render_access_file,
 )
 from zraft.errors import ControlError, ForeignDataError
+from zraft.protocol.node import KnownReply
 from zraft.topology.addresses import Known, KnownMember, read_known
 from zraft.topology.keys import Role, new_key_pair, read_key_pair
 from zraft.topology.paths import read_cluster

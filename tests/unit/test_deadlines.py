@@ -5,9 +5,9 @@ import pytest
 
 from tests.unit.test_conditions import view
 from zraft import clock
-from zraft.api import PeerStatus
 from zraft.cluster.deadlines import Deadline, IdleTimeout, ProgressMeter
-from zraft.control_api import NodeRow
+from zraft.protocol.node import PeerStatus
+from zraft.protocol.supervisor import NodeRow
 
 
 def status(**fields):

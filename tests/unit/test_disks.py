@@ -9,7 +9,7 @@ import pytest
 
 from zraft.cluster.disks import disk_of
 from zraft.cluster.view import ClusterView
-from zraft.control_api import FileEntry, FilesReply, ReadFiles
+from zraft.protocol.supervisor import FileEntry, FilesReply, ReadFiles
 
 
 class Host:

@@ -8,13 +8,13 @@ import pytest
 
 from tests.server_bench import ServerBench
 from zraft import clock
-from zraft.api import Code
 from zraft.errors import DivergedError
 from zraft.machine.base import Ctx
 from zraft.machine.kv import KV
 from zraft.machine.kv_codec import encode_put
 from zraft.node.digests import PAGE_WAIT_MS
 from zraft.node.ports import Limits
+from zraft.protocol.client import Code
 
 INTERVAL = 16
 LIMITS = Limits(digest_interval=INTERVAL)

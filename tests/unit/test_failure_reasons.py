@@ -4,7 +4,7 @@ import pytest
 
 from zraft.cluster import environment
 from zraft.cluster.failures import why_not_serving
-from zraft.control_api import LastExit, NodeRow
+from zraft.protocol.supervisor import LastExit, NodeRow
 
 
 @pytest.mark.parametrize(

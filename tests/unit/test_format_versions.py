@@ -16,7 +16,6 @@ import pytest
 from tests.cluster.first_version import LENGTHS, REQUEST_LENGTH
 from tests.data_directories import DiskCluster, make_cluster
 from tests.server_bench import CLUSTER, FakePeers, FakePort, ServerBench
-from zraft.api import Code, Consistency, Request
 from zraft.cli.main import main
 from zraft.core.messages import (
     AppendEntries,
@@ -28,7 +27,9 @@ from zraft.core.messages import (
 from zraft.core.model import Entries, MemberId, Reason, Role
 from zraft.machine.kv_codec import encode_get, encode_put
 from zraft.node.ports import Limits
-from zraft.wire import (
+from zraft.protocol.client import Code, Consistency, Request
+from zraft.protocol.entries import pack, unpack
+from zraft.protocol.wire import (
     KIND_HEARD,
     UnknownKind,
     decode_header,
@@ -37,7 +38,6 @@ from zraft.wire import (
     encode_message,
     encode_requests,
 )
-from zraft.wire_entry import pack, unpack
 
 ENTRY = bytes.fromhex("970107cd03e8000000c40178")
 OLDEST: dict[str, tuple[str, Message]] = {

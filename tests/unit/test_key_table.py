@@ -5,7 +5,6 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from zraft.api import Code
 from zraft.core.model import Command, EntryType
 from zraft.errors import DecodeError
 from zraft.machine.access import (
@@ -20,7 +19,8 @@ from zraft.machine.access import (
 from zraft.machine.kv import KV
 from zraft.machine.levels import encode_level
 from zraft.machine.replica import ACCESS, MACHINE, SESSIONS, Replica
-from zraft.wire_entry import EntryCodec
+from zraft.protocol.client import Code
+from zraft.protocol.entries import EntryCodec
 
 LAPTOP, INVITATION, HOST, OTHER_HOST = (bytes([letter]) * 32 for letter in b"lihj")
 

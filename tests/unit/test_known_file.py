@@ -13,8 +13,8 @@ from zraft.machine.replica import Replica
 from zraft.node.access import NodeAccess
 from zraft.node.known_file import KnownFile
 from zraft.node.whereabouts import Whereabouts
+from zraft.protocol.entries import EntryCodec
 from zraft.topology.addresses import Known, KnownKey, read_known
-from zraft.wire_entry import EntryCodec
 
 CLUSTER = "c" * 16
 N1 = MemberInfo(1, "n1", "10.0.0.1:21000/0", b"1" * 32)

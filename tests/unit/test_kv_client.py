@@ -7,7 +7,6 @@ from decimal import Decimal
 import pytest
 
 from tests.kv_store import Store
-from zraft.api import Code, Consistency, Reply
 from zraft.client.arguments import to_ttl_ms
 from zraft.client.outcomes import Case, refused
 from zraft.client.results import CallResult
@@ -24,7 +23,8 @@ from zraft.machine.kv_codec import (
     encode_compact,
 )
 from zraft.machine.levels import NEWEST, WITH_KEYS
-from zraft.wire_entry import pack, unpack
+from zraft.protocol.client import Code, Consistency, Reply
+from zraft.protocol.entries import pack, unpack
 
 
 class Direct:

@@ -45,7 +45,7 @@ from zraft.machine.kv_results import (
     decode_range_result,
     decode_txn_result,
 )
-from zraft.wire import MAX_REQUEST_BYTES
+from zraft.protocol.wire import MAX_REQUEST_BYTES
 
 OPERATIONS: list[Operation] = [
     Put(b"a", b"\x00"),

@@ -7,7 +7,6 @@ import pytest
 from tests.kv_store import Store
 from tests.server_bench import ServerBench
 from zraft import clock
-from zraft.api import Code, Consistency, Reply
 from zraft.client.outcomes import Case, refused
 from zraft.core.model import Command, EntryType, Settings
 from zraft.errors import Compacted
@@ -50,7 +49,8 @@ from zraft.machine.kv_results import (
 from zraft.machine.levels import LEAP, NEWEST, WITH_HISTORY, encode_level
 from zraft.machine.replica import MARK, Replica
 from zraft.node.ports import Limits
-from zraft.wire_entry import EntryCodec
+from zraft.protocol.client import Code, Consistency, Reply
+from zraft.protocol.entries import EntryCodec
 
 
 @pytest.fixture

@@ -6,7 +6,6 @@ import pytest
 
 from tests.kv_store import Store
 from tests.server_bench import ServerBench
-from zraft.api import Code, Consistency
 from zraft.cli.entries import describe_command
 from zraft.core.model import EntryType, Settings
 from zraft.machine.base import CommandError, Ctx
@@ -40,8 +39,9 @@ from zraft.machine.kv_results import (
     decode_revoke_result,
 )
 from zraft.machine.levels import NEWEST, WITH_HISTORY, WITH_KEY_TTL
+from zraft.protocol.client import Code, Consistency
+from zraft.protocol.entries import decode_entry, pack
 from zraft.testing.sim.store_checks import count_values
-from zraft.wire_entry import decode_entry, pack
 
 
 class Timed(Store):

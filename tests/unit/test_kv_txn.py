@@ -30,7 +30,7 @@ from zraft.machine.kv_codec import (
 )
 from zraft.machine.kv_results import KeyValue, RangeResult, TxnResult, decode_set_result
 from zraft.machine.levels import WITH_HISTORY
-from zraft.wire_entry import pack
+from zraft.protocol.entries import pack
 
 
 @pytest.fixture

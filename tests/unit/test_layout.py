@@ -16,8 +16,8 @@ from zraft.cluster.ports import free_block, parse_host, parse_listen
 from zraft.cluster.record import read_state, rows_without_supervisor
 from zraft.cluster.refusals import check_place, check_platform, check_same
 from zraft.config import Config, to_jsonable
-from zraft.control_api import LastExit, NodeRecord, StateFile, Up
 from zraft.errors import ConfigError, ControlError, ForeignDataError, StorageError, ZraftError
+from zraft.protocol.supervisor import LastExit, NodeRecord, StateFile, Up
 from zraft.system.procfs import file_system
 from zraft.topology.addresses import FIRST_PORT, PORTS_PER_CLUSTER
 from zraft.topology.keys import KEY_FILE, read_key_pair

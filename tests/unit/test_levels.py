@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from tests.server_bench import ServerBench
-from zraft.api import Code
 from zraft.core.model import ChangeKind, Command, EntryType, MemberChange, MemberInfo, Settings
 from zraft.errors import EXIT_CONFIG, DecodeError, LevelError
 from zraft.machine.base import Ctx
@@ -14,7 +13,8 @@ from zraft.machine.kv_codec import encode_incr, encode_put
 from zraft.machine.kv_results import decode_incr_result
 from zraft.machine.levels import FIRST, Level, decode_level, encode_level
 from zraft.machine.replica import SESSIONS, Outcome, Replica
-from zraft.wire_entry import EntryCodec, decode_entry, pack, unpack
+from zraft.protocol.client import Code
+from zraft.protocol.entries import EntryCodec, decode_entry, pack, unpack
 
 SECOND = Level(2, "0.2.0")
 INCR = encode_incr(b"n", 1)

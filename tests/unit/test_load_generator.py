@@ -9,8 +9,8 @@ from typing import Any, cast
 import pytest
 
 from zraft import Client, OutcomeUnknown, Unavailable, ZraftError
-from zraft.api import Code, Consistency, Reply
 from zraft.client.pending import Finished
+from zraft.protocol.client import Code, Consistency, Reply
 from zraft.testing.load import generator
 from zraft.testing.load.generator import Histogram, Load, Tally, generate, total
 from zraft.testing.load.plot import BOTTOM, TOP, Chart, svg

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from tests.data_directories import make_cluster
-from zraft.control_api import AddMember, DropMember, ReplaceMember
 from zraft.errors import Conflict, ControlError
+from zraft.protocol.supervisor import AddMember, DropMember, ReplaceMember
 from zraft.storage.directory import MEMBER_FILE, open_member
 from zraft.topology.paths import MAX_NODES, ClusterFile, read_cluster_file
 from zraft_supervisor.creation import make_members, write_cluster_file

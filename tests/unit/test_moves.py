@@ -10,8 +10,8 @@ from zraft.errors import DecodeError
 from zraft.machine.levels import WITH_KEYS
 from zraft.node.moves import ASK_MS, Moves
 from zraft.node.whereabouts import Whereabouts, to_known
+from zraft.protocol.wire import Here
 from zraft.topology.addresses import Known
-from zraft.wire import Here
 
 
 def info(member: MemberId, host: int | None = None) -> MemberInfo:

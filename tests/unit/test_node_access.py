@@ -12,9 +12,9 @@ from zraft.machine.levels import encode_level
 from zraft.machine.replica import Replica
 from zraft.node.access import NodeAccess
 from zraft.node.whereabouts import Whereabouts
+from zraft.protocol.entries import EntryCodec
 from zraft.topology.addresses import Known, KnownKey
 from zraft.topology.keys import KEY_BYTES, Role
-from zraft.wire_entry import EntryCodec
 
 OWN, OTHER, LAPTOP, TABLET = (bytes([letter]) * 32 for letter in b"oxlt")
 KNOWN = Known(

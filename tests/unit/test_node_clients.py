@@ -13,8 +13,7 @@ import msgpack
 import pytest
 import zmq
 
-from zraft import clock, wire
-from zraft.api import Code, Reply, Request
+from zraft import clock
 from zraft.node.clients import (
     ANY_CLUSTER,
     MAX_REQUESTS,
@@ -22,6 +21,8 @@ from zraft.node.clients import (
     ClientSockets,
 )
 from zraft.node.ports import ForwardBatch, RequestBatch
+from zraft.protocol import wire
+from zraft.protocol.client import Code, Reply, Request
 from zraft.transport.links import Cut, Links
 from zraft.transport.poller import Poller
 from zraft.transport.reports import REPORT_MS, Garbage

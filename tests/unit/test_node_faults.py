@@ -8,9 +8,9 @@ from typing import Any, Literal
 import pytest
 
 from zraft import crashpoints
-from zraft.api import FaultKind, FaultRule
 from zraft.errors import ControlError
 from zraft.node.faults import LinkFaults
+from zraft.protocol.node import FaultKind, FaultRule
 from zraft.transport.links import Links
 
 NAMES = {1: "n1", 2: "n2", 3: "n3"}

@@ -10,7 +10,7 @@ import pytest
 from tests import old_object
 from tests.objects import Logged
 from tests.releases.programs import RELEASES, python, unpack
-from zraft.wire_entry import pack
+from zraft.protocol.entries import pack
 
 pytestmark = pytest.mark.needs("history")
 

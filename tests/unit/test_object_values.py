@@ -10,7 +10,7 @@ from tests.objects import Logged, class_from
 from zraft.core.model import Command
 from zraft.machine.objects.calls import describe_call, encode_call
 from zraft.machine.objects.tags import tag
-from zraft.wire_entry import pack
+from zraft.protocol.entries import pack
 
 SHOP = """
 import functools, re, types

@@ -20,7 +20,7 @@ from tests.objects import Hosted
 from zraft.errors import ConfigError, DecodeError
 from zraft.machine.load import make_machine
 from zraft.machine.objects.calls import describe_call, encode_call
-from zraft.wire_entry import pack
+from zraft.protocol.entries import pack
 
 CTX = zraft.Ctx(1, 1, 0)
 

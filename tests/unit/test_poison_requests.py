@@ -12,14 +12,14 @@ import pytest
 import zraft
 from tests.objects import Logged
 from tests.server_bench import ServerBench
-from zraft.api import Code, Consistency
 from zraft.core.model import Command, Settings
 from zraft.machine import apply
 from zraft.machine.apply import describe_error
 from zraft.machine.limits import QueryTimer
 from zraft.machine.objects.calls import decode_result, encode_call
 from zraft.machine.objects.machine import ObjectMachine
-from zraft.wire import MAX_RESULT_BYTES
+from zraft.protocol.client import Code, Consistency
+from zraft.protocol.wire import MAX_RESULT_BYTES
 
 
 class Unprintable(zraft.CommandError):

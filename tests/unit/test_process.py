@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 import pytest
 
-from zraft.control_api import Desired, LastExit, NodeRecord, ProcessState
+from zraft.protocol.supervisor import Desired, LastExit, NodeRecord, ProcessState
 from zraft_supervisor.process import (
     CLOSED_EARLY_MS,
     FOREIGN_LOOK_MS,

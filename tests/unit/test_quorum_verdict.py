@@ -8,8 +8,8 @@ from hypothesis import strategies as st
 
 from tests.unit.test_cli_status import NAMES, answer, document, shown
 from tests.unit.test_web import host, samples
-from zraft.api import FaultRule, FaultStatus, PeerStatus
 from zraft.cluster.conditions import leadership, unmet
+from zraft.protocol.node import FaultRule, FaultStatus, PeerStatus
 from zraft.web import health
 
 

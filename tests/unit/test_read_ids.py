@@ -5,7 +5,7 @@ from random import Random
 from zraft.core.messages import AppendEntries, ReadIndexResponse
 from zraft.core.model import Configuration, Entries, HardState, Recovered, Settings
 from zraft.core.raft import Raft
-from zraft.wire_entry import EntryCodec
+from zraft.protocol.entries import EntryCodec
 
 NOTHING = Entries(1, [], [])
 

@@ -6,14 +6,14 @@ from collections.abc import Iterable
 
 import pytest
 
-from zraft.api import Code
 from zraft.core.model import Command, EntryType
 from zraft.errors import DecodeError, VersionError
 from zraft.machine.base import Ctx
 from zraft.machine.kv import KV
 from zraft.machine.kv_codec import encode_delete, encode_get, encode_put
 from zraft.machine.replica import FORMAT, MACHINE, SESSIONS, Outcome, Replica
-from zraft.wire_entry import EntryCodec, pack
+from zraft.protocol.client import Code
+from zraft.protocol.entries import EntryCodec, pack
 
 CODEC = EntryCodec()
 HEAD = (SESSIONS, pack([FORMAT, 0]))

@@ -15,13 +15,13 @@ from typing import Any, NamedTuple
 import pytest
 
 import zraft.machine
-from zraft.api import Code
 from zraft.core.model import Command, EntryType
 from zraft.machine.kv import KV
 from zraft.machine.levels import encode_level
 from zraft.machine.replica import Replica
 from zraft.machine.session_ops import SessionOp, Terms, encode_op, encode_open
-from zraft.wire_entry import EntryCodec, pack
+from zraft.protocol.client import Code
+from zraft.protocol.entries import EntryCodec, pack
 
 K, V = b"k", b"v"
 MACHINE = Path(zraft.machine.__file__).parent

@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import cast
 
 from tests.server_bench import ServerBench
-from zraft.api import Code, Consistency, Flag
 from zraft.core.model import Role
 from zraft.machine.kv_codec import encode_get, encode_put
 from zraft.node.ports import Limits
+from zraft.protocol.client import Code, Consistency, Flag
 
 
 def elected(nodes: int, limits: Limits | None = None) -> ServerBench:

@@ -8,7 +8,6 @@ from typing import cast
 import pytest
 
 from tests.server_bench import ServerBench
-from zraft.api import STALENESS_UNKNOWN_MS, Code, Consistency, Flag, Reply
 from zraft.core.messages import AppendEntries, ReadIndexResponse, RequestVote
 from zraft.core.model import Role
 from zraft.core.raft import Raft
@@ -16,6 +15,7 @@ from zraft.core.transfer import TransferRefusal
 from zraft.machine.kv_codec import encode_get, encode_put
 from zraft.node.ports import Limits
 from zraft.node.reading import Reading
+from zraft.protocol.client import STALENESS_UNKNOWN_MS, Code, Consistency, Flag, Reply
 
 WITH_LEASES = Limits(lease_reads=True)
 

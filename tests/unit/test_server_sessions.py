@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from tests.server_bench import ServerBench
-from zraft.api import Code, Consistency, Flag, Reply
 from zraft.core.model import MemberId
 from zraft.machine.kv import KV
 from zraft.machine.kv_codec import encode_get, encode_put
@@ -19,7 +18,8 @@ from zraft.machine.session_ops import (
     encode_open,
 )
 from zraft.node.ports import Limits
-from zraft.wire_entry import pack
+from zraft.protocol.client import Code, Consistency, Flag, Reply
+from zraft.protocol.entries import pack
 
 PUT = encode_put(b"k", b"v")
 

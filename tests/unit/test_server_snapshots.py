@@ -7,12 +7,12 @@ from collections.abc import Iterator
 import pytest
 
 from tests.server_bench import ServerBench
-from zraft.api import Code, Consistency
 from zraft.core.model import MemberId, Settings
 from zraft.machine.kv import KV
 from zraft.machine.kv_codec import encode_get, encode_put
 from zraft.node.ports import Limits, SnapshotLimits
 from zraft.node.snapshotting import EVERY_MS, REST
+from zraft.protocol.client import Code, Consistency
 
 NO_MERCY = Settings(trailing_entries=0, trailing_bytes=0, held_bytes=0)
 SMALL = Limits(snapshots=SnapshotLimits(min_log_bytes=2_000, chunk_bytes=100))

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from tests.server_bench import ServerBench
-from zraft.api import Code, Consistency, Flag
 from zraft.core.model import MemberId, Settings
 from zraft.machine.kv_codec import Watch, encode_get, encode_put, encode_watch, prefix_end
 from zraft.machine.kv_results import decode_changes_result
 from zraft.machine.levels import NEWEST, WITH_HISTORY
 from zraft.node.ports import Limits
 from zraft.node.watching import MAX_ANSWERS, MAX_PARTS
-from zraft.wire import decode_part
+from zraft.protocol.client import Code, Consistency, Flag
+from zraft.protocol.wire import decode_part
 
 WATCH_MS = 2000
 PATIENCE_MS = Limits().park_ms

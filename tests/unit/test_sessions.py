@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from zraft.api import Code
 from zraft.core.model import Command, EntryType
 from zraft.errors import DecodeError
 from zraft.machine.base import Ctx
@@ -24,7 +23,8 @@ from zraft.machine.session_ops import (
     encode_resolution,
 )
 from zraft.machine.sessions import RESULT_OVERHEAD_BYTES
-from zraft.wire_entry import EntryCodec, pack
+from zraft.protocol.client import Code
+from zraft.protocol.entries import EntryCodec, pack
 
 CODEC = EntryCodec()
 TTL_MS = 10_000

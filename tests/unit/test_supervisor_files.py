@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from zraft.control_api import MAX_PIECES_BYTES as MAX_BYTES
-from zraft.control_api import FilesReply, Piece, ReadFiles
 from zraft.errors import ControlError
+from zraft.protocol.supervisor import MAX_PIECES_BYTES as MAX_BYTES
+from zraft.protocol.supervisor import FilesReply, Piece, ReadFiles
 from zraft_supervisor.files import read_files
 
 

@@ -15,11 +15,11 @@ from zraft.core.model import (
     HardState,
     SnapshotMeta,
 )
+from zraft.protocol.entries import encode_configuration
 from zraft.storage.directory import Member, NamedMember
 from zraft.storage.inspection import Damage, LogFacts
 from zraft.storage.survivors import Survivor, compare
 from zraft.testing.bare.core_cluster import CoreCluster
-from zraft.wire_entry import encode_configuration
 
 NOTHING = EntryId(0, 0)
 MEMBERS = tuple(NamedMember(f"n{number}", number) for number in range(1, 6))

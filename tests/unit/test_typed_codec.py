@@ -11,24 +11,24 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from zraft import wire, wire_entry
-from zraft.api import Code, Flag, Reply, Request
 from zraft.core.model import Command, Configuration, EntryType, MemberInfo
 from zraft.errors import DecodeError
 from zraft.machine import kv_codec
 from zraft.machine.base import CommandError
-from zraft.wire import MAX_REQUEST_BYTES
+from zraft.protocol import entries, wire
+from zraft.protocol.client import Code, Flag, Reply, Request
+from zraft.protocol.wire import MAX_REQUEST_BYTES
 
 CLUSTER = b"cluster8"
 REQUEST = Request(1, 2, 3, 1, 5000, 0, 0, b"body", 9)
 REPLY = Reply(1, 0, 2, 3, 4, 5, b"body", 6, 7)
-ENTRY = wire_entry.EntryCodec().encode(Command(b"x"), term=7, log_time_ms=5)
+ENTRY = entries.EntryCodec().encode(Command(b"x"), term=7, log_time_ms=5)
 CONFIGURATION = Configuration((1, 2), 0, (), (3,), (3,), (MemberInfo(1, "n1", "here"),))
 
 leaves = (
     st.none()
     | st.booleans()
-    | st.integers(-(1 << 63), wire_entry.MAX_U64)
+    | st.integers(-(1 << 63), entries.MAX_U64)
     | st.floats(allow_nan=False)
     | st.text(max_size=40)
     | st.binary(max_size=300)
@@ -40,35 +40,35 @@ values = st.recursive(leaves, lambda inner: st.lists(inner, max_size=20) | st.tu
 @given(values)
 def test_the_encoder_makes_the_bytes_that_msgpack_makes(value: object) -> None:
     """Entries, results and digests are compared between nodes, whichever encoder made them."""
-    assert wire_entry.pack(value) == msgpack.packb(value, use_bin_type=True)
+    assert entries.pack(value) == msgpack.packb(value, use_bin_type=True)
 
 
 def longer(data: bytes) -> bytes:
     """Return an array with two more fields, as a newer program may write it."""
-    return wire_entry.pack([*wire_entry.unpack(data), "new", [1, 2]])
+    return entries.pack([*entries.unpack(data), "new", [1, 2]])
 
 
 def test_longer_requests_and_replies_are_read_and_their_rest_is_ignored() -> None:
     """Items grow as frames do."""
     frame = [1, wire.KIND_CLIENT_REQUESTS, CLUSTER, [[*REQUEST, {}, "new"], REQUEST], 5]
-    assert wire.decode_requests(wire_entry.pack(frame)) == (CLUSTER, [REQUEST, REQUEST])
+    assert wire.decode_requests(entries.pack(frame)) == (CLUSTER, [REQUEST, REQUEST])
     frame = [1, wire.KIND_CLIENT_REPLIES, CLUSTER, [REPLY, [*REPLY, None]]]
-    assert wire.decode_replies(wire_entry.pack(frame)) == (CLUSTER, [REPLY, REPLY])
+    assert wire.decode_replies(entries.pack(frame)) == (CLUSTER, [REPLY, REPLY])
 
 
 def test_requests_and_replies_of_the_first_version_are_read() -> None:
     """They end where `max_staleness_ms` and `delay_ms` came later."""
     frame = [1, wire.KIND_CLIENT_REQUESTS, CLUSTER, [REQUEST[:8]]]
-    assert wire.decode_requests(wire_entry.pack(frame))[1] == [REQUEST._replace(max_staleness_ms=0)]
+    assert wire.decode_requests(entries.pack(frame))[1] == [REQUEST._replace(max_staleness_ms=0)]
     frame = [1, wire.KIND_CLIENT_REPLIES, CLUSTER, [REPLY[:7]]]
-    assert wire.decode_replies(wire_entry.pack(frame))[1] == [Reply(*REPLY[:7])]
+    assert wire.decode_replies(entries.pack(frame))[1] == [Reply(*REPLY[:7])]
 
 
 def test_longer_entries_and_configurations_are_read() -> None:
     """They lie on disks, and a newer program may have written them."""
-    assert wire_entry.decode_entry(longer(ENTRY)) == wire_entry.decode_entry(ENTRY)
-    body = wire_entry.encode_configuration(CONFIGURATION)
-    assert wire_entry.decode_configuration(longer(body)) == CONFIGURATION
+    assert entries.decode_entry(longer(ENTRY)) == entries.decode_entry(ENTRY)
+    body = entries.encode_configuration(CONFIGURATION)
+    assert entries.decode_configuration(longer(body)) == CONFIGURATION
 
 
 PEER_HEADER = [1, wire.KIND_APPEND_ENTRIES, 0, CLUSTER, 1, 2, 3, 4, 5, 6, 7]
@@ -76,9 +76,7 @@ PEER_HEADER = [1, wire.KIND_APPEND_ENTRIES, 0, CLUSTER, 1, 2, 3, 4, 5, 6, 7]
 
 def after(values_before: list[Any], tail: bytes, length: int) -> bytes:
     """Return an array of `length` values: some, and then whatever `tail` is."""
-    return (
-        b"\xdc" + length.to_bytes(2, "big") + b"".join(map(wire_entry.pack, values_before)) + tail
-    )
+    return b"\xdc" + length.to_bytes(2, "big") + b"".join(map(entries.pack, values_before)) + tail
 
 
 def read_message(frame: bytes) -> object:
@@ -96,8 +94,8 @@ def read_message(frame: bytes) -> object:
         (read_message, lambda lie: after([*PEER_HEADER, 10, 6, 9, 3, []], lie, 17)),
         (wire.decode_requests, lambda lie: after([1, 32, CLUSTER], lie, 4)),
         (wire.decode_replies, lambda lie: after([1, 33, CLUSTER], lie, 4)),
-        (wire_entry.decode_entry, lambda lie: after([1, 2, 3, 4, 5, 6], lie, 7)),
-        (wire_entry.decode_configuration, lambda lie: lie),
+        (entries.decode_entry, lambda lie: after([1, 2, 3, 4, 5, 6], lie, 7)),
+        (entries.decode_configuration, lambda lie: lie),
     ],
 )
 def test_a_length_that_is_only_announced_costs_no_memory(
@@ -117,9 +115,9 @@ def test_a_length_that_is_only_announced_costs_no_memory(
 
 def test_a_frame_holds_no_more_items_than_an_array_may() -> None:
     """Small items would otherwise cost twenty times the bytes of their frame."""
-    empty = [b""] * (wire_entry.MAX_ENTRIES + 1)
+    empty = [b""] * (entries.MAX_ENTRIES + 1)
     with pytest.raises(DecodeError):
-        read_message(wire_entry.pack([*PEER_HEADER, 10, 6, 9, 3, empty]))
+        read_message(entries.pack([*PEER_HEADER, 10, 6, 9, 3, empty]))
 
 
 def mutations(value: Any) -> Iterator[Any]:

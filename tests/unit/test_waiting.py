@@ -9,14 +9,14 @@ import msgspec
 import pytest
 
 from tests.unit.test_conditions import view
-from zraft.api import ControlFailure, NodeReply, NodeRequest, NodeStatus, PeerStatus
 from zraft.cluster import membership
 from zraft.cluster.conditions import Statuses
 from zraft.cluster.control import Cluster
 from zraft.cluster.membership import MemberEvent, Members
 from zraft.cluster.view import Deadline, NotYet
-from zraft.control_api import MemberReply, MemberRequest, NodeRow
 from zraft.errors import MembershipRefused, Unavailable
+from zraft.protocol.node import ControlFailure, NodeReply, NodeRequest, NodeStatus, PeerStatus
+from zraft.protocol.supervisor import MemberReply, MemberRequest, NodeRow
 from zraft.topology.paths import ClusterFile, MemberRecord
 
 VOTERS = ["n1", "n2", "n3", "n4", "n5"]

@@ -13,19 +13,19 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from tests.unit.test_conditions import view
 from zraft import clock
-from zraft.api import NodeStatus, PeerStatus
 from zraft.cluster.merge import Line
-from zraft.control_api import Desired, NodeRow
 from zraft.core.model import Command
 from zraft.machine.kv_codec import encode_put
 from zraft.machine.kv_text import entry_text
+from zraft.protocol.entries import EntryCodec
+from zraft.protocol.node import NodeStatus, PeerStatus
+from zraft.protocol.supervisor import Desired, NodeRow
 from zraft.web import health
 from zraft.web.app import is_ours
 from zraft.web.feed import Feed
 from zraft.web.metrics import Sight
 from zraft.web.recent import ASK_EVERY_MS, Recent
 from zraft.web.watch import Host
-from zraft.wire_entry import EntryCodec
 
 Samples = dict[tuple[str, ...], float]
 

@@ -10,8 +10,6 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from zraft import wire, wire_entry
-from zraft.api import PROTOCOL_VERSION, Reply, Request
 from zraft.core.messages import (
     AppendEntries,
     AppendEntriesResponse,
@@ -28,6 +26,9 @@ from zraft.core.messages import (
 )
 from zraft.core.model import Command, Configuration, Entries, EntryType, MemberInfo
 from zraft.errors import DecodeError, ProtocolError, VersionError
+from zraft.protocol import entries as wire_entry
+from zraft.protocol import wire
+from zraft.protocol.client import PROTOCOL_VERSION, Reply, Request
 
 CLUSTER = b"cluster8"
 CODEC = wire_entry.EntryCodec()

@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Annotated, NamedTuple
 
 import typer
 
-from zraft.api import NodeStatus
 from zraft.cli.options import Run
 from zraft.cluster.targets import NodeView, check_term, current_term, leader_of, resolve, views
+from zraft.protocol.node import NodeStatus
 
 if TYPE_CHECKING:
     from zraft.cluster.control import Cluster

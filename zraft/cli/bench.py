@@ -25,7 +25,7 @@ from zraft.testing.load.plot import Chart, bars, figure, svg
 if TYPE_CHECKING:
     from zraft.client.arguments import ReadConsistency
     from zraft.cluster.control import Cluster
-    from zraft.control_api import Action, ActionResult
+    from zraft.protocol.supervisor import Action, ActionResult
     from zraft.testing.load.generator import Histogram, Load, Tally
 
 CONSISTENCIES = ("linearizable", "lease", "stale")

@@ -8,15 +8,15 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
-from zraft.api import ControlFailure, NodeStatus
 from zraft.cli.durations import format_ms
 from zraft.cluster.failures import why_not_serving
 from zraft.errors import EXIT_DATA, EXIT_LOCKED, Unavailable
+from zraft.protocol.node import ControlFailure, NodeStatus
 
 if TYPE_CHECKING:
     from zraft.cluster.conditions import Statuses
     from zraft.cluster.control import Cluster
-    from zraft.control_api import ActionResult, NodeRow
+    from zraft.protocol.supervisor import ActionResult, NodeRow
 
 
 class CaughtUp(NamedTuple):

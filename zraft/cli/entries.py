@@ -39,7 +39,7 @@ from zraft.machine.kv_codec import (
 from zraft.machine.levels import decode_class_version, decode_level
 from zraft.machine.objects.calls import describe_call
 from zraft.machine.session_ops import SessionOp, decode_op
-from zraft.wire_entry import Entry, decode_configuration, decode_entry
+from zraft.protocol.entries import Entry, decode_configuration, decode_entry
 
 VALUE_CHARACTERS = 32
 KEY_DIGITS = 8

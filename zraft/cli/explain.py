@@ -33,7 +33,7 @@ WITH_ERRORS = (
     "zraft.cluster.up",
     "zraft.testing.bare.notation",
     "zraft.testing.judge.history",
-    "zraft.wire",
+    "zraft.protocol.wire",
 )
 """Where errors are that only one part of zraft has; the others are in `zraft.errors`."""
 

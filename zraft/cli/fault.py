@@ -13,7 +13,6 @@ from typing import Annotated, Any
 
 import typer
 
-from zraft.api import CrashAt, FaultKind, Heal
 from zraft.cli.aim import Aim, ExpectTerm, Seed, Targets, aim
 from zraft.cli.durations import format_ms, parse_duration_ms
 from zraft.cli.errors import EXIT_OK
@@ -34,6 +33,7 @@ from zraft.cli.output import join_and, plural
 from zraft.cluster.faults import CLI, FaultView
 from zraft.cluster.targets import resolve
 from zraft.errors import ControlError, NotRunning, Unavailable
+from zraft.protocol.node import CrashAt, FaultKind, Heal
 from zraft.transport.fault_kinds import KINDS, SomeFrames
 
 app = noun(

@@ -12,12 +12,12 @@ import typing
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any
 
-from zraft.api import CUTS, FaultKind
 from zraft.cli.durations import format_ms, parse_duration_ms
 from zraft.cli.output import join_and
 from zraft.cluster.faults import FaultView
 from zraft.cluster.targets import NodeView, resolve
 from zraft.errors import ControlError
+from zraft.protocol.node import CUTS, FaultKind
 
 NOTHING = "–"
 _RATE = re.compile(r"(\d+(?:\.\d+)?|\.\d+)(%?)")

@@ -17,7 +17,6 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from zraft.api import GetStatus, NodeStatus
 from zraft.cli.entries import Names, configuration_document, describe_configuration, describe_entry
 from zraft.cli.errors import EXIT_OK, usage_error
 from zraft.cli.options import Run
@@ -28,6 +27,7 @@ from zraft.cluster.targets import resolve, views
 from zraft.core.model import Configuration, Entries
 from zraft.errors import EXIT_DATA, ControlError
 from zraft.inputs.text import quoted
+from zraft.protocol.node import GetStatus, NodeStatus
 from zraft.storage.directory import Member, open_member, read_incarnation
 from zraft.storage.inspection import Damage, LogFacts, inspect_log, newest_configuration
 

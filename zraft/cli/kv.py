@@ -46,8 +46,8 @@ from zraft.cli.options import Run, command, noun
 from zraft.errors import ControlError, NotFound
 
 if TYPE_CHECKING:
-    from zraft.api import Answer
     from zraft.machine.kv_results import CasResult, DeleteResult, KeyValue, PutResult
+    from zraft.protocol.client import Answer
 
 
 class KvGroup(StoreGroup):

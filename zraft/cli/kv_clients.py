@@ -90,8 +90,8 @@ def call_each(
     client: Client, bodies: Sequence[bytes], level: ReadLevel, at: str | None = None
 ) -> list[CallResult]:
     """Send requests together, and return their answers in order. A write may be applied twice."""
-    from zraft.api import Consistency
     from zraft.client.results import call_result
+    from zraft.protocol.client import Consistency
 
     submit = partial(
         client.submit,

@@ -15,7 +15,6 @@ from typing import IO, TYPE_CHECKING, Annotated
 import msgpack
 import typer
 
-from zraft.api import Consistency
 from zraft.cli.errors import EXIT_OK, SystemFailure, usage_error
 from zraft.cli.kv_clients import call_each, connected, is_missing_lease, repeatable
 from zraft.cli.kv_dumps import FORMATS, Dump, Record
@@ -36,6 +35,7 @@ from zraft.machine.kv_codec import (
     encode_lease_query,
 )
 from zraft.machine.kv_results import decode_lease_facts, decode_lease_result
+from zraft.protocol.client import Consistency
 
 if TYPE_CHECKING:
     from zraft.client.sync.client import Client

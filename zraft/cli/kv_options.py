@@ -16,8 +16,8 @@ from zraft.errors import ControlError
 from zraft.inputs import units
 
 if TYPE_CHECKING:
-    from zraft.api import Answer
     from zraft.client.arguments import ReadConsistency
+    from zraft.protocol.client import Answer
 
 LEVELS = ("linearizable", "lease", "stale")
 

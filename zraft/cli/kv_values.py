@@ -14,9 +14,9 @@ from zraft.errors import ControlError, TooLargeError
 from zraft.inputs.text import printable, quoted
 
 if TYPE_CHECKING:
-    from zraft.api import Answer
     from zraft.cli.output import Output
     from zraft.machine.kv_results import KeyValue
+    from zraft.protocol.client import Answer
 
 ENCODINGS = ("utf8", "base64", "hex", "raw")
 MAX_VALUE_BYTES = 1 << 20

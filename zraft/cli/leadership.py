@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from zraft.api import Campaign, StepDown
 from zraft.cli.aim import Aim, ExpectTerm, Seed, Targets, aim
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.membership import one
 from zraft.cli.node import app
 from zraft.cli.options import Run, command
 from zraft.cli.output import printable
+from zraft.protocol.node import Campaign, StepDown
 
 if TYPE_CHECKING:
     from zraft.cluster.control import LeadershipChange

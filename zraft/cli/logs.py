@@ -202,8 +202,8 @@ class HeartbeatTraces:
         """Ask again if it is time; return whether a node was asked and answered."""
         if self._next_ms is None or clock.monotonic_ms() < self._next_ms:
             return False
-        from zraft.api import ControlDone, Trace
         from zraft.cluster.view import ClusterView
+        from zraft.protocol.node import ControlDone, Trace
 
         self._next_ms = clock.monotonic_ms() + self.RENEW_MS
         with (

@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from zraft import clock
-from zraft.api import NodeStatus
 from zraft.cli.aim import Aim, ExpectTerm, Seed, Targets, aim
 from zraft.cli.durations import format_ms, parse_duration_ms
 from zraft.cli.errors import EXIT_OK
@@ -21,10 +20,11 @@ from zraft.cli.options import Run, command, noun
 from zraft.cli.output import printable
 from zraft.cluster.deadlines import IdleTimeout
 from zraft.errors import Unavailable, ZraftError
+from zraft.protocol.node import NodeStatus
 
 if TYPE_CHECKING:
     from zraft.cli.probe import Accepted
-    from zraft.control_api import Action, ActionResult, Progress
+    from zraft.protocol.supervisor import Action, ActionResult, Progress
 
 app = noun(
     "node",

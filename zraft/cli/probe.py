@@ -17,12 +17,12 @@ from typing import NamedTuple, Self
 import zmq
 
 from zraft import clock
-from zraft.api import Code, Consistency, Flag, Reply, Request
 from zraft.cluster.view import ClusterView
 from zraft.errors import ProtocolError
+from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
+from zraft.protocol.wire import decode_replies, encode_requests
 from zraft.topology.paths import read_keys
 from zraft.transport.tcp import connect
-from zraft.wire import decode_replies, encode_requests
 
 RETRY_MS = 2
 STUCK_MS = 40

@@ -27,6 +27,7 @@ from zraft.config import BUILT_IN_MACHINE
 from zraft.core.model import EntryType
 from zraft.errors import Conflict, ControlError, LockedError, NotRunning
 from zraft.inputs.text import quoted
+from zraft.protocol.entries import decode_entry
 from zraft.storage.backups import Note
 from zraft.storage.directory import LOCK_FILE, lock_holder
 from zraft.storage.survivors import Finding, Survivor, compare
@@ -37,7 +38,6 @@ from zraft.topology.paths import (
     read_cluster_file,
     state_root,
 )
-from zraft.wire_entry import decode_entry
 
 if TYPE_CHECKING:
     from zraft.storage.directory import Member

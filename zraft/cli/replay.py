@@ -27,11 +27,11 @@ from zraft.cluster.backups import replay
 from zraft.core.model import EntryType
 from zraft.errors import MachineError, ZraftError, say_last_words
 from zraft.inputs.text import printable, quoted
+from zraft.protocol.entries import decode_entry
 from zraft.storage.backups import Note
 from zraft.storage.directory import open_member
 from zraft.storage.survivors import Survivor
 from zraft.system.signals import end_with_parent
-from zraft.wire_entry import decode_entry
 
 ENTRY_TIMEOUT_MS = 30_000
 _INDEX_BYTES = 8

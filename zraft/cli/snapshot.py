@@ -31,11 +31,11 @@ from zraft.errors import (
 )
 
 if TYPE_CHECKING:
-    from zraft.api import Accepted
     from zraft.cluster.conditions import Statuses
     from zraft.cluster.control import Cluster
     from zraft.cluster.view import ClusterView, Deadline
     from zraft.core.model import SnapshotMeta
+    from zraft.protocol.node import Accepted
 
 TAKE_TIMEOUT_MS = IdleTimeout(60_000)
 
@@ -103,7 +103,7 @@ def _resolve(cluster: Cluster, target: str) -> list[str]:
 
 
 def _begin(cluster: Cluster, name: str) -> Accepted:
-    from zraft.api import Accepted, TakeSnapshot
+    from zraft.protocol.node import Accepted, TakeSnapshot
 
     reply = cluster.ask(name, TakeSnapshot())
     assert isinstance(reply, Accepted), reply

@@ -13,7 +13,6 @@ from typing import Any
 
 import msgspec
 
-from zraft.api import NodeStatus
 from zraft.cli.durations import format_ms
 from zraft.cli.fault_words import cut_off, fault_document, one_line
 from zraft.cli.output import Cell, Output, join_and, plural, printable
@@ -22,8 +21,9 @@ from zraft.cluster.contexts import NOT_ASKED
 from zraft.cluster.faults import faults_of
 from zraft.cluster.hosts import NOWHERE
 from zraft.cluster.quorum import Quorum, Statuses, judge_quorum
-from zraft.control_api import LastExit, NodeRow
 from zraft.inputs.units import format_size
+from zraft.protocol.node import NodeStatus
+from zraft.protocol.supervisor import LastExit, NodeRow
 
 SCHEMA = "zraft.cluster.status/1"
 NOTHING = "–"

@@ -15,7 +15,6 @@ import msgspec
 import typer
 
 from zraft import clock
-from zraft.api import Trace
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.logs import local_time, open_files, report_gaps
 from zraft.cli.options import Run, command
@@ -28,6 +27,7 @@ from zraft.cluster.merge import WINDOW_ELSEWHERE_NS, WINDOW_NS, Line, Merger
 from zraft.cluster.view import ASK_MS, ClusterView
 from zraft.errors import ControlError, NotFound, RequestError
 from zraft.inputs.text import printable
+from zraft.protocol.node import Trace
 
 app = typer.Typer(add_completion=False, rich_markup_mode=None)
 

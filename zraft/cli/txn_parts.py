@@ -17,7 +17,7 @@ from zraft.machine.kv_codec import (
     Target,
     changes_once,
 )
-from zraft.wire_entry import MAX_U64
+from zraft.protocol.entries import MAX_U64
 
 MAX_WORDS = 16  # of a line: more than any operation has
 RELATIONS = {

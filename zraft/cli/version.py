@@ -19,7 +19,8 @@ def version_document() -> dict[str, Any]:
     import msgpack
     import zmq
 
-    from zraft.api import CONTROL_VERSION, PROTOCOL_VERSION
+    from zraft.protocol.client import PROTOCOL_VERSION
+    from zraft.protocol.node import CONTROL_VERSION
 
     return {
         "schema": "zraft.version/1",

@@ -6,9 +6,9 @@ import math
 import operator
 from typing import Literal, NamedTuple, SupportsFloat, SupportsIndex, TypedDict
 
-from zraft.api import Consistency
 from zraft.errors import ControlError, InvalidCommand
-from zraft.wire_entry import MAX_U64
+from zraft.protocol.client import Consistency
+from zraft.protocol.entries import MAX_U64
 
 Text = str | bytes
 ReadConsistency = Literal["linearizable", "lease", "stale"]

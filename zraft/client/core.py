@@ -43,15 +43,15 @@ from dataclasses import dataclass, field
 from heapq import heappop, heappush
 from weakref import WeakValueDictionary
 
-from zraft.api import Code, Consistency, Flag, Reply, Request
 from zraft.client import outcomes
 from zraft.client.nodes import SILENCE_MS, WATCH_MS, Member, NodeTable, Random
 from zraft.client.pending import Finished, Node, Pending, State, Subscription
 from zraft.client.sessions import ClientSession
 from zraft.errors import ControlError, DecodeError, OutcomeUnknown, Withdrawn, ZraftError
 from zraft.machine.session_ops import SessionOp, decode_opened, encode_op
-from zraft.request_ids import UNNAMED, WITHOUT_SESSION, Name
-from zraft.wire import MAX_CLIENT_FRAME_BYTES, decode_part
+from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
+from zraft.protocol.request_ids import UNNAMED, WITHOUT_SESSION, Name
+from zraft.protocol.wire import MAX_CLIENT_FRAME_BYTES, decode_part
 
 ANY_CLUSTER = bytes(8)  # in a request's frame: a node of any cluster may answer
 MAX_HINTS = 3  # followed in a row

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from zraft.api import Code, Reply
 from zraft.errors import (
     Busy,
     Compacted,
@@ -26,6 +25,7 @@ from zraft.errors import (
 )
 from zraft.machine.apply import DEFECT, UNDONE
 from zraft.machine.kv_results import COMPACTED, FULL
+from zraft.protocol.client import Code, Reply
 
 _NOTHING_CHANGED = "the write was not accepted; nothing changed"
 _NOT_READ = "the read was not answered"

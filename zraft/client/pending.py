@@ -8,10 +8,10 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import NamedTuple
 
-from zraft.api import Consistency, Flag, Reply
 from zraft.client.sessions import ClientSession
 from zraft.errors import ZraftError
-from zraft.request_ids import UNNAMED, Name, shown_id
+from zraft.protocol.client import Consistency, Flag, Reply
+from zraft.protocol.request_ids import UNNAMED, Name, shown_id
 
 _WRITE = int(Consistency.WRITE)
 _SESSION = int(Flag.SESSION)  # operations on a flag make objects

@@ -10,13 +10,13 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from zraft.api import STALENESS_UNKNOWN_MS, Answer, Code, Reply
 from zraft.client.core import ClientCore
 from zraft.client.pending import Finished
 from zraft.errors import Busy, DecodeError, NotFound, OutcomeUnknown, Unavailable, ZraftError
 from zraft.machine.session_ops import Fate, decode_resolution
 from zraft.machine.tuples import TupleResult
-from zraft.request_ids import shown_id
+from zraft.protocol.client import STALENESS_UNKNOWN_MS, Answer, Code, Reply
+from zraft.protocol.request_ids import shown_id
 
 Result = TypeVar("Result", bound=Answer)
 

@@ -23,7 +23,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import dataclass, field
 
-from zraft.request_ids import Name
+from zraft.protocol.request_ids import Name
 
 MAX_UNKNOWN = 1000
 """How many unknown outcomes you can still ask about; the results of older ones are given up."""

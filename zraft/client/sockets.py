@@ -31,12 +31,12 @@ from zraft.client.discovery import Discovery, Found
 from zraft.client.pending import State
 from zraft.client.threads import Process, original
 from zraft.errors import DecodeError, VersionError
+from zraft.protocol.entries import MAX_FRAME_BYTES
+from zraft.protocol.wire import decode_replies, encode_requests
 from zraft.system.interrupts import interrupt_later
 from zraft.topology.keys import KeyPair
 from zraft.transport.poller import has_message
 from zraft.transport.tcp import connect
-from zraft.wire import decode_replies, encode_requests
-from zraft.wire_entry import MAX_FRAME_BYTES
 
 __all__ = ["FRAMES_PER_TURN", "Connection", "Process", "Sockets", "check_descriptors"]
 

@@ -20,16 +20,16 @@ import msgspec
 import zmq
 
 from zraft import clock
-from zraft.api import GetKnown, KnownReply
 from zraft.client.sockets import check_descriptors
 from zraft.client.threads import Process, original, start_thread
 from zraft.errors import ControlError, ZraftError
+from zraft.protocol.entries import MAX_FRAME_BYTES
+from zraft.protocol.node import GetKnown, KnownReply
 from zraft.storage.files import OS_FILES, write_new_file
 from zraft.topology.addresses import KNOWN_FILE, Known, read_known
 from zraft.topology.hostnames import read_numbers
 from zraft.topology.paths import ClusterFile, read_cluster, read_keys
 from zraft.transport.tcp import connect, leads_nowhere
-from zraft.wire_entry import MAX_FRAME_BYTES
 
 INTERVAL_MS = 1000
 HOST_INTERVAL_MS = 10_000  # with a node on this host, which hears of changes unless it is down

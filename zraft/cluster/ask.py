@@ -20,10 +20,10 @@ import msgspec
 import zmq
 
 from zraft import clock
-from zraft.api import ControlFailure, NodeReply, NodeRequest, NodeStatus
 from zraft.cluster.deadlines import Deadline
-from zraft.control_api import HelloReply, Progress, SupervisorReply, SupervisorRequest
 from zraft.errors import ControlError, RequestError, SupervisorError, ZraftError
+from zraft.protocol.node import ControlFailure, NodeReply, NodeRequest, NodeStatus
+from zraft.protocol.supervisor import HelloReply, Progress, SupervisorReply, SupervisorRequest
 from zraft.system.interrupts import interrupt_later
 from zraft.system.procfs import open_pidfd
 from zraft.topology.keys import KeyPair, read_key_pair

@@ -23,13 +23,13 @@ from zraft.errors import CorruptLogError, DecodeError, StorageError
 from zraft.machine.base import CommandError, Ctx, StateMachine
 from zraft.machine.load import load_machine
 from zraft.machine.replica import Replica, Section
+from zraft.protocol.entries import EntryCodec
 from zraft.storage.backups import Backup, Note, blaming, open_backup, read_sections, write_backup
 from zraft.storage.directory import Member, open_member
 from zraft.storage.inspection import LogFacts, inspect_log
 from zraft.storage.segment import corrupt
 from zraft.storage.snapshot_file import parse_snapshot_name
 from zraft.storage.snapshot_reading import read_chunks, read_snapshot_meta
-from zraft.wire_entry import EntryCodec
 
 LOOKS = 5  # at a disk on which snapshots are taken meanwhile
 

@@ -11,10 +11,10 @@ from collections.abc import Callable, Collection, Sequence
 
 import msgspec
 
-from zraft.api import NodeStatus
 from zraft.cluster.quorum import Statuses, electorates, judge_quorum, majority
-from zraft.control_api import NodeRow, ProcessState
 from zraft.errors import ControlError
+from zraft.protocol.node import NodeStatus
+from zraft.protocol.supervisor import NodeRow, ProcessState
 
 __all__ = [
     "WORDS",

@@ -17,9 +17,9 @@ from pathlib import Path
 import msgspec
 
 from zraft import clock
-from zraft.api import KnownReply
 from zraft.cluster.credentials import AccessFile
 from zraft.errors import ControlError, NotRunning
+from zraft.protocol.node import KnownReply
 from zraft.storage.files import OS_FILES, PRIVATE_DIRECTORY, DiskStep, replace_file
 from zraft.topology.addresses import KNOWN_FILE, Known, KnownKey, read_known
 from zraft.topology.keys import Role, write_key_pair

@@ -20,7 +20,6 @@ from functools import partial
 import msgspec
 
 from zraft import clock
-from zraft.api import Campaign, ControlFailure, StepDown
 from zraft.cluster.ask import SupervisorGone, error_of, failure_of
 from zraft.cluster.conditions import Leadership, check_conditions, leadership
 from zraft.cluster.deadlines import Deadline, IdleTimeout, with_margin
@@ -45,7 +44,13 @@ from zraft.cluster.up import (
     UpSpec,
 )
 from zraft.cluster.view import DEFAULT_TIMEOUT_MS, ClusterView, WaitResult
-from zraft.control_api import (
+from zraft.errors import (
+    EXIT_LOCKED,
+    SupervisorError,
+    ZraftError,
+)
+from zraft.protocol.node import Campaign, ControlFailure, StepDown
+from zraft.protocol.supervisor import (
     STOPPING,
     Act,
     Action,
@@ -59,11 +64,6 @@ from zraft.control_api import (
     Serve,
     SupervisorReply,
     SupervisorRequest,
-)
-from zraft.errors import (
-    EXIT_LOCKED,
-    SupervisorError,
-    ZraftError,
 )
 
 __all__ = [

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, NamedTuple
 from zraft import clock
 
 if TYPE_CHECKING:
-    from zraft.api import NodeStatus
-    from zraft.control_api import NodeRow
+    from zraft.protocol.node import NodeStatus
+    from zraft.protocol.supervisor import NodeRow
 
 SAMPLES = 4  # per timeout: asking the supervisors takes a second if a host is silent
 

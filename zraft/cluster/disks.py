@@ -14,8 +14,8 @@ from typing import Literal
 
 from zraft.cluster.files import HostFiles
 from zraft.cluster.view import ClusterView
-from zraft.control_api import MAX_PIECES_BYTES, FileEntry, Piece, ReadFiles
 from zraft.errors import Unavailable
+from zraft.protocol.supervisor import MAX_PIECES_BYTES, FileEntry, Piece, ReadFiles
 from zraft.storage.directory import BOOT_FILE, MEMBER_FILE, SNAPSHOT_DIRECTORY, WAL_DIRECTORY
 from zraft.storage.snapshot_file import END_BYTES, MAX_START_BYTES
 

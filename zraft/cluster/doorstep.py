@@ -19,9 +19,9 @@ import zmq
 
 from zraft import clock
 from zraft._version import __version__
-from zraft.control_api import SUPERVISOR_CONTROL_VERSION, Hello, HelloReply
 from zraft.core.model import MemberId
 from zraft.errors import StorageError, SupervisorError
+from zraft.protocol.supervisor import SUPERVISOR_CONTROL_VERSION, Hello, HelloReply
 from zraft.storage.base import no_report
 from zraft.storage.private import make_socket_dir
 from zraft.system.interrupts import interrupt_later

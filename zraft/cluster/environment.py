@@ -25,9 +25,9 @@ from zraft.cluster.ownership import find_owner
 from zraft.cluster.record import find_supervisor, free_bytes, read_state, recorded_config
 from zraft.cluster.refusals import check_platform
 from zraft.config import Config
-from zraft.control_api import FULL_DISK_BYTES
 from zraft.errors import ControlError, NotRunning, ZraftError
 from zraft.inputs.text import pip_install, quoted
+from zraft.protocol.supervisor import FULL_DISK_BYTES
 from zraft.system import procfs
 from zraft.system.procfs import VOLATILE, file_system
 from zraft.topology.paths import (

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from zraft.control_api import NodeRow
+from zraft.protocol.supervisor import NodeRow
 
 
 def has_failed(row: NodeRow) -> bool:

@@ -23,12 +23,13 @@ from typing import TypedDict, Unpack
 import msgspec
 
 from zraft import clock
-from zraft.api import ControlFailure, FaultKind, FaultSpec, FaultStatus, NodeStatus
 from zraft.cluster.ask import error_of
 from zraft.cluster.hosts import SILENT, UNKNOWN, Host, other_hosts
 from zraft.cluster.renewal import keep_renewing, lease_of_this_process
 from zraft.cluster.view import ClusterView
-from zraft.control_api import (
+from zraft.errors import ControlError, NotFound
+from zraft.protocol.node import ControlFailure, FaultKind, FaultSpec, FaultStatus, NodeStatus
+from zraft.protocol.supervisor import (
     FaultsReply,
     GetFaults,
     HealFaults,
@@ -37,7 +38,6 @@ from zraft.control_api import (
     SupervisorReply,
     SupervisorRequest,
 )
-from zraft.errors import ControlError, NotFound
 
 CLI = "cli"
 VERB_MS = 20_000

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from zraft.api import ControlFailure
 from zraft.cluster.ask import ControlSockets, Question, error_of
 from zraft.cluster.hosts import Host
-from zraft.control_api import FilesReply, ReadFiles, SupervisorReply
 from zraft.errors import Unavailable
+from zraft.protocol.node import ControlFailure
+from zraft.protocol.supervisor import FilesReply, ReadFiles, SupervisorReply
 
 
 class HostFiles:

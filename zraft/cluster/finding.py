@@ -9,9 +9,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from zraft.api import Locate, Whoami
 from zraft.cluster.ask import ControlSockets
 from zraft.cluster.view import ClusterView
+from zraft.protocol.node import Locate, Whoami
 from zraft.topology.addresses import NodeAddress
 from zraft.topology.hostnames import is_name, keep_numbers
 from zraft.topology.resolver import FIRST_MS, look_up

@@ -17,9 +17,10 @@ from typing import NamedTuple
 import msgspec
 
 from zraft._version import __version__
-from zraft.api import ControlFailure
 from zraft.cluster.ask import ControlSockets, Question
-from zraft.control_api import (
+from zraft.errors import EXIT_LOCKED, OutcomeUnknown, Unavailable
+from zraft.protocol.node import ControlFailure
+from zraft.protocol.supervisor import (
     SUPERVISOR_CONTROL_VERSION,
     ActReply,
     Hello,
@@ -28,7 +29,6 @@ from zraft.control_api import (
     SupervisorReply,
     SupervisorRequest,
 )
-from zraft.errors import EXIT_LOCKED, OutcomeUnknown, Unavailable
 from zraft.topology.paths import ClusterFile
 from zraft.transport.tcp import leads_nowhere
 

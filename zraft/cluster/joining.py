@@ -18,16 +18,6 @@ from typing import NamedTuple
 import msgspec
 
 from zraft import clock
-from zraft.api import (
-    ControlFailure,
-    GetKnown,
-    Join,
-    JoinReply,
-    KnownReply,
-    NewKey,
-    NodeReply,
-    NodeStatus,
-)
 from zraft.cluster.ask import ControlSockets, error_of
 from zraft.cluster.conditions import Statuses, unmet, who_leads
 from zraft.cluster.control import Cluster
@@ -37,8 +27,18 @@ from zraft.cluster.keyring import let_in
 from zraft.cluster.leadership import NOT_LEADER
 from zraft.cluster.ports import address_towards, free_block
 from zraft.cluster.view import ClusterView, Deadline, NotYet
-from zraft.control_api import AskToJoin, JoinOffer, SupervisorReply
 from zraft.errors import ControlError, NotRunning, SupervisorError, Unavailable
+from zraft.protocol.node import (
+    ControlFailure,
+    GetKnown,
+    Join,
+    JoinReply,
+    KnownReply,
+    NewKey,
+    NodeReply,
+    NodeStatus,
+)
+from zraft.protocol.supervisor import AskToJoin, JoinOffer, SupervisorReply
 from zraft.storage.directory import new_id
 from zraft.storage.files import OS_FILES, PRIVATE_DIRECTORY, DiskStep, replace_file
 from zraft.topology.addresses import KNOWN_FILE, Known, NodeAddress, read_known

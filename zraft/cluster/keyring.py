@@ -8,7 +8,15 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from zraft.api import (
+from zraft.cluster.ask import error_of
+from zraft.cluster.conditions import Statuses, unmet, who_leads
+from zraft.cluster.credentials import AccessFile
+from zraft.cluster.leadership import NOT_LEADER
+from zraft.cluster.pasted import QUOTES, unquoted
+from zraft.cluster.view import ClusterView, Deadline, NotYet
+from zraft.errors import ControlError, NotFound
+from zraft.inputs.text import printable
+from zraft.protocol.node import (
     Accepted,
     ChangeKeys,
     ControlFailure,
@@ -18,14 +26,6 @@ from zraft.api import (
     NodeReply,
     NodeRequest,
 )
-from zraft.cluster.ask import error_of
-from zraft.cluster.conditions import Statuses, unmet, who_leads
-from zraft.cluster.credentials import AccessFile
-from zraft.cluster.leadership import NOT_LEADER
-from zraft.cluster.pasted import QUOTES, unquoted
-from zraft.cluster.view import ClusterView, Deadline, NotYet
-from zraft.errors import ControlError, NotFound
-from zraft.inputs.text import printable
 from zraft.topology.addresses import Known, KnownKey
 from zraft.topology.keys import KeyPair, Role, new_key_pair
 

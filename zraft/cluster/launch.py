@@ -25,11 +25,11 @@ import msgspec
 
 from zraft import clock
 from zraft._version import __version__
-from zraft.api import ControlFailure
 from zraft.cluster.ask import ControlSockets, Running, SupervisorGone, error_of
 from zraft.cluster.record import find_supervisor
-from zraft.control_api import SUPERVISOR_CONTROL_VERSION, Hello, HelloReply, Retire
 from zraft.errors import EXIT_LOCKED, SupervisorError
+from zraft.protocol.node import ControlFailure
+from zraft.protocol.supervisor import SUPERVISOR_CONTROL_VERSION, Hello, HelloReply, Retire
 from zraft.system.procfs import open_pidfd
 
 START_TIMEOUT_MS = 10_000

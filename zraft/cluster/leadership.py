@@ -11,7 +11,11 @@ from typing import NamedTuple
 import msgspec
 
 from zraft import clock
-from zraft.api import (
+from zraft.cluster.ask import error_of
+from zraft.cluster.conditions import Statuses, unmet, who_leads
+from zraft.cluster.view import ClusterView, Deadline, NotYet
+from zraft.errors import Unavailable
+from zraft.protocol.node import (
     Campaign,
     ControlFailure,
     NodeReply,
@@ -19,10 +23,6 @@ from zraft.api import (
     StepDown,
     TransferLeadership,
 )
-from zraft.cluster.ask import error_of
-from zraft.cluster.conditions import Statuses, unmet, who_leads
-from zraft.cluster.view import ClusterView, Deadline, NotYet
-from zraft.errors import Unavailable
 
 NOT_LEADER = "not_leader"
 

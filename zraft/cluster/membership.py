@@ -17,7 +17,6 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
-from zraft.api import ChangeMembers, ChangeSpec, ControlFailure, NodeStatus, PeerStatus
 from zraft.cluster.ask import error_of
 from zraft.cluster.conditions import (
     Statuses,
@@ -30,8 +29,15 @@ from zraft.cluster.conditions import (
 from zraft.cluster.hosts import Host, host_of
 from zraft.cluster.leadership import NOT_LEADER
 from zraft.cluster.view import ClusterView, Deadline, NotYet
-from zraft.control_api import AddMember, DropMember, MemberReply, MemberRequest, ReplaceMember
 from zraft.errors import ControlError, MembershipRefused, OutcomeUnknown, Unavailable
+from zraft.protocol.node import ChangeMembers, ChangeSpec, ControlFailure, NodeStatus, PeerStatus
+from zraft.protocol.supervisor import (
+    AddMember,
+    DropMember,
+    MemberReply,
+    MemberRequest,
+    ReplaceMember,
+)
 from zraft.storage.directory import new_id
 
 REFUSED = "membership_refused"

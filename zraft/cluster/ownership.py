@@ -16,7 +16,7 @@ from typing import Literal, NamedTuple, TypeVar
 
 import msgspec
 
-from zraft.control_api import LastExit
+from zraft.protocol.supervisor import LastExit
 from zraft.storage.directory import LOCK_FILE, lock_holder
 from zraft.system import procfs
 

@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Literal, NamedTuple
 
-from zraft.api import CUTS, NodeStatus
+from zraft.protocol.node import CUTS, NodeStatus
 
 Statuses = Mapping[str, NodeStatus | None]
 Verdict = Literal["ok", "lost", "unconfirmed"]

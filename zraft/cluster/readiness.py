@@ -9,12 +9,12 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Collection
 
-from zraft.api import NodeStatus
 from zraft.cluster.conditions import Statuses, unmet, who_leads
 from zraft.cluster.deadlines import Deadline
 from zraft.cluster.failures import has_failed, why_not_serving
 from zraft.cluster.view import ClusterView, NotYet
 from zraft.errors import Unavailable
+from zraft.protocol.node import NodeStatus
 
 LEVEL_MS = 2_000
 ELECTIONS = 5  # how many a restarted node gets to learn what is committed

@@ -16,8 +16,8 @@ import msgspec
 from zraft import clock
 from zraft.cluster.ownership import Owner, find_owner, last_exit_noted, read_load_state
 from zraft.config import Config
-from zraft.control_api import NodeRecord, NodeRow, ProcessState, StateFile
 from zraft.errors import ConfigError, ForeignDataError, StorageError, ZraftError
+from zraft.protocol.supervisor import NodeRecord, NodeRow, ProcessState, StateFile
 from zraft.storage.directory import LOCK_FILE, lock_holder
 from zraft.system import procfs
 from zraft.topology.paths import ClusterFile

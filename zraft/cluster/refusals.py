@@ -10,9 +10,9 @@ import platform
 import sys
 from pathlib import Path
 
-from zraft.control_api import Up
 from zraft.errors import ConfigError, ControlError
 from zraft.inputs.text import quoted
+from zraft.protocol.supervisor import Up
 from zraft.topology.paths import MAX_NODES, ClusterFile
 
 DEFAULT_NODES = 5

@@ -19,7 +19,6 @@ from pathlib import Path
 import msgspec
 
 from zraft import clock
-from zraft.api import ChangeHostKey, ChangeKeys, ControlFailure, GetKnown, KnownReply, NodeStatus
 from zraft.cluster.ask import ControlSockets, error_of
 from zraft.cluster.conditions import majority, unmet, who_leads
 from zraft.cluster.control import Cluster
@@ -28,6 +27,14 @@ from zraft.cluster.leadership import NOT_LEADER
 from zraft.cluster.up import UpSpec
 from zraft.cluster.view import LOOK_MS, Deadline
 from zraft.errors import ControlError, Unavailable
+from zraft.protocol.node import (
+    ChangeHostKey,
+    ChangeKeys,
+    ControlFailure,
+    GetKnown,
+    KnownReply,
+    NodeStatus,
+)
 from zraft.storage.files import OS_FILES, PRIVATE_DIRECTORY, DiskStep, replace_file
 from zraft.topology.addresses import Known
 from zraft.topology.keys import KEY_FILE, KeyPair, new_key_pair, read_key_pair, write_key_pair

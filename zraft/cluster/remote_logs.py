@@ -25,7 +25,7 @@ from zraft.cluster.logfiles import (
 )
 from zraft.cluster.logstreams import Span, Stream, end_of_lines
 from zraft.cluster.merge import Line
-from zraft.control_api import MAX_PIECES_BYTES, FileEntry, FilesReply, Piece, ReadFiles
+from zraft.protocol.supervisor import MAX_PIECES_BYTES, FileEntry, FilesReply, Piece, ReadFiles
 
 if TYPE_CHECKING:
     from zraft.cluster.view import ClusterView

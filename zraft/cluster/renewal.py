@@ -20,7 +20,7 @@ from pathlib import Path
 from zraft.cluster.ask import ControlSockets
 from zraft.cluster.hosts import other_hosts
 from zraft.cluster.launch import child_environment
-from zraft.control_api import FaultsReply, RenewFaults
+from zraft.protocol.supervisor import FaultsReply, RenewFaults
 from zraft.system.procfs import open_pidfd
 from zraft.topology.paths import read_cluster
 

@@ -16,13 +16,13 @@ from typing import Literal, Protocol
 
 import msgspec
 
-from zraft.api import NodeStatus
 from zraft.cluster.conditions import Statuses, leadership, majority, unmet, who_leads
 from zraft.cluster.leadership import transfer
 from zraft.cluster.refusals import check_restartable
 from zraft.cluster.view import ClusterView, Deadline, NotYet
-from zraft.control_api import Action, ActionResult
 from zraft.errors import ZraftError
+from zraft.protocol.node import NodeStatus
+from zraft.protocol.supervisor import Action, ActionResult
 
 TRANSFER_MS = 5_000
 KILLED_FOR_MS = 1  # the supervisor undoes a timed kill, even if this process is gone by then

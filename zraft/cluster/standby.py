@@ -17,7 +17,6 @@ import msgspec
 
 from zraft import clock
 from zraft._version import __version__
-from zraft.api import ChangeKeys, NewKey
 from zraft.cluster.ask import ControlSockets
 from zraft.cluster.credentials import JoinCode
 from zraft.cluster.doorstep import LOOK_MS, Doorstep
@@ -26,9 +25,10 @@ from zraft.cluster.joining import Joining, JoinSpec
 from zraft.cluster.keyring import MAX_LABEL, change_keys, known_keys
 from zraft.cluster.record import find_supervisor
 from zraft.cluster.view import ClusterView
-from zraft.control_api import Hello, HelloReply, SupervisorReply
 from zraft.errors import ControlError, Unavailable, ZraftError
 from zraft.inputs.text import quoted
+from zraft.protocol.node import ChangeKeys, NewKey
+from zraft.protocol.supervisor import Hello, HelloReply, SupervisorReply
 from zraft.storage.files import PRIVATE_DIRECTORY, DiskStep
 from zraft.topology.hostnames import is_number
 from zraft.topology.keys import Role, write_key_pair

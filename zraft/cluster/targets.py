@@ -14,9 +14,9 @@ import random
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from zraft.api import NodeStatus
-from zraft.control_api import NodeRow
 from zraft.errors import Conflict, ControlError, Unavailable, did_you_mean
+from zraft.protocol.node import NodeStatus
+from zraft.protocol.supervisor import NodeRow
 
 WORDS = (
     "leader",

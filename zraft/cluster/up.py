@@ -19,7 +19,6 @@ from typing import Literal
 
 import msgspec
 
-from zraft.api import ControlFailure, NodeStatus
 from zraft.cluster.ask import ControlSockets, SupervisorGone
 from zraft.cluster.conditions import unmet, who_leads
 from zraft.cluster.deadlines import Deadline, with_margin
@@ -29,7 +28,6 @@ from zraft.cluster.launch import Found, Wish, ensure_supervisor, greet, reap, wa
 from zraft.cluster.readiness import wait_for_level, wait_for_replay
 from zraft.cluster.refusals import check_nodes, check_place, check_platform, check_same
 from zraft.cluster.view import DEFAULT_TIMEOUT_MS, ClusterView
-from zraft.control_api import STOPPING, Act, ActReply, NodeRow, Progress, Up, UpReply
 from zraft.core.model import quorum_size
 from zraft.errors import (
     EXIT_DATA,
@@ -41,6 +39,8 @@ from zraft.errors import (
     ZraftError,
 )
 from zraft.inputs.text import quoted
+from zraft.protocol.node import ControlFailure, NodeStatus
+from zraft.protocol.supervisor import STOPPING, Act, ActReply, NodeRow, Progress, Up, UpReply
 from zraft.topology.paths import ClusterFile, cluster_dir, read_cluster
 
 SILENT_MS = 5_000  # how long there may be no leader while other hosts are silent

@@ -16,17 +16,6 @@ from typing import NamedTuple, Self, TypeVar
 import msgspec
 
 from zraft import clock
-from zraft.api import (
-    ControlFailure,
-    GetKnown,
-    GetStatus,
-    KnownReply,
-    NodeReply,
-    NodeRequest,
-    NodeStatus,
-    Whoami,
-    WhoamiReply,
-)
 from zraft.cluster.ask import ControlSockets, Question, SupervisorGone, error_of
 from zraft.cluster.conditions import (
     Statuses,
@@ -46,7 +35,19 @@ from zraft.cluster.hosts import NOWHERE, TABLE_MS, Host, host_of, other_hosts, s
 from zraft.cluster.launch import greet
 from zraft.cluster.ownership import find_owner
 from zraft.cluster.record import rows_without_supervisor
-from zraft.control_api import (
+from zraft.errors import ControlError, NotRunning, Unavailable
+from zraft.protocol.node import (
+    ControlFailure,
+    GetKnown,
+    GetStatus,
+    KnownReply,
+    NodeReply,
+    NodeRequest,
+    NodeStatus,
+    Whoami,
+    WhoamiReply,
+)
+from zraft.protocol.supervisor import (
     ALIVE,
     GetFaults,
     GetTable,
@@ -55,7 +56,6 @@ from zraft.control_api import (
     SupervisorReply,
     TableReply,
 )
-from zraft.errors import ControlError, NotRunning, Unavailable
 from zraft.topology.paths import ClusterFile, cluster_dir, read_cluster
 
 DEFAULT_TIMEOUT_MS = IdleTimeout(30_000)

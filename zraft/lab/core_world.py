@@ -40,7 +40,7 @@ from zraft.machine.kv_text import entry_text
 from zraft.machine.levels import NEWEST, encode_level
 from zraft.machine.load import load_machine
 from zraft.machine.replica import Outcome, Replica
-from zraft.request_ids import WITHOUT_SESSION, format_request_id
+from zraft.protocol.request_ids import WITHOUT_SESSION, format_request_id
 from zraft.testing.bare.core_cluster import CoreCluster
 
 LATENCY_MS = (5, 15)

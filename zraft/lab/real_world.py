@@ -11,8 +11,6 @@ import os
 from collections.abc import Mapping, Sequence
 
 from zraft import clock
-from zraft.api import Accepted, TakeSnapshot
-from zraft.api import Answer as ClientAnswer
 from zraft.client.sync.client import Client
 from zraft.cluster.ask import error_of
 from zraft.cluster.control import Cluster, UpSpec
@@ -22,6 +20,8 @@ from zraft.core.model import Entries, HardState
 from zraft.errors import NotFound, NotRunning, Unavailable
 from zraft.events.writer import BUFFER_MS
 from zraft.lab.world import TIMING, Action, Answer, Bad, Event, Log, Setup
+from zraft.protocol.client import Answer as ClientAnswer
+from zraft.protocol.node import Accepted, TakeSnapshot
 from zraft.storage.directory import open_member
 from zraft.storage.inspection import inspect_log
 from zraft.storage.wal import Wal

@@ -23,10 +23,11 @@ from zlib import crc32
 
 import msgspec
 
-from zraft.api import Code, KeyLifeMs, KeyUses, Natural
 from zraft.errors import DecodeError
+from zraft.protocol.client import Code, Natural
+from zraft.protocol.entries import pack, read
+from zraft.protocol.node import KeyLifeMs, KeyUses
 from zraft.topology.keys import KEY_BYTES, Role
-from zraft.wire_entry import pack, read
 
 MAX_KEYS: Final = 1000
 MAX_REVOKED: Final = 1000

@@ -24,7 +24,7 @@ from types import FrameType
 from zraft.errors import MachineError, ZraftError
 from zraft.machine.base import CommandError, Ctx, RestoresInSteps, StateMachine, Steps
 from zraft.machine.limits import QueryTimeout, query_timer, with_full_stack
-from zraft.wire import MAX_RESULT_BYTES
+from zraft.protocol.wire import MAX_RESULT_BYTES
 
 OnError = Callable[[Ctx, BaseException], None]
 """Takes an exception that is a bug of the machine: telemetry's `apply.failed`."""

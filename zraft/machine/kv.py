@@ -74,7 +74,7 @@ from zraft.machine.kv_txn import (
     steps_of,
 )
 from zraft.machine.levels import LEAP, WITH_HISTORY, WITH_KEY_TTL, leap
-from zraft.wire_entry import pack
+from zraft.protocol.entries import pack
 
 MAX_PAST_STEPS = 4_000  # back in time, for one answer
 MAX_EXPIRED = 250  # leases that one entry ends

@@ -39,13 +39,13 @@ from typing import Annotated, Any, Literal, NamedTuple
 import msgpack
 import msgspec
 
-from zraft.api import Natural
 from zraft.errors import InvalidCommand, TooLargeError
 from zraft.machine.base import CommandError
 from zraft.machine.kv_history import Bounds
 from zraft.machine.levels import NEWEST, WITH_HISTORY, WITH_KEY_TTL
-from zraft.wire import MAX_REQUEST_BYTES
-from zraft.wire_entry import MAX_U64
+from zraft.protocol.client import Natural
+from zraft.protocol.entries import MAX_U64
+from zraft.protocol.wire import MAX_REQUEST_BYTES
 
 MAX_KEY_BYTES = 8 << 10
 MAX_COMPARES = 128

@@ -29,7 +29,6 @@ from typing import Any, Literal, NamedTuple
 
 import msgpack
 
-from zraft.api import Answer
 from zraft.errors import DecodeError
 from zraft.machine.kv_codec import (
     DELETE,
@@ -43,7 +42,8 @@ from zraft.machine.kv_codec import (
     is_number,
 )
 from zraft.machine.tuples import EntryResult, TupleResult
-from zraft.wire_entry import MAX_U64
+from zraft.protocol.client import Answer
+from zraft.protocol.entries import MAX_U64
 
 COMPACTED = "the revision was compacted; the oldest is"
 """How the refusal of a question about the past starts. The number of a revision follows."""

@@ -34,7 +34,7 @@ from zraft.machine.key_order import KeyOrder
 from zraft.machine.kv_history import Bounds, History, Item
 from zraft.machine.kv_leases import LeaseKind, Leases
 from zraft.machine.table import Table
-from zraft.wire_entry import MAX_FRAME_BYTES, MAX_U64
+from zraft.protocol.entries import MAX_FRAME_BYTES, MAX_U64
 
 FORMAT = 3
 WITHOUT_KINDS = 2  # the format of level 4

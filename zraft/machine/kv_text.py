@@ -26,7 +26,7 @@ from zraft.machine.kv_codec import (
     Txn,
     decode_command,
 )
-from zraft.wire_entry import decode_entry
+from zraft.protocol.entries import decode_entry
 
 
 def entry_text(payload: bytes) -> str:

@@ -30,7 +30,7 @@ from zraft.errors import DecodeError, LevelError
 from zraft.machine.apply import OnError
 from zraft.machine.base import Ctx
 from zraft.machine.kv_history import Bounds
-from zraft.wire_entry import naturals, pack, read, unpack
+from zraft.protocol.entries import naturals, pack, read, unpack
 
 
 class Level(NamedTuple):

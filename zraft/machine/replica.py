@@ -30,7 +30,6 @@ from itertools import chain
 from typing import NamedTuple
 from zlib import crc32
 
-from zraft.api import Code
 from zraft.core.model import Entries, EntryType, SnapshotMeta
 from zraft.errors import DecodeError, VersionError
 from zraft.machine.access import KeyTable
@@ -60,7 +59,8 @@ from zraft.machine.levels import (
     leap,
 )
 from zraft.machine.sessions import SWEEP_MS, Kept, Session, Sessions
-from zraft.wire_entry import decode_entry, naturals, pack, unpack
+from zraft.protocol.client import Code
+from zraft.protocol.entries import decode_entry, naturals, pack, unpack
 
 FORMAT = 2  # of the section "sessions"; 1, without a level, is what level 1 has
 SESSIONS = "sessions"

@@ -16,7 +16,7 @@ from enum import IntEnum
 from typing import NamedTuple
 
 from zraft.errors import DecodeError
-from zraft.wire_entry import naturals, pack, unpack
+from zraft.protocol.entries import naturals, pack, unpack
 
 
 class SessionOp(IntEnum):

@@ -27,7 +27,6 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from zraft.api import Code
 from zraft.errors import DecodeError
 from zraft.machine.session_ops import (
     Fate,
@@ -38,7 +37,8 @@ from zraft.machine.session_ops import (
     decode_terms,
     encode_resolution,
 )
-from zraft.wire_entry import naturals, pack, unpack
+from zraft.protocol.client import Code
+from zraft.protocol.entries import naturals, pack, unpack
 
 RESULT_OVERHEAD_BYTES = 200  # roughly what a kept result costs besides its bytes
 CHUNK_BYTES = 64 << 10

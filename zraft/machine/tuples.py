@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Self
 
 from msgspec.structs import replace
 
-from zraft.api import Answer
+from zraft.protocol.client import Answer
 
 
 class TupleResult(Answer, frozen=True):

@@ -27,12 +27,12 @@ from zraft.core.raft import Raft
 from zraft.errors import ControlError, NotRunning, StorageError
 from zraft.node.moves import Moves
 from zraft.node.whereabouts import Whereabouts
+from zraft.protocol.wire import Here
 from zraft.topology.addresses import EndpointKind, Known, NodeAddress
 from zraft.topology.hostnames import is_name
 from zraft.topology.paths import ClusterFile, read_cluster_file
 from zraft.transport.bulk import BulkSockets
 from zraft.transport.peers import PeerSockets
-from zraft.wire import Here
 
 LOOK_MS = 200
 """The shortest time between two readings of the file because of unknown members."""

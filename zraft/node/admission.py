@@ -12,10 +12,10 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from zraft.api import Code, Consistency, Flag, Request
 from zraft.errors import DecodeError
 from zraft.machine.session_ops import decode_op
 from zraft.node.ports import Limits
+from zraft.protocol.client import Code, Consistency, Flag, Request
 
 LEASES_OFF = "lease reads are off in this cluster (reads.lease): they trust the nodes' clocks"
 ONLY_READS = "the key of this client may only read (its role is reader)"

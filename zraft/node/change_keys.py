@@ -11,13 +11,13 @@ from collections.abc import Callable, Sequence
 
 import msgspec
 
-from zraft.api import Accepted, ChangeKeys
 from zraft.core.model import Command, EntryId, EntryType
 from zraft.core.raft import Raft
 from zraft.errors import ControlError, DecodeError, MembershipRefused, NotLeader
 from zraft.machine.access import AddKey, KeyChange, RevokeKey, UseInvitation, decode_key_change
 from zraft.machine.levels import WITH_KEYS
 from zraft.machine.replica import Replica
+from zraft.protocol.node import Accepted, ChangeKeys
 from zraft.topology.keys import KEY_BYTES
 
 TICK_MS = 10_000

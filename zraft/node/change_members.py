@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import assert_never
 
-from zraft.api import Accepted, ChangeMembers, ChangeSpec
 from zraft.core.configuration import ChangeRefused, Refusal
 from zraft.core.model import NOBODY, ChangeKind, EntryId, MemberChange, MemberId, MemberInfo
 from zraft.core.raft import Raft
@@ -13,6 +12,7 @@ from zraft.errors import ControlError, MembershipRefused, NotLeader
 from zraft.machine.replica import Replica
 from zraft.node.address_book import AddressBook
 from zraft.node.change_keys import check_level, key_in
+from zraft.protocol.node import Accepted, ChangeMembers, ChangeSpec
 from zraft.topology.addresses import NodeAddress
 
 KINDS = {

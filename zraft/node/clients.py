@@ -44,19 +44,11 @@ from typing import Any, TypeVar
 import zmq
 
 from zraft import clock, crashpoints
-from zraft.api import Code, Consistency, Flag, Reply, Request
 from zraft.core.model import NOBODY, MemberId
 from zraft.errors import DecodeError, VersionError
 from zraft.node.ports import ForwardBatch, RequestBatch
-from zraft.topology.keys import Role
-from zraft.transport.bind import HANDSHAKE_MS, make_router
-from zraft.transport.gate import Trust
-from zraft.transport.links import Links
-from zraft.transport.listeners import REFUSED_MS, Listener, Listeners
-from zraft.transport.poller import Poller, has_message
-from zraft.transport.reports import Garbage
-from zraft.transport.tcp import connect, receive
-from zraft.wire import (
+from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
+from zraft.protocol.wire import (
     MAX_CLIENT_FRAME_BYTES,
     MAX_REQUEST_BYTES,
     UnknownKind,
@@ -65,6 +57,14 @@ from zraft.wire import (
     encode_replies,
     encode_requests,
 )
+from zraft.topology.keys import Role
+from zraft.transport.bind import HANDSHAKE_MS, make_router
+from zraft.transport.gate import Trust
+from zraft.transport.links import Links
+from zraft.transport.listeners import REFUSED_MS, Listener, Listeners
+from zraft.transport.poller import Poller, has_message
+from zraft.transport.reports import Garbage
+from zraft.transport.tcp import connect, receive
 
 ANY_CLUSTER = bytes(8)  # sent by a client that does not know the cluster's id yet
 MAX_FRAMES = 512  # from clients, per turn; the rest waits in the socket

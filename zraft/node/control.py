@@ -2,7 +2,7 @@
 
 It owns a ROUTER on ipc, in a directory that others cannot enter. In a cluster over tcp there is a
 second one for other hosts, which obeys hosts and administrators, and tells clients how the node is.
-Request and answer are one JSON body each (the structs of `zraft.api`). In each turn the loop first
+Request and answer are one JSON body each (the structs of `zraft.protocol.node`). In each turn the loop first
 handles a limited number of them, so you can still inspect and stop a node that is flooded with
 requests.
 
@@ -19,7 +19,17 @@ import msgspec
 import zmq
 
 from zraft import clock
-from zraft.api import (
+from zraft.core.model import NOBODY, MemberId
+from zraft.core.transfer import TransferRefusal
+from zraft.errors import ControlError, NotLeader, ZraftError
+from zraft.events.writer import TraceMode
+from zraft.node.change_keys import KeyVerbs
+from zraft.node.change_members import MemberVerbs
+from zraft.node.clients import Polled
+from zraft.node.faults import LinkFaults
+from zraft.node.joining import OWNER, Asker, Joining
+from zraft.node.server import Server
+from zraft.protocol.node import (
     Accepted,
     Block,
     Campaign,
@@ -49,16 +59,6 @@ from zraft.api import (
     Whoami,
     WhoamiReply,
 )
-from zraft.core.model import NOBODY, MemberId
-from zraft.core.transfer import TransferRefusal
-from zraft.errors import ControlError, NotLeader, ZraftError
-from zraft.events.writer import TraceMode
-from zraft.node.change_keys import KeyVerbs
-from zraft.node.change_members import MemberVerbs
-from zraft.node.clients import Polled
-from zraft.node.faults import LinkFaults
-from zraft.node.joining import OWNER, Asker, Joining
-from zraft.node.server import Server
 from zraft.topology.addresses import Known, NodeAddress
 from zraft.topology.keys import Role
 from zraft.transport.bind import make_router

@@ -20,9 +20,9 @@ from typing import Literal
 import msgspec
 
 from zraft import clock, crashpoints
-from zraft.api import CUTS, FaultRule
 from zraft.core.model import MemberId
 from zraft.errors import ControlError
+from zraft.protocol.node import CUTS, FaultRule
 from zraft.transport.fault_kinds import KINDS, check
 from zraft.transport.links import Cut, Fault, Links
 

@@ -14,12 +14,12 @@ from typing import NamedTuple
 
 import msgspec
 
-from zraft.api import Accepted, ChangeHostKey, Join, JoinReply
 from zraft.core.model import ChangeKind, MemberChange, MemberId, MemberInfo
 from zraft.core.raft import Raft
 from zraft.errors import ControlError, MembershipRefused
 from zraft.node.change_keys import KeyVerbs, key_in
 from zraft.node.change_members import MemberVerbs, id_in
+from zraft.protocol.node import Accepted, ChangeHostKey, Join, JoinReply
 from zraft.topology.addresses import NodeAddress
 from zraft.topology.keys import Role
 from zraft.topology.paths import check_node_name

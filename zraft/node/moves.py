@@ -15,9 +15,9 @@ from zraft.errors import ControlError, DecodeError
 from zraft.machine.levels import WITH_KEYS
 from zraft.machine.replica import Replica
 from zraft.node.whereabouts import Whereabouts
+from zraft.protocol.entries import decode_configuration, encode_configuration
+from zraft.protocol.wire import Here
 from zraft.topology.addresses import NodeAddress
-from zraft.wire import Here
-from zraft.wire_entry import decode_configuration, encode_configuration
 
 ASK_MS = 1000
 """How often a node asks everybody who the members are, while it has a reason to."""

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from typing import NamedTuple, Protocol
 
-from zraft.api import Reply, Request
 from zraft.core.model import MemberId
 from zraft.machine.kv_history import Bounds
 from zraft.machine.session_ops import Terms
+from zraft.protocol.client import Reply, Request
 
 
 class ReplyPort(Protocol):

@@ -34,7 +34,6 @@ import zmq
 
 from zraft import clock
 from zraft._version import __version__
-from zraft.api import CONTROL_VERSION, NodeStatus, WhoamiReply
 from zraft.config import to_toml
 from zraft.core.model import NOBODY, MemberId
 from zraft.core.raft import Raft
@@ -62,6 +61,8 @@ from zraft.node.setup import Plan, prepare_socket_directory, raft_settings, serv
 from zraft.node.status import StatusSources, node_status, timer_ms
 from zraft.node.tracing import PeerTrace, RequestTrace
 from zraft.node.turn import Turn
+from zraft.protocol.entries import EntryCodec
+from zraft.protocol.node import CONTROL_VERSION, NodeStatus, WhoamiReply
 from zraft.storage.directory import Member, lock, next_incarnation, open_member, retire
 from zraft.storage.files import OsFiles
 from zraft.storage.private import make_socket_dir
@@ -78,7 +79,6 @@ from zraft.transport.listeners import Listeners, raise_limit
 from zraft.transport.peers import PeerSockets
 from zraft.transport.poller import Poller
 from zraft.transport.reports import Garbage
-from zraft.wire_entry import EntryCodec
 
 LINGER_MS = 100  # how long the last replies may take to leave
 

@@ -14,10 +14,10 @@ from collections.abc import Iterator
 from itertools import pairwise
 from typing import NamedTuple
 
-from zraft.api import Flag, Request
 from zraft.core.model import Command, EntryType
 from zraft.machine.session_ops import SessionOp, Terms, decode_op, encode_open
 from zraft.node.tickets import PROPOSED, Ticket
+from zraft.protocol.client import Flag, Request
 
 Name = tuple[int, int]
 """Session and sequence of a command."""

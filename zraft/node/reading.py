@@ -24,12 +24,12 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import TypeAlias
 
-from zraft.api import STALENESS_UNKNOWN_MS, Consistency, Request
 from zraft.core.quorum import reached_by_quorum
 from zraft.core.raft import Raft
 from zraft.core.ready import Ready
 from zraft.core.state import Leadership
 from zraft.node.tickets import Place, Ticket
+from zraft.protocol.client import STALENESS_UNKNOWN_MS, Consistency, Request
 
 _LINEARIZABLE = int(Consistency.LINEARIZABLE)  # plain numbers: enum members are slower
 _WRITE, _LEASE, _STALE = int(Consistency.WRITE), int(Consistency.LEASE), int(Consistency.STALE)

@@ -20,7 +20,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from zraft.api import Code, Consistency, Flag, Reply, Request
 from zraft.core.model import NOBODY, Command, MemberId
 from zraft.core.raft import Raft
 from zraft.core.ready import Ready
@@ -38,6 +37,7 @@ from zraft.node.reading import Reading
 from zraft.node.tickets import DONE, PROPOSED, WATCHING, Deadlines, Place, Ticket
 from zraft.node.tracing import RequestTrace
 from zraft.node.watching import Watching
+from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
 
 ROUTE_RETRY_MS = 5
 """How often to retry parked requests while a leader is known but cannot be reached."""

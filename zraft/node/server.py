@@ -11,7 +11,6 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from zraft import crashpoints
-from zraft.api import Reply, Request
 from zraft.core.messages import (
     AppendEntriesResponse,
     InstallSnapshotResponse,
@@ -33,6 +32,7 @@ from zraft.node.ports import ForwardPort, Limits, ReplyPort
 from zraft.node.routing import Routing
 from zraft.node.snapshotting import Snapshots
 from zraft.node.upkeep import Upkeep
+from zraft.protocol.client import Reply, Request
 from zraft.storage.base import Storage
 from zraft.storage.snapshots import SnapshotStore
 from zraft.transport.base import Bulk, PeerDown, Peers

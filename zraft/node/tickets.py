@@ -12,10 +12,10 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from enum import Enum
 
-from zraft.api import Flag, Request
 from zraft.core.model import NOBODY, MemberId
 from zraft.core.state import FAR_MS
-from zraft.request_ids import format_name, format_request_id
+from zraft.protocol.client import Flag, Request
+from zraft.protocol.request_ids import format_name, format_request_id
 
 BUCKET_MS = 16
 """The width of the buckets in which deadlines are checked: a timeout may be this late."""

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 
-from zraft.api import Code
 from zraft.core.messages import AppendEntries, AppendEntriesResponse, Message, facts
 from zraft.core.model import MemberId
 from zraft.events.writer import Telemetry
 from zraft.node.tickets import DONE, Place, Ticket
+from zraft.protocol.client import Code
 from zraft.transport.reports import Direction, Frame
 
 EVENTS: Mapping[Direction, str] = {

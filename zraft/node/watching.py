@@ -23,13 +23,13 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import NamedTuple
 
-from zraft.api import Code, Flag, Part
 from zraft.core.state import FAR_MS
 from zraft.machine.base import CommandError, StateMachine
 from zraft.machine.kv_codec import Watch, in_range, prefix_end
 from zraft.machine.kv_watch import NoHistory, Watched, following
 from zraft.node.tickets import Ticket
-from zraft.wire import encode_part
+from zraft.protocol.client import Code, Flag, Part
+from zraft.protocol.wire import encode_part
 
 SLICE_NS = 2_000_000  # how long a turn looks for answers; the others follow in the next turns
 MAX_ANSWERS = 250  # of a turn

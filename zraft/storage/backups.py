@@ -20,6 +20,7 @@ from typing import NamedTuple
 
 from zraft.core.model import HardState, SnapshotMeta
 from zraft.errors import CorruptLogError, DecodeError, ForeignDataError, StorageError
+from zraft.protocol.entries import pack, unpack
 from zraft.storage.base import Identity
 from zraft.storage.files import OS_FILES, Files
 from zraft.storage.snapshot_file import Chunk
@@ -27,7 +28,6 @@ from zraft.storage.snapshot_files import GrowingFile, SnapshotDirectory
 from zraft.storage.snapshot_reading import read_chunks, read_header
 from zraft.storage.snapshots import SnapshotStore, SnapshotWriter
 from zraft.storage.wal import Wal
-from zraft.wire_entry import pack, unpack
 
 FORMAT = 1
 SECTION = "backup"

@@ -18,6 +18,7 @@ from typing import NamedTuple
 
 from zraft.core.model import Configuration, Entries, EntryId, HardState, Recovered, SnapshotMeta
 from zraft.errors import CorruptLogError, ForeignDataError, StorageError
+from zraft.protocol.entries import EntryCodec
 from zraft.storage.base import Identity
 from zraft.storage.batch import Batch, BatchType, make_seed, read_batches
 from zraft.storage.files import OS_FILES, Files
@@ -31,7 +32,6 @@ from zraft.storage.segment import (
     segment_name,
     unpack_records,
 )
-from zraft.wire_entry import EntryCodec
 
 LOOKS = 20  # at a log that changes while it is read
 

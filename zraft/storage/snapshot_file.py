@@ -29,7 +29,7 @@ import msgpack
 
 from zraft.core.model import SnapshotMeta
 from zraft.errors import DecodeError
-from zraft.wire_entry import decode_configuration, encode_configuration, naturals, unpack
+from zraft.protocol.entries import decode_configuration, encode_configuration, naturals, unpack
 
 FORMAT = 1
 MAGIC = b"zSNP"

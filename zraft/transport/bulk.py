@@ -19,6 +19,7 @@ import zmq
 
 from zraft.core.messages import InstallSnapshot
 from zraft.core.model import MemberId
+from zraft.protocol.wire import KIND_INSTALL_SNAPSHOT, PeerHeader, UnknownKind, decode_message
 from zraft.transport.base import Lane
 from zraft.transport.frames import FrameSocket, Owner
 from zraft.transport.lanes import BULK_LANE
@@ -30,7 +31,6 @@ from zraft.transport.reports import (
     SENT_FAULT,
     SENT_UNKNOWN,
 )
-from zraft.wire import KIND_INSTALL_SNAPSHOT, PeerHeader, UnknownKind, decode_message
 
 MAX_BULK_FRAME_BYTES = 1 << 20
 

@@ -8,7 +8,7 @@ Damaged frames are damaged so that the receiver can tell: a flip that decodes to
 be a member that lies, which Raft is not made for, and which the checksum of tcp and the kernel's
 own sockets rule out. So a damaged copy that would still be read is cut off at its end, too.
 
-To add a kind, add a class here, in `KINDS`, and its name to `zraft.api.FaultKind`: the node, the
+To add a kind, add a class here, in `KINDS`, and its name to `zraft.protocol.node.FaultKind`: the node, the
 supervisor, `Cluster.faults` and the command line take it from there.
 """
 
@@ -17,11 +17,10 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import ClassVar, Final, Self
 
-from zraft.api import FaultKind, FaultRule, FaultSpec
 from zraft.core.model import MemberId, Random
 from zraft.errors import ControlError, DecodeError, VersionError
-from zraft.transport.links import Delivery, Fault
-from zraft.wire import (
+from zraft.protocol.node import FaultKind, FaultRule, FaultSpec
+from zraft.protocol.wire import (
     KIND_APPEND_ENTRIES,
     KIND_APPEND_ENTRIES_RESPONSE,
     KIND_HEARD,
@@ -32,6 +31,7 @@ from zraft.wire import (
     decode_header,
     decode_message,
 )
+from zraft.transport.links import Delivery, Fault
 
 MESSAGE_KINDS: Final = {
     "append": KIND_APPEND_ENTRIES,

@@ -23,10 +23,10 @@ from typing import NamedTuple
 
 from zraft.core.model import MemberId
 from zraft.errors import DecodeError, VersionError
+from zraft.protocol.entries import MAX_FRAME_BYTES
+from zraft.protocol.wire import PeerHeader, decode_header, process_of
 from zraft.topology.keys import Role
 from zraft.transport.gate import Access
-from zraft.wire import PeerHeader, decode_header, process_of
-from zraft.wire_entry import MAX_FRAME_BYTES
 
 
 class Refused(NamedTuple):

@@ -26,6 +26,15 @@ from zraft.core.messages import Message
 from zraft.core.model import MemberId
 from zraft.errors import DecodeError
 from zraft.events.spec import Report
+from zraft.protocol.wire import (
+    KINDS,
+    FrameHead,
+    PeerHeader,
+    UnknownKind,
+    decode_header,
+    encode_message,
+    first_epoch,
+)
 from zraft.transport import filter as rules
 from zraft.transport.bind import make_router
 from zraft.transport.filter import FOREIGN_COUNTERS, HeaderFilter, Refused
@@ -48,15 +57,6 @@ from zraft.transport.reports import (
     frame_of,
 )
 from zraft.transport.tcp import receive
-from zraft.wire import (
-    KINDS,
-    FrameHead,
-    PeerHeader,
-    UnknownKind,
-    decode_header,
-    encode_message,
-    first_epoch,
-)
 
 M = TypeVar("M", bound=Message)
 

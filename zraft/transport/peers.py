@@ -21,25 +21,8 @@ from zraft import clock
 from zraft.core.messages import Message
 from zraft.core.model import MemberId
 from zraft.errors import DecodeError, VersionError
-from zraft.topology.addresses import split_endpoint
-from zraft.transport import filter as rules
-from zraft.transport.base import Lane, PeerDown
-from zraft.transport.distances import Distances
-from zraft.transport.filter import Refused
-from zraft.transport.frames import FrameSocket, Owner, earliest
-from zraft.transport.lanes import MAX_BACKOFF_MS, PEER_LANE, OutgoingLane
-from zraft.transport.probe import PROBE_MS, Probe
-from zraft.transport.rejections import Rejections
-from zraft.transport.reports import (
-    COUNTERS,
-    HEARD_SENT,
-    REJECTED_SENT,
-    SENT,
-    SENT_DROPPED,
-    Allowance,
-    Strangers,
-)
-from zraft.wire import (
+from zraft.protocol.entries import MAX_FRAME_BYTES
+from zraft.protocol.wire import (
     KIND_CLOCK,
     KIND_HEARD,
     KIND_HERE,
@@ -59,7 +42,24 @@ from zraft.wire import (
     encode_here,
     encode_rejected,
 )
-from zraft.wire_entry import MAX_FRAME_BYTES
+from zraft.topology.addresses import split_endpoint
+from zraft.transport import filter as rules
+from zraft.transport.base import Lane, PeerDown
+from zraft.transport.distances import Distances
+from zraft.transport.filter import Refused
+from zraft.transport.frames import FrameSocket, Owner, earliest
+from zraft.transport.lanes import MAX_BACKOFF_MS, PEER_LANE, OutgoingLane
+from zraft.transport.probe import PROBE_MS, Probe
+from zraft.transport.rejections import Rejections
+from zraft.transport.reports import (
+    COUNTERS,
+    HEARD_SENT,
+    REJECTED_SENT,
+    SENT,
+    SENT_DROPPED,
+    Allowance,
+    Strangers,
+)
 
 
 def _hex(member: MemberId) -> str:

@@ -14,8 +14,8 @@ from collections.abc import Callable
 from zraft.core.model import MemberId
 from zraft.errors import CopiedDataError, OutdatedDataError
 from zraft.events.spec import Report
+from zraft.protocol.wire import REJECTED_COPY, REJECTED_REMOVED, REJECTED_ROLLED_BACK, Rejected
 from zraft.transport.reports import REPORT_MS, RolledBack
-from zraft.wire import REJECTED_COPY, REJECTED_REMOVED, REJECTED_ROLLED_BACK, Rejected
 
 MAX_KEPT = 16
 REPLACE = "zraft node replace NAME    an empty directory joins as a new member"

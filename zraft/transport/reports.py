@@ -8,8 +8,8 @@ from typing import Literal, NamedTuple, Protocol
 from zraft.core.messages import Message
 from zraft.core.model import MemberId
 from zraft.events.spec import Report
+from zraft.protocol.wire import KIND_NAMES, Here, PeerHeader
 from zraft.transport.filter import DROP_COUNTERS
-from zraft.wire import KIND_NAMES, Here, PeerHeader
 
 REPORT_MS = 1000
 """At most one line per second and reason about garbage, and one Rejected per second and peer."""

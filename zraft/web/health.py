@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from zraft.api import NodeStatus
 from zraft.cluster.quorum import is_in_contact
+from zraft.protocol.node import NodeStatus
 from zraft.web.watch import Host
 
 MAX_BEHIND = 1000

@@ -19,9 +19,9 @@ from prometheus_client.core import (
 )
 from prometheus_client.registry import Collector
 
-from zraft.api import NodeStatus, PeerStatus
 from zraft.cluster.quorum import is_in_contact
 from zraft.events.histogram import SYNC_LIMITS_MS
+from zraft.protocol.node import NodeStatus, PeerStatus
 from zraft.web.watch import Host
 
 LABELS = ("cluster", "node")

@@ -23,12 +23,12 @@ from starlette.responses import PlainTextResponse, Response, StreamingResponse
 from starlette.routing import Route
 
 from zraft import clock
-from zraft.api import Trace
 from zraft.cluster.control import Cluster
 from zraft.cluster.merge import WINDOW_ELSEWHERE_NS, WINDOW_NS, Merger
 from zraft.cluster.remote_logs import open_logs
 from zraft.cluster.view import ASK_MS, ClusterView
 from zraft.errors import ZraftError
+from zraft.protocol.node import Trace
 from zraft.topology.paths import DEFAULT_CLUSTER
 from zraft.web.door import KEY_HEADER, Door, Right
 from zraft.web.export import PAGE

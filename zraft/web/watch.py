@@ -11,12 +11,12 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import NamedTuple
 
-from zraft.api import GetStatus, NodeStatus
 from zraft.cluster.record import rows_without_supervisor
 from zraft.cluster.view import ASK_MS, ClusterView
 from zraft.config import Timing
-from zraft.control_api import NodeRow
 from zraft.errors import ZraftError
+from zraft.protocol.node import GetStatus, NodeStatus
+from zraft.protocol.supervisor import NodeRow
 from zraft.topology.paths import ClusterFile, read_cluster_file
 from zraft.web.recent import Recent
 

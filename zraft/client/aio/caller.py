@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from typing import Protocol
 
-from zraft.api import Consistency
 from zraft.client.results import CallResult
+from zraft.protocol.client import Consistency
 
 
 class AsyncCaller(Protocol):

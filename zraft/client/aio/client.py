@@ -22,7 +22,6 @@ from threading import get_ident
 from types import TracebackType
 
 from zraft import clock
-from zraft.api import Consistency, Flag
 from zraft.client.aio.requests import AsyncRequests, Result
 from zraft.client.arguments import to_timeout_ms
 from zraft.client.deprecated import old_timeout
@@ -34,7 +33,8 @@ from zraft.client.results import CallResult, call_result
 from zraft.client.sessions import ClientSession
 from zraft.client.sockets import FRAMES_PER_TURN, Connection, Process, Sockets
 from zraft.errors import ControlError, LockLost
-from zraft.request_ids import UNNAMED, Name
+from zraft.protocol.client import Consistency, Flag
+from zraft.protocol.request_ids import UNNAMED, Name
 
 
 class AsyncClient(AsyncRequests):

@@ -15,7 +15,6 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from zraft.api import Answer, Consistency
 from zraft.client.aio.caller import AsyncCaller
 from zraft.client.aio.watching import follow_changes
 from zraft.client.arguments import (
@@ -87,6 +86,7 @@ from zraft.machine.kv_results import (
     decode_revoke_result,
     decode_txn_result,
 )
+from zraft.protocol.client import Answer, Consistency
 
 Result = TypeVar("Result", bound=Answer)
 

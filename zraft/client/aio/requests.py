@@ -13,7 +13,6 @@ from contextlib import suppress
 from types import TracebackType
 from typing import TYPE_CHECKING, TypeVar, Unpack, cast, overload
 
-from zraft.api import Answer, Consistency, Flag
 from zraft.client.aio.kv import AsyncKvClient
 from zraft.client.arguments import ProxyOptions, ReadConsistency, Text, as_bytes, read_level
 from zraft.client.deprecated import Info, info_of, old_timeout, warn
@@ -21,7 +20,8 @@ from zraft.client.results import CallResult, ResolveResult, resolve_result
 from zraft.client.sessions import ClientSession
 from zraft.errors import ProtocolError, RequestError
 from zraft.machine.session_ops import SessionOp, encode_op
-from zraft.request_ids import UNNAMED, Name, parse_name
+from zraft.protocol.client import Answer, Consistency, Flag
+from zraft.protocol.request_ids import UNNAMED, Name, parse_name
 
 if TYPE_CHECKING:
     from zraft.client.aio.barriers import AsyncBarrier, AsyncDoubleBarrier

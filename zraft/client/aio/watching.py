@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 
 from zraft import clock
-from zraft.api import Consistency
 from zraft.client.aio.caller import AsyncCaller
 from zraft.client.arguments import MAX_TIMEOUT_S, to_timeout_ms
 from zraft.client.nodes import WATCH_MS
@@ -13,6 +12,7 @@ from zraft.client.results import store_result
 from zraft.client.watches import WatchPosition
 from zraft.errors import Busy, Unavailable
 from zraft.machine.kv_results import ChangesResult, decode_changes_result
+from zraft.protocol.client import Consistency
 
 GRACE_MS = 1000  # after the end of a watch, for the answer that confirms it
 RETRY_MS = 250  # a request to a single node may fail immediately

@@ -15,7 +15,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING
 
 from zraft import clock
-from zraft.api import Consistency, Flag
+from zraft.protocol.client import Consistency, Flag
 from zraft.client.arguments import to_timeout_ms
 from zraft.client.core import NEVER_MS
 from zraft.client.deprecated import old_timeout
@@ -29,7 +29,7 @@ from zraft.client.sockets import FRAMES_PER_TURN, Connection, Process, Sockets
 from zraft.client.sync.requests import Requests, Result
 from zraft.client.threads import Event, make_event, original
 from zraft.errors import ControlError
-from zraft.request_ids import UNNAMED, Name
+from zraft.protocol.request_ids import UNNAMED, Name
 
 if TYPE_CHECKING:
     from zraft.client.keeping import Job, Work

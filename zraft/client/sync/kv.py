@@ -16,7 +16,6 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from zraft.api import Answer, Consistency
 from zraft.client.sync.caller import Caller
 from zraft.client.sync.watching import follow_changes
 from zraft.client.arguments import (
@@ -88,6 +87,7 @@ from zraft.machine.kv_results import (
     decode_revoke_result,
     decode_txn_result,
 )
+from zraft.protocol.client import Answer, Consistency
 
 Result = TypeVar("Result", bound=Answer)
 

@@ -7,10 +7,10 @@ from collections.abc import Callable
 from functools import wraps
 from typing import TYPE_CHECKING, Any
 
-from zraft.api import Consistency
 from zraft.client.arguments import ProxyOptions, read_level
 from zraft.machine.objects.calls import decode_result, encode_call
 from zraft.machine.objects.classes import AnyMethod, Replicated, newest_methods
+from zraft.protocol.client import Consistency
 
 if TYPE_CHECKING:
     from zraft.client.sync.requests import Repeat

@@ -6,7 +6,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from zraft import clock
-from zraft.api import Consistency
 from zraft.client.sync.caller import Caller
 from zraft.client.arguments import MAX_TIMEOUT_S, to_timeout_ms
 from zraft.client.nodes import WATCH_MS
@@ -14,6 +13,7 @@ from zraft.client.results import store_result
 from zraft.client.watches import WatchPosition
 from zraft.errors import Busy, Unavailable
 from zraft.machine.kv_results import ChangesResult, decode_changes_result
+from zraft.protocol.client import Consistency
 
 GRACE_MS = 1000  # after the end of a watch, for the answer that confirms it
 RETRY_MS = 250  # a request to a single node may fail immediately

@@ -37,7 +37,7 @@ from zraft.machine.objects.exact import ExactCodec
 from zraft.machine.objects.sameness import attributes_of, is_slot
 from zraft.machine.objects.tags import has_tags, tag, untag
 from zraft.machine.objects.values import MISFITS, Codec, to_bytes
-from zraft.wire_entry import pack
+from zraft.protocol.entries import pack
 
 RETURNED, RAISED, UNSUPPORTED = range(3)
 _ANY = Codec(Any)

@@ -40,7 +40,7 @@ from zraft.machine.objects.values import (
     StableSet,
     parts_of,
 )
-from zraft.wire_entry import pack
+from zraft.protocol.entries import pack
 
 BUILT = ""
 """The key that marks a record whose hooks have run. Its value is a map of any other attributes; or

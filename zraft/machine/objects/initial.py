@@ -12,7 +12,7 @@ from zlib import crc32
 from zraft.machine.objects.fields import ExactField
 from zraft.machine.objects.schema import Initial
 from zraft.machine.objects.views import Changes
-from zraft.wire_entry import pack
+from zraft.protocol.entries import pack
 
 MAX_LOGGED_BYTES = 256 << 10
 """Of all new initial values together. Of those beyond that, the log has only a checksum."""

@@ -61,8 +61,8 @@ from zraft.machine.objects.schema import (
 )
 from zraft.machine.objects.values import MISFITS, ValueCodec, to_bytes
 from zraft.machine.objects.views import Changes
-from zraft.wire import MAX_RESULT_BYTES
-from zraft.wire_entry import pack, read
+from zraft.protocol.entries import pack, read
+from zraft.protocol.wire import MAX_RESULT_BYTES
 
 FORMAT = 2
 CHUNK_ROWS = 500

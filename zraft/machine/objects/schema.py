@@ -22,7 +22,7 @@ from zraft.machine.objects.classes import AnyMethod, Override
 from zraft.machine.objects.exact import constraints_of, default_of, has_hooks
 from zraft.machine.objects.values import MISFITS, to_bytes
 from zraft.machine.objects.views import Changes
-from zraft.wire_entry import pack, read
+from zraft.protocol.entries import pack, read
 
 _COMPUTED = b""
 """A default that is not a constant, or cannot be encoded."""

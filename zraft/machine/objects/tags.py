@@ -12,7 +12,7 @@ from zoneinfo import ZoneInfo
 import msgspec
 from msgspec.msgpack import Ext
 
-from zraft.wire_entry import pack
+from zraft.protocol.entries import pack
 
 CODE = 90
 

@@ -21,7 +21,7 @@ from typing import Any, NamedTuple, Protocol
 import msgspec
 from msgspec import inspect
 
-from zraft.wire_entry import pack
+from zraft.protocol.entries import pack
 
 MAX_DEPTH = 64
 """Python's own limit depends on the stack, so nodes would not agree on what is too deep."""

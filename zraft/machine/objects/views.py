@@ -21,7 +21,7 @@ from zraft.machine.objects.values import (
     in_stable_order,
     to_bytes,
 )
-from zraft.wire_entry import pack, unpack
+from zraft.protocol.entries import pack, unpack
 
 Changes = list[tuple[bytes, bytes | None]]
 """Rows to write, in this order; None deletes one."""

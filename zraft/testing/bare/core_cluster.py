@@ -36,9 +36,9 @@ from zraft.core.notices import Notice
 from zraft.core.raft import Raft
 from zraft.core.ready import ReadState, Ready
 from zraft.core.transfer import TransferRefusal
+from zraft.protocol.entries import EntryCodec
 from zraft.testing.bare.core_disk import Disk, StoredSnapshot
 from zraft.testing.bare.safety import Safety
-from zraft.wire_entry import EntryCodec
 
 MAX_DELIVERIES = 20_000
 """The most messages that one call of `stabilise` or `run` delivers; more is a message storm."""

@@ -16,7 +16,7 @@ from zraft.core.model import (
 )
 from zraft.core.ready import Ready
 from zraft.errors import ForeignDataError
-from zraft.wire_entry import EntryCodec
+from zraft.protocol.entries import EntryCodec
 
 _CODEC = EntryCodec()
 

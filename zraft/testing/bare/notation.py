@@ -29,8 +29,8 @@ from zraft.core.notices import Notice
 from zraft.core.raft import Raft
 from zraft.core.ready import Ready
 from zraft.errors import ZraftError
+from zraft.protocol.entries import decode_configuration, decode_entry
 from zraft.testing.bare.core_disk import payload_at
-from zraft.wire_entry import decode_configuration, decode_entry
 
 MAX_ENTRIES_SHOWN = 6
 """For a longer run of entries, show only its ends."""

@@ -33,8 +33,8 @@ from zraft.core.model import (
 from zraft.core.notices import Notice
 from zraft.core.raft import Raft
 from zraft.core.ready import ReadState, Ready
+from zraft.protocol.entries import EntryCodec
 from zraft.testing.bare.core_disk import Disk, StoredSnapshot, payload_at
-from zraft.wire_entry import EntryCodec
 
 
 def snapshot_payloads(meta: SnapshotMeta) -> list[bytes]:

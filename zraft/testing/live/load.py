@@ -27,7 +27,6 @@ from typing import Any
 import msgspec
 
 from zraft import clock
-from zraft.api import Consistency, Reply
 from zraft.client.pending import Finished
 from zraft.client.sync.client import Client
 from zraft.errors import RequestError
@@ -44,6 +43,7 @@ from zraft.machine.kv_results import (
     decode_get_result,
     decode_incr_result,
 )
+from zraft.protocol.client import Consistency, Reply
 from zraft.testing.judge.history import HistoryWriter, Kind, Operation, Status, Value
 
 TELL_EVERY_MS = 200

@@ -13,10 +13,10 @@ from collections.abc import Callable
 from typing import Protocol
 
 from zraft import clock
-from zraft.api import FaultKind
 from zraft.cluster.faults import FaultView
-from zraft.control_api import Action
 from zraft.errors import ControlError, NotFound
+from zraft.protocol.node import FaultKind
+from zraft.protocol.supervisor import Action
 from zraft.testing.live.operations import Membership, Snapshot, Transfer
 from zraft.testing.live.target import Field, Strike
 

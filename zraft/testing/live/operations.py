@@ -9,9 +9,9 @@ from __future__ import annotations
 import contextlib
 
 from zraft import clock
-from zraft.api import Accepted, TakeSnapshot
 from zraft.cluster.conditions import leadership
 from zraft.errors import ZraftError
+from zraft.protocol.node import Accepted, TakeSnapshot
 from zraft.testing.live.target import ASK_MS, Field, Strike
 
 CHANGE_MS = 4_000

@@ -12,7 +12,6 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from zraft import clock
-from zraft.api import Consistency, Flag
 from zraft.client.aio.client import AsyncClient
 from zraft.client.results import CallResult
 from zraft.client.sync.client import Client
@@ -37,6 +36,7 @@ from zraft.machine.kv_results import (
     decode_get_result,
     decode_incr_result,
 )
+from zraft.protocol.client import Consistency, Flag
 from zraft.testing.judge.history import Kind, Operation, Value
 
 _MAX_DIGITS = 100  # more than `incr` counts with; `int` refuses thousands

@@ -22,11 +22,11 @@ from collections.abc import Callable, Iterable, Iterator
 import msgspec
 
 from zraft import clock
-from zraft.api import Consistency, Reply
 from zraft.client.arguments import read_level
 from zraft.client.sync.client import Client
 from zraft.errors import OutcomeUnknown, ZraftError
 from zraft.machine.kv_codec import encode_get, encode_put
+from zraft.protocol.client import Consistency, Reply
 
 SECOND_NS = 1_000_000_000
 PRECISION_BITS = 8  # of a latency: it is rounded down by less than 1 %

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from zraft.api import Consistency
 from zraft.machine import kv_codec
 from zraft.machine.kv_codec import Relation, Target
 from zraft.machine.kv_results import (
@@ -20,6 +19,7 @@ from zraft.machine.kv_results import (
     decode_range_result,
     decode_txn_result,
 )
+from zraft.protocol.client import Consistency
 from zraft.testing.judge.store_history import (
     Answer,
     Condition,

@@ -5,14 +5,14 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from typing import TYPE_CHECKING
 
-from zraft.api import Reply, Request
 from zraft.client.core import ClientCore
 from zraft.client.nodes import Member
 from zraft.client.pending import Finished
 from zraft.core.model import MemberId
+from zraft.protocol.client import Reply, Request
+from zraft.protocol.wire import decode_replies, decode_requests, encode_replies, encode_requests
 from zraft.testing.sim.draws import Draws
 from zraft.testing.sim.network import CLUSTER
-from zraft.wire import decode_replies, decode_requests, encode_replies, encode_requests
 
 if TYPE_CHECKING:
     from zraft.testing.sim.nodes import Nodes

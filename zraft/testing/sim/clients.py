@@ -11,7 +11,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from zraft.api import Consistency, Reply
 from zraft.client.pending import Finished
 from zraft.errors import OutcomeUnknown, SessionExpired
 from zraft.machine.kv_codec import (
@@ -29,6 +28,7 @@ from zraft.machine.kv_results import (
     decode_get_result,
     decode_put_result,
 )
+from zraft.protocol.client import Consistency, Reply
 from zraft.testing.sim.client_shell import ClientShell
 from zraft.testing.sim.history import COUNTER, Operation, decode_output
 from zraft.testing.sim.session_use import SessionUse

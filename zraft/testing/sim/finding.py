@@ -29,11 +29,11 @@ from zraft.transport.bulk import BulkSockets
 from zraft.transport.peers import PeerSockets
 
 if TYPE_CHECKING:
+    from zraft.protocol.wire import Here
     from zraft.testing.sim.network import Network
     from zraft.testing.sim.node import SimNode
     from zraft.testing.sim.nodes import Nodes
     from zraft.testing.sim.scene import Scene
-    from zraft.wire import Here
 
 
 class SimLanes:

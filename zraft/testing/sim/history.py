@@ -19,7 +19,6 @@ from bisect import bisect_right
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from zraft.api import Consistency, Reply
 from zraft.core.model import EntryType
 from zraft.machine.kv_codec import (
     Cas,
@@ -42,11 +41,12 @@ from zraft.machine.kv_results import (
 )
 from zraft.machine.levels import decode_level
 from zraft.machine.session_ops import Fate, decode_resolution
-from zraft.request_ids import Name
+from zraft.protocol.client import Consistency, Reply
+from zraft.protocol.entries import Entry
+from zraft.protocol.request_ids import Name
 from zraft.testing.sim.sessions import SessionModel
 from zraft.testing.sim.store_witness import StoreWitness
 from zraft.testing.sim.trace import Violation
-from zraft.wire_entry import Entry
 
 if TYPE_CHECKING:
     from zraft.testing.sim.reads import ReadChecks

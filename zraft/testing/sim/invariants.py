@@ -40,10 +40,10 @@ from zraft.core.notices import (
 from zraft.core.ready import Ready
 from zraft.core.state import RaftState
 from zraft.machine.levels import decode_level
+from zraft.protocol.entries import decode_entry
 from zraft.testing.sim.canon import Canon, chained
 from zraft.testing.sim.snapshots import SnapshotWatch
 from zraft.testing.sim.trace import Violation
-from zraft.wire_entry import decode_entry
 
 if TYPE_CHECKING:
     from zraft.testing.sim.history import History

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from zraft.api import Consistency
+from zraft.protocol.client import Consistency
 from zraft.testing.judge.history import Kind, Status
 from zraft.testing.judge.history import Operation as Judged
 from zraft.testing.judge.linearizability import check_history

@@ -31,9 +31,9 @@ from zraft.core.notices import (
     RoleChanged,
 )
 from zraft.core.state import RaftState
+from zraft.protocol.entries import Entry, decode_configuration
 from zraft.testing.sim.reads import DRIFT, ROUNDING_US
 from zraft.testing.sim.trace import Violation
-from zraft.wire_entry import Entry, decode_configuration
 
 if TYPE_CHECKING:
     from zraft.testing.sim.canon import Canon

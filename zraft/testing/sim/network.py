@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 
 from zraft.core.messages import InstallSnapshot, Message, RequestVote
 from zraft.core.model import MemberId
+from zraft.protocol.wire import decode_message, encode_message, first_epoch
 from zraft.testing.sim.storage import CLUSTER_ID
 from zraft.transport.base import Lane
 from zraft.transport.filter import HeaderFilter, Refused
-from zraft.wire import decode_message, encode_message, first_epoch
 
 if TYPE_CHECKING:
     from zraft.testing.sim.node import SimNode

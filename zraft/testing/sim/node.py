@@ -16,7 +16,6 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
 
-from zraft.api import Code, Reply, Request
 from zraft.core.messages import InstallSnapshot, Message
 from zraft.core.model import MemberId
 from zraft.core.notices import Notice
@@ -26,6 +25,7 @@ from zraft.errors import CorruptLogError, ForeignDataError, StorageError
 from zraft.machine.levels import NEWEST
 from zraft.node.ports import ForwardBatch, RequestBatch
 from zraft.node.server import Server
+from zraft.protocol.client import Code, Reply, Request
 from zraft.storage.recovery import recover
 from zraft.testing.sim.clock import NodeClock
 from zraft.testing.sim.core import WatchedRaft

@@ -10,11 +10,11 @@ from zraft.machine.kv import KV
 from zraft.machine.load import load_machine
 from zraft.node.server import Server
 from zraft.node.turn import Turn
+from zraft.protocol.entries import EntryCodec
 from zraft.storage.base import Identity
 from zraft.storage.snapshots import SnapshotStore
 from zraft.testing.sim.core import WatchedRaft
 from zraft.testing.sim.storage import CLUSTER_ID, SimStorage, snapshot_directory
-from zraft.wire_entry import EntryCodec
 
 if TYPE_CHECKING:
     from zraft.testing.sim.node import SimNode

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from zraft.api import Consistency, Reply
 from zraft.client.pending import Finished
 from zraft.client.sessions import ClientSession
 from zraft.errors import RequestError
 from zraft.machine.load import load_machine
+from zraft.protocol.client import Consistency, Reply
 from zraft.testing.sim.client_shell import ClientShell
 from zraft.testing.sim.history import Operation
 from zraft.testing.sim.own_calls import Requests

@@ -21,7 +21,6 @@ from typing import TYPE_CHECKING
 
 from msgspec import msgpack
 
-from zraft.api import Reply
 from zraft.core.model import EntryType
 from zraft.errors import ZraftError
 from zraft.machine.apply import describe_error
@@ -29,9 +28,10 @@ from zraft.machine.base import Ctx
 from zraft.machine.load import load_machine
 from zraft.machine.objects.calls import describe_call
 from zraft.machine.replica import Replica, Section
+from zraft.protocol.client import Reply
+from zraft.protocol.entries import Entry, decode_entry, pack
 from zraft.testing.sim.history import History, Operation
 from zraft.testing.sim.trace import Violation
-from zraft.wire_entry import Entry, decode_entry, pack
 
 if TYPE_CHECKING:
     from zraft.testing.sim.reads import ReadChecks

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from zraft.api import Reply, Request
 from zraft.core.messages import InstallSnapshot, Message
 from zraft.core.model import MemberId
 from zraft.node.ports import ForwardBatch, RequestBatch
+from zraft.protocol.client import Reply, Request
 from zraft.transport.base import PeerDown
 
 Send = Callable[[Sequence[Message]], None]

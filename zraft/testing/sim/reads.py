@@ -17,10 +17,10 @@ from __future__ import annotations
 from bisect import bisect_right
 from typing import TYPE_CHECKING
 
-from zraft.api import Consistency, Reply
 from zraft.core.messages import TimeoutNow
 from zraft.core.model import EntryId
 from zraft.core.notices import LeaseDropped, Notice, TransferEnded
+from zraft.protocol.client import Consistency, Reply
 from zraft.testing.sim.trace import Violation
 
 if TYPE_CHECKING:

@@ -20,11 +20,11 @@ from functools import partial
 
 from zraft import clock
 from zraft._version import __version__
-from zraft.api import Code, Consistency, Flag, Reply, Request
 from zraft.core.model import MemberId, Role
 from zraft.errors import ConfigError, ZraftError
 from zraft.machine.kv_codec import encode_put
 from zraft.machine.levels import WITH_HISTORY, WITH_KEY_TTL
+from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
 from zraft.testing.sim.draws import Draws
 from zraft.testing.sim.judge import judge, judge_store
 from zraft.testing.sim.listener import Listener

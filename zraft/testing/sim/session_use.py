@@ -15,13 +15,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, NamedTuple
 
-from zraft.api import Consistency, Flag, Reply
 from zraft.client.core import ClientCore
 from zraft.client.pending import Finished
 from zraft.client.sessions import ClientSession
 from zraft.errors import OutcomeUnknown, SessionExpired, Withdrawn, ZraftError
 from zraft.machine.session_ops import SessionOp, encode_op
-from zraft.request_ids import Name, parse_name
+from zraft.protocol.client import Consistency, Flag, Reply
+from zraft.protocol.request_ids import Name, parse_name
 from zraft.testing.sim.history import Operation
 from zraft.testing.sim.trace import Violation
 

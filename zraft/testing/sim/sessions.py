@@ -13,9 +13,9 @@ from typing import NamedTuple
 
 from zraft.core.model import EntryType
 from zraft.machine.session_ops import Fate, SessionOp, decode_op, decode_terms
-from zraft.request_ids import Name
+from zraft.protocol.entries import Entry
+from zraft.protocol.request_ids import Name
 from zraft.testing.sim.marks import Marks
-from zraft.wire_entry import Entry
 
 
 class Word(NamedTuple):

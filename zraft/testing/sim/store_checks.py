@@ -14,7 +14,6 @@ import gc
 from collections import deque
 from collections.abc import Callable, Sequence
 
-from zraft.api import Code, Consistency, Flag, Reply, Request
 from zraft.core.model import Role
 from zraft.machine.kv import KV
 from zraft.machine.kv_codec import (
@@ -30,6 +29,7 @@ from zraft.machine.kv_leases import Leases
 from zraft.machine.kv_results import FULL, decode_txn_result
 from zraft.machine.replica import Replica
 from zraft.node.server import Server
+from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
 from zraft.testing.sim.node import SimNode
 from zraft.testing.sim.trace import Violation
 from zraft.testing.sim.world import World

@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from zraft.api import Consistency, Reply
 from zraft.client.nodes import WATCH_MS
 from zraft.client.pending import Finished
 from zraft.client.watches import WatchPosition
@@ -25,6 +24,7 @@ from zraft.machine.kv_results import (
     decode_lease_result,
     decode_renew_result,
 )
+from zraft.protocol.client import Consistency, Reply
 from zraft.testing.judge.store_history import Heard, Lease, Line
 from zraft.testing.load.store_user import PREFIX, StoreUser, encode, item_of, with_answer
 from zraft.testing.sim.client_shell import ClientShell

@@ -13,10 +13,10 @@ from zraft.machine.kv import KV
 from zraft.machine.kv_codec import Watch, encode_watch, prefix_end
 from zraft.machine.kv_results import decode_changes_result
 from zraft.machine.levels import NEWEST
+from zraft.protocol.entries import Entry
 from zraft.testing.judge.store_history import Heard, Item
 from zraft.testing.load.store_user import PREFIX, item_of
 from zraft.testing.sim.agenda import Agenda
-from zraft.wire_entry import Entry
 
 
 class StoreWitness:

@@ -9,9 +9,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from zraft.api import Reply, Request
 from zraft.core.model import MemberId
 from zraft.node.ports import ForwardBatch
+from zraft.protocol.client import Reply, Request
 from zraft.testing.sim.canon import Canon
 from zraft.testing.sim.client_shell import ClientShell
 from zraft.testing.sim.clients import SimClient

@@ -50,6 +50,7 @@ from zraft.node.digests import DigestWatch
 from zraft.node.moves import Moves
 from zraft.node.server import Server
 from zraft.node.upkeep import Upkeep
+from zraft.protocol.wire import Here
 from zraft.testing.bare.core_disk import Disk
 from zraft.testing.sim import node as sim_node
 from zraft.testing.zoo import store_bugs
@@ -63,7 +64,6 @@ from zraft.testing.zoo.node_bugs import (
     open_or_make,
     tell_newest,
 )
-from zraft.wire import Here
 
 
 class Patch(NamedTuple):

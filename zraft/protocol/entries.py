@@ -3,7 +3,7 @@
     entry           [type, term, log_time_ms, session, sequence, ack_below, body]
     configuration   [voters, outgoing, learners, joining, [[member_id, name, address, key], …]]
 
-The rules for arrays and for untrusted bytes are those of `zraft.wire`.
+The rules for arrays and for untrusted bytes are those of `zraft.protocol.wire`.
 """
 
 from __future__ import annotations
@@ -15,9 +15,9 @@ import msgpack
 import msgspec
 from msgspec.structs import astuple
 
-from zraft.api import Natural
 from zraft.core.model import MAX_MEMBERS, Command, Configuration, Entries, EntryType, MemberInfo
 from zraft.errors import DecodeError
+from zraft.protocol.client import Natural
 
 MAX_FRAME_BYTES = 4 << 20
 MAX_ENTRIES = 65536  # in one frame

@@ -1,7 +1,7 @@
 """What a cluster's supervisor and its users say to each other: values, no bytes, no sockets.
 
 One request is one frame of JSON, sent by a DEALER that asks one thing at a time; so is an answer.
-Nodes' control sockets (`zraft.api`) work the same way. A request to a node has one answer. A
+Nodes' control sockets (`zraft.protocol.node`) work the same way. A request to a node has one answer. A
 request to the supervisor has any number of `Progress` answers, followed by exactly one other
 answer. A request that takes long (start, stop, kill) is answered when it is done, not when it was
 accepted.
@@ -20,7 +20,7 @@ from typing import Annotated, Literal
 
 import msgspec
 
-from zraft.api import ControlFailure, FaultKind, FaultRule, FaultSpec
+from zraft.protocol.node import ControlFailure, FaultKind, FaultRule, FaultSpec
 from zraft.topology.addresses import Known
 
 SUPERVISOR_CONTROL_VERSION = 1

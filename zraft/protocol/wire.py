@@ -25,7 +25,6 @@ from typing import Annotated, Any, NamedTuple, TypedDict, Unpack, cast
 import msgspec
 from msgspec.structs import astuple
 
-from zraft.api import PROTOCOL_VERSION, Natural, Part, Reply, Request
 from zraft.core.messages import (
     AppendEntries,
     AppendEntriesResponse,
@@ -42,7 +41,8 @@ from zraft.core.messages import (
 )
 from zraft.core.model import Entries
 from zraft.errors import DecodeError, VersionError
-from zraft.wire_entry import (
+from zraft.protocol.client import PROTOCOL_VERSION, Natural, Part, Reply, Request
+from zraft.protocol.entries import (
     MAX_ENTRIES,
     MAX_FRAME_BYTES,
     decode_entries,
