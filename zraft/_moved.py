@@ -19,6 +19,7 @@ MODULES = {
     "zraft.control_api": "zraft.protocol.supervisor",
     "zraft.core.changes": "zraft.core.configuration",
     "zraft.core.configurations": "zraft.core.configuration",
+    "zraft.crashpoints": "zraft.faults.crashpoints",
     "zraft.durations": "zraft.events.histogram",
     "zraft.event_spec": "zraft.events.spec",
     "zraft.events_core": "zraft.events.core",
@@ -37,6 +38,8 @@ MODULES = {
     "zraft.testing.interaction": "zraft.testing.bare.interaction",
     "zraft.testing.safety": "zraft.testing.bare.safety",
     "zraft.testing.solo": "zraft.testing.bare.one_core",
+    "zraft.transport.fault_kinds": "zraft.faults.kinds",
+    "zraft.transport.links": "zraft.faults.links",
     "zraft.wire": "zraft.protocol.wire",
     "zraft.wire_entry": "zraft.protocol.entries",
 }

@@ -31,12 +31,12 @@ import zmq
 from zraft import clock
 from zraft.cluster.record import supervisor_dir
 from zraft.errors import ControlError, NotFound, StorageError
+from zraft.faults.kinds import check
 from zraft.protocol.node import ControlFailure, FaultRule, FaultsSet, NodeReply, SetFaults
 from zraft.protocol.supervisor import FaultsReply, HealFaults, HeldFault, PutFault
 from zraft.storage.files import OS_FILES, replace_file
 from zraft.system import procfs
 from zraft.system.procfs import open_pidfd
-from zraft.transport.fault_kinds import check
 from zraft_supervisor.fleet import Node
 
 RENEW_MS = 500

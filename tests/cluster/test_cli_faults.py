@@ -8,7 +8,7 @@ import pytest
 
 from tests.cluster.harness import SPREAD, LiveCluster, live_cluster, wait_until
 from tests.cluster.test_cli import Shell
-from zraft.crashpoints import POINTS
+from zraft.faults.crashpoints import POINTS
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

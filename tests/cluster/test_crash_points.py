@@ -12,8 +12,8 @@ from tests.cluster.test_durability import check_states, check_writes
 from tests.cluster.writers import writers_on
 from zraft import Client, clock
 from zraft.cluster.control import Settings
-from zraft.crashpoints import POINTS
 from zraft.errors import ZraftError
+from zraft.faults.crashpoints import POINTS
 from zraft.protocol.node import CrashAt, StepDown
 from zraft.protocol.supervisor import NodeRow
 

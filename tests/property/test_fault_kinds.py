@@ -12,19 +12,11 @@ from hypothesis import strategies as st
 from zraft.core.messages import AppendEntries, AppendEntriesResponse, Message, RequestVote
 from zraft.core.model import Command, Entries, EntryType
 from zraft.errors import DecodeError
+from zraft.faults.kinds import REORDER_MS, Corrupt, Delay, Drop, Duplicate, Reorder, SomeFrames
+from zraft.faults.links import Cut, HeldFrames, Links
 from zraft.protocol import entries as wire_entry
 from zraft.protocol import wire
-from zraft.transport.fault_kinds import (
-    REORDER_MS,
-    Corrupt,
-    Delay,
-    Drop,
-    Duplicate,
-    Reorder,
-    SomeFrames,
-)
 from zraft.transport.filter import HeaderFilter, Refused
-from zraft.transport.links import Cut, HeldFrames, Links
 
 ME, PEER, OTHER = 101, 202, 303
 CLUSTER = b"cluster8"

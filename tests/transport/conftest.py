@@ -24,12 +24,12 @@ import zmq
 from zraft import clock
 from zraft.core.messages import Message, RequestVote
 from zraft.errors import ZraftError
+from zraft.faults.links import Links
 from zraft.protocol import wire
 from zraft.topology.addresses import split_endpoint, tcp_endpoint
 from zraft.topology.keys import KeyPair, Role, new_key_pair
 from zraft.transport.base import PeerDown
 from zraft.transport.gate import Gate, Trust
-from zraft.transport.links import Links
 from zraft.transport.peers import PeerSockets
 from zraft.transport.probe import tcp_address
 from zraft.transport.tcp import connect

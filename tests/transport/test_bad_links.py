@@ -6,8 +6,8 @@ import random
 
 from tests.transport.conftest import Net
 from zraft import clock
-from zraft.transport.fault_kinds import Corrupt, Delay, Drop, Duplicate, Reorder
-from zraft.transport.links import Cut
+from zraft.faults.kinds import Corrupt, Delay, Drop, Duplicate, Reorder
+from zraft.faults.links import Cut
 
 COUNT = 300
 

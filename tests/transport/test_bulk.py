@@ -14,10 +14,10 @@ import zmq
 from tests.transport.traced import Traced
 from zraft import clock
 from zraft.core.messages import InstallSnapshot
+from zraft.faults.kinds import MESSAGE_KINDS, Delay, Drop, Duplicate
+from zraft.faults.links import Fault, Links
 from zraft.protocol.entries import MAX_FRAME_BYTES
 from zraft.transport.bulk import MAX_BULK_FRAME_BYTES, BulkSockets
-from zraft.transport.fault_kinds import MESSAGE_KINDS, Delay, Drop, Duplicate
-from zraft.transport.links import Fault, Links
 
 if TYPE_CHECKING:
     from tests.transport.conftest import Net

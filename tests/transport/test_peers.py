@@ -20,10 +20,10 @@ from zraft.errors import (
     StorageError,
     SupervisorError,
 )
+from zraft.faults.links import Delivery, Fault
 from zraft.protocol import wire
 from zraft.protocol.entries import MAX_FRAME_BYTES, EntryCodec
 from zraft.transport.distances import Distances
-from zraft.transport.links import Delivery, Fault
 
 if TYPE_CHECKING:
     from tests.transport.conftest import Net, Node

@@ -11,6 +11,7 @@ import pytest
 import zmq
 
 from zraft import clock
+from zraft.faults.links import Links
 from zraft.node.clients import ClientSockets
 from zraft.node.control import Control
 from zraft.node.faults import LinkFaults
@@ -29,7 +30,6 @@ from zraft.protocol.node import (
 )
 from zraft.topology.keys import KeyPair, Role, new_key_pair
 from zraft.transport.gate import Gate, Trust
-from zraft.transport.links import Links
 from zraft.transport.poller import Poller
 from zraft.transport.reports import Garbage
 

@@ -12,7 +12,7 @@ import pytest
 from zraft.cli.completion import suggest
 from zraft.cli.main import NOUNS, main, make_program
 from zraft.cli.output import MODES
-from zraft.crashpoints import POINTS
+from zraft.faults.crashpoints import POINTS
 
 
 @pytest.fixture

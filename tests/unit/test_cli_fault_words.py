@@ -26,8 +26,8 @@ from zraft.cli.fault_words import (
 from zraft.cluster.faults import FaultView
 from zraft.cluster.targets import NodeView
 from zraft.errors import ControlError
+from zraft.faults.kinds import KINDS, MESSAGE_KINDS
 from zraft.protocol.node import CUTS, FaultKind
-from zraft.transport.fault_kinds import KINDS, MESSAGE_KINDS
 
 NAMES = ["n1", "n2", "n3", "n4", "n5"]
 NODES = [

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from zraft import crashpoints
+from zraft.faults import crashpoints
 
 ROOT = Path(__file__).parents[2]
 PASSAGE = re.compile(r'crashpoints\.reach\(f?"([^"]+)"\)')

@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 
 from zraft.core.model import MemberId, Random
-from zraft.transport.links import Delivery, Fault, HeldFrames, Links
+from zraft.faults.links import Delivery, Fault, HeldFrames, Links
 
 FRAME = b"frame"
 

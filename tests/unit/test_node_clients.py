@@ -14,6 +14,7 @@ import pytest
 import zmq
 
 from zraft import clock
+from zraft.faults.links import Cut, Links
 from zraft.node.clients import (
     ANY_CLUSTER,
     MAX_REQUESTS,
@@ -23,7 +24,6 @@ from zraft.node.clients import (
 from zraft.node.ports import ForwardBatch, RequestBatch
 from zraft.protocol import wire
 from zraft.protocol.client import Code, Reply, Request
-from zraft.transport.links import Cut, Links
 from zraft.transport.poller import Poller
 from zraft.transport.reports import REPORT_MS, Garbage
 

@@ -7,11 +7,11 @@ from typing import Any, Literal
 
 import pytest
 
-from zraft import crashpoints
 from zraft.errors import ControlError
+from zraft.faults import crashpoints
+from zraft.faults.links import Links
 from zraft.node.faults import LinkFaults
 from zraft.protocol.node import FaultKind, FaultRule
-from zraft.transport.links import Links
 
 NAMES = {1: "n1", 2: "n2", 3: "n3"}
 NOW_MS = 1_000

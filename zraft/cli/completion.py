@@ -287,7 +287,7 @@ def _lessons(cluster: str | None, environ: Mapping[str, str]) -> Iterator[Word]:
 
 
 def _points(cluster: str | None, environ: Mapping[str, str]) -> Iterator[Word]:
-    from zraft.crashpoints import POINTS
+    from zraft.faults.crashpoints import POINTS
 
     yield from (Word(name, text) for name, text in POINTS.items())
 

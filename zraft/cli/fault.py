@@ -33,8 +33,8 @@ from zraft.cli.output import join_and, plural
 from zraft.cluster.faults import CLI, FaultView
 from zraft.cluster.targets import resolve
 from zraft.errors import ControlError, NotRunning, Unavailable
+from zraft.faults.kinds import KINDS, SomeFrames
 from zraft.protocol.node import CrashAt, FaultKind, Heal
-from zraft.transport.fault_kinds import KINDS, SomeFrames
 
 app = noun(
     "fault",
@@ -488,7 +488,7 @@ def crash_at(
     }
 
     def human() -> None:
-        from zraft.crashpoints import POINTS
+        from zraft.faults.crashpoints import POINTS
 
         run.out.line(f"{join_and(goal.names)} will crash at {point}: {POINTS.get(point, '')}")
         run.out.line(
@@ -502,7 +502,7 @@ def crash_at(
 @command(app, "fault crash-points", examples=["zraft fault crash-points"])
 def crash_points(run: Run) -> int:
     """List the points where you can crash a node."""
-    from zraft.crashpoints import POINTS
+    from zraft.faults.crashpoints import POINTS
 
     document = {
         "schema": "zraft.fault.crash-points/1",

@@ -74,7 +74,7 @@ def parse_links(words: Sequence[str], nodes: Sequence[NodeView], rng: random.Ran
 
 
 RPCS = ("append", "vote", "snapshot")
-"""The three of the paper; the names of `zraft.transport.fault_kinds`."""
+"""The three of the paper; the names of `zraft.faults.kinds`."""
 
 
 def parse_messages(rpc: str | None, kind: str | None) -> list[str]:
@@ -174,7 +174,7 @@ def hits(fault: FaultView) -> str:
 
 
 def _counted(kind: str) -> str:
-    from zraft.transport.fault_kinds import KINDS  # only now: most clusters have no fault
+    from zraft.faults.kinds import KINDS  # only now: most clusters have no fault
 
     return next((made.counted for name, made in KINDS.items() if name == kind), "dropped")
 
@@ -339,7 +339,7 @@ def _delay(fault: FaultView, election_min_ms: int) -> list[str]:
 
 
 def _some(fault: FaultView) -> list[str]:
-    from zraft.transport.fault_kinds import KINDS
+    from zraft.faults.kinds import KINDS
 
     kind = KINDS[fault.kind]
     lines = [f"{_share(fault)} on {where(fault)} {kind.happens}", kind.means]

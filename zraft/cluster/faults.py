@@ -215,7 +215,7 @@ class Faults:
         """Put a fault on these links: `drop`, `delay`, `duplicate`, `reorder`, `corrupt`, …
 
         Args:
-            kind: see `zraft.transport.fault_kinds`.
+            kind: see `zraft.faults.kinds`.
             links: pairs (from, to).
             rate: the fraction of messages that it affects, above 0, up to 1.
             delay_ms: how long `delay` holds a message, ± `jitter_ms`; `normal`: the jitter is a

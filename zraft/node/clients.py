@@ -43,9 +43,11 @@ from typing import Any, TypeVar
 
 import zmq
 
-from zraft import clock, crashpoints
+from zraft import clock
 from zraft.core.model import NOBODY, MemberId
 from zraft.errors import DecodeError, VersionError
+from zraft.faults import crashpoints
+from zraft.faults.links import Links
 from zraft.node.ports import ForwardBatch, RequestBatch
 from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
 from zraft.protocol.wire import (
@@ -60,7 +62,6 @@ from zraft.protocol.wire import (
 from zraft.topology.keys import Role
 from zraft.transport.bind import HANDSHAKE_MS, make_router
 from zraft.transport.gate import Trust
-from zraft.transport.links import Links
 from zraft.transport.listeners import REFUSED_MS, Listener, Listeners
 from zraft.transport.poller import Poller, has_message
 from zraft.transport.reports import Garbage

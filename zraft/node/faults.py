@@ -19,12 +19,13 @@ from typing import Literal
 
 import msgspec
 
-from zraft import clock, crashpoints
+from zraft import clock
 from zraft.core.model import MemberId
 from zraft.errors import ControlError
+from zraft.faults import crashpoints
+from zraft.faults.kinds import KINDS, check
+from zraft.faults.links import Cut, Fault, Links
 from zraft.protocol.node import CUTS, FaultRule
-from zraft.transport.fault_kinds import KINDS, check
-from zraft.transport.links import Cut, Fault, Links
 
 ARM_AFTER_MS = 25
 """The delay between the answer and arming a crash point; otherwise the answer could be lost."""

@@ -39,6 +39,7 @@ from zraft.core.model import NOBODY, MemberId
 from zraft.core.raft import Raft
 from zraft.errors import EXIT_SOFTWARE, OutdatedDataError, StorageError, ZraftError
 from zraft.events.writer import Telemetry
+from zraft.faults.links import Links
 from zraft.machine.kv import KV
 from zraft.machine.limits import query_timer
 from zraft.node import process_files
@@ -74,7 +75,6 @@ from zraft.topology.addresses import read_known
 from zraft.topology.hostnames import read_numbers
 from zraft.transport.bulk import BulkSockets
 from zraft.transport.gate import Gate, Trust
-from zraft.transport.links import Links
 from zraft.transport.listeners import Listeners, raise_limit
 from zraft.transport.peers import PeerSockets
 from zraft.transport.poller import Poller

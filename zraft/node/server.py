@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from zraft import crashpoints
 from zraft.core.messages import (
     AppendEntriesResponse,
     InstallSnapshotResponse,
@@ -22,6 +21,7 @@ from zraft.core.notices import Notice
 from zraft.core.raft import Raft
 from zraft.core.transfer import TransferRefusal
 from zraft.events.spec import Report
+from zraft.faults import crashpoints
 from zraft.machine.apply import describe_error
 from zraft.machine.base import Ctx, StateMachine
 from zraft.machine.replica import Applying, Replica

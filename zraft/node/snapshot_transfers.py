@@ -21,13 +21,13 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from zlib import crc32
 
-from zraft import crashpoints
 from zraft.core.messages import InstallSnapshot, InstallSnapshotResponse
 from zraft.core.model import MemberId, SnapshotMeta
 from zraft.core.raft import Raft
 from zraft.core.state import FAR_MS
 from zraft.errors import DecodeError, StorageError, VersionError
 from zraft.events.spec import Report
+from zraft.faults import crashpoints
 from zraft.node.ports import SnapshotLimits
 from zraft.storage.snapshot_reading import SnapshotReader
 from zraft.storage.snapshots import SnapshotStore

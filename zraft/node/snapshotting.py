@@ -21,7 +21,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
-from zraft import crashpoints
 from zraft.core.model import SnapshotMeta
 from zraft.core.raft import Raft
 from zraft.core.ready import Ready
@@ -29,6 +28,7 @@ from zraft.core.state import FAR_MS
 from zraft.errors import CorruptLogError, DecodeError, MachineError, StorageError
 from zraft.events.histogram import Lengths
 from zraft.events.spec import Report
+from zraft.faults import crashpoints
 from zraft.machine.base import Ctx, Steps, at_once
 from zraft.machine.replica import Replica, Section
 from zraft.node.ports import SnapshotLimits

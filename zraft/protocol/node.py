@@ -65,7 +65,7 @@ FaultKind = Literal[
 
 
 CUTS: frozenset[FaultKind] = frozenset({"partition", "isolate", "one-way"})
-"""The kinds that let nothing through. The others change messages: `zraft.transport.fault_kinds`."""
+"""The kinds that let nothing through. The others change messages: `zraft.faults.kinds`."""
 
 
 class FaultSpec(msgspec.Struct, frozen=True, kw_only=True):

@@ -31,7 +31,6 @@ from __future__ import annotations
 from pathlib import Path
 from typing import NamedTuple
 
-from zraft import crashpoints
 from zraft.clock import monotonic_ns
 from zraft.core.model import (
     Configuration,
@@ -43,6 +42,7 @@ from zraft.core.model import (
 )
 from zraft.events.histogram import SYNC_LIMITS_MS, Lengths
 from zraft.events.spec import Report
+from zraft.faults import crashpoints
 from zraft.storage.base import Identity, StorageStats, no_report
 from zraft.storage.batch import BatchType, batch_bytes, encode_batch, make_seed
 from zraft.storage.files import OS_FILES, Files

@@ -26,6 +26,7 @@ from zraft.core.messages import Message
 from zraft.core.model import MemberId
 from zraft.errors import DecodeError
 from zraft.events.spec import Report
+from zraft.faults.links import HeldFrames, Links
 from zraft.protocol.wire import (
     KINDS,
     FrameHead,
@@ -40,7 +41,6 @@ from zraft.transport.bind import make_router
 from zraft.transport.filter import FOREIGN_COUNTERS, HeaderFilter, Refused
 from zraft.transport.gate import Trust
 from zraft.transport.lanes import LaneOptions, OutgoingLane
-from zraft.transport.links import HeldFrames, Links
 from zraft.transport.listeners import Listeners
 from zraft.transport.poller import has_message
 from zraft.transport.reports import (

@@ -27,8 +27,8 @@ from typing import Final, NamedTuple
 
 import zmq
 
-from zraft import crashpoints
 from zraft.core.model import MemberId
+from zraft.faults import crashpoints
 from zraft.topology.keys import KeyPair
 from zraft.transport.bind import HANDSHAKE_MS
 from zraft.transport.tcp import connect

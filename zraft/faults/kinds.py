@@ -1,7 +1,7 @@
 """Faults that lose, hold, double, disorder or damage some of the frames of some links.
 
 A rule of this kind acts at the sender's end alone: at both ends, 30 % would be 51 %. Cuts
-(`zraft.transport.links`) act at both. Each rule draws from a generator of its own, so that a seed
+(`zraft.faults.links`) act at both. Each rule draws from a generator of its own, so that a seed
 repeats what it does to the same frames; nothing but `random()` is drawn.
 
 Damaged frames are damaged so that the receiver can tell: a flip that decodes to another vote would
@@ -19,6 +19,7 @@ from typing import ClassVar, Final, Self
 
 from zraft.core.model import MemberId, Random
 from zraft.errors import ControlError, DecodeError, VersionError
+from zraft.faults.links import Delivery, Fault
 from zraft.protocol.node import FaultKind, FaultRule, FaultSpec
 from zraft.protocol.wire import (
     KIND_APPEND_ENTRIES,
@@ -31,7 +32,6 @@ from zraft.protocol.wire import (
     decode_header,
     decode_message,
 )
-from zraft.transport.links import Delivery, Fault
 
 MESSAGE_KINDS: Final = {
     "append": KIND_APPEND_ENTRIES,
