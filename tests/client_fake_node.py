@@ -26,7 +26,7 @@ import zmq
 
 from zraft.machine.apply import apply_safely, query_safely
 from zraft.machine.base import Ctx
-from zraft.machine.kv import KV
+from zraft.machine.kv.store import KV
 from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
 from zraft.protocol.wire import decode_requests, encode_replies
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from zraft.core.model import Command, Entries, EntryType, HardState
-from zraft.machine.kv_codec import encode_put
+from zraft.machine.kv.commands import encode_put
 from zraft.protocol.entries import EntryCodec
 from zraft.protocol.supervisor import Up
 from zraft.storage.directory import Member, next_incarnation, open_member

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any, Literal
 
 from tests.cluster.harness import wait_until
-from zraft.machine.kv_codec import (
+from zraft.machine.kv.commands import (
     Compare,
     Delete,
     DeleteRange,
@@ -32,7 +32,7 @@ from zraft.machine.kv_codec import (
     Target,
     Txn,
 )
-from zraft.machine.kv_results import Event, KeyValue, RangeResult, Response, TxnResult
+from zraft.machine.kv.results import Event, KeyValue, RangeResult, Response, TxnResult
 
 MEMORY = Path("/dev/shm")
 FIELDS = {

@@ -4,7 +4,7 @@ import random
 from zlib import crc32
 
 from zraft.core.model import Command, EntryType
-from zraft.machine.kv import KV
+from zraft.machine.kv.store import KV
 from zraft.machine.levels import encode_level
 from zraft.machine.replica import Replica
 from zraft.protocol.entries import EntryCodec, pack

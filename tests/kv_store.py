@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from zraft.machine.base import Ctx
-from zraft.machine.kv import KV
-from zraft.machine.kv_codec import (
+from zraft.machine.kv.commands import (
     Range,
     Txn,
     encode_cas,
@@ -15,7 +14,7 @@ from zraft.machine.kv_codec import (
     encode_range,
     encode_txn,
 )
-from zraft.machine.kv_results import (
+from zraft.machine.kv.results import (
     CasResult,
     DeleteResult,
     IncrResult,
@@ -30,6 +29,7 @@ from zraft.machine.kv_results import (
     decode_range_result,
     decode_txn_result,
 )
+from zraft.machine.kv.store import KV
 from zraft.machine.levels import NEWEST
 
 

@@ -17,7 +17,7 @@ from zraft.core.model import Configuration, MemberId, Role, Settings
 from zraft.core.notices import Notice
 from zraft.core.raft import Raft
 from zraft.machine.base import StateMachine
-from zraft.machine.kv import KV
+from zraft.machine.kv.store import KV
 from zraft.node.ports import Limits
 from zraft.node.server import Server
 from zraft.protocol.client import Consistency, Flag, Reply, Request

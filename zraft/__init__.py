@@ -81,7 +81,7 @@ if TYPE_CHECKING:
     from zraft.cluster.up import UpFailed
     from zraft.local import LocalCluster, start
     from zraft.machine.base import CommandError, Ctx, StateMachine
-    from zraft.machine.kv_results import (
+    from zraft.machine.kv.results import (
         CasResult,
         ChangesResult,
         CompactResult,
@@ -252,7 +252,7 @@ _NAMES = {
     "zraft.cluster.up": "UpFailed",
     "zraft.local": "LocalCluster start",
     "zraft.machine.base": "CommandError Ctx StateMachine",
-    "zraft.machine.kv_results": (
+    "zraft.machine.kv.results": (
         "CasResult ChangesResult CompactResult DeleteResult Event GetResult IncrResult KeyValue"
         " LeaseFacts LeaseFactsResult LeaseResult LeaseSummary PutResult RangeResult RenewResult"
         " RevokeResult TxnResult"

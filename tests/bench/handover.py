@@ -18,7 +18,7 @@ from typing import NamedTuple
 from zraft import Client, clock
 from zraft.client.sync.requests import Session
 from zraft.errors import ZraftError
-from zraft.machine.kv_codec import encode_put
+from zraft.machine.kv.commands import encode_put
 from zraft.protocol.client import Consistency
 
 OUTSTANDING = 8

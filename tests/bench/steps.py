@@ -16,12 +16,12 @@ from functools import partial
 from statistics import median
 
 from tests.kv_store import Store
-from zraft.machine import kv_codec as codec
 from zraft.machine.base import Ctx
-from zraft.machine.kv import MAX_EXPIRED
-from zraft.machine.kv_codec import Compare, DeleteRange, Range, RangeFlag, Relation, Target, Txn
-from zraft.machine.kv_history import Bounds
-from zraft.machine.kv_leases import LeaseKind
+from zraft.machine.kv import commands as codec
+from zraft.machine.kv.commands import Compare, DeleteRange, Range, RangeFlag, Relation, Target, Txn
+from zraft.machine.kv.history import Bounds
+from zraft.machine.kv.leases import LeaseKind
+from zraft.machine.kv.store import MAX_EXPIRED
 
 KEYS = 1_000_000
 LEASES = 100_000

@@ -22,7 +22,7 @@ from tests.bench.helper import Helper, say, say_ready
 from tests.bench.place import NAME, Place, cpu_seconds, describe_host, open_cluster, open_place
 from zraft import AsyncClient, Client, clock
 from zraft.cluster.control import Settings
-from zraft.machine.kv_results import decode_put_result
+from zraft.machine.kv.results import decode_put_result
 from zraft.protocol.client import Reply
 from zraft.testing.load.cluster_load import succeeded
 from zraft.testing.load.generator import Load, generate

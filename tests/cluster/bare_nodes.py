@@ -30,8 +30,8 @@ import zmq
 
 from tests.cluster.harness import print_last_events, wait_until
 from zraft import clock
-from zraft.machine.kv_codec import encode_get, encode_put
-from zraft.machine.kv_results import decode_get_result
+from zraft.machine.kv.commands import encode_get, encode_put
+from zraft.machine.kv.results import decode_get_result
 from zraft.protocol import wire
 from zraft.protocol.client import Code, Consistency, Flag
 from zraft.protocol.client import Reply as ClientReply

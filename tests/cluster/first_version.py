@@ -12,7 +12,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from zraft.machine import kv
+from zraft.machine.kv import store
 from zraft.protocol import wire
 from zraft.protocol.entries import pack, read, unpack
 
@@ -30,7 +30,7 @@ def notes(cluster: Path) -> Path:
     return cluster.with_name(f"{cluster.name}.first-version")
 
 
-class Kv(kv.KV):
+class Kv(store.KV):
     """The ordinary machine."""
 
 

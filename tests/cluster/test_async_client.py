@@ -15,7 +15,7 @@ import zraft
 from tests.client_fake_nodes import FakeNodes
 from tests.cluster.bare_nodes import BareNodes, bare_nodes
 from zraft.errors import NotFound, OutcomeUnknown, RequestError, Unavailable
-from zraft.machine.kv_codec import Compare, Get, Put, Relation, Target, Txn
+from zraft.machine.kv.commands import Compare, Get, Put, Relation, Target, Txn
 
 pytestmark = pytest.mark.cluster
 

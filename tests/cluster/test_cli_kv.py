@@ -18,7 +18,7 @@ from zraft.cli import kv_import
 from zraft.cli.kv_dumps import Record
 from zraft.client.sync.kv import KvClient
 from zraft.errors import OutcomeUnknown, Unavailable
-from zraft.machine.kv_codec import MAX_KEY_BYTES
+from zraft.machine.kv.commands import MAX_KEY_BYTES
 from zraft.protocol.wire import MAX_REQUEST_BYTES
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]

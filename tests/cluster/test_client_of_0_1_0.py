@@ -6,7 +6,7 @@ import inspect
 import pytest
 
 import zraft
-from zraft.machine.kv_codec import (
+from zraft.machine.kv.commands import (
     Compare,
     Put,
     Range,

@@ -11,7 +11,7 @@ import pytest
 from tests.cluster.harness import LiveCluster, elections_won, live_cluster, wait_until
 from zraft import clock
 from zraft.core.model import Command, Entries, HardState
-from zraft.machine.kv_codec import encode_put
+from zraft.machine.kv.commands import encode_put
 from zraft.protocol.entries import EntryCodec
 from zraft.protocol.node import NodeStatus
 from zraft.storage.directory import open_member

@@ -12,7 +12,7 @@ from tests.cluster.harness import read_events, wait_until
 from tests.cluster.supervised import NAME, home
 from zraft import AsyncClient
 from zraft.errors import RequestError
-from zraft.machine.kv_codec import encode_put
+from zraft.machine.kv.commands import encode_put
 from zraft.node.digests import INTERVAL
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 AT_INDEX = 700
 MODULE = f"""
 import time
-from zraft.machine.kv import KV
+from zraft.machine.kv.store import KV
 
 class Clocked(KV):
     def apply(self, ctx, command):

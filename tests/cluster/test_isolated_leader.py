@@ -8,7 +8,7 @@ from tests.cluster.harness import LiveCluster, elections_won, live_cluster, wait
 from zraft import Client
 from zraft.cluster.control import Settings
 from zraft.errors import OutcomeUnknown, RequestError, Unavailable
-from zraft.machine.kv_codec import encode_put
+from zraft.machine.kv.commands import encode_put
 from zraft.protocol.client import Consistency
 from zraft.protocol.node import Heal, Isolate, NodeStatus
 

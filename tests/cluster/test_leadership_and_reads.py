@@ -14,8 +14,8 @@ from zraft import Client
 from zraft.client.arguments import ReadConsistency
 from zraft.cluster.control import Settings
 from zraft.errors import NotRunning, Unavailable, ZraftError
-from zraft.machine.kv_codec import encode_put
-from zraft.machine.kv_results import GetResult
+from zraft.machine.kv.commands import encode_put
+from zraft.machine.kv.results import GetResult
 from zraft.protocol.client import Consistency
 from zraft.protocol.node import (
     Accepted,

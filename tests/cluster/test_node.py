@@ -15,7 +15,7 @@ import pytest
 from tests.cluster.bare_nodes import BareNodes, bare_nodes
 from tests.cluster.harness import read_events, wait_until
 from zraft import clock
-from zraft.machine.kv_codec import encode_put
+from zraft.machine.kv.commands import encode_put
 from zraft.protocol import wire
 from zraft.protocol.client import Code, Consistency, Request
 from zraft.protocol.node import ControlDone, ControlFailure, Stop, Trace, Whoami, WhoamiReply

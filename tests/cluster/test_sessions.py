@@ -16,8 +16,8 @@ from tests.cluster.harness import wait_until
 from zraft import Client
 from zraft.client.sessions import ClientSession
 from zraft.errors import Busy, OutcomeUnknown, SessionExpired, Unavailable, Withdrawn
-from zraft.machine.kv_codec import encode_put
-from zraft.machine.kv_results import decode_put_result
+from zraft.machine.kv.commands import encode_put
+from zraft.machine.kv.results import decode_put_result
 from zraft.machine.session_ops import Fate
 from zraft.protocol.client import Consistency, Reply
 

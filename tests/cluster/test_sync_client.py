@@ -28,7 +28,7 @@ from zraft.errors import (
     TooLargeError,
     Unavailable,
 )
-from zraft.machine.kv_codec import (
+from zraft.machine.kv.commands import (
     MAX_PAGE_ITEMS,
     Compare,
     Get,
@@ -39,7 +39,7 @@ from zraft.machine.kv_codec import (
     encode_get,
     encode_put,
 )
-from zraft.machine.kv_results import (
+from zraft.machine.kv.results import (
     CasResult,
     DeleteResult,
     GetResult,

@@ -13,8 +13,8 @@ from tests.cluster.harness import wait_until
 from tests.releases.programs import PREVIEWS, RELEASES, Version, python, unpack
 from zraft import clock
 from zraft._version import __version__
-from zraft.machine.kv_codec import encode_cas, encode_delete, encode_incr, encode_put
-from zraft.machine.kv_results import decode_incr_result
+from zraft.machine.kv.commands import encode_cas, encode_delete, encode_incr, encode_put
+from zraft.machine.kv.results import decode_incr_result
 from zraft.machine.levels import NEWEST
 from zraft.machine.session_ops import SessionOp, encode_op
 from zraft.protocol.client import Code, Consistency, Flag, Request

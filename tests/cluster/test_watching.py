@@ -12,7 +12,7 @@ import zraft
 from tests.cluster.bare_nodes import BareNodes, bare_nodes
 from tests.cluster.harness import wait_until
 from zraft.errors import Compacted, Unavailable
-from zraft.machine.kv_results import Event
+from zraft.machine.kv.results import Event
 
 pytestmark = pytest.mark.cluster
 

@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from zraft import Client, clock
 from zraft.errors import OutcomeUnknown, ZraftError
-from zraft.machine.kv_codec import encode_put
+from zraft.machine.kv.commands import encode_put
 from zraft.protocol.client import Consistency
 
 if TYPE_CHECKING:  # as a program this file is not in a package

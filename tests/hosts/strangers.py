@@ -23,7 +23,7 @@ import zmq
 
 from zraft import clock
 from zraft.core.messages import RequestVote
-from zraft.machine.kv_codec import encode_incr
+from zraft.machine.kv.commands import encode_incr
 from zraft.protocol import wire
 from zraft.protocol.client import Consistency, Flag, Request
 from zraft.topology.addresses import ENDPOINT_KINDS, Known, NodeAddress, read_known, split_endpoint

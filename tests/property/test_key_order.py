@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from zraft.machine.key_order import KeyOrder
+from zraft.machine.kv.key_order import KeyOrder
 
 KEYS = st.binary(min_size=1, max_size=2).map(lambda key: bytes(byte % 4 for byte in key))
 STEPS = st.tuples(
@@ -23,7 +23,7 @@ def test_keys_are_in_order_whatever_comes_and_goes(
 ) -> None:
     """One by one, or neighbours together; every range and its count are right."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("zraft.machine.key_order.RUN", run)
+        patch.setattr("zraft.machine.kv.key_order.RUN", run)
         order, model = KeyOrder(), list[bytes]()
         for kind, keys, end, most in steps:
             start = keys[0]

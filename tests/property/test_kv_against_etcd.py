@@ -13,7 +13,7 @@ from tests.etcd_server import Etcd, Refused, etcd
 from tests.kv_store import Store
 from zraft.client.watches import WatchPosition
 from zraft.machine.base import CommandError
-from zraft.machine.kv_codec import (
+from zraft.machine.kv.commands import (
     Compare,
     Delete,
     DeleteRange,
@@ -34,7 +34,7 @@ from zraft.machine.kv_codec import (
     encode_revoke,
     encode_txn,
 )
-from zraft.machine.kv_results import decode_changes_result, decode_range_result, decode_txn_result
+from zraft.machine.kv.results import decode_changes_result, decode_range_result, decode_txn_result
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("etcd")]
 

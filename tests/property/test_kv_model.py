@@ -10,8 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from zraft.machine.base import CommandError, Ctx
-from zraft.machine.kv import KV
-from zraft.machine.kv_codec import (
+from zraft.machine.kv.commands import (
     Cas,
     Compare,
     Delete,
@@ -37,8 +36,8 @@ from zraft.machine.kv_codec import (
     encode_txn,
     in_range,
 )
-from zraft.machine.kv_keys import KEY_BYTES, item_hash
-from zraft.machine.kv_results import (
+from zraft.machine.kv.keyspace import KEY_BYTES, item_hash
+from zraft.machine.kv.results import (
     DeleteResult,
     KeyValue,
     RangeResult,
@@ -50,6 +49,7 @@ from zraft.machine.kv_results import (
     decode_range_result,
     decode_txn_result,
 )
+from zraft.machine.kv.store import KV
 from zraft.machine.levels import NEWEST
 
 KEYS = st.binary(min_size=1, max_size=2).map(lambda key: bytes(byte % 4 for byte in key))
@@ -267,7 +267,7 @@ def test_every_revision_can_be_read_until_it_is_compacted(
     kv.level = NEWEST.number
     states = {1: model.range(b"", b"")}
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("zraft.machine.kv_history.MAX_CHANGES", chapter)
+        patch.setattr("zraft.machine.kv.history.MAX_CHANGES", chapter)
         patch.setattr("zraft.machine.kv.MAX_PAST_KEYS", 2)
         for index, step in enumerate(steps, 1):
             ctx, oldest = Ctx(index, 1, index), min(states)

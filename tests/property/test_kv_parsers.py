@@ -15,7 +15,7 @@ from zraft.cli.kv_json import JsonStream
 from zraft.cli.txn_parts import BadLine
 from zraft.cli.txn_words import split_words
 from zraft.errors import ControlError
-from zraft.machine.kv_codec import Put, decode_command, encode_txn
+from zraft.machine.kv.commands import Put, decode_command, encode_txn
 
 QUICK = settings(max_examples=200, database=None)
 

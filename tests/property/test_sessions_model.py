@@ -8,8 +8,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from zraft.core.model import Command, EntryType
-from zraft.machine.kv import KV
-from zraft.machine.kv_codec import encode_put
+from zraft.machine.kv.commands import encode_put
+from zraft.machine.kv.store import KV
 from zraft.machine.replica import Outcome, Replica
 from zraft.machine.session_ops import SessionOp, Terms, encode_op, encode_open
 from zraft.machine.sessions import _number

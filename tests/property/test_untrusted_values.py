@@ -30,9 +30,9 @@ from zraft.core.messages import (
 )
 from zraft.core.model import Command, Configuration, Entries, MemberInfo
 from zraft.errors import DecodeError, VersionError
-from zraft.machine import kv_codec, kv_results
 from zraft.machine.base import CommandError, Ctx
-from zraft.machine.kv import KV
+from zraft.machine.kv import commands, results
+from zraft.machine.kv.store import KV
 from zraft.machine.session_ops import (
     Fate,
     Resolution,
@@ -91,18 +91,18 @@ CONFIGURATION = EntryCodec().encode_configuration(
         members=(MemberInfo(1, "n1", "ipc:a"), MemberInfo(2, "n2", "ipc:b")),
     )
 )
-TXN = kv_codec.Txn(
-    [kv_codec.Compare(kv_codec.Target.VALUE, kv_codec.Relation.EQUAL, b"k", b"v")],
-    [kv_codec.Put(b"k", b"w"), kv_codec.Get(b"k"), kv_codec.Range(b"a", b"z")],
-    [kv_codec.Delete(b"k"), kv_codec.DeleteRange(b"a", b"z")],
+TXN = commands.Txn(
+    [commands.Compare(commands.Target.VALUE, commands.Relation.EQUAL, b"k", b"v")],
+    [commands.Put(b"k", b"w"), commands.Get(b"k"), commands.Range(b"a", b"z")],
+    [commands.Delete(b"k"), commands.DeleteRange(b"a", b"z")],
 )
 COMMANDS = [
-    kv_codec.encode_put(b"k", b"v"),
-    kv_codec.encode_delete(b"k"),
-    kv_codec.encode_cas(b"k", b"v", b"w"),
-    kv_codec.encode_txn(TXN),
+    commands.encode_put(b"k", b"v"),
+    commands.encode_delete(b"k"),
+    commands.encode_cas(b"k", b"v", b"w"),
+    commands.encode_txn(TXN),
 ]
-QUERIES = [kv_codec.encode_get(b"k"), kv_codec.encode_range(kv_codec.Range(b"a", b"z"))]
+QUERIES = [commands.encode_get(b"k"), commands.encode_range(commands.Range(b"a", b"z"))]
 SESSION_OPS = [encode_op(op) for op in SessionOp] + [encode_open(Terms())]
 
 
@@ -163,7 +163,7 @@ def frozen_store() -> bytes:
     """Return the values of a snapshot of two keys, as an array."""
     store = KV()
     for index, key in enumerate((b"a", b"b"), 1):
-        store.apply(Ctx(index, 1, 0), kv_codec.encode_put(key, b"v"))
+        store.apply(Ctx(index, 1, 0), commands.encode_put(key, b"v"))
     unpacker = msgpack.Unpacker()
     for chunk in store.snapshot():
         unpacker.feed(chunk)
@@ -189,16 +189,16 @@ READERS: dict[str, tuple[Read, list[bytes]]] = {
     "session op": (decode_op, SESSION_OPS),
     "resolution": (decode_resolution, [encode_resolution(Resolution(Fate.APPLIED, 3, 0, b"r"))]),
     "opened": (decode_opened, [pack([1000])]),
-    "command": (kv_codec.decode_command, COMMANDS),
-    "query": (kv_codec.decode_query, QUERIES),
-    "put result": (kv_results.decode_put_result, [pack([5])]),
-    "delete result": (kv_results.decode_delete_result, [pack([5, 1])]),
-    "cas result": (kv_results.decode_cas_result, [pack([5, False, ITEM]), pack([5, True, None])]),
-    "get result": (kv_results.decode_get_result, [pack([5, ITEM])]),
-    "range result": (kv_results.decode_range_result, [pack([5, [ITEM], 1, False])]),
+    "command": (commands.decode_command, COMMANDS),
+    "query": (commands.decode_query, QUERIES),
+    "put result": (results.decode_put_result, [pack([5])]),
+    "delete result": (results.decode_delete_result, [pack([5, 1])]),
+    "cas result": (results.decode_cas_result, [pack([5, False, ITEM]), pack([5, True, None])]),
+    "get result": (results.decode_get_result, [pack([5, ITEM])]),
+    "range result": (results.decode_range_result, [pack([5, [ITEM], 1, False])]),
     "txn result": (
-        kv_results.decode_txn_result,
-        [pack([5, True, [[kv_codec.PUT], [kv_codec.DELETE, 1], [kv_codec.GET, ITEM]]])],
+        results.decode_txn_result,
+        [pack([5, True, [[commands.PUT], [commands.DELETE, 1], [commands.GET, ITEM]]])],
     ),
 }
 
@@ -266,7 +266,7 @@ def test_a_server_answers_whatever_request_there_is_and_serves_on(asks_leader: b
     bench.run_for(6000)
     codes = {bench.only_answer(request.request_id).code for request in requests}
     assert {Code.OK, Code.INVALID, Code.SESSION_EXPIRED} <= codes
-    last = bench.request(bench.leader(), kv_codec.encode_put(b"k", b"last"))
+    last = bench.request(bench.leader(), commands.encode_put(b"k", b"last"))
     bench.run_for(1000)
     assert bench.only_answer(last).code == Code.OK
     assert len({server.replica.digest() for server in bench.servers.values()}) == 1

@@ -9,8 +9,8 @@ import pytest
 from tests.server_bench import ServerBench
 from zraft.client.watches import WatchPosition
 from zraft.core.model import Settings
-from zraft.machine.kv_codec import Delete, Put, Txn, encode_txn
-from zraft.machine.kv_results import Event, decode_changes_result
+from zraft.machine.kv.commands import Delete, Put, Txn, encode_txn
+from zraft.machine.kv.results import Event, decode_changes_result
 from zraft.machine.levels import NEWEST
 from zraft.node.ports import Limits, SnapshotLimits
 from zraft.protocol.client import Code, Consistency, Flag

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from zraft.core.model import Command, EntryType
-from zraft.machine.kv_codec import encode_put
-from zraft.machine.kv_results import encode_result
+from zraft.machine.kv.commands import encode_put
+from zraft.machine.kv.results import encode_result
 from zraft.machine.session_ops import (
     Fate,
     Resolution,

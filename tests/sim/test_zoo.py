@@ -16,9 +16,9 @@ import pytest
 from tests.server_bench import ServerBench
 from zraft.core.model import Command, EntryType, Settings
 from zraft.errors import DivergedError
-from zraft.machine.kv import KV
-from zraft.machine.kv_codec import encode_put
-from zraft.machine.kv_history import Bounds
+from zraft.machine.kv.commands import encode_put
+from zraft.machine.kv.history import Bounds
+from zraft.machine.kv.store import KV
 from zraft.machine.replica import Replica
 from zraft.machine.session_ops import SessionOp, Terms, encode_op, encode_open
 from zraft.node.ports import Limits

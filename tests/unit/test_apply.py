@@ -9,8 +9,8 @@ import pytest
 from zraft.errors import DecodeError, MachineError
 from zraft.machine.apply import apply_safely, query_safely, restore_safely, snapshot_safely
 from zraft.machine.base import CommandError, Ctx, StateMachine, at_once
-from zraft.machine.kv import KV
-from zraft.machine.kv_codec import encode_get, encode_put
+from zraft.machine.kv.commands import encode_get, encode_put
+from zraft.machine.kv.store import KV
 from zraft.protocol.wire import MAX_RESULT_BYTES
 
 CTX = Ctx(7, 2, 1000)

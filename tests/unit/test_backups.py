@@ -14,8 +14,8 @@ from zraft.cluster.refusals import check_same
 from zraft.core.model import EntryId, SnapshotMeta
 from zraft.errors import ControlError, CorruptLogError, ForeignDataError, StorageError
 from zraft.machine.base import Ctx
-from zraft.machine.kv import KV
-from zraft.machine.kv_codec import Range, Txn, encode_txn
+from zraft.machine.kv.commands import Range, Txn, encode_txn
+from zraft.machine.kv.store import KV
 from zraft.machine.replica import MARK, Replica
 from zraft.protocol.entries import pack
 from zraft.protocol.supervisor import Up

@@ -15,7 +15,7 @@ from zraft.cli.inspect import parse_range
 from zraft.cli.main import main
 from zraft.core.model import Configuration, EntryType, MemberInfo, SnapshotMeta
 from zraft.errors import ControlError
-from zraft.machine.kv_codec import Compare, Delete, Put, Relation, Target, Txn, encode_txn
+from zraft.machine.kv.commands import Compare, Delete, Put, Relation, Target, Txn, encode_txn
 from zraft.protocol.entries import encode_configuration, pack
 from zraft.storage.directory import SNAPSHOT_DIRECTORY
 from zraft.storage.snapshots import SnapshotStore

@@ -12,8 +12,8 @@ from zraft.client.results import CallResult
 from zraft.client.sync.kv import KvClient
 from zraft.errors import Compacted
 from zraft.machine.base import CommandError
-from zraft.machine.kv import KV
-from zraft.machine.kv_codec import encode_compact
+from zraft.machine.kv.commands import encode_compact
+from zraft.machine.kv.store import KV
 from zraft.protocol.client import Code, Reply
 
 KEYS = [b"k%02d" % number for number in range(HELD_PAGES + 3)]

@@ -6,7 +6,7 @@ import pytest
 
 from zraft.cli.txn_text import parse_txn
 from zraft.errors import ControlError
-from zraft.machine.kv_codec import (
+from zraft.machine.kv.commands import (
     Compare,
     Delete,
     DeleteRange,

@@ -9,7 +9,7 @@ from zraft.client.nodes import SILENCE_MS, WATCH_MS
 from zraft.client.pending import Subscription
 from zraft.client.watches import WatchPosition
 from zraft.errors import DecodeError, Unavailable
-from zraft.machine.kv_results import ChangesResult, Event
+from zraft.machine.kv.results import ChangesResult, Event
 from zraft.protocol.client import Code, Part, Reply, Request
 from zraft.protocol.wire import encode_part
 

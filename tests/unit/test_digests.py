@@ -14,7 +14,7 @@ from zraft.core.model import Configuration
 from zraft.core.raft import Raft
 from zraft.core.state import FAR_MS
 from zraft.errors import DivergedError
-from zraft.machine.history import KEPT, DigestHistory
+from zraft.machine.digests import KEPT, DigestHistory
 from zraft.node.digests import MAX_OPEN, PAGE_WAIT_MS, WAIT_MS, DigestWatch, compare_states
 from zraft.transport.base import Peers
 

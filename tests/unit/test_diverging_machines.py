@@ -10,8 +10,8 @@ from tests.server_bench import ServerBench
 from zraft import clock
 from zraft.errors import DivergedError
 from zraft.machine.base import Ctx
-from zraft.machine.kv import KV
-from zraft.machine.kv_codec import encode_put
+from zraft.machine.kv.commands import encode_put
+from zraft.machine.kv.store import KV
 from zraft.node.digests import PAGE_WAIT_MS
 from zraft.node.ports import Limits
 from zraft.protocol.client import Code

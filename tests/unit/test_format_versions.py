@@ -25,7 +25,7 @@ from zraft.core.messages import (
     RequestVoteResponse,
 )
 from zraft.core.model import Entries, MemberId, Reason, Role
-from zraft.machine.kv_codec import encode_get, encode_put
+from zraft.machine.kv.commands import encode_get, encode_put
 from zraft.node.ports import Limits
 from zraft.protocol.client import Code, Consistency, Request
 from zraft.protocol.entries import pack, unpack

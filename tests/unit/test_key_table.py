@@ -16,7 +16,7 @@ from zraft.machine.access import (
     RevokeKey,
     UseInvitation,
 )
-from zraft.machine.kv import KV
+from zraft.machine.kv.store import KV
 from zraft.machine.levels import encode_level
 from zraft.machine.replica import ACCESS, MACHINE, SESSIONS, Replica
 from zraft.protocol.client import Code

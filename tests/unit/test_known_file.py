@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from zraft.core.model import Command, Configuration, EntryType, MemberInfo
-from zraft.machine.kv import KV
+from zraft.machine.kv.store import KV
 from zraft.machine.replica import Replica
 from zraft.node.access import NodeAccess
 from zraft.node.known_file import KnownFile

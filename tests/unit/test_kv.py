@@ -10,8 +10,7 @@ import pytest
 
 from tests.kv_store import Store
 from zraft.machine.base import CommandError, Ctx
-from zraft.machine.kv import KV
-from zraft.machine.kv_codec import (
+from zraft.machine.kv.commands import (
     MAX_GETS_BYTES,
     MAX_PAGE_BYTES,
     MAX_PAGE_ITEMS,
@@ -28,13 +27,8 @@ from zraft.machine.kv_codec import (
     encode_txn,
     prefix_end,
 )
-from zraft.machine.kv_results import (
-    CasResult,
-    DeleteResult,
-    KeyValue,
-    RangeResult,
-    TxnResult,
-)
+from zraft.machine.kv.results import CasResult, DeleteResult, KeyValue, RangeResult, TxnResult
+from zraft.machine.kv.store import KV
 
 
 @pytest.fixture
@@ -279,8 +273,8 @@ def test_two_keys_that_swap_their_values_have_another_sum() -> None:
 SCRIPT = """
 import random
 from zraft.machine.base import CommandError, Ctx
-from zraft.machine.kv import KV
-from zraft.machine.kv_codec import *
+from zraft.machine.kv.store import KV
+from zraft.machine.kv.commands import *
 kv, rng = KV(), random.Random(7)
 for index in range(1, 2000):
     key, value = b"k%d" % rng.randrange(50), b"v%d" % rng.randrange(9)

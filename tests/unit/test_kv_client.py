@@ -13,7 +13,7 @@ from zraft.client.results import CallResult
 from zraft.client.sync.kv import SCAN_ATTEMPTS, KvClient
 from zraft.errors import Compacted, ControlError, InvalidCommand, Unsupported
 from zraft.machine.base import CommandError
-from zraft.machine.kv_codec import (
+from zraft.machine.kv.commands import (
     LEASES,
     MAX_KEY_BYTES,
     MAX_PAGE_BYTES,

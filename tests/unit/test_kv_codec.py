@@ -11,8 +11,7 @@ import pytest
 
 from zraft.errors import DecodeError, InvalidCommand, TooLargeError
 from zraft.machine.base import CommandError, Ctx
-from zraft.machine.kv import KV
-from zraft.machine.kv_codec import (
+from zraft.machine.kv.commands import (
     MAX_COMPARES,
     MAX_KEY_BYTES,
     MAX_OPERATIONS,
@@ -37,7 +36,7 @@ from zraft.machine.kv_codec import (
     encode_range,
     encode_txn,
 )
-from zraft.machine.kv_results import (
+from zraft.machine.kv.results import (
     decode_cas_result,
     decode_delete_result,
     decode_get_result,
@@ -45,6 +44,7 @@ from zraft.machine.kv_results import (
     decode_range_result,
     decode_txn_result,
 )
+from zraft.machine.kv.store import KV
 from zraft.protocol.wire import MAX_REQUEST_BYTES
 
 OPERATIONS: list[Operation] = [

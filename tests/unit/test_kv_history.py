@@ -11,8 +11,7 @@ from zraft.client.outcomes import Case, refused
 from zraft.core.model import Command, EntryType, Settings
 from zraft.errors import Compacted
 from zraft.machine.base import CommandError, Ctx
-from zraft.machine.kv import KV
-from zraft.machine.kv_codec import (
+from zraft.machine.kv.commands import (
     MAX_DELETED_KEYS,
     Delete,
     DeleteRange,
@@ -36,8 +35,8 @@ from zraft.machine.kv_codec import (
     encode_txn,
     encode_watch,
 )
-from zraft.machine.kv_history import CHANGE_BYTES, Bounds
-from zraft.machine.kv_results import (
+from zraft.machine.kv.history import CHANGE_BYTES, Bounds
+from zraft.machine.kv.results import (
     COMPACTED,
     RangeResult,
     decode_changes_result,
@@ -46,6 +45,7 @@ from zraft.machine.kv_results import (
     decode_range_result,
     decode_txn_result,
 )
+from zraft.machine.kv.store import KV
 from zraft.machine.levels import LEAP, NEWEST, WITH_HISTORY, encode_level
 from zraft.machine.replica import MARK, Replica
 from zraft.node.ports import Limits

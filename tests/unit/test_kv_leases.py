@@ -9,8 +9,7 @@ from tests.server_bench import ServerBench
 from zraft.cli.entries import describe_command
 from zraft.core.model import EntryType, Settings
 from zraft.machine.base import CommandError, Ctx
-from zraft.machine.kv import MAX_EXPIRED_KEYS
-from zraft.machine.kv_codec import (
+from zraft.machine.kv.commands import (
     Delete,
     DeleteRange,
     Put,
@@ -29,8 +28,8 @@ from zraft.machine.kv_codec import (
     encode_set,
     encode_txn,
 )
-from zraft.machine.kv_history import Bounds
-from zraft.machine.kv_results import (
+from zraft.machine.kv.history import Bounds
+from zraft.machine.kv.results import (
     LeaseFacts,
     decode_get_result,
     decode_lease_facts,
@@ -38,6 +37,7 @@ from zraft.machine.kv_results import (
     decode_renew_result,
     decode_revoke_result,
 )
+from zraft.machine.kv.store import MAX_EXPIRED_KEYS
 from zraft.machine.levels import NEWEST, WITH_HISTORY, WITH_KEY_TTL
 from zraft.protocol.client import Code, Consistency
 from zraft.protocol.entries import decode_entry, pack

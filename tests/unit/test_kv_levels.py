@@ -7,9 +7,9 @@ import pytest
 from tests.kv_commands import draw, fingerprint
 from tests.kv_store import Store
 from zraft.machine.base import CommandError
-from zraft.machine.kv_codec import Range, Watch, encode_range, encode_watch
-from zraft.machine.kv_leases import LeaseKind
-from zraft.machine.kv_results import decode_changes_result, decode_range_result
+from zraft.machine.kv.commands import Range, Watch, encode_range, encode_watch
+from zraft.machine.kv.leases import LeaseKind
+from zraft.machine.kv.results import decode_changes_result, decode_range_result
 from zraft.machine.levels import WITH_HISTORY, WITH_KEY_TTL
 
 RELEASED = {

@@ -7,7 +7,7 @@ import pytest
 
 from tests.kv_store import Store
 from zraft.machine.base import CommandError
-from zraft.machine.kv_codec import (
+from zraft.machine.kv.commands import (
     Delete,
     DeleteRange,
     Put,
@@ -27,9 +27,9 @@ from zraft.machine.kv_codec import (
     encode_txn,
     encode_watch,
 )
-from zraft.machine.kv_history import Bounds
-from zraft.machine.kv_quota import MAX_RESERVED_LEASES
-from zraft.machine.kv_results import (
+from zraft.machine.kv.history import Bounds
+from zraft.machine.kv.quota import MAX_RESERVED_LEASES
+from zraft.machine.kv.results import (
     decode_changes_result,
     decode_get_result,
     decode_lease_result,

@@ -7,9 +7,9 @@ import pytest
 
 from tests.kv_store import Store
 from zraft.errors import DecodeError, VersionError
-from zraft.machine.kv import KV
-from zraft.machine.kv_codec import Range
-from zraft.machine.kv_snapshot import CHUNK_BYTES, KEYS_AT_ONCE, FrozenView
+from zraft.machine.kv.commands import Range
+from zraft.machine.kv.snapshot import CHUNK_BYTES, KEYS_AT_ONCE, FrozenView
+from zraft.machine.kv.store import KV
 from zraft.machine.table import PARTS, Table
 
 

@@ -11,7 +11,7 @@ from zraft.cli.txn_text import parse_txn
 from zraft.client.transactions import Conditions
 from zraft.errors import ControlError, InvalidCommand
 from zraft.machine.base import CommandError
-from zraft.machine.kv_codec import (
+from zraft.machine.kv.commands import (
     MAX_COMPARED_KEYS,
     MAX_DEPTH,
     TXN,
@@ -28,7 +28,7 @@ from zraft.machine.kv_codec import (
     encode_txn,
     level_of,
 )
-from zraft.machine.kv_results import KeyValue, RangeResult, TxnResult, decode_set_result
+from zraft.machine.kv.results import KeyValue, RangeResult, TxnResult, decode_set_result
 from zraft.machine.levels import WITH_HISTORY
 from zraft.protocol.entries import pack
 

@@ -8,10 +8,10 @@ import pytest
 
 from tests.kv_store import Store
 from zraft.client.watches import WatchPosition
-from zraft.machine import kv_history, kv_watch
 from zraft.machine.base import CommandError
-from zraft.machine.kv import KV
-from zraft.machine.kv_codec import (
+from zraft.machine.kv import history
+from zraft.machine.kv import watch as kv_watch
+from zraft.machine.kv.commands import (
     Delete,
     DeleteRange,
     Put,
@@ -21,7 +21,8 @@ from zraft.machine.kv_codec import (
     encode_txn,
     encode_watch,
 )
-from zraft.machine.kv_results import COMPACTED, ChangesResult, Event, decode_changes_result
+from zraft.machine.kv.results import COMPACTED, ChangesResult, Event, decode_changes_result
+from zraft.machine.kv.store import KV
 from zraft.machine.levels import NEWEST
 
 
@@ -111,7 +112,7 @@ def test_watchers_hear_everything_once_and_in_order(
     seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Random changes, small chapters and small answers; some listen always, others rarely."""
-    monkeypatch.setattr(kv_history, "MAX_CHANGES", 7)
+    monkeypatch.setattr(history, "MAX_CHANGES", 7)
     monkeypatch.setattr(kv_watch, "MAX_PAGE_ITEMS", 3)
     monkeypatch.setattr(kv_watch, "MAX_PAGE_BYTES", 100)
     monkeypatch.setattr(kv_watch, "MAX_PAST_KEYS", 9)
@@ -146,7 +147,7 @@ def test_watchers_hear_everything_once_and_in_order(
 
 
 def test_changed_keys_are_those_of_all_later_revisions(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(kv_history, "MAX_CHANGES", 3)
+    monkeypatch.setattr(history, "MAX_CHANGES", 3)
     store = Store()
     for number in range(10):
         store.put(b"%d" % number, b"")

@@ -8,9 +8,9 @@ from tests.server_bench import ServerBench
 from zraft.core.model import ChangeKind, Command, EntryType, MemberChange, MemberInfo, Settings
 from zraft.errors import EXIT_CONFIG, DecodeError, LevelError
 from zraft.machine.base import Ctx
-from zraft.machine.kv import KV
-from zraft.machine.kv_codec import encode_incr, encode_put
-from zraft.machine.kv_results import decode_incr_result
+from zraft.machine.kv.commands import encode_incr, encode_put
+from zraft.machine.kv.results import decode_incr_result
+from zraft.machine.kv.store import KV
 from zraft.machine.levels import FIRST, Level, decode_level, encode_level
 from zraft.machine.replica import SESSIONS, Outcome, Replica
 from zraft.protocol.client import Code

@@ -12,7 +12,7 @@ import pytest
 
 from zraft.config import BUILT_IN_MACHINE, Machine
 from zraft.errors import ConfigError
-from zraft.machine.kv import KV
+from zraft.machine.kv.store import KV
 from zraft.machine.load import directory_of, load_machine
 from zraft.machine.locate import locate_machine
 

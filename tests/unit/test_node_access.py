@@ -7,7 +7,7 @@ import pytest
 
 from zraft.core.model import Command, Configuration, EntryType, MemberInfo
 from zraft.machine.access import AddKey, KeyChange, RevokeKey
-from zraft.machine.kv import KV
+from zraft.machine.kv.store import KV
 from zraft.machine.levels import encode_level
 from zraft.machine.replica import Replica
 from zraft.node.access import NodeAccess

@@ -39,7 +39,7 @@ def test_an_unknown_name_is_an_attribute_error() -> None:
 def test_the_lazy_names_are_the_real_classes() -> None:
     """The type checker and the program see the same."""
     from zraft.client.sync.client import Client
-    from zraft.machine.kv_results import KeyValue
+    from zraft.machine.kv.results import KeyValue
 
     assert zraft.Client is Client
     assert zraft.KeyValue is KeyValue

@@ -9,8 +9,8 @@ import pytest
 from zraft.core.model import Command, EntryType
 from zraft.errors import DecodeError, VersionError
 from zraft.machine.base import Ctx
-from zraft.machine.kv import KV
-from zraft.machine.kv_codec import encode_delete, encode_get, encode_put
+from zraft.machine.kv.commands import encode_delete, encode_get, encode_put
+from zraft.machine.kv.store import KV
 from zraft.machine.replica import FORMAT, MACHINE, SESSIONS, Outcome, Replica
 from zraft.protocol.client import Code
 from zraft.protocol.entries import EntryCodec, pack

@@ -16,7 +16,7 @@ import pytest
 
 import zraft.machine
 from zraft.core.model import Command, EntryType
-from zraft.machine.kv import KV
+from zraft.machine.kv.store import KV
 from zraft.machine.levels import encode_level
 from zraft.machine.replica import Replica
 from zraft.machine.session_ops import SessionOp, Terms, encode_op, encode_open

@@ -10,7 +10,7 @@ import msgspec.json
 from tests.server_bench import ServerBench
 from zraft.core.model import MemberId
 from zraft.events.writer import Telemetry
-from zraft.machine.kv_codec import encode_put
+from zraft.machine.kv.commands import encode_put
 from zraft.node.ports import Limits
 from zraft.node.tracing import RequestTrace
 

@@ -12,7 +12,7 @@ from zraft.core.messages import AppendEntries, ReadIndexResponse, RequestVote
 from zraft.core.model import Role
 from zraft.core.raft import Raft
 from zraft.core.transfer import TransferRefusal
-from zraft.machine.kv_codec import encode_get, encode_put
+from zraft.machine.kv.commands import encode_get, encode_put
 from zraft.node.ports import Limits
 from zraft.node.reading import Reading
 from zraft.protocol.client import STALENESS_UNKNOWN_MS, Code, Consistency, Flag, Reply

@@ -6,8 +6,8 @@ import pytest
 
 from tests.server_bench import ServerBench
 from zraft.core.model import MemberId
-from zraft.machine.kv import KV
-from zraft.machine.kv_codec import encode_get, encode_put
+from zraft.machine.kv.commands import encode_get, encode_put
+from zraft.machine.kv.store import KV
 from zraft.machine.session_ops import (
     Fate,
     SessionOp,

@@ -8,8 +8,8 @@ import pytest
 
 from tests.server_bench import ServerBench
 from zraft.core.model import MemberId, Settings
-from zraft.machine.kv import KV
-from zraft.machine.kv_codec import encode_get, encode_put
+from zraft.machine.kv.commands import encode_get, encode_put
+from zraft.machine.kv.store import KV
 from zraft.node.ports import Limits, SnapshotLimits
 from zraft.node.snapshotting import EVERY_MS, REST
 from zraft.protocol.client import Code, Consistency
@@ -122,7 +122,7 @@ Restoring = tuple[ServerBench, MemberId, MemberId]
 @pytest.fixture
 def restoring(monkeypatch: pytest.MonkeyPatch) -> Restoring:
     """A cluster, its leader, and a follower that restores 1,000 keys, one in each turn."""
-    monkeypatch.setattr("zraft.machine.kv_snapshot.KEYS_AT_ONCE", 1)
+    monkeypatch.setattr("zraft.machine.kv.snapshot.KEYS_AT_ONCE", 1)
     limits = Limits(snapshots=SnapshotLimits(min_log_bytes=1 << 30))
     bench = ServerBench(3, limits, settings=NO_MERCY)
     bench.run_for(1_000)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from tests.server_bench import ServerBench
 from zraft.core.model import MemberId, Settings
-from zraft.machine.kv_codec import Watch, encode_get, encode_put, encode_watch, prefix_end
-from zraft.machine.kv_results import decode_changes_result
+from zraft.machine.kv.commands import Watch, encode_get, encode_put, encode_watch, prefix_end
+from zraft.machine.kv.results import decode_changes_result
 from zraft.machine.levels import NEWEST, WITH_HISTORY
 from zraft.node.ports import Limits
 from zraft.node.watching import MAX_ANSWERS, MAX_PARTS

@@ -7,8 +7,8 @@ import pytest
 from zraft.core.model import Command, EntryType
 from zraft.errors import DecodeError
 from zraft.machine.base import Ctx
-from zraft.machine.kv import KV
-from zraft.machine.kv_codec import encode_put
+from zraft.machine.kv.commands import encode_put
+from zraft.machine.kv.store import KV
 from zraft.machine.replica import MACHINE, SESSIONS, Outcome, Replica
 from zraft.machine.session_ops import (
     Fate,

@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 
 from zraft.core.model import Command, Configuration, EntryType, MemberInfo
 from zraft.errors import DecodeError
-from zraft.machine import kv_codec
 from zraft.machine.base import CommandError
+from zraft.machine.kv import commands
 from zraft.protocol import entries, wire
 from zraft.protocol.client import Code, Flag, Reply, Request
 from zraft.protocol.wire import MAX_REQUEST_BYTES
@@ -138,7 +138,7 @@ def damaged(data: bytes) -> Iterator[bytes]:
         yield from (data[:at] + bytes((byte,)) + data[at + 1 :] for byte in range(256))
 
 
-LONG = bytes(kv_codec.MAX_KEY_BYTES + 1)
+LONG = bytes(commands.MAX_KEY_BYTES + 1)
 STRANGE: list[Any] = [
     *(None, True, False, -1, 0, 1, 2, 7, 8, 1 << 63, (1 << 64) - 1, 1.0, 1.5, "", "text", {}),
     *({"k": 1}, b"", b"k", LONG, LONG[1:], [], [[]], [1, b"x"], [b"x"] * 200),
@@ -175,8 +175,8 @@ def test_a_command_that_its_type_refuses_is_refused_in_the_words_of_the_checks()
     refusals = set()
     for data in cases:
         for level in (1, 2):
-            found = outcome(kv_codec.decode_command, data, level)
-            assert found == outcome(kv_codec.decode_checked, data, level), data[:40]
-            assert type(found) is type(outcome(kv_codec.decode_checked, data, level))
+            found = outcome(commands.decode_command, data, level)
+            assert found == outcome(commands.decode_checked, data, level), data[:40]
+            assert type(found) is type(outcome(commands.decode_checked, data, level))
             refusals.add(found if type(found) is str else "")
     assert len(refusals) > 10

@@ -15,8 +15,8 @@ from tests.unit.test_conditions import view
 from zraft import clock
 from zraft.cluster.merge import Line
 from zraft.core.model import Command
-from zraft.machine.kv_codec import encode_put
-from zraft.machine.kv_text import entry_text
+from zraft.machine.kv.commands import encode_put
+from zraft.machine.kv.describe import entry_text
 from zraft.protocol.entries import EntryCodec
 from zraft.protocol.node import NodeStatus, PeerStatus
 from zraft.protocol.supervisor import Desired, NodeRow

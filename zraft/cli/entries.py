@@ -15,7 +15,7 @@ from zraft.core.model import Configuration, EntryType
 from zraft.errors import DecodeError
 from zraft.machine.access import AddKey, RevokeKey, UseInvitation, decode_key_change
 from zraft.machine.base import CommandError
-from zraft.machine.kv_codec import (
+from zraft.machine.kv.commands import (
     Advance,
     Cas,
     Compact,

@@ -46,7 +46,7 @@ from zraft.cli.options import Run, command, noun
 from zraft.errors import ControlError, NotFound
 
 if TYPE_CHECKING:
-    from zraft.machine.kv_results import CasResult, DeleteResult, KeyValue, PutResult
+    from zraft.machine.kv.results import CasResult, DeleteResult, KeyValue, PutResult
     from zraft.protocol.client import Answer
 
 

@@ -72,7 +72,7 @@ def needing_lease(lease: int) -> Iterator[None]:
 
 def is_missing_lease(error: InvalidCommand) -> bool:
     """Return whether the store refused a write because it does not have the lease."""
-    from zraft.machine.kv_txn import no_lease
+    from zraft.machine.kv.txn import no_lease
 
     return str(no_lease()) in error.why
 

@@ -14,7 +14,7 @@ import msgspec
 from zraft.cli.kv_json import JsonStream
 from zraft.cli.kv_values import decode, excerpt, lease_id
 from zraft.errors import InvalidCommand, TooLargeError
-from zraft.machine.kv_codec import MAX_TTL_MS, Set, encode_put, encode_set
+from zraft.machine.kv.commands import MAX_TTL_MS, Set, encode_put, encode_set
 from zraft.protocol.entries import MAX_U64
 
 SCHEMA = "zraft.kv.export/1"

@@ -51,8 +51,8 @@ from zraft.cli.output import plural, to_json
 from zraft.client.arguments import read_level
 from zraft.errors import Unsupported
 from zraft.inputs.text import printable
-from zraft.machine.kv_codec import encode_get, encode_lease_query
-from zraft.machine.kv_results import KeyValue, decode_get_result, decode_lease_facts
+from zraft.machine.kv.commands import encode_get, encode_lease_query
+from zraft.machine.kv.results import KeyValue, decode_get_result, decode_lease_facts
 from zraft.storage.files import OS_FILES, sync_directory
 from zraft.system.interrupts import exit_on_signals
 

@@ -26,7 +26,7 @@ from zraft.cli.output import Output, plural
 from zraft.client.arguments import ReadLevel
 from zraft.errors import ControlError, InvalidCommand
 from zraft.inputs.files import STDIN, name_of, read_pieces
-from zraft.machine.kv_codec import (
+from zraft.machine.kv.commands import (
     MAX_OPERATIONS,
     Put,
     Set,
@@ -34,7 +34,7 @@ from zraft.machine.kv_codec import (
     encode_grant,
     encode_lease_query,
 )
-from zraft.machine.kv_results import decode_lease_facts, decode_lease_result
+from zraft.machine.kv.results import decode_lease_facts, decode_lease_result
 from zraft.protocol.client import Consistency
 
 if TYPE_CHECKING:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from zraft.cli.kv_options import ReadOptions
 from zraft.errors import Compacted, InvalidCommand, RequestError
-from zraft.machine.kv_results import IN_THE_FUTURE, NOT_KEPT, KeyValue, RangeResult
+from zraft.machine.kv.results import IN_THE_FUTURE, NOT_KEPT, KeyValue, RangeResult
 
 if TYPE_CHECKING:
     from zraft.client.sync.kv import KvClient

@@ -32,8 +32,8 @@ from zraft.cli.kv_values import (
 )
 from zraft.cli.options import Run, command
 from zraft.cli.output import Output, plural, to_json
-from zraft.machine.kv_codec import DeleteRange, Txn, prefix_end
-from zraft.machine.kv_results import KeyValue
+from zraft.machine.kv.commands import DeleteRange, Txn, prefix_end
+from zraft.machine.kv.results import KeyValue
 
 verbs = more_verbs()
 

@@ -23,8 +23,8 @@ from zraft.cli.output import plural
 from zraft.cli.txn_text import FORMATS, parse_txn
 from zraft.errors import InvalidCommand
 from zraft.inputs.files import STDIN, name_of, read_text
-from zraft.machine.kv_codec import MAX_DELETED_KEYS, Operation, Range, RangeFlag, Take, Txn
-from zraft.machine.kv_results import KeyValue, RangeResult, Response, TxnResult
+from zraft.machine.kv.commands import MAX_DELETED_KEYS, Operation, Range, RangeFlag, Take, Txn
+from zraft.machine.kv.results import KeyValue, RangeResult, Response, TxnResult
 
 MAX_TEXT_BYTES = 8 << 20  # a request of 1 MiB with every byte as an escape, in UTF-16
 

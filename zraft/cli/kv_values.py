@@ -15,7 +15,7 @@ from zraft.inputs.text import printable, quoted
 
 if TYPE_CHECKING:
     from zraft.cli.output import Output
-    from zraft.machine.kv_results import KeyValue
+    from zraft.machine.kv.results import KeyValue
     from zraft.protocol.client import Answer
 
 ENCODINGS = ("utf8", "base64", "hex", "raw")

@@ -29,10 +29,10 @@ from zraft.cli.options import Run, command
 from zraft.cli.output import to_json
 from zraft.errors import Compacted, ControlError, RequestError, TimedOut
 from zraft.inputs.text import printable, quoted
-from zraft.machine.kv_results import Event
+from zraft.machine.kv.results import Event
 
 if TYPE_CHECKING:
-    from zraft.machine.kv_results import ChangesResult
+    from zraft.machine.kv.results import ChangesResult
 
 verbs = more_verbs()
 

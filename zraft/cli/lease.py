@@ -31,7 +31,7 @@ from zraft.errors import Busy, ControlError, NotFound, OutcomeUnknown, Unavailab
 
 if TYPE_CHECKING:
     from zraft.client.sync.kv import KvClient
-    from zraft.machine.kv_results import LeaseFacts, LeaseSummary
+    from zraft.machine.kv.results import LeaseFacts, LeaseSummary
 
 RENEWALS_PER_TTL = 3
 

@@ -25,7 +25,7 @@ from zraft.cluster.merge import Line
 from zraft.errors import ControlError
 from zraft.inputs.files import read_text
 from zraft.inputs.text import printable
-from zraft.machine.kv_text import entry_text, operation_text
+from zraft.machine.kv.describe import entry_text, operation_text
 from zraft.web.feed import UNTOLD, Event, Feed, is_beat
 from zraft.web.texts import EntryTexts, Text
 

@@ -25,7 +25,7 @@ from zraft.cli.txn_parts import (
     lease,
     number,
 )
-from zraft.machine.kv_codec import (
+from zraft.machine.kv.commands import (
     Compare,
     Delete,
     DeleteRange,

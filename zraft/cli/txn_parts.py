@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from zraft.cli.kv_values import decode, excerpt, lease_id
-from zraft.machine.kv_codec import (
+from zraft.machine.kv.commands import (
     MAX_COMPARES,
     MAX_KEY_BYTES,
     MAX_OPERATIONS,

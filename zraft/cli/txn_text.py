@@ -26,7 +26,7 @@ from zraft.cli.txn_etcdctl import EtcdctlParser, begins_with_compare, failure_bl
 from zraft.cli.txn_parts import RELATIONS, BadLine, Operands, add_condition, add_operation, lease
 from zraft.cli.txn_words import Word, split_words
 from zraft.errors import ControlError, did_you_mean
-from zraft.machine.kv_codec import (
+from zraft.machine.kv.commands import (
     MAX_ALL_OPERATIONS,
     MAX_DEPTH,
     Compare,

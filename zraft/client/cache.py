@@ -17,7 +17,7 @@ from zraft import clock
 from zraft.client.aio.prefixes import read_all
 from zraft.client.threads import Process
 from zraft.errors import Busy, Compacted, RequestError, Unavailable
-from zraft.machine.kv_results import ChangesResult, KeyValue
+from zraft.machine.kv.results import ChangesResult, KeyValue
 
 if TYPE_CHECKING:
     from zraft.client.aio.kv import AsyncKvClient

@@ -16,7 +16,7 @@ from typing import NamedTuple
 from zraft.client.arguments import Text, as_bytes
 from zraft.errors import ControlError
 from zraft.inputs.text import printable
-from zraft.machine.kv_results import KeyValue
+from zraft.machine.kv.results import KeyValue
 
 
 class Place(NamedTuple):

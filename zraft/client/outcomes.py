@@ -24,7 +24,7 @@ from zraft.errors import (
     ZraftError,
 )
 from zraft.machine.apply import DEFECT, UNDONE
-from zraft.machine.kv_results import COMPACTED, FULL
+from zraft.machine.kv.results import COMPACTED, FULL
 from zraft.protocol.client import Code, Reply
 
 _NOTHING_CHANGED = "the write was not accepted; nothing changed"

@@ -1,6 +1,6 @@
 """What the calls of a client return: a value, and where it came from.
 
-The results of the key-value store are in `zraft.machine.kv_results`, beside their encoding.
+The results of the key-value store are in `zraft.machine.kv.results`, beside their encoding.
 """
 
 from __future__ import annotations

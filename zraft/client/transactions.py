@@ -12,7 +12,7 @@ from enum import IntEnum
 from typing import SupportsIndex
 
 from zraft.client.arguments import Text, as_bytes, as_natural
-from zraft.machine.kv_codec import (
+from zraft.machine.kv.commands import (
     Compare,
     Delete,
     DeleteRange,

@@ -6,8 +6,8 @@ from msgspec.structs import replace
 
 from zraft.client.arguments import Text, as_bytes
 from zraft.errors import ControlError
-from zraft.machine.kv_codec import Watch, encode_watch, prefix_end
-from zraft.machine.kv_results import ChangesResult, Event
+from zraft.machine.kv.commands import Watch, encode_watch, prefix_end
+from zraft.machine.kv.results import ChangesResult, Event
 
 
 class WatchPosition:

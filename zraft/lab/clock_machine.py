@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from zraft import clock
 from zraft.machine.base import Ctx
-from zraft.machine.kv import KV
-from zraft.machine.kv_codec import Put, decode_command, encode_put
+from zraft.machine.kv.commands import Put, decode_command, encode_put
+from zraft.machine.kv.store import KV
 
 
 class ClockStore(KV):

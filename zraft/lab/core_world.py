@@ -34,9 +34,9 @@ from zraft.errors import NotFound, NotRunning, OutcomeUnknown, Unavailable
 from zraft.events.catalog import EVENTS
 from zraft.events.writer import with_names
 from zraft.lab.world import TIMING, Action, Answer, Bad, Event, Link, Log, Settings, Setup
-from zraft.machine.kv_codec import encode_get, encode_incr, encode_put
-from zraft.machine.kv_results import decode_get_result, decode_incr_result, decode_put_result
-from zraft.machine.kv_text import entry_text
+from zraft.machine.kv.commands import encode_get, encode_incr, encode_put
+from zraft.machine.kv.describe import entry_text
+from zraft.machine.kv.results import decode_get_result, decode_incr_result, decode_put_result
 from zraft.machine.levels import NEWEST, encode_level
 from zraft.machine.load import load_machine
 from zraft.machine.replica import Outcome, Replica

@@ -29,7 +29,7 @@ import msgspec
 from zraft.errors import DecodeError, LevelError
 from zraft.machine.apply import OnError
 from zraft.machine.base import Ctx
-from zraft.machine.kv_history import Bounds
+from zraft.machine.kv.history import Bounds
 from zraft.protocol.entries import naturals, pack, read, unpack
 
 

@@ -42,8 +42,8 @@ from zraft.machine.apply import (
     snapshot_safely,
 )
 from zraft.machine.base import Ctx, StateMachine, Steps, at_once
-from zraft.machine.history import DigestHistory
-from zraft.machine.kv import KV
+from zraft.machine.digests import DigestHistory
+from zraft.machine.kv.store import KV
 from zraft.machine.levels import (
     FIRST,
     WITH_GUARDED_COMMANDS,

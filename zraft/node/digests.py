@@ -41,7 +41,7 @@ from zraft.core.raft import Raft
 from zraft.core.state import FAR_MS
 from zraft.errors import DivergedError
 from zraft.events.spec import Report
-from zraft.machine.history import DigestHistory
+from zraft.machine.digests import DigestHistory
 from zraft.transport.base import Peers
 
 INTERVAL = 1024

@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import NamedTuple, Protocol
 
 from zraft.core.model import MemberId
-from zraft.machine.kv_history import Bounds
+from zraft.machine.kv.history import Bounds
 from zraft.machine.session_ops import Terms
 from zraft.protocol.client import Reply, Request
 

@@ -40,7 +40,7 @@ from zraft.core.raft import Raft
 from zraft.errors import EXIT_SOFTWARE, OutdatedDataError, StorageError, ZraftError
 from zraft.events.writer import Telemetry
 from zraft.faults.links import Links
-from zraft.machine.kv import KV
+from zraft.machine.kv.store import KV
 from zraft.machine.limits import query_timer
 from zraft.node import process_files
 from zraft.node.access import NodeAccess

@@ -26,7 +26,7 @@ from zraft.core.ready import Ready
 from zraft.core.state import FAR_MS
 from zraft.events.spec import Report
 from zraft.machine.base import CommandError
-from zraft.machine.kv_leases import NEVER_MS
+from zraft.machine.kv.leases import NEVER_MS
 from zraft.machine.levels import Tended
 from zraft.machine.replica import Outcome, Replica
 from zraft.node.admission import MAX_DELAY_MS, Admission

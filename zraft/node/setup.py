@@ -18,7 +18,7 @@ from zraft.config import EXPLAIN, Config
 from zraft.core.model import MemberId, Settings
 from zraft.errors import ConfigError, NotRunning, StorageError
 from zraft.machine.base import StateMachine
-from zraft.machine.kv_history import Bounds
+from zraft.machine.kv.history import Bounds
 from zraft.machine.levels import NEWEST
 from zraft.machine.load import load_machine
 from zraft.machine.session_ops import Terms

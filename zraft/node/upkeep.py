@@ -20,10 +20,10 @@ from zraft import clock
 from zraft.core.model import Command, EntryId, EntryType
 from zraft.core.raft import Raft
 from zraft.core.state import FAR_MS, Leadership
-from zraft.machine.kv import KV
-from zraft.machine.kv_codec import encode_advance
-from zraft.machine.kv_history import Bounds
-from zraft.machine.kv_leases import NEVER_MS
+from zraft.machine.kv.commands import encode_advance
+from zraft.machine.kv.history import Bounds
+from zraft.machine.kv.leases import NEVER_MS
+from zraft.machine.kv.store import KV
 from zraft.machine.levels import Tended
 from zraft.machine.replica import Replica
 

@@ -25,8 +25,8 @@ from typing import NamedTuple
 
 from zraft.core.state import FAR_MS
 from zraft.machine.base import CommandError, StateMachine
-from zraft.machine.kv_codec import Watch, in_range, prefix_end
-from zraft.machine.kv_watch import NoHistory, Watched, following
+from zraft.machine.kv.commands import Watch, in_range, prefix_end
+from zraft.machine.kv.watch import NoHistory, Watched, following
 from zraft.node.tickets import Ticket
 from zraft.protocol.client import Code, Flag, Part
 from zraft.protocol.wire import encode_part

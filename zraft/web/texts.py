@@ -7,7 +7,7 @@ from pathlib import Path
 
 from zraft import clock
 from zraft.errors import ZraftError
-from zraft.machine.kv_text import entry_text
+from zraft.machine.kv.describe import entry_text
 from zraft.storage.tail import LogTail
 
 MOST = 200

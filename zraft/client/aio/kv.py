@@ -31,7 +31,7 @@ from zraft.client.results import CallResult, no_key, store_result
 from zraft.client.transactions import Conditions
 from zraft.client.watches import WatchPosition
 from zraft.errors import Compacted, ControlError, InvalidCommand, Unsupported
-from zraft.machine.kv_codec import (
+from zraft.machine.kv.commands import (
     Range,
     RangeFlag,
     Set,
@@ -53,7 +53,7 @@ from zraft.machine.kv_codec import (
     key_after,
     prefix_end,
 )
-from zraft.machine.kv_results import (
+from zraft.machine.kv.results import (
     IN_THE_FUTURE,
     NOT_KEPT,
     CasResult,

@@ -30,8 +30,8 @@ from zraft.client.lines import encoded, line_prefix, this_process
 from zraft.client.transactions import Branch
 from zraft.errors import ControlError, DecodeError, InvalidCommand, LockLost, TimedOut
 from zraft.inputs.text import printable
-from zraft.machine.kv_codec import Set
-from zraft.machine.kv_results import KeyValue
+from zraft.machine.kv.commands import Set
+from zraft.machine.kv.results import KeyValue
 
 MAX_PRIORITY = (1 << 31) - 1
 CANDIDATES = 8  # how many jobs a worker tries to claim before it reads the queue again

@@ -17,7 +17,7 @@ from zraft.client.sync.requests import Requests
 from zraft.client.arguments import MAX_TIMEOUT_S, to_timeout_ms
 from zraft.client.keeping import OUTAGES, RETRY_S, Event
 from zraft.errors import Compacted, ZraftError
-from zraft.machine.kv_results import KeyValue
+from zraft.machine.kv.results import KeyValue
 
 MIN_WAIT_MS = 1_500  # for the requests of a wait, however short: enough to pass over a silent node
 MIN_REQUEST_MS = 500  # for a request near the deadline, or after it

@@ -12,7 +12,7 @@ from zraft.client.nodes import WATCH_MS
 from zraft.client.results import store_result
 from zraft.client.watches import WatchPosition
 from zraft.errors import Busy, Unavailable
-from zraft.machine.kv_results import ChangesResult, decode_changes_result
+from zraft.machine.kv.results import ChangesResult, decode_changes_result
 from zraft.protocol.client import Consistency
 
 GRACE_MS = 1000  # after the end of a watch, for the answer that confirms it

@@ -30,14 +30,8 @@ from zraft import clock
 from zraft.client.pending import Finished
 from zraft.client.sync.client import Client
 from zraft.errors import RequestError
-from zraft.machine.kv_codec import (
-    encode_cas,
-    encode_delete,
-    encode_get,
-    encode_incr,
-    encode_put,
-)
-from zraft.machine.kv_results import (
+from zraft.machine.kv.commands import encode_cas, encode_delete, encode_get, encode_incr, encode_put
+from zraft.machine.kv.results import (
     decode_cas_result,
     decode_delete_result,
     decode_get_result,

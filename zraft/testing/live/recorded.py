@@ -17,7 +17,7 @@ from zraft.client.results import CallResult
 from zraft.client.sync.client import Client
 from zraft.errors import RequestError
 from zraft.machine.base import CommandError
-from zraft.machine.kv_codec import (
+from zraft.machine.kv.commands import (
     Cas,
     Compact,
     Delete,
@@ -30,7 +30,7 @@ from zraft.machine.kv_codec import (
     decode_command,
     decode_query,
 )
-from zraft.machine.kv_results import (
+from zraft.machine.kv.results import (
     decode_cas_result,
     decode_delete_result,
     decode_get_result,

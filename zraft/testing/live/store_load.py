@@ -31,7 +31,7 @@ from msgspec.structs import replace
 import zraft
 from zraft import clock
 from zraft.errors import Compacted, InvalidCommand, RequestError
-from zraft.machine.kv_results import ChangesResult
+from zraft.machine.kv.results import ChangesResult
 from zraft.testing.judge.store_history import Heard, Lease, Line, encode_line
 from zraft.testing.live.load import CHANCE_OWN_NODE, STDIN, STDOUT, TELL_EVERY_MS, Counts, LoadSpec
 from zraft.testing.live.recipe_load import Holder, PausingClient, Worker, outcome_of

@@ -25,7 +25,7 @@ from zraft import clock
 from zraft.client.arguments import read_level
 from zraft.client.sync.client import Client
 from zraft.errors import OutcomeUnknown, ZraftError
-from zraft.machine.kv_codec import encode_get, encode_put
+from zraft.machine.kv.commands import encode_get, encode_put
 from zraft.protocol.client import Consistency, Reply
 
 SECOND_NS = 1_000_000_000

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from zraft.machine import kv_codec
-from zraft.machine.kv_codec import Relation, Target
-from zraft.machine.kv_results import (
+from zraft.machine.kv import commands
+from zraft.machine.kv.commands import Relation, Target
+from zraft.machine.kv.results import (
     Event,
     KeyValue,
     RangeResult,
@@ -126,12 +126,12 @@ def encode(txn: Txn) -> tuple[bytes, Consistency]:
     first = txn.then[0]
     if is_query(txn):
         if isinstance(first, Scan):
-            body = kv_codec.encode_range(_range(first), txn.at)
+            body = commands.encode_range(_range(first), txn.at)
         else:
-            body = kv_codec.encode_get(first.key.encode(), txn.at)
+            body = commands.encode_get(first.key.encode(), txn.at)
         return body, Consistency.LINEARIZABLE
     compares = [
-        kv_codec.Compare(
+        commands.Compare(
             _TARGETS[one.what],
             _RELATIONS[one.relation],
             one.key.encode(),
@@ -140,24 +140,24 @@ def encode(txn: Txn) -> tuple[bytes, Consistency]:
         for one in txn.conditions
     ]
     branches = ([_operation(step) for step in steps] for steps in (txn.then, txn.otherwise))
-    return kv_codec.encode_txn(kv_codec.Txn(compares, *branches)), Consistency.WRITE
+    return commands.encode_txn(commands.Txn(compares, *branches)), Consistency.WRITE
 
 
-def _range(scan: Scan) -> kv_codec.Range:
+def _range(scan: Scan) -> commands.Range:
     start = scan.prefix.encode()
-    return kv_codec.Range(start, kv_codec.prefix_end(start))
+    return commands.Range(start, commands.prefix_end(start))
 
 
-def _operation(step: Step) -> kv_codec.Operation:
+def _operation(step: Step) -> commands.Operation:
     match step:
         case Put(key, value, lease) if lease:
-            return kv_codec.Set(key.encode(), value.encode(), lease)
+            return commands.Set(key.encode(), value.encode(), lease)
         case Put(key, value):
-            return kv_codec.Put(key.encode(), value.encode())
+            return commands.Put(key.encode(), value.encode())
         case Delete(key):
-            return kv_codec.Delete(key.encode())
+            return commands.Delete(key.encode())
         case Get(key):
-            return kv_codec.Get(key.encode())
+            return commands.Get(key.encode())
         case Scan():
             return _range(step)
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from zraft.client.pending import Finished
 from zraft.errors import OutcomeUnknown, SessionExpired
-from zraft.machine.kv_codec import (
+from zraft.machine.kv.commands import (
     Set,
     encode_cas,
     encode_delete,
@@ -22,7 +22,7 @@ from zraft.machine.kv_codec import (
     encode_put,
     encode_set,
 )
-from zraft.machine.kv_results import (
+from zraft.machine.kv.results import (
     decode_cas_result,
     decode_delete_result,
     decode_get_result,

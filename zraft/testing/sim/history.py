@@ -20,7 +20,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from zraft.core.model import EntryType
-from zraft.machine.kv_codec import (
+from zraft.machine.kv.commands import (
     Cas,
     Compact,
     Delete,
@@ -33,7 +33,7 @@ from zraft.machine.kv_codec import (
     decode_command,
     level_of,
 )
-from zraft.machine.kv_results import (
+from zraft.machine.kv.results import (
     decode_cas_result,
     decode_delete_result,
     decode_incr_result,

@@ -16,8 +16,8 @@ from zraft.client import lines
 from zraft.client.pending import Finished
 from zraft.client.watches import WatchPosition
 from zraft.errors import RequestError, ZraftError
-from zraft.machine import kv_codec as codec
-from zraft.machine import kv_results as results
+from zraft.machine.kv import commands as codec
+from zraft.machine.kv import results
 from zraft.protocol.client import Consistency, Flag, Reply
 from zraft.testing.judge.store import ROUNDING_NS
 from zraft.testing.judge.store_history import Locked

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from zraft.core.model import Recovered
 from zraft.events.spec import Report
-from zraft.machine.kv import KV
+from zraft.machine.kv.store import KV
 from zraft.machine.load import load_machine
 from zraft.node.server import Server
 from zraft.node.turn import Turn

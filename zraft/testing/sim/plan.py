@@ -10,7 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 
 from zraft.core.model import Settings
-from zraft.machine.kv_history import Bounds
+from zraft.machine.kv.history import Bounds
 from zraft.machine.levels import NEWEST, WITH_KEYS
 from zraft.node.ports import Limits, SnapshotLimits
 from zraft.node.setup import STEADY_MS

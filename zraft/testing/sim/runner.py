@@ -22,7 +22,7 @@ from zraft import clock
 from zraft._version import __version__
 from zraft.core.model import MemberId, Role
 from zraft.errors import ConfigError, ZraftError
-from zraft.machine.kv_codec import encode_put
+from zraft.machine.kv.commands import encode_put
 from zraft.machine.levels import WITH_HISTORY, WITH_KEY_TTL
 from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
 from zraft.testing.sim.draws import Draws

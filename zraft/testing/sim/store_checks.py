@@ -15,8 +15,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 
 from zraft.core.model import Role
-from zraft.machine.kv import KV
-from zraft.machine.kv_codec import (
+from zraft.machine.kv.commands import (
     DeleteRange,
     Set,
     Txn,
@@ -25,8 +24,9 @@ from zraft.machine.kv_codec import (
     encode_set,
     encode_txn,
 )
-from zraft.machine.kv_leases import Leases
-from zraft.machine.kv_results import FULL, decode_txn_result
+from zraft.machine.kv.leases import Leases
+from zraft.machine.kv.results import FULL, decode_txn_result
+from zraft.machine.kv.store import KV
 from zraft.machine.replica import Replica
 from zraft.node.server import Server
 from zraft.protocol.client import Code, Consistency, Flag, Reply, Request

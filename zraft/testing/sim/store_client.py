@@ -18,12 +18,8 @@ from zraft.client.nodes import WATCH_MS
 from zraft.client.pending import Finished
 from zraft.client.watches import WatchPosition
 from zraft.errors import Compacted, InvalidCommand, RequestError, ZraftError
-from zraft.machine.kv_codec import encode_compact, encode_grant, encode_renew
-from zraft.machine.kv_results import (
-    decode_changes_result,
-    decode_lease_result,
-    decode_renew_result,
-)
+from zraft.machine.kv.commands import encode_compact, encode_grant, encode_renew
+from zraft.machine.kv.results import decode_changes_result, decode_lease_result, decode_renew_result
 from zraft.protocol.client import Consistency, Reply
 from zraft.testing.judge.store_history import Heard, Lease, Line
 from zraft.testing.load.store_user import PREFIX, StoreUser, encode, item_of, with_answer

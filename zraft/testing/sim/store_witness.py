@@ -9,9 +9,9 @@ from __future__ import annotations
 from contextlib import suppress
 
 from zraft.machine.base import CommandError, Ctx
-from zraft.machine.kv import KV
-from zraft.machine.kv_codec import Watch, encode_watch, prefix_end
-from zraft.machine.kv_results import decode_changes_result
+from zraft.machine.kv.commands import Watch, encode_watch, prefix_end
+from zraft.machine.kv.results import decode_changes_result
+from zraft.machine.kv.store import KV
 from zraft.machine.levels import NEWEST
 from zraft.protocol.entries import Entry
 from zraft.testing.judge.store_history import Heard, Item

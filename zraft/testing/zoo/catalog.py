@@ -40,10 +40,10 @@ from zraft.core.progress import Progress
 from zraft.core.raft import Raft
 from zraft.core.ready import ReadState
 from zraft.core.state import Leadership, RaftState
-from zraft.machine import kv, kv_quota, kv_txn
-from zraft.machine.kv import KV
-from zraft.machine.kv_keys import Keys
-from zraft.machine.kv_leases import Leases
+from zraft.machine.kv import quota, store, txn
+from zraft.machine.kv.keyspace import Keys
+from zraft.machine.kv.leases import Leases
+from zraft.machine.kv.store import KV
 from zraft.machine.replica import Replica
 from zraft.machine.sessions import Sessions
 from zraft.node.digests import DigestWatch
@@ -515,14 +515,14 @@ ZOO = {
     "history-fills-the-store": Bug(
         "a store without keys refuses writes, because its history takes all the room",
         "zraft 0.4.3; etcd #7986, by design",
-        (Patch(kv_quota, "make_room", store_bugs.refuse_before_trimming),),
+        (Patch(quota, "make_room", store_bugs.refuse_before_trimming),),
     ),
     "transaction-half-applied": Bug(
         "a transaction that is refused at a later step keeps its earlier ones",
         "Redis's MULTI, by design",
         (
-            Patch(kv, "check_steps", store_bugs.check_nothing),
-            Patch(kv_txn, "do_set", store_bugs.check_and_set),
+            Patch(store, "check_steps", store_bugs.check_nothing),
+            Patch(txn, "do_set", store_bugs.check_and_set),
         ),
     ),
     "lock-line-sorted-by-name": Bug(

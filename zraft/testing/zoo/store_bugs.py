@@ -13,16 +13,16 @@ from heapq import heappop, heappush
 from zraft.client.lines import Place, in_order
 from zraft.core.roles import _last_log_time_ms
 from zraft.core.state import RaftState
-from zraft.machine import kv_watch
 from zraft.machine.base import CommandError
-from zraft.machine.kv import KV
-from zraft.machine.kv_codec import Set, Watch
-from zraft.machine.kv_history import History
-from zraft.machine.kv_keys import Keys
-from zraft.machine.kv_leases import LeaseKind, Leases
-from zraft.machine.kv_quota import Write
-from zraft.machine.kv_results import FULL, KeyValue
-from zraft.machine.kv_txn import Fields, Path, check_set, do_set
+from zraft.machine.kv import watch as kv_watch
+from zraft.machine.kv.commands import Set, Watch
+from zraft.machine.kv.history import History
+from zraft.machine.kv.keyspace import Keys
+from zraft.machine.kv.leases import LeaseKind, Leases
+from zraft.machine.kv.quota import Write
+from zraft.machine.kv.results import FULL, KeyValue
+from zraft.machine.kv.store import KV
+from zraft.machine.kv.txn import Fields, Path, check_set, do_set
 from zraft.node.upkeep import Upkeep
 
 # Watches

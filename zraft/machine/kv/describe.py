@@ -10,7 +10,7 @@ from __future__ import annotations
 from zraft.core.model import EntryType
 from zraft.errors import DecodeError
 from zraft.machine.base import CommandError
-from zraft.machine.kv_codec import (
+from zraft.machine.kv.commands import (
     Advance,
     Cas,
     Compact,

@@ -19,10 +19,10 @@ from zlib import crc32
 
 from zraft.errors import DecodeError
 from zraft.machine.base import Steps
-from zraft.machine.key_order import KeyOrder
-from zraft.machine.kv_history import MOD, History, Item, Moment
-from zraft.machine.kv_leases import LEASE_BYTES, LeaseKind, Leases
-from zraft.machine.kv_snapshot import FrozenView, Header, Pace, Row, pack_history, pack_leases
+from zraft.machine.kv.history import MOD, History, Item, Moment
+from zraft.machine.kv.key_order import KeyOrder
+from zraft.machine.kv.leases import LEASE_BYTES, LeaseKind, Leases
+from zraft.machine.kv.snapshot import FrozenView, Header, Pace, Row, pack_history, pack_leases
 from zraft.machine.table import Table
 
 KEY_BYTES = 450  # roughly what a key costs beside itself and its value

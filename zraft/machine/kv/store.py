@@ -19,9 +19,11 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 
 from zraft.errors import DecodeError
-from zraft.machine import kv_codec, kv_quota, kv_watch
 from zraft.machine.base import CommandError, Ctx, Steps, at_once
-from zraft.machine.kv_codec import (
+from zraft.machine.kv import commands as kv_codec
+from zraft.machine.kv import quota
+from zraft.machine.kv import watch as kv_watch
+from zraft.machine.kv.commands import (
     ITEM_OVERHEAD_BYTES,
     MAX_PAGE_BYTES,
     MAX_PAGE_ITEMS,
@@ -55,12 +57,12 @@ from zraft.machine.kv_codec import (
     encode_renew,
     is_number,
 )
-from zraft.machine.kv_history import Bounds, History, Moment
-from zraft.machine.kv_keys import Keys, item_hash
-from zraft.machine.kv_leases import Lease, LeaseKind
-from zraft.machine.kv_results import COMPACTED, IN_THE_FUTURE, NOT_KEPT, encode_result
-from zraft.machine.kv_snapshot import FORMAT, WITHOUT_HISTORY, WITHOUT_KINDS, Header, SnapshotReader
-from zraft.machine.kv_txn import (
+from zraft.machine.kv.history import Bounds, History, Moment
+from zraft.machine.kv.keyspace import Keys, item_hash
+from zraft.machine.kv.leases import Lease, LeaseKind
+from zraft.machine.kv.results import COMPACTED, IN_THE_FUTURE, NOT_KEPT, encode_result
+from zraft.machine.kv.snapshot import FORMAT, WITHOUT_HISTORY, WITHOUT_KINDS, Header, SnapshotReader
+from zraft.machine.kv.txn import (
     Fields,
     Run,
     check_compares,
@@ -89,6 +91,8 @@ _ODD = 0x9E3779B97F4A7C15  # 2^64 / golden ratio: spreads small numbers over 64 
 class KV:
     """The store. Implements `StateMachine`."""
 
+    __module__ = "zraft.machine.kv"  # the name that cluster files and backups hold
+
     def __init__(self) -> None:
         self._keys = Keys()
         self._revision = 1
@@ -116,7 +120,7 @@ class KV:
         keys = self._keys
         if keys.history is None or self._level < WITH_KEY_TTL:
             return keys.total_bytes
-        return keys.size_bytes + kv_quota.lease_bytes(keys) + keys.history.size_bytes
+        return keys.size_bytes + quota.lease_bytes(keys) + keys.history.size_bytes
 
     @property
     def reclaimable_bytes(self) -> int:
@@ -260,7 +264,7 @@ class KV:
         past = keys.history.digest + keys.leases.digest
         return (self._revision * _ODD + keys.sum + past) & _MASK
 
-    # Those who watch: see `zraft.machine.kv_watch.Watched`
+    # Those who watch: see `zraft.machine.kv.watch.Watched`
 
     def watch(self, query: bytes) -> Watch:
         """Return what a question about changes is about."""
@@ -349,13 +353,13 @@ class KV:
                 answer = self._run_lease(command, ctx)
         return encode_result((self._revision, *answer))
 
-    def _make_room(self, *writes: kv_quota.Write) -> None:
+    def _make_room(self, *writes: quota.Write) -> None:
         """Make room for a command's writes, or refuse it. Nothing is ever full below level 4."""
         keys = self._keys
         if keys.history is not None and keys.total_bytes >= keys.history.max_bytes:
             if self._level < WITH_KEY_TTL:
                 raise CommandError("the store is full: delete keys, then compact it")
-            kv_quota.make_room(keys, keys.history, writes)
+            quota.make_room(keys, keys.history, writes)
 
     def _advance(self, by: int) -> None:
         """Skip revisions after a restore, once: two leaders may propose it."""

@@ -30,7 +30,7 @@ from typing import Any, Literal, NamedTuple
 import msgpack
 
 from zraft.errors import DecodeError
-from zraft.machine.kv_codec import (
+from zraft.machine.kv.commands import (
     DELETE,
     DELETE_RANGE,
     GET,

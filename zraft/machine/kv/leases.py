@@ -16,7 +16,7 @@ from enum import IntEnum
 from itertools import islice
 from struct import Struct
 
-from zraft.machine.key_order import KeyOrder
+from zraft.machine.kv.key_order import KeyOrder
 
 LEASE_BYTES = 400  # roughly what a lease costs
 PARTS = 509  # a prime, because ids may come in any stride

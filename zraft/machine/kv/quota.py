@@ -18,10 +18,10 @@ from collections.abc import Sequence
 from itertools import islice
 
 from zraft.machine.base import CommandError
-from zraft.machine.kv_codec import Delete, Grant, Incr, Put, Set, Step
-from zraft.machine.kv_history import History
-from zraft.machine.kv_keys import KEY_BYTES, Keys
-from zraft.machine.kv_leases import LEASE_BYTES, LeaseKind
+from zraft.machine.kv.commands import Delete, Grant, Incr, Put, Set, Step
+from zraft.machine.kv.history import History
+from zraft.machine.kv.keyspace import KEY_BYTES, Keys
+from zraft.machine.kv.leases import LEASE_BYTES, LeaseKind
 
 MAX_RESERVED_LEASES = 4096
 MAX_RESERVED_BYTES = 16 << 10  # of the keys of one such lease

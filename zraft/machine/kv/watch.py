@@ -16,7 +16,7 @@ from typing import NamedTuple, Protocol, runtime_checkable
 import msgspec
 
 from zraft.machine.base import CommandError
-from zraft.machine.kv_codec import (
+from zraft.machine.kv.commands import (
     ITEM_OVERHEAD_BYTES,
     MAX_PAGE_BYTES,
     MAX_PAGE_ITEMS,
@@ -24,9 +24,9 @@ from zraft.machine.kv_codec import (
     Watch,
     in_range,
 )
-from zraft.machine.kv_history import VERSION, Chapter, History, Item, Moment
-from zraft.machine.kv_keys import Keys
-from zraft.machine.kv_results import COMPACTED
+from zraft.machine.kv.history import VERSION, Chapter, History, Item, Moment
+from zraft.machine.kv.keyspace import Keys
+from zraft.machine.kv.results import COMPACTED
 
 Event = tuple[bytes, bytes, int, int, int, int]
 """An item as `kv_results` has it; with version 0, the key was deleted at `mod_revision`."""

@@ -41,7 +41,7 @@ import msgspec
 
 from zraft.errors import InvalidCommand, TooLargeError
 from zraft.machine.base import CommandError
-from zraft.machine.kv_history import Bounds
+from zraft.machine.kv.history import Bounds
 from zraft.machine.levels import NEWEST, WITH_HISTORY, WITH_KEY_TTL
 from zraft.protocol.client import Natural
 from zraft.protocol.entries import MAX_U64

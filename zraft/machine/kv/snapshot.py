@@ -30,9 +30,9 @@ import msgpack
 
 from zraft.errors import DecodeError, VersionError
 from zraft.machine.base import Steps
-from zraft.machine.key_order import KeyOrder
-from zraft.machine.kv_history import Bounds, History, Item
-from zraft.machine.kv_leases import LeaseKind, Leases
+from zraft.machine.kv.history import Bounds, History, Item
+from zraft.machine.kv.key_order import KeyOrder
+from zraft.machine.kv.leases import LeaseKind, Leases
 from zraft.machine.table import Table
 from zraft.protocol.entries import MAX_FRAME_BYTES, MAX_U64
 

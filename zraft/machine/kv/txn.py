@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
 from zraft.machine.base import CommandError
-from zraft.machine.kv_codec import (
+from zraft.machine.kv.commands import (
     DELETE,
     DELETE_RANGE,
     GET,
@@ -42,8 +42,8 @@ from zraft.machine.kv_codec import (
     Target,
     Txn,
 )
-from zraft.machine.kv_history import Item
-from zraft.machine.kv_keys import Keys
+from zraft.machine.kv.history import Item
+from zraft.machine.kv.keyspace import Keys
 from zraft.machine.levels import WITH_HISTORY
 
 ALL_KEYS = 1 << 62
