@@ -18,8 +18,8 @@ from zraft.core.notices import Notice
 from zraft.core.raft import Raft
 from zraft.machine.base import StateMachine
 from zraft.machine.kv.store import KV
-from zraft.node.ports import Limits
-from zraft.node.server import Server
+from zraft.node.server.ports import Limits
+from zraft.node.server.server import Server
 from zraft.protocol.client import Consistency, Flag, Reply, Request
 from zraft.protocol.entries import EntryCodec
 from zraft.protocol.wire import decode_header, decode_message, encode_message

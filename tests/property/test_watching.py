@@ -12,7 +12,7 @@ from zraft.core.model import Settings
 from zraft.machine.kv.commands import Delete, Put, Txn, encode_txn
 from zraft.machine.kv.results import Event, decode_changes_result
 from zraft.machine.levels import NEWEST
-from zraft.node.ports import Limits, SnapshotLimits
+from zraft.node.server.ports import Limits, SnapshotLimits
 from zraft.protocol.client import Code, Consistency, Flag
 
 KEYS = [b"a", b"ab", b"abc", b"b", b"ba"]

@@ -21,7 +21,7 @@ from zraft.machine.kv.history import Bounds
 from zraft.machine.kv.store import KV
 from zraft.machine.replica import Replica
 from zraft.machine.session_ops import SessionOp, Terms, encode_op, encode_open
-from zraft.node.ports import Limits
+from zraft.node.server.ports import Limits
 from zraft.protocol.client import Code, Flag
 from zraft.protocol.entries import EntryCodec
 from zraft.testing.bare.interaction import rewritten

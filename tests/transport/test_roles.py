@@ -15,8 +15,8 @@ from zraft.faults.links import Links
 from zraft.node.clients import ClientSockets
 from zraft.node.control import Control
 from zraft.node.faults import LinkFaults
-from zraft.node.ports import RequestBatch
-from zraft.node.server import Server
+from zraft.node.server.ports import RequestBatch
+from zraft.node.server.server import Server
 from zraft.protocol import wire
 from zraft.protocol.client import Consistency, Flag, Request
 from zraft.protocol.node import (

@@ -13,8 +13,8 @@ from zraft.core.messages import InstallSnapshot, Message, RequestVote
 from zraft.core.model import MemberId, Role
 from zraft.node.housekeeping import Housekeeping
 from zraft.node.loop import Loop
-from zraft.node.ports import ForwardBatch, RequestBatch
-from zraft.node.turn import Turn
+from zraft.node.server.ports import ForwardBatch, RequestBatch
+from zraft.node.server.turn import Turn
 from zraft.protocol.client import Reply, Request
 from zraft.transport.base import PeerDown
 

@@ -26,7 +26,7 @@ from zraft.core.messages import (
 )
 from zraft.core.model import Entries, MemberId, Reason, Role
 from zraft.machine.kv.commands import encode_get, encode_put
-from zraft.node.ports import Limits
+from zraft.node.server.ports import Limits
 from zraft.protocol.client import Code, Consistency, Request
 from zraft.protocol.entries import pack, unpack
 from zraft.protocol.wire import (

@@ -10,7 +10,7 @@ from zraft.cluster.logfiles import LogFiles
 from zraft.core.messages import AppendEntries, AppendEntriesResponse
 from zraft.core.model import Entries
 from zraft.events.writer import Telemetry
-from zraft.node.tracing import PeerTrace
+from zraft.node.server.tracing import PeerTrace
 from zraft.transport.reports import Frame
 from zraft.web.feed import Feed, is_beat
 

@@ -48,7 +48,7 @@ from zraft.machine.kv.results import (
 from zraft.machine.kv.store import KV
 from zraft.machine.levels import LEAP, NEWEST, WITH_HISTORY, encode_level
 from zraft.machine.replica import MARK, Replica
-from zraft.node.ports import Limits
+from zraft.node.server.ports import Limits
 from zraft.protocol.client import Code, Consistency, Reply
 from zraft.protocol.entries import EntryCodec
 

@@ -24,8 +24,8 @@ from zraft.core.model import NOBODY
 from zraft.node import loop as loop_module
 from zraft.node.housekeeping import IDLE_WINDOW_MS
 from zraft.node.loop import LINES_SLACK_MS, MAX_WAIT_MS
-from zraft.node.ports import ForwardBatch, RequestBatch
-from zraft.node.turn import BULK_FRAMES, INBOX_FRAMES, STOP_QUIET_MS
+from zraft.node.server.ports import ForwardBatch, RequestBatch
+from zraft.node.server.turn import BULK_FRAMES, INBOX_FRAMES, STOP_QUIET_MS
 from zraft.transport.base import PeerDown
 
 STEPS_OF_A_STOP = ["transfer", "prepare stop", "finish stop"]

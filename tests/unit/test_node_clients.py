@@ -21,7 +21,7 @@ from zraft.node.clients import (
     REPLY_FRAME_BYTES,
     ClientSockets,
 )
-from zraft.node.ports import ForwardBatch, RequestBatch
+from zraft.node.server.ports import ForwardBatch, RequestBatch
 from zraft.protocol import wire
 from zraft.protocol.client import Code, Reply, Request
 from zraft.transport.poller import Poller

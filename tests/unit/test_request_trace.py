@@ -11,8 +11,8 @@ from tests.server_bench import ServerBench
 from zraft.core.model import MemberId
 from zraft.events.writer import Telemetry
 from zraft.machine.kv.commands import encode_put
-from zraft.node.ports import Limits
-from zraft.node.tracing import RequestTrace
+from zraft.node.server.ports import Limits
+from zraft.node.server.tracing import RequestTrace
 
 PUT = encode_put(b"k", b"v")
 

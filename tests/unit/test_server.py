@@ -7,7 +7,7 @@ from typing import cast
 from tests.server_bench import ServerBench
 from zraft.core.model import Role
 from zraft.machine.kv.commands import encode_get, encode_put
-from zraft.node.ports import Limits
+from zraft.node.server.ports import Limits
 from zraft.protocol.client import Code, Consistency, Flag
 
 

@@ -13,8 +13,8 @@ from zraft.core.model import Role
 from zraft.core.raft import Raft
 from zraft.core.transfer import TransferRefusal
 from zraft.machine.kv.commands import encode_get, encode_put
-from zraft.node.ports import Limits
-from zraft.node.reading import Reading
+from zraft.node.server.ports import Limits
+from zraft.node.server.reads import Reading
 from zraft.protocol.client import STALENESS_UNKNOWN_MS, Code, Consistency, Flag, Reply
 
 WITH_LEASES = Limits(lease_reads=True)

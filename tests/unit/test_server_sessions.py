@@ -17,7 +17,7 @@ from zraft.machine.session_ops import (
     encode_op,
     encode_open,
 )
-from zraft.node.ports import Limits
+from zraft.node.server.ports import Limits
 from zraft.protocol.client import Code, Consistency, Flag, Reply
 from zraft.protocol.entries import pack
 

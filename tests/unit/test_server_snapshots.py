@@ -10,8 +10,8 @@ from tests.server_bench import ServerBench
 from zraft.core.model import MemberId, Settings
 from zraft.machine.kv.commands import encode_get, encode_put
 from zraft.machine.kv.store import KV
-from zraft.node.ports import Limits, SnapshotLimits
-from zraft.node.snapshotting import EVERY_MS, REST
+from zraft.node.server.ports import Limits, SnapshotLimits
+from zraft.node.server.snapshots import EVERY_MS, REST
 from zraft.protocol.client import Code, Consistency
 
 NO_MERCY = Settings(trailing_entries=0, trailing_bytes=0, held_bytes=0)

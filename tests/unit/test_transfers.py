@@ -10,8 +10,8 @@ from typing import Any, cast
 from zraft.core.messages import InstallSnapshot, InstallSnapshotResponse
 from zraft.core.model import Configuration, MemberId, SnapshotMeta
 from zraft.core.raft import Raft
-from zraft.node.ports import SnapshotLimits
-from zraft.node.snapshot_transfers import Sending
+from zraft.node.server.ports import SnapshotLimits
+from zraft.node.server.snapshot_transfers import Sending
 from zraft.storage.snapshots import SnapshotStore
 
 ELECTION_MS = 300

@@ -78,7 +78,7 @@ class AppendEntriesResponse(NamedTuple):
     receiver's last entry (Raft §5.3, fast backtracking).
 
     `level` is the highest level of the replicated state that the receiver can run, `class_version`
-    that of its replicated class, if any. Raft itself uses neither (`zraft.node.levels`).
+    that of its replicated class, if any. Raft itself uses neither (`zraft.node.server.levels`).
     """
 
     src: MemberId

@@ -48,7 +48,7 @@ from zraft.core.model import NOBODY, MemberId
 from zraft.errors import DecodeError, VersionError
 from zraft.faults import crashpoints
 from zraft.faults.links import Links
-from zraft.node.ports import ForwardBatch, RequestBatch
+from zraft.node.server.ports import ForwardBatch, RequestBatch
 from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
 from zraft.protocol.wire import (
     MAX_CLIENT_FRAME_BYTES,

@@ -28,7 +28,7 @@ from zraft.node.change_members import MemberVerbs
 from zraft.node.clients import Polled
 from zraft.node.faults import LinkFaults
 from zraft.node.joining import OWNER, Asker, Joining
-from zraft.node.server import Server
+from zraft.node.server.server import Server
 from zraft.protocol.node import (
     Accepted,
     Block,

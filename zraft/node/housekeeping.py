@@ -13,7 +13,7 @@ from zraft.node.change_keys import KeyVerbs
 from zraft.node.collector import Collector
 from zraft.node.faults import LinkFaults
 from zraft.node.known_file import KnownFile
-from zraft.node.turn import Turn
+from zraft.node.server.turn import Turn
 from zraft.storage.wal import Wal
 from zraft.transport.reports import Garbage
 

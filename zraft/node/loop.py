@@ -4,7 +4,7 @@
     stall guard   how late did we wake, how long was the last turn?
     listeners     connections that came or went; socket files that are gone
     operators     signals, then the control socket, then who may connect over tcp
-    turn          everything that makes up a member of a cluster: see `zraft.node.turn`
+    turn          everything that makes up a member of a cluster: see `zraft.node.server.turn`
     housekeeping  what is not urgent, and the diagnostics
 
 An idle leader gathers answers. If only the response to a heartbeat wakes it and no request waits,
@@ -29,8 +29,8 @@ from zraft.events.writer import Telemetry
 from zraft.node.clients import ClientSockets, Polled
 from zraft.node.control import Control
 from zraft.node.housekeeping import Housekeeping
-from zraft.node.server import Server
-from zraft.node.turn import Turn
+from zraft.node.server.server import Server
+from zraft.node.server.turn import Turn
 from zraft.system.signals import REOPEN_SIGNAL, STOP_SIGNALS, Signals
 from zraft.transport.bulk import BulkSockets
 from zraft.transport.gate import Gate

@@ -57,11 +57,11 @@ from zraft.node.known_file import KnownFile
 from zraft.node.loop import Loop
 from zraft.node.moves import Moves
 from zraft.node.progress import LoadProgress, ReportingStore
-from zraft.node.server import Server
+from zraft.node.server.server import Server
+from zraft.node.server.tracing import PeerTrace, RequestTrace
+from zraft.node.server.turn import Turn
 from zraft.node.setup import Plan, prepare_socket_directory, raft_settings, server_limits
 from zraft.node.status import StatusSources, node_status, timer_ms
-from zraft.node.tracing import PeerTrace, RequestTrace
-from zraft.node.turn import Turn
 from zraft.protocol.entries import EntryCodec
 from zraft.protocol.node import CONTROL_VERSION, NodeStatus, WhoamiReply
 from zraft.storage.directory import Member, lock, next_incarnation, open_member, retire

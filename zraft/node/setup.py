@@ -22,7 +22,7 @@ from zraft.machine.kv.history import Bounds
 from zraft.machine.levels import NEWEST
 from zraft.machine.load import load_machine
 from zraft.machine.session_ops import Terms
-from zraft.node.ports import Limits, SnapshotLimits
+from zraft.node.server.ports import Limits, SnapshotLimits
 from zraft.storage.base import Identity
 from zraft.storage.private import make_socket_dir
 from zraft.topology.addresses import ENDPOINT_KINDS

@@ -19,7 +19,7 @@ from zraft.core.raft import Raft
 from zraft.core.state import FAR_MS
 from zraft.faults.links import Fault
 from zraft.machine.kv.store import KV
-from zraft.node.server import Server
+from zraft.node.server.server import Server
 from zraft.protocol.client import STALENESS_UNKNOWN_MS
 from zraft.protocol.node import FaultRule, FaultStatus, NodeStatus, PeerStatus, WhoamiReply
 from zraft.storage.base import StorageStats

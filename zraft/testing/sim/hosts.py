@@ -19,7 +19,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from typing import TYPE_CHECKING
 
-from zraft.node.ports import ForwardBatch
+from zraft.node.server.ports import ForwardBatch
 
 if TYPE_CHECKING:
     from zraft.testing.sim.finding import Finding

@@ -23,8 +23,8 @@ from zraft.core.ready import Ready
 from zraft.core.state import FAR_MS
 from zraft.errors import CorruptLogError, ForeignDataError, StorageError
 from zraft.machine.levels import NEWEST
-from zraft.node.ports import ForwardBatch, RequestBatch
-from zraft.node.server import Server
+from zraft.node.server.ports import ForwardBatch, RequestBatch
+from zraft.node.server.server import Server
 from zraft.protocol.client import Code, Reply, Request
 from zraft.storage.recovery import recover
 from zraft.testing.sim.clock import NodeClock

@@ -8,8 +8,8 @@ from zraft.core.model import Recovered
 from zraft.events.spec import Report
 from zraft.machine.kv.store import KV
 from zraft.machine.load import load_machine
-from zraft.node.server import Server
-from zraft.node.turn import Turn
+from zraft.node.server.server import Server
+from zraft.node.server.turn import Turn
 from zraft.protocol.entries import EntryCodec
 from zraft.storage.base import Identity
 from zraft.storage.snapshots import SnapshotStore

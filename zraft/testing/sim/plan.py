@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from zraft.core.model import Settings
 from zraft.machine.kv.history import Bounds
 from zraft.machine.levels import NEWEST, WITH_KEYS
-from zraft.node.ports import Limits, SnapshotLimits
+from zraft.node.server.ports import Limits, SnapshotLimits
 from zraft.node.setup import STEADY_MS
 from zraft.testing.sim.draws import Draws
 

@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 
 from zraft.core.messages import InstallSnapshot, Message
 from zraft.core.model import MemberId
-from zraft.node.ports import ForwardBatch, RequestBatch
+from zraft.node.server.ports import ForwardBatch, RequestBatch
 from zraft.protocol.client import Reply, Request
 from zraft.transport.base import PeerDown
 

@@ -28,7 +28,7 @@ from zraft.machine.kv.leases import Leases
 from zraft.machine.kv.results import FULL, decode_txn_result
 from zraft.machine.kv.store import KV
 from zraft.machine.replica import Replica
-from zraft.node.server import Server
+from zraft.node.server.server import Server
 from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
 from zraft.testing.sim.node import SimNode
 from zraft.testing.sim.trace import Violation

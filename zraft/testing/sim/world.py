@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from zraft.core.model import MemberId
-from zraft.node.ports import ForwardBatch
+from zraft.node.server.ports import ForwardBatch
 from zraft.protocol.client import Reply, Request
 from zraft.testing.sim.canon import Canon
 from zraft.testing.sim.client_shell import ClientShell

@@ -46,10 +46,10 @@ from zraft.machine.kv.leases import Leases
 from zraft.machine.kv.store import KV
 from zraft.machine.replica import Replica
 from zraft.machine.sessions import Sessions
-from zraft.node.digests import DigestWatch
 from zraft.node.moves import Moves
-from zraft.node.server import Server
-from zraft.node.upkeep import Upkeep
+from zraft.node.server.digests import DigestWatch
+from zraft.node.server.lessor import Upkeep
+from zraft.node.server.server import Server
 from zraft.protocol.wire import Here
 from zraft.testing.bare.core_disk import Disk
 from zraft.testing.sim import node as sim_node

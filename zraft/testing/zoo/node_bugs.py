@@ -11,8 +11,8 @@ from zraft.core.messages import DigestPurpose, StateDigest
 from zraft.events.spec import Report
 from zraft.machine.replica import Outcome, Replica
 from zraft.machine.sessions import EXPIRED, RESULT_OVERHEAD_BYTES, Kept, Session, Sessions
-from zraft.node.digests import DigestWatch, View
-from zraft.node.server import Server
+from zraft.node.server.digests import DigestWatch, View
+from zraft.node.server.server import Server
 from zraft.storage.snapshots import SnapshotStore
 from zraft.testing.bare.core_disk import Disk
 from zraft.testing.sim.node import SimNode

@@ -23,7 +23,7 @@ from zraft.machine.kv.quota import Write
 from zraft.machine.kv.results import FULL, KeyValue
 from zraft.machine.kv.store import KV
 from zraft.machine.kv.txn import Fields, Path, check_set, do_set
-from zraft.node.upkeep import Upkeep
+from zraft.node.server.lessor import Upkeep
 
 # Watches
 

@@ -7,7 +7,7 @@
                  and the one on disk, each in a step of its own
     restoring    at a start: at once. After receiving a leader's snapshot: in slices, during which
                  the node appends and votes, and the old state stays; then free that, in slices too
-    transfers    `zraft.node.snapshot_transfers`
+    transfers    `zraft.node.server.snapshot_transfers`
 
 The size of the log is checked after each applied entry, so nodes with equal histories take their
 snapshots at equal indices. If the log is too large again when a snapshot is done, the next one
@@ -31,8 +31,8 @@ from zraft.events.spec import Report
 from zraft.faults import crashpoints
 from zraft.machine.base import Ctx, Steps, at_once
 from zraft.machine.replica import Replica, Section
-from zraft.node.ports import SnapshotLimits
-from zraft.node.snapshot_transfers import Receiving, Sending
+from zraft.node.server.ports import SnapshotLimits
+from zraft.node.server.snapshot_transfers import Receiving, Sending
 from zraft.storage.base import Storage
 from zraft.storage.snapshots import SnapshotStore, SnapshotWriter
 from zraft.transport.base import Bulk, Peers

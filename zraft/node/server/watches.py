@@ -27,7 +27,7 @@ from zraft.core.state import FAR_MS
 from zraft.machine.base import CommandError, StateMachine
 from zraft.machine.kv.commands import Watch, in_range, prefix_end
 from zraft.machine.kv.watch import NoHistory, Watched, following
-from zraft.node.tickets import Ticket
+from zraft.node.server.tickets import Ticket
 from zraft.protocol.client import Code, Flag, Part
 from zraft.protocol.wire import encode_part
 

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from zraft.core.ready import Ready
 from zraft.events.spec import Report
-from zraft.node.ports import Limits
+from zraft.node.server.ports import Limits
 from zraft.storage.base import Storage
 
 

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from zraft.errors import DecodeError
 from zraft.machine.session_ops import decode_op
-from zraft.node.ports import Limits
+from zraft.node.server.ports import Limits
 from zraft.protocol.client import Code, Consistency, Flag, Request
 
 LEASES_OFF = "lease reads are off in this cluster (reads.lease): they trust the nodes' clocks"

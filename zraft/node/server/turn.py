@@ -23,8 +23,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from zraft.node.ports import ClientPort
-from zraft.node.server import Server
+from zraft.node.server.ports import ClientPort
+from zraft.node.server.server import Server
 from zraft.transport.base import Bulk, Peers
 
 INBOX_FRAMES = 512  # from peers, per turn; then clients, timers and the disk get their turn

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Mapping
 from zraft.core.messages import AppendEntries, AppendEntriesResponse, Message, facts
 from zraft.core.model import MemberId
 from zraft.events.writer import Telemetry
-from zraft.node.tickets import DONE, Place, Ticket
+from zraft.node.server.tickets import DONE, Place, Ticket
 from zraft.protocol.client import Code
 from zraft.transport.reports import Direction, Frame
 

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from zraft.core.model import Command, EntryType
 from zraft.machine.session_ops import SessionOp, Terms, decode_op, encode_open
-from zraft.node.tickets import PROPOSED, Ticket
+from zraft.node.server.tickets import PROPOSED, Ticket
 from zraft.protocol.client import Flag, Request
 
 Name = tuple[int, int]

@@ -28,7 +28,7 @@ from zraft.core.quorum import reached_by_quorum
 from zraft.core.raft import Raft
 from zraft.core.ready import Ready
 from zraft.core.state import Leadership
-from zraft.node.tickets import Place, Ticket
+from zraft.node.server.tickets import Place, Ticket
 from zraft.protocol.client import STALENESS_UNKNOWN_MS, Consistency, Request
 
 _LINEARIZABLE = int(Consistency.LINEARIZABLE)  # plain numbers: enum members are slower

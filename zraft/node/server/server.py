@@ -2,7 +2,7 @@
 
 It connects the core, the storage, the transport, the state machine and the clients' requests. The
 same object runs in a node's poll loop and in the simulator. `flush` persists, sends, applies and
-replies, and `send_news` follows it; everything else only records what to do. `zraft.node.routing`
+replies, and `send_news` follows it; everything else only records what to do. `zraft.node.server.routing`
 decides where a request goes and what its client is told.
 """
 
@@ -25,13 +25,13 @@ from zraft.faults import crashpoints
 from zraft.machine.apply import describe_error
 from zraft.machine.base import Ctx, StateMachine
 from zraft.machine.replica import Applying, Replica
-from zraft.node.digests import DigestWatch, compare_states
-from zraft.node.levels import Levels
-from zraft.node.persisting import persist
-from zraft.node.ports import ForwardPort, Limits, ReplyPort
-from zraft.node.routing import Routing
-from zraft.node.snapshotting import Snapshots
-from zraft.node.upkeep import Upkeep
+from zraft.node.server.digests import DigestWatch, compare_states
+from zraft.node.server.lessor import Upkeep
+from zraft.node.server.levels import Levels
+from zraft.node.server.persist import persist
+from zraft.node.server.ports import ForwardPort, Limits, ReplyPort
+from zraft.node.server.routing import Routing
+from zraft.node.server.snapshots import Snapshots
 from zraft.protocol.client import Reply, Request
 from zraft.storage.base import Storage
 from zraft.storage.snapshots import SnapshotStore

@@ -28,7 +28,7 @@ from zraft.core.state import FAR_MS
 from zraft.errors import DecodeError, StorageError, VersionError
 from zraft.events.spec import Report
 from zraft.faults import crashpoints
-from zraft.node.ports import SnapshotLimits
+from zraft.node.server.ports import SnapshotLimits
 from zraft.storage.snapshot_reading import SnapshotReader
 from zraft.storage.snapshots import SnapshotStore
 from zraft.transport.base import Bulk

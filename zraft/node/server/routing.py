@@ -1,10 +1,10 @@
 """Where a request goes, and how it ends.
 
-    read       on this node, once its index is confirmed and applied (`zraft.node.reading`)
+    read       on this node, once its index is confirmed and applied (`zraft.node.server.reads`)
     propose    this node leads: add it to the log
     forward    another node leads: send it to that node's client socket, once
     park       this node knows no leader, or leadership is being transferred: hold it
-    watch      on this node, once something changes (`zraft.node.watching`)
+    watch      on this node, once something changes (`zraft.node.server.watches`)
 
 What a client is told (one of three outcomes, never two):
 
@@ -29,14 +29,14 @@ from zraft.machine.base import CommandError
 from zraft.machine.kv.leases import NEVER_MS
 from zraft.machine.levels import Tended
 from zraft.machine.replica import Outcome, Replica
-from zraft.node.admission import MAX_DELAY_MS, Admission
-from zraft.node.levels import Levels
-from zraft.node.ports import ForwardPort, Limits, ReplyPort
-from zraft.node.proposals import Proposals, chain_of, command_of
-from zraft.node.reading import Reading
-from zraft.node.tickets import DONE, PROPOSED, WATCHING, Deadlines, Place, Ticket
-from zraft.node.tracing import RequestTrace
-from zraft.node.watching import Watching
+from zraft.node.server.admission import MAX_DELAY_MS, Admission
+from zraft.node.server.levels import Levels
+from zraft.node.server.ports import ForwardPort, Limits, ReplyPort
+from zraft.node.server.proposals import Proposals, chain_of, command_of
+from zraft.node.server.reads import Reading
+from zraft.node.server.tickets import DONE, PROPOSED, WATCHING, Deadlines, Place, Ticket
+from zraft.node.server.tracing import RequestTrace
+from zraft.node.server.watches import Watching
 from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
 
 ROUTE_RETRY_MS = 5
