@@ -10,9 +10,9 @@ import pytest
 from zraft.core.model import Command, Configuration, EntryType, MemberInfo
 from zraft.machine.kv.store import KV
 from zraft.machine.replica import Replica
-from zraft.node.access import NodeAccess
-from zraft.node.known_file import KnownFile
-from zraft.node.whereabouts import Whereabouts
+from zraft.node.discovery.access import NodeAccess
+from zraft.node.discovery.known_file import KnownFile
+from zraft.node.discovery.member_table import Whereabouts
 from zraft.protocol.entries import EntryCodec
 from zraft.topology.addresses import Known, KnownKey, read_known
 

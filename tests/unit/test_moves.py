@@ -8,8 +8,8 @@ from tests.server_bench import ServerBench
 from zraft.core.model import Configuration, MemberId, MemberInfo, Settings
 from zraft.errors import DecodeError
 from zraft.machine.levels import WITH_KEYS
-from zraft.node.moves import ASK_MS, Moves
-from zraft.node.whereabouts import Whereabouts, to_known
+from zraft.node.discovery.gossip import ASK_MS, Moves
+from zraft.node.discovery.member_table import Whereabouts, to_known
 from zraft.protocol.wire import Here
 from zraft.topology.addresses import Known
 

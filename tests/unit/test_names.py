@@ -18,8 +18,8 @@ from zraft import clock
 from zraft.client.discovery import Discovery, Found
 from zraft.client.nodes import Member
 from zraft.core.model import MemberInfo
-from zraft.node.address_book import NUMBERS_MS, AddressBook
-from zraft.node.whereabouts import to_known
+from zraft.node.discovery.address_book import NUMBERS_MS, AddressBook
+from zraft.node.discovery.member_table import to_known
 from zraft.testing.sim.finding import SimLanes
 from zraft.topology import resolver as lookups
 from zraft.topology.addresses import KNOWN_FILE, Known, KnownMember

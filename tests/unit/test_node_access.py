@@ -10,8 +10,8 @@ from zraft.machine.access import AddKey, KeyChange, RevokeKey
 from zraft.machine.kv.store import KV
 from zraft.machine.levels import encode_level
 from zraft.machine.replica import Replica
-from zraft.node.access import NodeAccess
-from zraft.node.whereabouts import Whereabouts
+from zraft.node.discovery.access import NodeAccess
+from zraft.node.discovery.member_table import Whereabouts
 from zraft.protocol.entries import EntryCodec
 from zraft.topology.addresses import Known, KnownKey
 from zraft.topology.keys import KEY_BYTES, Role

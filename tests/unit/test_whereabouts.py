@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from zraft.core.model import Configuration, MemberInfo
-from zraft.node.whereabouts import Whereabouts, from_known, to_known
+from zraft.node.discovery.member_table import Whereabouts, from_known, to_known
 from zraft.topology.addresses import Known
 
 A, B, C, D = (bytes([letter]) * 32 for letter in b"abcd")

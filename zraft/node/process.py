@@ -43,19 +43,19 @@ from zraft.faults.links import Links
 from zraft.machine.kv.store import KV
 from zraft.machine.limits import query_timer
 from zraft.node import process_files
-from zraft.node.access import NodeAccess
-from zraft.node.address_book import AddressBook
 from zraft.node.change_keys import KeyVerbs
 from zraft.node.change_members import MemberVerbs
 from zraft.node.clients import ClientSockets
 from zraft.node.collector import Collector
 from zraft.node.control import Control
+from zraft.node.discovery.access import NodeAccess
+from zraft.node.discovery.address_book import AddressBook
+from zraft.node.discovery.gossip import Moves
+from zraft.node.discovery.known_file import KnownFile
 from zraft.node.faults import LinkFaults
 from zraft.node.housekeeping import Housekeeping
 from zraft.node.joining import Joining
-from zraft.node.known_file import KnownFile
 from zraft.node.loop import Loop
-from zraft.node.moves import Moves
 from zraft.node.progress import LoadProgress, ReportingStore
 from zraft.node.server.server import Server
 from zraft.node.server.tracing import PeerTrace, RequestTrace

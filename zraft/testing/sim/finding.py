@@ -18,11 +18,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
 from zraft.core.model import ChangeKind, MemberChange, MemberId, MemberInfo
-from zraft.node.access import NodeAccess
-from zraft.node.address_book import AddressBook
-from zraft.node.known_file import KnownFile
-from zraft.node.moves import Moves
-from zraft.node.whereabouts import to_known
+from zraft.node.discovery.access import NodeAccess
+from zraft.node.discovery.address_book import AddressBook
+from zraft.node.discovery.gossip import Moves
+from zraft.node.discovery.known_file import KnownFile
+from zraft.node.discovery.member_table import to_known
 from zraft.topology.addresses import Known
 from zraft.topology.paths import ClusterFile
 from zraft.transport.bulk import BulkSockets

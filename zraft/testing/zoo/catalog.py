@@ -46,7 +46,7 @@ from zraft.machine.kv.leases import Leases
 from zraft.machine.kv.store import KV
 from zraft.machine.replica import Replica
 from zraft.machine.sessions import Sessions
-from zraft.node.moves import Moves
+from zraft.node.discovery.gossip import Moves
 from zraft.node.server.digests import DigestWatch
 from zraft.node.server.lessor import Upkeep
 from zraft.node.server.server import Server

@@ -14,8 +14,8 @@ import msgspec
 
 from zraft.core.model import MemberId, MemberInfo
 from zraft.machine.replica import Replica
-from zraft.node.access import NodeAccess
-from zraft.node.whereabouts import Whereabouts
+from zraft.node.discovery.access import NodeAccess
+from zraft.node.discovery.member_table import Whereabouts
 from zraft.topology.addresses import KNOWN_FILE, Known, read_known
 
 

@@ -14,7 +14,7 @@ from zraft.core.raft import Raft
 from zraft.errors import ControlError, DecodeError
 from zraft.machine.levels import WITH_KEYS
 from zraft.machine.replica import Replica
-from zraft.node.whereabouts import Whereabouts
+from zraft.node.discovery.member_table import Whereabouts
 from zraft.protocol.entries import decode_configuration, encode_configuration
 from zraft.protocol.wire import Here
 from zraft.topology.addresses import NodeAddress

@@ -13,7 +13,7 @@ from collections.abc import Callable
 
 from zraft.core.model import MemberId
 from zraft.machine.replica import Replica
-from zraft.node.whereabouts import Whereabouts
+from zraft.node.discovery.member_table import Whereabouts
 from zraft.topology.addresses import Known, KnownKey
 from zraft.topology.keys import Role
 

@@ -25,8 +25,8 @@ from zraft.core.membership import committed_configuration, is_member
 from zraft.core.model import Configuration, MemberId, MemberInfo
 from zraft.core.raft import Raft
 from zraft.errors import ControlError, NotRunning, StorageError
-from zraft.node.moves import Moves
-from zraft.node.whereabouts import Whereabouts
+from zraft.node.discovery.gossip import Moves
+from zraft.node.discovery.member_table import Whereabouts
 from zraft.protocol.wire import Here
 from zraft.topology.addresses import EndpointKind, Known, NodeAddress
 from zraft.topology.hostnames import is_name
