@@ -11,7 +11,7 @@ from tests.cluster.bare_nodes import BareNodes, bare_nodes
 from tests.cluster.harness import wait_until
 from zraft.faults.crashpoints import POINTS
 from zraft.machine.kv.commands import encode_put
-from zraft.node.faults import ARM_AFTER_MS
+from zraft.node.admin.faults import ARM_AFTER_MS
 from zraft.protocol import wire
 from zraft.protocol.client import Code, Consistency
 from zraft.protocol.client import Request as ClientRequest

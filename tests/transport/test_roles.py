@@ -12,9 +12,9 @@ import zmq
 
 from zraft import clock
 from zraft.faults.links import Links
+from zraft.node.admin.control import Control
+from zraft.node.admin.faults import LinkFaults
 from zraft.node.clients import ClientSockets
-from zraft.node.control import Control
-from zraft.node.faults import LinkFaults
 from zraft.node.server.ports import RequestBatch
 from zraft.node.server.server import Server
 from zraft.protocol import wire

@@ -12,7 +12,7 @@ from tests.cluster_files import tcp_cluster_file
 from tests.server_bench import ServerBench
 from zraft.core.model import ChangeKind, Configuration, MemberChange, MemberId, MemberInfo
 from zraft.errors import ControlError
-from zraft.node.change_members import MemberVerbs
+from zraft.node.admin.members import MemberVerbs
 from zraft.node.discovery.address_book import AddressBook
 from zraft.protocol.node import ChangeMembers, ChangeSpec
 from zraft.transport.bulk import BulkSockets

@@ -10,10 +10,10 @@ from tests.server_bench import ServerBench
 from zraft.core.model import ChangeKind, MemberChange, MemberId, MemberInfo, Settings
 from zraft.errors import ControlError, MembershipRefused, NotLeader
 from zraft.machine.levels import WITH_KEYS
-from zraft.node.change_keys import TICK_MS, KeyVerbs
-from zraft.node.change_members import MemberVerbs
+from zraft.node.admin.join import LOST_MS, OWNER, Asker, Joining, free_name
+from zraft.node.admin.keys import TICK_MS, KeyVerbs
+from zraft.node.admin.members import MemberVerbs
 from zraft.node.discovery.address_book import AddressBook
-from zraft.node.joining import LOST_MS, OWNER, Asker, Joining, free_name
 from zraft.protocol.node import ChangeHostKey, ChangeKeys, Join, JoinReply, NewKey
 from zraft.topology.keys import Role
 

@@ -10,7 +10,7 @@ import pytest
 from zraft.errors import ControlError
 from zraft.faults import crashpoints
 from zraft.faults.links import Links
-from zraft.node.faults import LinkFaults
+from zraft.node.admin.faults import LinkFaults
 from zraft.protocol.node import FaultKind, FaultRule
 
 NAMES = {1: "n1", 2: "n2", 3: "n3"}

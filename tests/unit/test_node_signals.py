@@ -16,7 +16,7 @@ from zraft import clock
 from zraft.errors import ConfigError
 from zraft.node import process_files
 from zraft.node.__main__ import check_system
-from zraft.node.collector import (
+from zraft.node.gc import (
     BUDGET_MS,
     FIRST_GUESS_US,
     FULL_EVERY_MS,

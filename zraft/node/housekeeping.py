@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from zraft.node.change_keys import KeyVerbs
-from zraft.node.collector import Collector
+from zraft.node.admin.faults import LinkFaults
+from zraft.node.admin.keys import KeyVerbs
 from zraft.node.discovery.address_book import AddressBook
 from zraft.node.discovery.known_file import KnownFile
-from zraft.node.faults import LinkFaults
+from zraft.node.gc import Collector
 from zraft.node.server.turn import Turn
 from zraft.storage.wal import Wal
 from zraft.transport.reports import Garbage

@@ -26,8 +26,8 @@ from zraft import clock
 from zraft.core.model import NOBODY, Role
 from zraft.events.histogram import Lengths
 from zraft.events.writer import Telemetry
+from zraft.node.admin.control import Control
 from zraft.node.clients import ClientSockets, Polled
-from zraft.node.control import Control
 from zraft.node.housekeeping import Housekeeping
 from zraft.node.server.server import Server
 from zraft.node.server.turn import Turn

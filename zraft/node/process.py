@@ -43,25 +43,25 @@ from zraft.faults.links import Links
 from zraft.machine.kv.store import KV
 from zraft.machine.limits import query_timer
 from zraft.node import process_files
-from zraft.node.change_keys import KeyVerbs
-from zraft.node.change_members import MemberVerbs
+from zraft.node.admin.control import Control
+from zraft.node.admin.faults import LinkFaults
+from zraft.node.admin.join import Joining
+from zraft.node.admin.keys import KeyVerbs
+from zraft.node.admin.members import MemberVerbs
+from zraft.node.admin.status import StatusSources, node_status, timer_ms
 from zraft.node.clients import ClientSockets
-from zraft.node.collector import Collector
-from zraft.node.control import Control
 from zraft.node.discovery.access import NodeAccess
 from zraft.node.discovery.address_book import AddressBook
 from zraft.node.discovery.gossip import Moves
 from zraft.node.discovery.known_file import KnownFile
-from zraft.node.faults import LinkFaults
+from zraft.node.gc import Collector
 from zraft.node.housekeeping import Housekeeping
-from zraft.node.joining import Joining
 from zraft.node.loop import Loop
 from zraft.node.progress import LoadProgress, ReportingStore
 from zraft.node.server.server import Server
 from zraft.node.server.tracing import PeerTrace, RequestTrace
 from zraft.node.server.turn import Turn
 from zraft.node.setup import Plan, prepare_socket_directory, raft_settings, server_limits
-from zraft.node.status import StatusSources, node_status, timer_ms
 from zraft.protocol.entries import EntryCodec
 from zraft.protocol.node import CONTROL_VERSION, NodeStatus, WhoamiReply
 from zraft.storage.directory import Member, lock, next_incarnation, open_member, retire

@@ -14,7 +14,7 @@ from zraft.core.model import MemberId
 from zraft.core.notices import EntriesAppended, Notice
 from zraft.events.catalog import EVENTS
 from zraft.events.writer import with_names
-from zraft.node.status import timer_ms
+from zraft.node.admin.status import timer_ms
 from zraft.testing.sim.listener import Life, Listener
 
 if TYPE_CHECKING:

@@ -10,7 +10,7 @@ from zraft.core.model import NOBODY, ChangeKind, EntryId, MemberChange, MemberId
 from zraft.core.raft import Raft
 from zraft.errors import ControlError, MembershipRefused, NotLeader
 from zraft.machine.replica import Replica
-from zraft.node.change_keys import check_level, key_in
+from zraft.node.admin.keys import check_level, key_in
 from zraft.node.discovery.address_book import AddressBook
 from zraft.protocol.node import Accepted, ChangeMembers, ChangeSpec
 from zraft.topology.addresses import NodeAddress

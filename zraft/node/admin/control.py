@@ -23,11 +23,11 @@ from zraft.core.model import NOBODY, MemberId
 from zraft.core.transfer import TransferRefusal
 from zraft.errors import ControlError, NotLeader, ZraftError
 from zraft.events.writer import TraceMode
-from zraft.node.change_keys import KeyVerbs
-from zraft.node.change_members import MemberVerbs
+from zraft.node.admin.faults import LinkFaults
+from zraft.node.admin.join import OWNER, Asker, Joining
+from zraft.node.admin.keys import KeyVerbs
+from zraft.node.admin.members import MemberVerbs
 from zraft.node.clients import Polled
-from zraft.node.faults import LinkFaults
-from zraft.node.joining import OWNER, Asker, Joining
 from zraft.node.server.server import Server
 from zraft.protocol.node import (
     Accepted,

@@ -17,8 +17,8 @@ import msgspec
 from zraft.core.model import ChangeKind, MemberChange, MemberId, MemberInfo
 from zraft.core.raft import Raft
 from zraft.errors import ControlError, MembershipRefused
-from zraft.node.change_keys import KeyVerbs, key_in
-from zraft.node.change_members import MemberVerbs, id_in
+from zraft.node.admin.keys import KeyVerbs, key_in
+from zraft.node.admin.members import MemberVerbs, id_in
 from zraft.protocol.node import Accepted, ChangeHostKey, Join, JoinReply
 from zraft.topology.addresses import NodeAddress
 from zraft.topology.keys import Role
