@@ -8,7 +8,7 @@ from pathlib import Path
 from tests.wal_logs import CONFIGURATION, IDENTITY
 from zraft.core.model import Configuration, MemberInfo, SnapshotMeta
 from zraft.storage.base import Identity
-from zraft.storage.snapshots import Incoming, SnapshotStore, SnapshotWriter
+from zraft.storage.snapshots.store import Incoming, SnapshotStore, SnapshotWriter
 from zraft.testing.sim.disk import SimulatedDisk, Stopped
 
 SNAPSHOTS = Path("/n1/snap")

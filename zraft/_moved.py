@@ -69,6 +69,9 @@ MODULES = {
     "zraft.paths": "zraft.topology.paths",
     "zraft.procfs": "zraft.system.procfs",
     "zraft.request_ids": "zraft.protocol.request_ids",
+    "zraft.storage.snapshot_file": "zraft.storage.snapshots.format",
+    "zraft.storage.snapshot_files": "zraft.storage.snapshots.files",
+    "zraft.storage.snapshot_reading": "zraft.storage.snapshots.reader",
     "zraft.telemetry": "zraft.events.writer",
     "zraft.testing.compact": "zraft.testing.bare.notation",
     "zraft.testing.core_cluster": "zraft.testing.bare.core_cluster",
@@ -108,6 +111,15 @@ NAMES: dict[str, dict[str, str]] = {
         "Reply": "zraft.protocol.client:Reply",
         "Request": "zraft.protocol.client:Request",
         "STALENESS_UNKNOWN_MS": "zraft.protocol.client:STALENESS_UNKNOWN_MS",
+    },
+    "zraft.storage.snapshots": {
+        "INCOMING_NAME": "zraft.storage.snapshots.store:INCOMING_NAME",
+        "Incoming": "zraft.storage.snapshots.store:Incoming",
+        "IncomingKey": "zraft.storage.snapshots.store:IncomingKey",
+        "Publish": "zraft.storage.snapshots.store:Publish",
+        "SnapshotStore": "zraft.storage.snapshots.store:SnapshotStore",
+        "SnapshotWriter": "zraft.storage.snapshots.store:SnapshotWriter",
+        "WRITING_NAME": "zraft.storage.snapshots.store:WRITING_NAME",
     },
 }
 """By today's module: each name that it has lost → `new_name` there, or `module:name`."""

@@ -28,8 +28,8 @@ from tests.snapshot_files import (
 from tests.wal_logs import CONFIGURATION, DIRECTORY, IDENTITY, new_disk
 from zraft.core.model import Entries, HardState, Recovered, SnapshotMeta
 from zraft.storage.recovery import recover
-from zraft.storage.snapshot_file import snapshot_name
-from zraft.storage.snapshots import SnapshotStore
+from zraft.storage.snapshots.format import snapshot_name
+from zraft.storage.snapshots.store import SnapshotStore
 from zraft.storage.wal import Wal
 from zraft.testing.sim.disk import Stopped
 

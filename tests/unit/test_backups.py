@@ -22,8 +22,8 @@ from zraft.protocol.supervisor import Up
 from zraft.storage.backups import Backup, Note, open_backup, read_sections
 from zraft.storage.directory import open_member
 from zraft.storage.recovery import recover
-from zraft.storage.snapshot_file import MAGIC, RecordType, encode_end, encode_record
-from zraft.storage.snapshots import SnapshotStore
+from zraft.storage.snapshots.format import MAGIC, RecordType, encode_end, encode_record
+from zraft.storage.snapshots.store import SnapshotStore
 from zraft.storage.wal import Wal
 from zraft_supervisor.creation import make_members, new_cluster, write_cluster_file
 from zraft_supervisor.layout import make_place

@@ -18,7 +18,7 @@ from zraft.errors import ControlError
 from zraft.machine.kv.commands import Compare, Delete, Put, Relation, Target, Txn, encode_txn
 from zraft.protocol.entries import encode_configuration, pack
 from zraft.storage.directory import SNAPSHOT_DIRECTORY
-from zraft.storage.snapshots import SnapshotStore
+from zraft.storage.snapshots.store import SnapshotStore
 
 
 @pytest.fixture

@@ -12,8 +12,8 @@ import pytest
 from tests.data_directories import DiskCluster, make_cluster
 from zraft.cli.main import main
 from zraft.core.model import SnapshotMeta
-from zraft.storage.snapshot_file import MAGIC, RecordType, encode_record
-from zraft.storage.snapshots import SnapshotStore
+from zraft.storage.snapshots.format import MAGIC, RecordType, encode_record
+from zraft.storage.snapshots.store import SnapshotStore
 
 SECTIONS = (("sessions", b"s" * 10), ("machine", b"m" * 100), ("machine", b"n" * 50))
 

@@ -21,8 +21,8 @@ from tests.wal_logs import (
 from zraft.core.model import Entries, EntryId, HardState, Recovered
 from zraft.errors import CorruptLogError
 from zraft.storage.recovery import recover
-from zraft.storage.snapshot_file import snapshot_name
-from zraft.storage.snapshots import SnapshotStore
+from zraft.storage.snapshots.format import snapshot_name
+from zraft.storage.snapshots.store import SnapshotStore
 from zraft.storage.wal import Wal
 from zraft.testing.sim.disk import SimulatedDisk
 

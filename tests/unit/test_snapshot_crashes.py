@@ -31,10 +31,10 @@ from tests.snapshot_files import (
 from tests.wal_logs import DIRECTORY, IDENTITY, fill, grow, new_disk
 from zraft.core.model import Entries, HardState, Recovered, SnapshotMeta
 from zraft.errors import StorageError
-from zraft.storage import snapshot_files
 from zraft.storage.recovery import recover
-from zraft.storage.snapshot_file import snapshot_name
-from zraft.storage.snapshots import SnapshotStore, SnapshotWriter
+from zraft.storage.snapshots import files
+from zraft.storage.snapshots.format import snapshot_name
+from zraft.storage.snapshots.store import SnapshotStore, SnapshotWriter
 from zraft.storage.wal import Wal
 from zraft.testing.sim.disk import SimulatedDisk, Stopped
 
@@ -151,8 +151,8 @@ def check(found: Recovered, store: SnapshotStore, payloads: list[bytes], new_ind
 
 @pytest.fixture(autouse=True)
 def _small_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(snapshot_files, "SYNC_BYTES", 1000)
-    monkeypatch.setattr(snapshot_files, "FREE_BYTES", 2000)
+    monkeypatch.setattr(files, "SYNC_BYTES", 1000)
+    monkeypatch.setattr(files, "FREE_BYTES", 2000)
 
 
 @pytest.mark.parametrize("seed", SEEDS)

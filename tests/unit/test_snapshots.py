@@ -25,10 +25,11 @@ from tests.snapshot_files import (
 )
 from tests.wal_logs import IDENTITY
 from zraft.errors import CorruptLogError, DecodeError, ForeignDataError, StorageError, VersionError
-from zraft.storage import snapshot_files
 from zraft.storage.base import Identity
 from zraft.storage.files import OS_FILES
-from zraft.storage.snapshot_file import (
+from zraft.storage.snapshots import files
+from zraft.storage.snapshots.files import SYNC_BYTES
+from zraft.storage.snapshots.format import (
     MAGIC,
     RecordType,
     encode_end,
@@ -36,9 +37,8 @@ from zraft.storage.snapshot_file import (
     encode_start,
     snapshot_name,
 )
-from zraft.storage.snapshot_files import SYNC_BYTES
-from zraft.storage.snapshot_reading import READ_BYTES, verify_snapshot
-from zraft.storage.snapshots import Incoming, SnapshotStore
+from zraft.storage.snapshots.reader import READ_BYTES, verify_snapshot
+from zraft.storage.snapshots.store import Incoming, SnapshotStore
 from zraft.testing.sim.disk import Stopped
 
 # ------------------------------------------------------------------------------------ write, read
@@ -101,7 +101,7 @@ def test_the_newer_one_replaces_the_older() -> None:
 
 def test_what_was_replaced_is_freed_in_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
     """A large file that is deleted at once stands the loop still; a start deletes what is left."""
-    monkeypatch.setattr(snapshot_files, "FREE_BYTES", 1000)
+    monkeypatch.setattr(files, "FREE_BYTES", 1000)
     disk = new_snapshot_disk()
     store = open_store(disk)
     old = take(store, meta_at(50))
@@ -126,7 +126,7 @@ def test_what_was_replaced_is_freed_in_pieces(monkeypatch: pytest.MonkeyPatch) -
 
 def test_a_writer_is_synced_when_its_owner_likes(monkeypatch: pytest.MonkeyPatch) -> None:
     """A sync and a chunk need not fall into one slice of work; the end is short after a sync."""
-    monkeypatch.setattr(snapshot_files, "SYNC_BYTES", 1000)
+    monkeypatch.setattr(files, "SYNC_BYTES", 1000)
     disk = new_snapshot_disk()
     writer = open_store(disk).begin(meta_at(50))
     syncs: list[str] = []

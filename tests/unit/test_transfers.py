@@ -12,7 +12,7 @@ from zraft.core.model import Configuration, MemberId, SnapshotMeta
 from zraft.core.raft import Raft
 from zraft.node.server.ports import SnapshotLimits
 from zraft.node.server.snapshot_transfers import Sending
-from zraft.storage.snapshots import SnapshotStore
+from zraft.storage.snapshots.store import SnapshotStore
 
 ELECTION_MS = 300
 META = SnapshotMeta(9, 2, Configuration((1, 2, 3)), size_bytes=1000, crc=7)

@@ -215,8 +215,8 @@ def find_snapshots(directory: Path) -> list[Found]:
         StorageError: the disk refused.
     """
     from zraft.storage.directory import SNAPSHOT_DIRECTORY
-    from zraft.storage.snapshot_file import parse_snapshot_name
-    from zraft.storage.snapshot_reading import read_snapshot_meta
+    from zraft.storage.snapshots.format import parse_snapshot_name
+    from zraft.storage.snapshots.reader import read_snapshot_meta
 
     paths = (directory / SNAPSHOT_DIRECTORY).glob("*.snap")
     found = []
@@ -291,7 +291,7 @@ def show_snapshot(run: Run, node: str, index: int | None = None) -> int:
 
 def _show_snapshot(run: Run, directory: Path, index: int | None) -> int:
     from zraft.storage.directory import open_member
-    from zraft.storage.snapshot_reading import read_chunks
+    from zraft.storage.snapshots.reader import read_chunks
 
     member = open_member(directory)
     one = _chosen(directory, index)

@@ -28,8 +28,8 @@ from zraft.storage.backups import Backup, Note, blaming, open_backup, read_secti
 from zraft.storage.directory import Member, open_member
 from zraft.storage.inspection import LogFacts, inspect_log
 from zraft.storage.segment import corrupt
-from zraft.storage.snapshot_file import parse_snapshot_name
-from zraft.storage.snapshot_reading import read_chunks, read_snapshot_meta
+from zraft.storage.snapshots.format import parse_snapshot_name
+from zraft.storage.snapshots.reader import read_chunks, read_snapshot_meta
 
 LOOKS = 5  # at a disk on which snapshots are taken meanwhile
 

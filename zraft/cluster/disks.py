@@ -17,7 +17,7 @@ from zraft.cluster.view import ClusterView
 from zraft.errors import Unavailable
 from zraft.protocol.supervisor import MAX_PIECES_BYTES, FileEntry, Piece, ReadFiles
 from zraft.storage.directory import BOOT_FILE, MEMBER_FILE, SNAPSHOT_DIRECTORY, WAL_DIRECTORY
-from zraft.storage.snapshot_file import END_BYTES, MAX_START_BYTES
+from zraft.storage.snapshots.format import END_BYTES, MAX_START_BYTES
 
 Part = Literal["heads", "snapshots", "everything"]
 """The first and last records of snapshots, all of them, or these and the log."""

@@ -68,7 +68,7 @@ from zraft.storage.directory import Member, lock, next_incarnation, open_member,
 from zraft.storage.files import OsFiles
 from zraft.storage.private import make_socket_dir
 from zraft.storage.recovery import recover
-from zraft.storage.snapshots import SnapshotStore
+from zraft.storage.snapshots.store import SnapshotStore
 from zraft.storage.wal import Wal
 from zraft.system.signals import STOP_SIGNALS, Signals
 from zraft.topology.addresses import read_known

@@ -16,8 +16,8 @@ from zraft.core.model import SnapshotMeta
 from zraft.events.spec import Report
 from zraft.node.process_files import ReadyPipe, remove_progress_file, write_progress_file
 from zraft.storage.base import Identity
-from zraft.storage.snapshot_file import Chunk
-from zraft.storage.snapshots import SnapshotStore
+from zraft.storage.snapshots.format import Chunk
+from zraft.storage.snapshots.store import SnapshotStore
 
 REPORT_EVERY_MS = 250  # well below the shortest `supervisor.start_timeout_s`
 

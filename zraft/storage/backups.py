@@ -1,6 +1,6 @@
 """Backups: one file with a cluster's state as of one index, to create a new cluster from.
 
-A backup is a snapshot file (`storage.snapshot_file`) with one more section before the others:
+A backup is a snapshot file (`storage.snapshots.format`) with one more section before the others:
 
     section "backup"   [format, cluster name, state machine's class, directory of its package]
 
@@ -23,10 +23,10 @@ from zraft.errors import CorruptLogError, DecodeError, ForeignDataError, Storage
 from zraft.protocol.entries import pack, unpack
 from zraft.storage.base import Identity
 from zraft.storage.files import OS_FILES, Files
-from zraft.storage.snapshot_file import Chunk
-from zraft.storage.snapshot_files import GrowingFile, SnapshotDirectory
-from zraft.storage.snapshot_reading import read_chunks, read_header
-from zraft.storage.snapshots import SnapshotStore, SnapshotWriter
+from zraft.storage.snapshots.files import GrowingFile, SnapshotDirectory
+from zraft.storage.snapshots.format import Chunk
+from zraft.storage.snapshots.reader import read_chunks, read_header
+from zraft.storage.snapshots.store import SnapshotStore, SnapshotWriter
 from zraft.storage.wal import Wal
 
 FORMAT = 1

@@ -19,7 +19,7 @@ from __future__ import annotations
 from zraft.core.model import Entries, Recovered, SnapshotMeta
 from zraft.errors import CorruptLogError
 from zraft.storage.base import Storage
-from zraft.storage.snapshots import SnapshotStore
+from zraft.storage.snapshots.store import SnapshotStore
 
 _REPLACE_IT = (
     "keep a copy of the directory for a diagnosis",

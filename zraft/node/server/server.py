@@ -34,7 +34,7 @@ from zraft.node.server.routing import Routing
 from zraft.node.server.snapshots import Snapshots
 from zraft.protocol.client import Reply, Request
 from zraft.storage.base import Storage
-from zraft.storage.snapshots import SnapshotStore
+from zraft.storage.snapshots.store import SnapshotStore
 from zraft.transport.base import Bulk, PeerDown, Peers
 
 

@@ -29,8 +29,8 @@ from zraft.errors import DecodeError, StorageError, VersionError
 from zraft.events.spec import Report
 from zraft.faults import crashpoints
 from zraft.node.server.ports import SnapshotLimits
-from zraft.storage.snapshot_reading import SnapshotReader
-from zraft.storage.snapshots import SnapshotStore
+from zraft.storage.snapshots.reader import SnapshotReader
+from zraft.storage.snapshots.store import SnapshotStore
 from zraft.transport.base import Bulk
 
 CHUNKS_A_TURN = 4

@@ -34,7 +34,7 @@ from zraft.machine.replica import Replica, Section
 from zraft.node.server.ports import SnapshotLimits
 from zraft.node.server.snapshot_transfers import Receiving, Sending
 from zraft.storage.base import Storage
-from zraft.storage.snapshots import SnapshotStore, SnapshotWriter
+from zraft.storage.snapshots.store import SnapshotStore, SnapshotWriter
 from zraft.transport.base import Bulk, Peers
 
 EVERY_MS = 5

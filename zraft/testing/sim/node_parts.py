@@ -12,7 +12,7 @@ from zraft.node.server.server import Server
 from zraft.node.server.turn import Turn
 from zraft.protocol.entries import EntryCodec
 from zraft.storage.base import Identity
-from zraft.storage.snapshots import SnapshotStore
+from zraft.storage.snapshots.store import SnapshotStore
 from zraft.testing.sim.core import WatchedRaft
 from zraft.testing.sim.storage import CLUSTER_ID, SimStorage, snapshot_directory
 

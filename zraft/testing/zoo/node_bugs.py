@@ -13,7 +13,7 @@ from zraft.machine.replica import Outcome, Replica
 from zraft.machine.sessions import EXPIRED, RESULT_OVERHEAD_BYTES, Kept, Session, Sessions
 from zraft.node.server.digests import DigestWatch, View
 from zraft.node.server.server import Server
-from zraft.storage.snapshots import SnapshotStore
+from zraft.storage.snapshots.store import SnapshotStore
 from zraft.testing.bare.core_disk import Disk
 from zraft.testing.sim.node import SimNode
 from zraft.testing.sim.node_parts import open_disk

@@ -9,7 +9,7 @@ synced, and only then are older snapshots deleted. So whenever a crash happens, 
 a complete snapshot if it ever held one. A snapshot is never changed in place, because a crash
 between clearing and rewriting would lose both.
 
-Layout of the file: `storage.snapshot_file`. How snapshot and log are combined at a start:
+Layout of the file: `storage.snapshots.format`. How snapshot and log are combined at a start:
 `storage.recovery`. For people: docs/PROTOCOL.md, "Snapshots".
 """
 
@@ -26,7 +26,8 @@ from zraft.errors import CorruptLogError, DecodeError, VersionError
 from zraft.events.spec import Report
 from zraft.storage.base import Identity, no_report
 from zraft.storage.files import OS_FILES, SUFFIX_TEMPORARY, Files
-from zraft.storage.snapshot_file import (
+from zraft.storage.snapshots.files import GrowingFile, SnapshotDirectory
+from zraft.storage.snapshots.format import (
     END_BYTES,
     FORMAT,
     MAX_SECTION_BYTES,
@@ -40,8 +41,7 @@ from zraft.storage.snapshot_file import (
     encode_start,
     snapshot_name,
 )
-from zraft.storage.snapshot_files import GrowingFile, SnapshotDirectory
-from zraft.storage.snapshot_reading import (
+from zraft.storage.snapshots.reader import (
     SnapshotReader,
     read_chunks,
     read_snapshot_meta,

@@ -12,7 +12,7 @@ from zraft.errors import ForeignDataError
 from zraft.storage.base import Identity
 from zraft.storage.files import OS_FILES, DiskStep, Files, read_exactly
 from zraft.storage.segment import corrupt
-from zraft.storage.snapshot_file import (
+from zraft.storage.snapshots.format import (
     END_BYTES,
     FORMAT,
     MAX_START_BYTES,

@@ -19,7 +19,7 @@ from zraft.storage.files import (
     sync_rename,
     write_all,
 )
-from zraft.storage.snapshot_file import parse_snapshot_name
+from zraft.storage.snapshots.format import parse_snapshot_name
 
 SYNC_BYTES = 1 << 20  # written between two syncs
 FREE_BYTES = 4 << 20  # freed at once: 2 ms. Deleting a file of 125 MB at once took 40 to 65 ms
