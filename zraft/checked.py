@@ -19,8 +19,8 @@ from zraft.cli.output import Output
 from zraft.cli.verdict import write_verdict
 from zraft.client.aio.client import AsyncClient
 from zraft.client.sync.client import Client
-from zraft.cluster.logfiles import SUPERVISOR, LogFiles
-from zraft.cluster.logsearch import Filters
+from zraft.cluster.logs.files import SUPERVISOR, LogFiles
+from zraft.cluster.logs.search import Filters
 from zraft.cluster.up import UpSpec
 from zraft.config import BUILT_IN_MACHINE
 from zraft.errors import ControlError, did_you_mean

@@ -34,8 +34,8 @@ from zraft.client.sync.client import Client
 from zraft.cluster.ask import error_of
 from zraft.cluster.control import Cluster, Settings, UpSpec
 from zraft.cluster.deadlines import Deadline, IdleTimeout
-from zraft.cluster.logfiles import LogFiles
-from zraft.cluster.merge import Merger
+from zraft.cluster.logs.files import LogFiles
+from zraft.cluster.logs.merge import Merger
 from zraft.cluster.readiness import wait_for_restarted
 from zraft.cluster.record import recorded_config
 from zraft.cluster.targets import needs_roles, resolve, views

@@ -13,11 +13,11 @@ import pytest
 from zraft import clock
 from zraft.cli.logs import wait_for_line
 from zraft.cli.main import main
-from zraft.cluster.heartbeats import Heartbeats
-from zraft.cluster.logfiles import LogFile, LogFiles, boot_time
-from zraft.cluster.logsearch import Filters
-from zraft.cluster.merge import Line
-from zraft.cluster.where import parse_where
+from zraft.cluster.logs.files import LogFile, LogFiles, boot_time
+from zraft.cluster.logs.heartbeats import Heartbeats
+from zraft.cluster.logs.merge import Line
+from zraft.cluster.logs.search import Filters
+from zraft.cluster.logs.where import parse_where
 from zraft.events.writer import Telemetry
 
 BASE_NS = clock.monotonic_ns() - 600_000_000_000

@@ -9,7 +9,7 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
-from zraft.cluster.merge import GIVE_UP_NS, SLACK_NS, WINDOW_NS, Line, Merger
+from zraft.cluster.logs.merge import GIVE_UP_NS, SLACK_NS, WINDOW_NS, Line, Merger
 
 MS = 1_000_000
 

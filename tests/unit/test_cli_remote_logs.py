@@ -10,9 +10,9 @@ import msgspec
 import pytest
 
 from zraft import clock
-from zraft.cluster.logfiles import tails_of
-from zraft.cluster.merge import Line
-from zraft.cluster.remote_logs import WAIT_MS, RemoteLogs
+from zraft.cluster.logs.files import tails_of
+from zraft.cluster.logs.merge import Line
+from zraft.cluster.logs.remote import WAIT_MS, RemoteLogs
 from zraft.protocol.supervisor import FilesReply, ReadFiles
 from zraft_supervisor.files import read_files
 

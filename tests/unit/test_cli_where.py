@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, seed, settings
 from hypothesis import strategies as st
 
-from zraft.cluster.where import LEVELS, LOG_FIELDS, parse_where
+from zraft.cluster.logs.where import LEVELS, LOG_FIELDS, parse_where
 from zraft.errors import ControlError
 
 LINE: dict[str, Any] = {

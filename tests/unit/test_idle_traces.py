@@ -6,7 +6,7 @@ from itertools import pairwise
 
 import pytest
 
-from zraft.cluster.logfiles import LogFiles
+from zraft.cluster.logs.files import LogFiles
 from zraft.core.messages import AppendEntries, AppendEntriesResponse
 from zraft.core.model import Entries
 from zraft.events.writer import Telemetry

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from zraft.cli.trace import picture
-from zraft.cluster.journey import journey
-from zraft.cluster.merge import Line
+from zraft.cluster.logs.merge import Line
+from zraft.cluster.logs.request_trace import journey
 from zraft.errors import OutcomeUnknown
 from zraft.lab.core_world import CoreWorld
 from zraft.lab.world import Bad, Setup

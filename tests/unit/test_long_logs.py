@@ -11,12 +11,14 @@ from tests.unit.test_cli_logs import cluster, record, tail, write
 from tests.unit.test_cli_remote_logs import Host
 from zraft.cli import logs, recordings
 from zraft.cli.main import main
-from zraft.cluster import logblocks, logfiles, logstreams
-from zraft.cluster.heartbeats import Heartbeats
-from zraft.cluster.logfiles import LogFiles
-from zraft.cluster.logsearch import Filters, search
-from zraft.cluster.merge import Merger
-from zraft.cluster.remote_logs import RemoteLogs
+from zraft.cluster.logs import blocks as logblocks
+from zraft.cluster.logs import files as logfiles
+from zraft.cluster.logs import streams as logstreams
+from zraft.cluster.logs.files import LogFiles
+from zraft.cluster.logs.heartbeats import Heartbeats
+from zraft.cluster.logs.merge import Merger
+from zraft.cluster.logs.remote import RemoteLogs
+from zraft.cluster.logs.search import Filters, search
 from zraft.web.export import packed_in
 
 __all__ = ["cluster"]

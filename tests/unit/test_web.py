@@ -13,7 +13,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from tests.unit.test_conditions import view
 from zraft import clock
-from zraft.cluster.merge import Line
+from zraft.cluster.logs.merge import Line
 from zraft.core.model import Command
 from zraft.machine.kv.commands import encode_put
 from zraft.machine.kv.describe import entry_text

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from zraft.cluster.logfiles import LogFile
+from zraft.cluster.logs.files import LogFile
 from zraft.events.writer import Telemetry
 from zraft.web.sieve import AROUND, SILENCE, Sieve
 

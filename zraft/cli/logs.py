@@ -1,7 +1,7 @@
 """`zraft logs`: the log lines of all processes of a cluster, merged in order.
 
 It reads files. It asks the nodes only if a target is a role, or if heartbeats are wanted. See
-`zraft.cluster.merge` for the order, and `zraft.cluster.logsearch` for how lines are found.
+`zraft.cluster.logs.merge` for the order, and `zraft.cluster.logs.search` for how lines are found.
 """
 
 from __future__ import annotations
@@ -23,17 +23,12 @@ from zraft.cli.durations import parse_duration_ms
 from zraft.cli.errors import EXIT_OK, usage_error
 from zraft.cli.options import Run, command, noun
 from zraft.cli.output import Output
-from zraft.cluster.heartbeats import Heartbeats
-from zraft.cluster.logblocks import HELD_LINES, read_new
-from zraft.cluster.logfiles import SUPERVISOR, LogFiles
-from zraft.cluster.logsearch import Filters, Matches, search
-from zraft.cluster.merge import (
-    WINDOW_ELSEWHERE_NS,
-    WINDOW_NS,
-    Line,
-    Merger,
-)
-from zraft.cluster.where import LEVELS, LOG_FIELDS, parse_where
+from zraft.cluster.logs.blocks import HELD_LINES, read_new
+from zraft.cluster.logs.files import SUPERVISOR, LogFiles
+from zraft.cluster.logs.heartbeats import Heartbeats
+from zraft.cluster.logs.merge import WINDOW_ELSEWHERE_NS, WINDOW_NS, Line, Merger
+from zraft.cluster.logs.search import Filters, Matches, search
+from zraft.cluster.logs.where import LEVELS, LOG_FIELDS, parse_where
 from zraft.errors import ControlError, ZraftError, did_you_mean
 from zraft.events.catalog import EVENTS
 from zraft.inputs.text import printable
@@ -343,7 +338,7 @@ def open_files(run: Run, nodes: list[str] | None) -> LogFiles:
     if not run.cluster_file().elsewhere:
         return LogFiles(run.directory, nodes)
     from zraft.cluster.control import Cluster
-    from zraft.cluster.remote_logs import open_logs
+    from zraft.cluster.logs.remote import open_logs
 
     def tell(host: str, silent: bool) -> None:  # a callback
         what = "is silent; its lines follow once it is back" if silent else "is back"

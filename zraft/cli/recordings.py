@@ -17,11 +17,11 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
-from zraft.cluster.logblocks import Selection, Walk
-from zraft.cluster.logfiles import BOOT_SLACK_NS, SUPERVISOR, LogFiles, stamp
-from zraft.cluster.logsearch import Filters, search
-from zraft.cluster.logstreams import STDERR, Stream
-from zraft.cluster.merge import Line
+from zraft.cluster.logs.blocks import Selection, Walk
+from zraft.cluster.logs.files import BOOT_SLACK_NS, SUPERVISOR, LogFiles, stamp
+from zraft.cluster.logs.merge import Line
+from zraft.cluster.logs.search import Filters, search
+from zraft.cluster.logs.streams import STDERR, Stream
 from zraft.errors import ControlError
 from zraft.inputs.files import read_text
 from zraft.inputs.text import printable

@@ -19,11 +19,11 @@ from zraft.cli.errors import EXIT_OK
 from zraft.cli.logs import local_time, open_files, report_gaps
 from zraft.cli.options import Run, command
 from zraft.cli.output import join_and, to_json
-from zraft.cluster.journey import AROUND_NS, Step, is_decided, journey
-from zraft.cluster.logblocks import HELD_LINES, Block, Selection, Walk
-from zraft.cluster.logfiles import LogFiles
-from zraft.cluster.logstreams import Span, Stream
-from zraft.cluster.merge import WINDOW_ELSEWHERE_NS, WINDOW_NS, Line, Merger
+from zraft.cluster.logs.blocks import HELD_LINES, Block, Selection, Walk
+from zraft.cluster.logs.files import LogFiles
+from zraft.cluster.logs.merge import WINDOW_ELSEWHERE_NS, WINDOW_NS, Line, Merger
+from zraft.cluster.logs.request_trace import AROUND_NS, Step, is_decided, journey
+from zraft.cluster.logs.streams import Span, Stream
 from zraft.cluster.view import ASK_MS, ClusterView
 from zraft.errors import ControlError, NotFound, RequestError
 from zraft.inputs.text import printable

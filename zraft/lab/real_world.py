@@ -14,8 +14,8 @@ from zraft import clock
 from zraft.client.sync.client import Client
 from zraft.cluster.ask import error_of
 from zraft.cluster.control import Cluster, UpSpec
-from zraft.cluster.logfiles import LogFiles
-from zraft.cluster.merge import WINDOW_NS, Merger
+from zraft.cluster.logs.files import LogFiles
+from zraft.cluster.logs.merge import WINDOW_NS, Merger
 from zraft.core.model import Entries, HardState
 from zraft.errors import NotFound, NotRunning, Unavailable
 from zraft.events.writer import BUFFER_MS

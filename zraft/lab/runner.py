@@ -23,7 +23,7 @@ from typing import Any
 
 import msgspec
 
-from zraft.cluster.where import Condition, parse_where
+from zraft.cluster.logs.where import Condition, parse_where
 from zraft.errors import ControlError, NotFound, ZraftError
 from zraft.events.writer import sentence
 from zraft.lab.commands import nodes, parse_ms, run_command

@@ -12,8 +12,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from zraft.cluster.heartbeats import Heartbeats
-from zraft.cluster.merge import Line
+from zraft.cluster.logs.heartbeats import Heartbeats
+from zraft.cluster.logs.merge import Line
 from zraft.events.writer import REPEAT_WINDOW_NS
 
 Event = dict[str, Any]

@@ -24,8 +24,8 @@ from starlette.routing import Route
 
 from zraft import clock
 from zraft.cluster.control import Cluster
-from zraft.cluster.merge import WINDOW_ELSEWHERE_NS, WINDOW_NS, Merger
-from zraft.cluster.remote_logs import open_logs
+from zraft.cluster.logs.merge import WINDOW_ELSEWHERE_NS, WINDOW_NS, Merger
+from zraft.cluster.logs.remote import open_logs
 from zraft.cluster.view import ASK_MS, ClusterView
 from zraft.errors import ZraftError
 from zraft.protocol.node import Trace

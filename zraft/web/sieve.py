@@ -10,7 +10,7 @@ messages wait here for one round of reading.
 
 from __future__ import annotations
 
-from zraft.cluster.logfiles import LogFile, NewLines
+from zraft.cluster.logs.files import LogFile, NewLines
 from zraft.web.feed import UNTOLD
 
 AROUND = 3

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from zraft.cluster.merge import Line
+from zraft.cluster.logs.merge import Line
 from zraft.core.messages import Message, facts
 from zraft.core.model import MemberId
 from zraft.core.notices import EntriesAppended, Notice

@@ -9,11 +9,11 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import NamedTuple
 
-from zraft.cluster.logblocks import Block, Head, Selection, Walk
-from zraft.cluster.logfiles import our_clock, stamp
-from zraft.cluster.logstreams import Span, Stream
-from zraft.cluster.merge import Line, When
-from zraft.cluster.where import LEVELS, Condition
+from zraft.cluster.logs.blocks import Block, Head, Selection, Walk
+from zraft.cluster.logs.files import our_clock, stamp
+from zraft.cluster.logs.merge import Line, When
+from zraft.cluster.logs.streams import Span, Stream
+from zraft.cluster.logs.where import LEVELS, Condition
 from zraft.events.catalog import EVENTS
 
 _RANK = {level: rank for rank, level in enumerate(LEVELS)}

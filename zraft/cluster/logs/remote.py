@@ -13,7 +13,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Protocol
 
 from zraft import clock
-from zraft.cluster.logfiles import (
+from zraft.cluster.logs.files import (
     BOOT_SLACK_NS,
     STREAMS,
     HostClock,
@@ -23,8 +23,8 @@ from zraft.cluster.logfiles import (
     rotation_numbers,
     stamp,
 )
-from zraft.cluster.logstreams import Span, Stream, end_of_lines
-from zraft.cluster.merge import Line
+from zraft.cluster.logs.merge import Line
+from zraft.cluster.logs.streams import Span, Stream, end_of_lines
 from zraft.protocol.supervisor import MAX_PIECES_BYTES, FileEntry, FilesReply, Piece, ReadFiles
 
 if TYPE_CHECKING:

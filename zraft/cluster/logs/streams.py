@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from zraft.cluster.merge import Line
+from zraft.cluster.logs.merge import Line
 
 TRACE = "trace.jsonl"
 STDERR = "err"

@@ -16,7 +16,7 @@ from typing import Any, Literal
 
 import msgspec
 
-from zraft.cluster.merge import SLACK_NS, Line
+from zraft.cluster.logs.merge import SLACK_NS, Line
 
 AROUND_NS = 1_000_000_000
 """How long before and after the lines about a request the others may be.

@@ -15,9 +15,9 @@ from typing import Any
 
 import msgspec
 
-from zraft.cluster.logfiles import LogFiles
-from zraft.cluster.logstreams import Span, Stream
-from zraft.cluster.merge import GIVE_UP_NS, Line, Merger, When
+from zraft.cluster.logs.files import LogFiles
+from zraft.cluster.logs.merge import GIVE_UP_NS, Line, Merger, When
+from zraft.cluster.logs.streams import Span, Stream
 
 HELD_LINES = 10_000
 """How many lines may wait for their order; each takes about 2.5 KB."""

@@ -21,8 +21,8 @@ from typing import Any, NamedTuple, Protocol
 import msgspec.json
 
 from zraft import clock
-from zraft.cluster.logstreams import STDERR, TRACE, Span, Stream, end_of_lines
-from zraft.cluster.merge import Line
+from zraft.cluster.logs.merge import Line
+from zraft.cluster.logs.streams import STDERR, TRACE, Span, Stream, end_of_lines
 
 STREAMS = ("log.jsonl", TRACE, STDERR)
 SUPERVISOR = "supervisor"
@@ -313,7 +313,7 @@ def _read_all(descriptor: int, start: int, end: int) -> bytes:
 
 
 class OtherLogs(Protocol):
-    """The log files of another host: see `zraft.cluster.remote_logs`."""
+    """The log files of another host: see `zraft.cluster.logs.remote`."""
 
     def streams(self) -> list[Stream]:
         """Return what the files hold now; `read_new` continues after it."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import OrderedDict
 
-from zraft.cluster.merge import Line, Link, received_link, sent_link
+from zraft.cluster.logs.merge import Line, Link, received_link, sent_link
 
 REMEMBERED_ANSWERS = 10_000
 
