@@ -21,9 +21,9 @@ import msgspec
 
 from zraft import clock
 from zraft._version import __version__
-from zraft.cluster import container
 from zraft.cluster.ask import failure_of
 from zraft.cluster.launch import START_TIMEOUT_MS, make_room
+from zraft.cluster.provision import container
 from zraft.cluster.record import supervisor_dir
 from zraft.cluster.refusals import check_platform
 from zraft.errors import (

@@ -23,7 +23,7 @@ from typing import Any
 import msgspec
 
 from zraft import clock
-from zraft.cluster.ports import free_block
+from zraft.cluster.provision.ports import free_block
 from zraft.cluster.refusals import DEFAULT_NODES, check_nodes
 from zraft.config import Config, to_jsonable
 from zraft.errors import ConfigError, ControlError

@@ -20,7 +20,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from zraft.cluster.container import is_own_volume
+from zraft.cluster.provision.container import is_own_volume
 from zraft.cluster.record import LockFile, supervisor_dir
 from zraft.errors import ControlError, NotRunning, StorageError
 from zraft.storage.directory import LOCK_FILE

@@ -31,7 +31,7 @@ from tests.bench.place import (
     open_place,
 )
 from zraft import clock
-from zraft.cluster.ports import HIGHEST_PORT, can_bind
+from zraft.cluster.provision.ports import HIGHEST_PORT, can_bind
 from zraft.errors import Unavailable
 from zraft.testing.load.cluster_load import KEYS, ClusterLoad
 from zraft.testing.load.latency import median

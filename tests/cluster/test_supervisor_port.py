@@ -16,7 +16,7 @@ from tests.cluster.supervised import Home, home
 from tests.ports import own_address
 from zraft.cluster.ask import ControlSockets
 from zraft.cluster.hosts import Host, ask_hosts
-from zraft.cluster.keyring import let_in, revoke_keys
+from zraft.cluster.provision.keyring import let_in, revoke_keys
 from zraft.errors import EXIT_LOCKED, SupervisorError
 from zraft.protocol.node import ControlFailure, NewKey
 from zraft.protocol.supervisor import Act, ActReply, AskToJoin, GetTable, TableReply

@@ -7,14 +7,14 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from zraft.cluster.credentials import (
+from zraft.cluster.provision.credentials import (
     AccessFile,
     JoinCode,
     parse_access_file,
     render_access_file,
     revoke_command,
 )
-from zraft.cluster.hosts_file import (
+from zraft.cluster.provision.hosts_file import (
     HostEntry,
     HostsFile,
     new_entries,
@@ -22,8 +22,8 @@ from zraft.cluster.hosts_file import (
     read_hosts_file,
     render_hosts_file,
 )
-from zraft.cluster.pasted import LIMIT_BYTES
-from zraft.cluster.ports import parse_address, parse_host, parse_http
+from zraft.cluster.provision.pasted import LIMIT_BYTES
+from zraft.cluster.provision.ports import parse_address, parse_host, parse_http
 from zraft.errors import ConfigError, ControlError, ForeignDataError
 from zraft.topology.addresses import KnownMember, NodeAddress, host_and_port
 from zraft.topology.keys import Role, pair_of

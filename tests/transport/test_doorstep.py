@@ -12,8 +12,8 @@ import pytest
 import zmq
 
 from tests.cluster_files import tcp_cluster_file
-from zraft.cluster import doorstep
-from zraft.cluster.doorstep import Doorstep
+from zraft.cluster.provision import join_listener
+from zraft.cluster.provision.join_listener import Doorstep
 from zraft.errors import ControlError
 from zraft.protocol.supervisor import AskToJoin, JoinOffer
 from zraft.topology.addresses import Known, NodeAddress
@@ -125,7 +125,7 @@ def test_a_new_host_that_answers_nonsense_is_silent(
 ) -> None:
     """Whoever found an invitation could end supervisors otherwise."""
     monkeypatch.setattr(inviting, "CALL_MS", 300)
-    monkeypatch.setattr(doorstep, "_encoder", Liar(answer))
+    monkeypatch.setattr(join_listener, "_encoder", Liar(answer))
     refused = pytest.raises(ControlError, match="does not reach")
     with Doorstep(HOST, port, NEW, [INVITING.public]) as door, refused:
         outcome(door, call(context, port, INVITING))
@@ -160,7 +160,7 @@ def test_a_caller_may_hang_up_before_the_answer(port: int, monkeypatch: pytest.M
 def test_a_burst_of_connections_takes_only_a_share_of_the_open_files(port, monkeypatch):
     """The others wait in the backlog, and the host is reached again when they are gone."""
     budget = Budget(256)
-    monkeypatch.setattr(doorstep, "current_budget", lambda: budget)
+    monkeypatch.setattr(join_listener, "current_budget", lambda: budget)
     with Doorstep(HOST, port, NEW, []) as door:
         with contextlib.ExitStack() as held:
             before = len(os.listdir("/proc/self/fd"))

@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from zraft import clock
-from zraft.cluster import standby
-from zraft.cluster.doorstep import Doorstep
-from zraft.cluster.hosts_file import new_entries
+from zraft.cluster.provision import bootstrap
+from zraft.cluster.provision.hosts_file import new_entries
+from zraft.cluster.provision.join_listener import Doorstep
 from zraft.cluster.record import Holder
 from zraft.protocol.supervisor import Hello
 from zraft.topology.addresses import tcp_endpoint
@@ -56,10 +56,10 @@ def test_a_supervisor_gets_the_port_in_the_middle_of_a_question(
         return Holder(1, "")
 
     monkeypatch.setattr(Lookups, "begin", lambda _lookups, _names: None)  # no answer ever comes
-    monkeypatch.setattr(standby, "find_supervisor", supervisor_after_the_call)
-    monkeypatch.setattr(standby, "ASK_EVERY_MS", LONG_MS)
+    monkeypatch.setattr(bootstrap, "find_supervisor", supervisor_after_the_call)
+    monkeypatch.setattr(bootstrap, "ASK_EVERY_MS", LONG_MS)
     hosts = new_entries([f"{HOST}:{port}", f"{HOST}:{silent.getsockname()[1]}", "third.test"])
-    waiting = standby.StandingBy("t", hosts, HOST, {"ZRAFT_HOME": str(tmp_path)}, pytest.fail)
+    waiting = bootstrap.StandingBy("t", hosts, HOST, {"ZRAFT_HOME": str(tmp_path)}, pytest.fail)
     began_ms = clock.now_ms()
     waiting.wait()
     assert clock.now_ms() - began_ms < LONG_MS

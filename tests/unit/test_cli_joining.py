@@ -11,7 +11,7 @@ import pytest
 
 from tests.unit.test_credentials import ACCESS
 from zraft.cli.main import main
-from zraft.cluster.credentials import JoinCode, render_access_file
+from zraft.cluster.provision.credentials import JoinCode, render_access_file
 
 
 @pytest.fixture

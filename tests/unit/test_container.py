@@ -4,7 +4,7 @@ import stat
 
 import pytest
 
-from zraft.cluster.container import close_to_group, is_own_volume
+from zraft.cluster.provision.container import close_to_group, is_own_volume
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,7 @@ import pytest
 
 from zraft import clock
 from zraft.cluster.contexts import is_context, is_old, learn, may_ask_supervisors, use_access
-from zraft.cluster.credentials import (
+from zraft.cluster.provision.credentials import (
     AccessFile,
     JoinCode,
     parse_access_file,

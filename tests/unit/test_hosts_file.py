@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from zraft.cluster.hosts_file import new_entries, read_hosts_file, render_hosts_file
+from zraft.cluster.provision.hosts_file import new_entries, read_hosts_file, render_hosts_file
 from zraft.errors import ConfigError, ControlError
 
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from zraft.cluster.service import install, is_stop_after_reload, unit_for
+from zraft.cluster.provision.service import install, is_stop_after_reload, unit_for
 from zraft.errors import ControlError, SupervisorError
 
 PROGRAM = Path("/opt/my tools/zraft")

@@ -194,8 +194,8 @@ def up(
     from zraft.cli.config import cluster_settings
     from zraft.cli.hosts import gather, hosts_path, place_of_birth
     from zraft.cluster.control import Cluster, UpSpec
-    from zraft.cluster.hosts_file import read_hosts_file
-    from zraft.cluster.ports import check_own_name, parse_address, parse_http
+    from zraft.cluster.provision.hosts_file import read_hosts_file
+    from zraft.cluster.provision.ports import check_own_name, parse_address, parse_http
 
     if host is not None and transport == "ipc":
         raise ControlError(
@@ -300,7 +300,7 @@ def _recorded_host(run: Run) -> str:
 def _first_invitation(run: Run) -> str:
     """Return a code with which other machines can join within the hour; empty if there is none."""
     from zraft.cluster.control import Cluster
-    from zraft.cluster.joining import INVITATION_MS, invite
+    from zraft.cluster.provision.join import INVITATION_MS, invite
     from zraft.errors import Unavailable
 
     cluster = Cluster.open(run.cluster, run.environ)
@@ -595,7 +595,7 @@ def down(
     """Stop all nodes, on all hosts. Keep the data, unless you pass --purge."""
     from zraft.cluster.ask import error_of
     from zraft.cluster.control import Cluster
-    from zraft.cluster.service import is_stop_after_reload
+    from zraft.cluster.provision.service import is_stop_after_reload
 
     cluster = Cluster.open(run.cluster, run.environ)
     if here and not purge and is_stop_after_reload(cluster.directory, run.environ):

@@ -52,7 +52,7 @@ def place_to_serve(run: Run, http: str | None) -> str | None:
         ControlError: it is told not to.
         ConfigError: what serves it is not installed.
     """
-    from zraft.cluster.ports import HIGHEST_PORT, can_bind
+    from zraft.cluster.provision.ports import HIGHEST_PORT, can_bind
     from zraft.topology.addresses import FIRST_PORT, PORTS_PER_CLUSTER, WEB_PORT, host_and_port
     from zraft.topology.paths import LOOPBACK
 

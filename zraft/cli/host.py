@@ -31,8 +31,8 @@ def install(
     ] = False,
 ) -> int:
     """Have systemd start this machine's nodes at boot. It runs as you and needs no root."""
-    from zraft.cluster.service import install as install_unit
-    from zraft.cluster.service import unit_for
+    from zraft.cluster.provision.service import install as install_unit
+    from zraft.cluster.provision.service import unit_for
 
     run.cluster_file()  # refuses a cluster that is not there
     unit = unit_for(run.cluster, Path(sys.argv[0]).absolute(), run.environ)
@@ -97,16 +97,16 @@ def run_(
     For systemd, containers and the like. The nodes go on when this process ends; to stop them, use
     zraft cluster down --here. In a container, its first process stops them before it ends.
     """
-    from zraft.cluster import container
+    from zraft.cluster.provision import container
 
     if container.is_first_process():
         container.exit_on_stop_signals()
 
     from zraft.cli.hosts import hosts_path
-    from zraft.cluster.hosts_file import read_hosts_file
     from zraft.cluster.launch import become_supervisor
-    from zraft.cluster.ports import parse_host, parse_http
-    from zraft.cluster.standby import StandingBy
+    from zraft.cluster.provision.bootstrap import StandingBy
+    from zraft.cluster.provision.hosts_file import read_hosts_file
+    from zraft.cluster.provision.ports import parse_host, parse_http
     from zraft.topology.paths import runtime_root
 
     address, port = ("", 0) if host is None else parse_host(host, "--host")
@@ -154,8 +154,8 @@ def find_(
 
     One of them is enough: it tells the rest.
     """
-    from zraft.cluster.finding import find_members
-    from zraft.cluster.ports import parse_host
+    from zraft.cluster.provision.locate import find_members
+    from zraft.cluster.provision.ports import parse_host
     from zraft.cluster.view import ClusterView
 
     hosts = [parse_host(place, "zraft host find", ours=False)[0] for place in places]
@@ -205,8 +205,8 @@ def keys(
     run zraft cluster up on the first one.
     """
     from zraft.cli.key import close_to_others
-    from zraft.cluster.hosts_file import new_entries, read_hosts_file, render_hosts_file
-    from zraft.cluster.ports import LAST_FIRST_PORT
+    from zraft.cluster.provision.hosts_file import new_entries, read_hosts_file, render_hosts_file
+    from zraft.cluster.provision.ports import LAST_FIRST_PORT
 
     file = new_entries(names, None if add is None else read_hosts_file(add), LAST_FIRST_PORT)
     text = render_hosts_file(file)
@@ -227,7 +227,7 @@ def rekey(run: Run) -> int:
 
     Its nodes restart once. If it is interrupted, the same command goes on.
     """
-    from zraft.cluster.rekey import rekey as change_key
+    from zraft.cluster.provision.rekey import rekey as change_key
 
     with run.out.working("changing the key"):
         key = change_key(

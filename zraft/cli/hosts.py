@@ -11,7 +11,7 @@ from zraft.cli.voters import may_fail
 from zraft.errors import NotRunning
 
 if TYPE_CHECKING:
-    from zraft.cluster.hosts_file import HostsFile
+    from zraft.cluster.provision.hosts_file import HostsFile
 
 HOSTS_VARIABLE = "ZRAFT_HOSTS"
 LET_IN_TIMEOUT_MS = 30_000
@@ -34,7 +34,7 @@ def place_of_birth(
         ControlError: clusters of this file begin on another host (exit 2).
         Unavailable: a host that might have the cluster does not answer (exit 6).
     """
-    from zraft.cluster.standby import may_give_birth, take_key
+    from zraft.cluster.provision.bootstrap import may_give_birth, take_key
 
     try:
         run.cluster_file()
@@ -50,7 +50,7 @@ def place_of_birth(
 def gather(run: Run, hosts: HostsFile, absent: Sequence[str]) -> list[str]:
     """Let all hosts of the file in and wait until they vote; return what to tell people."""
     from zraft.cluster.control import Cluster
-    from zraft.cluster.standby import let_in
+    from zraft.cluster.provision.bootstrap import let_in
 
     cluster = Cluster.open(run.cluster, run.environ)
     timeout_ms = run.timeout_ms(LET_IN_TIMEOUT_MS)

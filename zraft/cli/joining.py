@@ -23,7 +23,7 @@ from zraft.inputs.text import printable, quoted
 from zraft.topology.addresses import NodeAddress
 
 if TYPE_CHECKING:
-    from zraft.cluster.joining import JoinResult
+    from zraft.cluster.provision.join import JoinResult
 
 INVITE_TIMEOUT_MS = 10_000
 JOIN_TIMEOUT_MS = 120_000
@@ -56,7 +56,7 @@ def invite(
     Whoever has it can join: send it as you would send a password.
     """
     from zraft.cluster.control import Cluster
-    from zraft.cluster.joining import invite as make_code
+    from zraft.cluster.provision.join import invite as make_code
 
     for_ms = parse_duration_ms(lasts, "--for")
     cluster = Cluster.open(run.cluster, run.environ)
@@ -115,9 +115,9 @@ def join(
 
     If it is interrupted, the same command goes on.
     """
-    from zraft.cluster.credentials import JoinCode
-    from zraft.cluster.joining import Joining, JoinSpec
-    from zraft.cluster.ports import parse_address
+    from zraft.cluster.provision.credentials import JoinCode
+    from zraft.cluster.provision.join import Joining, JoinSpec
+    from zraft.cluster.provision.ports import parse_address
 
     if listen is not None and host is None:
         raise ControlError("--listen needs --host", why="others have to know where to connect")
@@ -191,7 +191,7 @@ def use(
     From then on the cluster has the name of the file on this machine: -C prod for prod.zraft.
     """
     from zraft.cluster.contexts import use_access
-    from zraft.cluster.credentials import parse_access_file
+    from zraft.cluster.provision.credentials import parse_access_file
 
     access = parse_access_file(_read(file, "the access file"), name_of(file))
     named = run.given.get("cluster")
@@ -235,6 +235,6 @@ def _name_after(file: str) -> str:
 
 
 def _read(file: str, what: str) -> str:
-    from zraft.cluster.pasted import LIMIT_BYTES
+    from zraft.cluster.provision.pasted import LIMIT_BYTES
 
     return read_text(file, what=what, limit_bytes=LIMIT_BYTES)

@@ -54,8 +54,8 @@ def add(
     Move the file to the other machine and install it there: zraft cluster use prod.zraft.
     """
     from zraft.cluster.control import Cluster
-    from zraft.cluster.credentials import render_access_file, revoke_command
-    from zraft.cluster.keyring import MAX_LABEL, add_key
+    from zraft.cluster.provision.credentials import render_access_file, revoke_command
+    from zraft.cluster.provision.keyring import MAX_LABEL, add_key
 
     if role not in ROLES:
         raise usage_error(f'--role: no role "{printable(role)}"', ROLES, role)
@@ -97,7 +97,7 @@ def close_to_others(run: Run) -> None:
 def list_(run: Run) -> int:
     """List the keys that have access: hosts, machines, invitations."""
     from zraft.cluster.control import Cluster
-    from zraft.cluster.keyring import known_keys
+    from zraft.cluster.provision.keyring import known_keys
 
     cluster = Cluster.open(run.cluster, run.environ)
     document = keys_document(known_keys(cluster, run.timeout_ms(TIMEOUT_MS)))
@@ -144,7 +144,7 @@ def revoke(
 ) -> int:
     """Refuse a key from now on, on all nodes. It can't be undone, but you can add a new one."""
     from zraft.cluster.control import Cluster
-    from zraft.cluster.keyring import revoke_keys
+    from zraft.cluster.provision.keyring import revoke_keys
 
     cluster = Cluster.open(run.cluster, run.environ)
     with run.out.working("revoking"):

@@ -17,7 +17,7 @@ from pathlib import Path
 import msgspec
 
 from zraft import clock
-from zraft.cluster.credentials import AccessFile
+from zraft.cluster.provision.credentials import AccessFile
 from zraft.errors import ControlError, NotRunning
 from zraft.protocol.node import KnownReply
 from zraft.storage.files import OS_FILES, PRIVATE_DIRECTORY, DiskStep, replace_file

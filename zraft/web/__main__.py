@@ -16,7 +16,7 @@ import sys
 from contextlib import suppress
 from pathlib import Path
 
-from zraft.cluster.ports import parse_listen
+from zraft.cluster.provision.ports import parse_listen
 from zraft.errors import (
     EXIT_LOCKED,
     ConfigError,

@@ -21,11 +21,11 @@ from zraft import clock
 from zraft.cluster.ask import ControlSockets, error_of
 from zraft.cluster.conditions import Statuses, unmet, who_leads
 from zraft.cluster.control import Cluster
-from zraft.cluster.credentials import JoinCode
-from zraft.cluster.doorstep import Doorstep
-from zraft.cluster.keyring import let_in
 from zraft.cluster.leadership import NOT_LEADER
-from zraft.cluster.ports import address_towards, free_block
+from zraft.cluster.provision.credentials import JoinCode
+from zraft.cluster.provision.join_listener import Doorstep
+from zraft.cluster.provision.keyring import let_in
+from zraft.cluster.provision.ports import address_towards, free_block
 from zraft.cluster.view import ClusterView, Deadline, NotYet
 from zraft.errors import ControlError, NotRunning, SupervisorError, Unavailable
 from zraft.protocol.node import (

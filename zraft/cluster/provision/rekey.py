@@ -22,8 +22,8 @@ from zraft import clock
 from zraft.cluster.ask import ControlSockets, error_of
 from zraft.cluster.conditions import majority, unmet, who_leads
 from zraft.cluster.control import Cluster
-from zraft.cluster.keyring import change_keys
 from zraft.cluster.leadership import NOT_LEADER
+from zraft.cluster.provision.keyring import change_keys
 from zraft.cluster.up import UpSpec
 from zraft.cluster.view import LOOK_MS, Deadline
 from zraft.errors import ControlError, Unavailable

@@ -14,8 +14,8 @@ from typing import NamedTuple, Self
 
 import msgspec
 
-from zraft.cluster.pasted import load_toml, unquoted
-from zraft.cluster.ports import HIGHEST_STORED_PORT, split_host
+from zraft.cluster.provision.pasted import load_toml, unquoted
+from zraft.cluster.provision.ports import HIGHEST_STORED_PORT, split_host
 from zraft.errors import ControlError, ForeignDataError
 from zraft.inputs.text import printable, quoted
 from zraft.topology.addresses import KnownMember, NodeAddress, tcp_endpoint

@@ -18,11 +18,11 @@ import msgspec
 from zraft import clock
 from zraft._version import __version__
 from zraft.cluster.ask import ControlSockets
-from zraft.cluster.credentials import JoinCode
-from zraft.cluster.doorstep import LOOK_MS, Doorstep
-from zraft.cluster.hosts_file import HostEntry, HostsFile, supervisors_of
-from zraft.cluster.joining import Joining, JoinSpec
-from zraft.cluster.keyring import MAX_LABEL, change_keys, known_keys
+from zraft.cluster.provision.credentials import JoinCode
+from zraft.cluster.provision.hosts_file import HostEntry, HostsFile, supervisors_of
+from zraft.cluster.provision.join import Joining, JoinSpec
+from zraft.cluster.provision.join_listener import LOOK_MS, Doorstep
+from zraft.cluster.provision.keyring import MAX_LABEL, change_keys, known_keys
 from zraft.cluster.record import find_supervisor
 from zraft.cluster.view import ClusterView
 from zraft.errors import ControlError, Unavailable, ZraftError

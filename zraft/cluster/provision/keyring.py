@@ -10,9 +10,9 @@ from collections.abc import Callable
 
 from zraft.cluster.ask import error_of
 from zraft.cluster.conditions import Statuses, unmet, who_leads
-from zraft.cluster.credentials import AccessFile
 from zraft.cluster.leadership import NOT_LEADER
-from zraft.cluster.pasted import QUOTES, unquoted
+from zraft.cluster.provision.credentials import AccessFile
+from zraft.cluster.provision.pasted import QUOTES, unquoted
 from zraft.cluster.view import ClusterView, Deadline, NotYet
 from zraft.errors import ControlError, NotFound
 from zraft.inputs.text import printable
