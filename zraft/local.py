@@ -31,13 +31,12 @@ from zraft.client.aio.client import AsyncClient
 from zraft.client.arguments import ProxyOptions
 from zraft.client.sockets import Process
 from zraft.client.sync.client import Client
-from zraft.cluster.ask import error_of
 from zraft.cluster.control import Cluster, Settings, UpSpec
 from zraft.cluster.deadlines import Deadline, IdleTimeout
 from zraft.cluster.logs.files import LogFiles
 from zraft.cluster.logs.merge import Merger
 from zraft.cluster.readiness import wait_for_restarted
-from zraft.cluster.record import recorded_config
+from zraft.cluster.supervisors.record import recorded_config
 from zraft.cluster.targets import needs_roles, resolve, views
 from zraft.config import BUILT_IN_MACHINE, EXPLAIN, Config, Machine, to_jsonable
 from zraft.errors import ConfigError, ControlError, NotRunning
@@ -46,6 +45,7 @@ from zraft.machine.locate import locate_machine
 from zraft.machine.objects.classes import AsyncProxy, Object
 from zraft.protocol.supervisor import Action
 from zraft.topology.paths import ClusterFile, read_cluster_file
+from zraft.transport.control import error_of
 
 TIMEOUT_S = 30.0
 LOG_BYTES = 64 << 20  # of each log file, at most

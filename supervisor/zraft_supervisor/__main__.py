@@ -1,6 +1,6 @@
 """`python -m zraft_supervisor --dir STATE/<cluster>`: start the supervisor of one cluster.
 
-`zraft.cluster.launch` starts it and waits for one JSON line on `--ready-fd`: {pid, endpoint} when
+`zraft.cluster.supervisors.launch` starts it and waits for one JSON line on `--ready-fd`: {pid, endpoint} when
 it serves, {busy: pid} when another supervisor holds the lock, {error} when it cannot start. Once it
 holds the lock, it writes stdout and stderr to `supervisor/err`.
 """
@@ -21,11 +21,10 @@ import msgspec
 
 from zraft import clock
 from zraft._version import __version__
-from zraft.cluster.ask import failure_of
-from zraft.cluster.launch import START_TIMEOUT_MS, make_room
 from zraft.cluster.provision import container
-from zraft.cluster.record import supervisor_dir
 from zraft.cluster.refusals import check_platform
+from zraft.cluster.supervisors.launch import START_TIMEOUT_MS, make_room
+from zraft.cluster.supervisors.record import supervisor_dir
 from zraft.errors import (
     EXIT_LOCKED,
     EXIT_SOFTWARE,
@@ -38,6 +37,7 @@ from zraft.storage.files import PRIVATE_FILE
 from zraft.storage.private import disk_errors
 from zraft.system.procfs import open_pidfd
 from zraft.system.signals import reset_inherited
+from zraft.transport.control import failure_of
 from zraft_supervisor.children import DEFAULT_PROGRAM, ERR_ROTATE_BYTES, NodeProgram
 from zraft_supervisor.layout import Place, make_place
 from zraft_supervisor.supervisor import Supervisor, no_step

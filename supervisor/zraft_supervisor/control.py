@@ -15,11 +15,11 @@ import msgspec
 import zmq
 
 from zraft import clock
-from zraft.cluster.ask import failure_of
 from zraft.errors import EXIT_LOCKED, ControlError, SupervisorError
 from zraft.protocol.supervisor import STOPPING, SupervisorReply, SupervisorRequest
 from zraft.topology.keys import Role
 from zraft.transport.bind import make_router
+from zraft.transport.control import failure_of
 from zraft.transport.listeners import Listeners
 from zraft_supervisor.door import Door, check_role
 

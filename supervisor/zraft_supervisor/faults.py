@@ -29,7 +29,7 @@ import msgspec
 import zmq
 
 from zraft import clock
-from zraft.cluster.record import supervisor_dir
+from zraft.cluster.supervisors.record import supervisor_dir
 from zraft.errors import ControlError, NotFound, StorageError
 from zraft.faults.kinds import check
 from zraft.protocol.node import ControlFailure, FaultRule, FaultsSet, NodeReply, SetFaults

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from zraft import clock
-from zraft.cluster.record import supervisor_dir
+from zraft.cluster.supervisors.record import supervisor_dir
 from zraft.errors import ControlError
 from zraft.protocol.supervisor import MAX_PIECES_BYTES, FileEntry, FilesReply, Piece, ReadFiles
 

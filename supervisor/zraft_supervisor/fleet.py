@@ -21,8 +21,14 @@ import msgspec
 import zmq
 
 from zraft import clock
-from zraft.cluster.ownership import LoadState, Owner, find_owner, find_starting, read_load_state
-from zraft.cluster.record import free_bytes, recorded_config
+from zraft.cluster.supervisors.ownership import (
+    LoadState,
+    Owner,
+    find_owner,
+    find_starting,
+    read_load_state,
+)
+from zraft.cluster.supervisors.record import free_bytes, recorded_config
 from zraft.config import Supervisor as SupervisorConfig
 from zraft.errors import EXIT_LOCKED, ConfigError, StorageError
 from zraft.events.writer import Telemetry

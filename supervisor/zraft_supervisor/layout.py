@@ -21,7 +21,7 @@ from typing import NamedTuple
 import msgspec
 
 from zraft.cluster.provision.container import is_own_volume
-from zraft.cluster.record import LockFile, supervisor_dir
+from zraft.cluster.supervisors.record import LockFile, supervisor_dir
 from zraft.errors import ControlError, NotRunning, StorageError
 from zraft.storage.directory import LOCK_FILE
 from zraft.storage.files import OS_FILES, PRIVATE_DIRECTORY, write_new_file

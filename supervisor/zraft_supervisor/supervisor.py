@@ -25,9 +25,8 @@ import zmq
 
 from zraft import clock
 from zraft._version import __version__
-from zraft.cluster.ask import failure_of
-from zraft.cluster.record import LockFile, recorded_config, supervisor_dir
 from zraft.cluster.refusals import check_same
+from zraft.cluster.supervisors.record import LockFile, recorded_config, supervisor_dir
 from zraft.config import Logging
 from zraft.errors import (
     EXIT_LOCKED,
@@ -71,6 +70,7 @@ from zraft.system.signals import Signals
 from zraft.topology.addresses import read_known, tcp_endpoint
 from zraft.topology.hostnames import is_name
 from zraft.topology.paths import ClusterFile, read_cluster, read_keys, socket_dir
+from zraft.transport.control import failure_of
 from zraft.transport.listeners import Listeners, raise_limit
 from zraft_supervisor import creation
 from zraft_supervisor.children import DEFAULT_PROGRAM, NodeProgram

@@ -21,7 +21,6 @@ import msgspec
 from tests.cluster.bare_nodes import ROOT, read_ready_line
 from tests.cluster.harness import print_last_events, wait_until
 from tests.ports import reserved_ports
-from zraft.cluster.ask import ControlSockets
 from zraft.machine.levels import NEWEST
 from zraft.protocol.node import (
     ControlFailure,
@@ -38,6 +37,7 @@ from zraft.storage.directory import NamedMember, create_member, new_id
 from zraft.topology.addresses import KNOWN_FILE, NodeAddress, read_known
 from zraft.topology.keys import KeyPair, new_key_pair, write_key_pair
 from zraft.topology.paths import ClusterFile, MemberRecord, render_cluster_file
+from zraft.transport.control import ControlSockets
 
 WAIT_MS = 20_000
 

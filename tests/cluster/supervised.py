@@ -21,12 +21,12 @@ from tests.cluster.harness import (
     read_events,
     wait_until,
 )
-from zraft.cluster.ask import ControlSockets
 from zraft.cluster.control import Cluster, Settings, UpResult, UpSpec
-from zraft.cluster.launch import greet
-from zraft.cluster.record import find_supervisor, supervisor_dir
+from zraft.cluster.supervisors.launch import greet
+from zraft.cluster.supervisors.record import find_supervisor, supervisor_dir
 from zraft.protocol.supervisor import NodeRow, ProcessState, Up, UpReply
 from zraft.system import procfs
+from zraft.transport.control import ControlSockets
 
 HERE = Path(__file__).parent
 NAME = "t"

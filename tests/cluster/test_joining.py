@@ -12,10 +12,10 @@ import pytest
 
 from tests.cluster.machines import CODE, PROGRAM, Machine, machines
 from zraft import clock
-from zraft.cluster.ask import ControlSockets
 from zraft.protocol.node import GetKnown
 from zraft.topology.keys import read_key_pair
 from zraft.topology.paths import read_cluster
+from zraft.transport.control import ControlSockets
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

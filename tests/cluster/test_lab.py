@@ -28,7 +28,7 @@ LESSONS = [name for name in names() if name != "figure-16"]  # that one crashes 
 TODAY = LESSONS[clock.wall_time_ns() // DAY_NS % 3 :: 3]
 KILLED_IN_A_LESSON = """
 import signal
-from zraft.cluster.record import find_supervisor
+from zraft.cluster.supervisors.record import find_supervisor
 from zraft.lab.real_world import RealWorld
 from zraft.lab.world import Setup
 

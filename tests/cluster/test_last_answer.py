@@ -8,16 +8,16 @@ from pathlib import Path
 
 import pytest
 
-from zraft.cluster import ask
-from zraft.cluster.ask import ControlSockets, Running, SupervisorGone
 from zraft.errors import StorageError
 from zraft.protocol.supervisor import Down
+from zraft.transport import control
+from zraft.transport.control import ControlSockets, Running, SupervisorGone
 
 pytestmark = pytest.mark.cluster
 
 ANSWERS = """
 import sys, msgspec, zmq
-from zraft.cluster.ask import failure_of
+from zraft.transport.control import failure_of
 from zraft.errors import StorageError
 with zmq.Context() as context, context.socket(zmq.ROUTER) as router:
     router.bind(sys.argv[1])
@@ -36,7 +36,7 @@ def test_an_answer_counts_that_comes_after_the_end(
         running = Running(ended.pid, endpoint)
         with pytest.raises(SupervisorGone):
             sockets.ask_supervisor(running, Down(), timeout_ms=60_000)
-        monkeypatch.setattr(ask, "LAST_ANSWER_MS", 60_000)  # the other one has to start first
+        monkeypatch.setattr(control, "LAST_ANSWER_MS", 60_000)  # the other one has to start first
         with (
             subprocess.Popen([sys.executable, "-c", ANSWERS, endpoint]),
             pytest.raises(StorageError, match="no room"),

@@ -9,8 +9,8 @@ import pytest
 import zraft
 from tests.cluster.harness import NAME, live_cluster, wait_until
 from zraft.cluster.control import Cluster, UpSpec
-from zraft.cluster.launch import wait_for_end
-from zraft.cluster.record import read_state
+from zraft.cluster.supervisors.launch import wait_for_end
+from zraft.cluster.supervisors.record import read_state
 from zraft.node.setup import read_plan
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]

@@ -12,7 +12,7 @@ import zmq
 from tests.cluster.harness import check_nothing_left, wait_until
 from tests.cluster.supervised import QUICK, home, living
 from zraft import clock
-from zraft.cluster.record import find_supervisor
+from zraft.cluster.supervisors.record import find_supervisor
 from zraft.errors import ControlError, ZraftError
 from zraft.protocol.supervisor import Action, ActionResult
 from zraft.system import procfs

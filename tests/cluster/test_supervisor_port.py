@@ -14,14 +14,14 @@ import zmq
 
 from tests.cluster.supervised import Home, home
 from tests.ports import own_address
-from zraft.cluster.ask import ControlSockets
-from zraft.cluster.hosts import Host, ask_hosts
 from zraft.cluster.provision.keyring import let_in, revoke_keys
+from zraft.cluster.supervisors.remote import Host, ask_hosts
 from zraft.errors import EXIT_LOCKED, SupervisorError
 from zraft.protocol.node import ControlFailure, NewKey
 from zraft.protocol.supervisor import Act, ActReply, AskToJoin, GetTable, TableReply
 from zraft.topology.addresses import tcp_endpoint
 from zraft.topology.keys import KeyPair, Role, new_key_pair, write_key_pair
+from zraft.transport.control import ControlSockets
 from zraft.transport.tcp import connect
 from zraft_supervisor.inviting import MAX_OFFERS
 

@@ -9,11 +9,11 @@ import pytest
 
 from tests.cluster.harness import LiveCluster, live_cluster
 from zraft import Client
-from zraft.cluster.ask import ControlSockets
 from zraft.errors import EXIT_LOCKED, ControlError, SupervisorError
 from zraft.protocol.node import Whoami
 from zraft.topology.addresses import ENDPOINT_KINDS
 from zraft.topology.keys import KEY_FILE, new_key_pair, read_key_pair, write_key_pair
+from zraft.transport.control import ControlSockets
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

@@ -15,7 +15,7 @@ from tests.cluster.harness import wait_until
 from tests.cluster.machines import CODE, Machine, machines
 from zraft import clock
 from zraft.cluster.control import Cluster
-from zraft.cluster.record import find_supervisor
+from zraft.cluster.supervisors.record import find_supervisor
 from zraft.errors import Unavailable
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]

@@ -10,9 +10,9 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from zraft import clock
-from zraft.cluster.ask import ControlSockets, Running, SupervisorGone
 from zraft.protocol.node import ControlDone, Heal, NodeRequest, Whoami
 from zraft.protocol.supervisor import GetTable
+from zraft.transport.control import ControlSockets, Running, SupervisorGone
 
 NODE = """
 import json, sys, zmq

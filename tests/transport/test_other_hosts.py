@@ -11,11 +11,11 @@ import pytest
 
 from tests.cluster_files import tcp_cluster_file
 from zraft import clock
-from zraft.cluster.ask import ControlSockets
-from zraft.cluster.hosts import SILENT, UNKNOWN, Host, ask_hosts, host_of, other_hosts
+from zraft.cluster.supervisors.remote import SILENT, UNKNOWN, Host, ask_hosts, host_of, other_hosts
 from zraft.protocol.node import ControlFailure
 from zraft.protocol.supervisor import Act, ActReply, SupervisorReply
 from zraft.topology.addresses import KnownMember
+from zraft.transport.control import ControlSockets
 
 HOUR_NS = 3_600_000_000_000
 

@@ -13,7 +13,7 @@ from zraft import clock
 from zraft.cluster.provision import bootstrap
 from zraft.cluster.provision.hosts_file import new_entries
 from zraft.cluster.provision.join_listener import Doorstep
-from zraft.cluster.record import Holder
+from zraft.cluster.supervisors.record import Holder
 from zraft.protocol.supervisor import Hello
 from zraft.topology.addresses import tcp_endpoint
 from zraft.topology.keys import new_key_pair

@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from zraft.cluster.record import recorded_config
+from zraft.cluster.supervisors.record import recorded_config
 from zraft.config import Config, to_jsonable
 from zraft.errors import ConfigError, ForeignDataError
 from zraft.topology.paths import (

@@ -11,10 +11,10 @@ import msgspec
 import pytest
 
 from tests.ports import own_address
-from zraft.cluster.ownership import runs_node
 from zraft.cluster.provision.ports import free_block, parse_host, parse_listen
-from zraft.cluster.record import read_state, rows_without_supervisor
 from zraft.cluster.refusals import check_place, check_platform, check_same
+from zraft.cluster.supervisors.ownership import runs_node
+from zraft.cluster.supervisors.record import read_state, rows_without_supervisor
 from zraft.config import Config, to_jsonable
 from zraft.errors import ConfigError, ControlError, ForeignDataError, StorageError, ZraftError
 from zraft.protocol.supervisor import LastExit, NodeRecord, StateFile, Up

@@ -177,7 +177,7 @@ def new_cluster(
     from zraft.cli.cluster import show_progress
     from zraft.cli.config import cluster_settings
     from zraft.cluster.control import Cluster, UpSpec
-    from zraft.cluster.record import recorded_config
+    from zraft.cluster.supervisors.record import recorded_config
     from zraft.config import Config, to_jsonable
 
     note = backup.note

@@ -132,7 +132,7 @@ def run(
 @contextmanager
 def _own_keys(run: Run, load: Load) -> Iterator[None]:
     """Try one request of each kind, and write the keys that will be read; delete all at the end."""
-    from zraft.cluster.record import recorded_config
+    from zraft.cluster.supervisors.record import recorded_config
     from zraft.config import BUILT_IN_MACHINE
     from zraft.testing.load.cluster_load import succeeded
     from zraft.testing.load.generator import generate
@@ -343,7 +343,7 @@ def _fail_over(cluster: Cluster, timeout_ms: int) -> int:
 
 
 def _act(cluster: Cluster, action: Action, name: str) -> ActionResult:
-    from zraft.cluster.ask import error_of
+    from zraft.transport.control import error_of
 
     (result,) = cluster.act(action, [name])
     if result.failure is not None:

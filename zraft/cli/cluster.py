@@ -593,9 +593,9 @@ def down(
     yes: Annotated[bool, typer.Option("--yes", help="Delete without asking.")] = False,
 ) -> int:
     """Stop all nodes, on all hosts. Keep the data, unless you pass --purge."""
-    from zraft.cluster.ask import error_of
     from zraft.cluster.control import Cluster
     from zraft.cluster.provision.service import is_stop_after_reload
+    from zraft.transport.control import error_of
 
     cluster = Cluster.open(run.cluster, run.environ)
     if here and not purge and is_stop_after_reload(cluster.directory, run.environ):

@@ -40,7 +40,7 @@ def cluster_settings(
         ConfigError: impossible settings, or a state machine that cannot be loaded.
         ControlError: the cluster has another state machine.
     """
-    from zraft.cluster.record import recorded_config
+    from zraft.cluster.supervisors.record import recorded_config
     from zraft.config import load_config, to_jsonable
 
     overrides = {} if machine is None else {"machine.name": machine}

@@ -29,7 +29,7 @@ app = typer.Typer(add_completion=False, rich_markup_mode=None)
 WITH_ERRORS = (
     "zraft.cli.check",
     "zraft.cli.logs",
-    "zraft.cluster.ask",
+    "zraft.transport.control",
     "zraft.cluster.up",
     "zraft.testing.bare.notation",
     "zraft.testing.judge.history",

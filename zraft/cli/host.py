@@ -103,10 +103,10 @@ def run_(
         container.exit_on_stop_signals()
 
     from zraft.cli.hosts import hosts_path
-    from zraft.cluster.launch import become_supervisor
     from zraft.cluster.provision.bootstrap import StandingBy
     from zraft.cluster.provision.hosts_file import read_hosts_file
     from zraft.cluster.provision.ports import parse_host, parse_http
+    from zraft.cluster.supervisors.launch import become_supervisor
     from zraft.topology.paths import runtime_root
 
     address, port = ("", 0) if host is None else parse_host(host, "--host")

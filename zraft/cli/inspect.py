@@ -22,7 +22,7 @@ from zraft.cli.errors import EXIT_OK, usage_error
 from zraft.cli.options import Run
 from zraft.cli.output import Output, join_and, printable
 from zraft.cli.snapshot import newest_snapshot, show_snapshot
-from zraft.cluster.ownership import Owner, find_owner
+from zraft.cluster.supervisors.ownership import Owner, find_owner
 from zraft.cluster.targets import resolve, views
 from zraft.core.model import Configuration, Entries
 from zraft.errors import EXIT_DATA, ControlError

@@ -19,8 +19,8 @@ from zraft.cli.output import Cell, Output, join_and, plural, printable
 from zraft.cli.voters import weak_spot
 from zraft.cluster.contexts import NOT_ASKED
 from zraft.cluster.faults import faults_of
-from zraft.cluster.hosts import NOWHERE
 from zraft.cluster.quorum import Quorum, Statuses, judge_quorum
+from zraft.cluster.supervisors.remote import NOWHERE
 from zraft.inputs.units import format_size
 from zraft.protocol.node import NodeStatus
 from zraft.protocol.supervisor import LastExit, NodeRow

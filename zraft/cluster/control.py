@@ -20,20 +20,19 @@ from functools import partial
 import msgspec
 
 from zraft import clock
-from zraft.cluster.ask import SupervisorGone, error_of, failure_of
 from zraft.cluster.conditions import Leadership, check_conditions, leadership
 from zraft.cluster.deadlines import Deadline, IdleTimeout, with_margin
 from zraft.cluster.faults import Faults
-from zraft.cluster.hosts import Host, ask_hosts, host_of, other_hosts
-from zraft.cluster.launch import Wish, ensure_supervisor, wait_for_end
 from zraft.cluster.leadership import LeadershipChange, force_election, transfer
 from zraft.cluster.listing import ClusterSummary, list_clusters
 from zraft.cluster.membership import MemberEvent, MemberResult, Members
-from zraft.cluster.ownership import find_owner
-from zraft.cluster.record import find_supervisor
 from zraft.cluster.refusals import DEFAULT_NODES, check_platform, check_restartable
 from zraft.cluster.renewal import stop_renewing
 from zraft.cluster.restarts import RestartEvent, RestartResult, Rolling, all_at_once
+from zraft.cluster.supervisors.launch import Wish, ensure_supervisor, wait_for_end
+from zraft.cluster.supervisors.ownership import find_owner
+from zraft.cluster.supervisors.record import find_supervisor
+from zraft.cluster.supervisors.remote import Host, ask_hosts, host_of, other_hosts
 from zraft.cluster.up import (
     ComingUp,
     Foreground,
@@ -65,6 +64,7 @@ from zraft.protocol.supervisor import (
     SupervisorReply,
     SupervisorRequest,
 )
+from zraft.transport.control import SupervisorGone, error_of, failure_of
 
 __all__ = [
     "DEFAULT_NODES",

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Literal
 
-from zraft.cluster.files import HostFiles
+from zraft.cluster.supervisors.files import HostFiles
 from zraft.cluster.view import ClusterView
 from zraft.errors import Unavailable
 from zraft.protocol.supervisor import MAX_PIECES_BYTES, FileEntry, Piece, ReadFiles

@@ -21,9 +21,14 @@ from typing import Literal
 import msgspec
 
 from zraft import clock
-from zraft.cluster.ownership import find_owner
-from zraft.cluster.record import find_supervisor, free_bytes, read_state, recorded_config
 from zraft.cluster.refusals import check_platform
+from zraft.cluster.supervisors.ownership import find_owner
+from zraft.cluster.supervisors.record import (
+    find_supervisor,
+    free_bytes,
+    read_state,
+    recorded_config,
+)
 from zraft.config import Config
 from zraft.errors import ControlError, NotRunning, ZraftError
 from zraft.inputs.text import pip_install, quoted

@@ -23,9 +23,8 @@ from typing import TypedDict, Unpack
 import msgspec
 
 from zraft import clock
-from zraft.cluster.ask import error_of
-from zraft.cluster.hosts import SILENT, UNKNOWN, Host, other_hosts
 from zraft.cluster.renewal import keep_renewing, lease_of_this_process
+from zraft.cluster.supervisors.remote import SILENT, UNKNOWN, Host, other_hosts
 from zraft.cluster.view import ClusterView
 from zraft.errors import ControlError, NotFound
 from zraft.protocol.node import ControlFailure, FaultKind, FaultSpec, FaultStatus, NodeStatus
@@ -38,6 +37,7 @@ from zraft.protocol.supervisor import (
     SupervisorReply,
     SupervisorRequest,
 )
+from zraft.transport.control import error_of
 
 CLI = "cli"
 VERB_MS = 20_000

@@ -11,7 +11,6 @@ from typing import NamedTuple
 import msgspec
 
 from zraft import clock
-from zraft.cluster.ask import error_of
 from zraft.cluster.conditions import Statuses, unmet, who_leads
 from zraft.cluster.view import ClusterView, Deadline, NotYet
 from zraft.errors import Unavailable
@@ -23,6 +22,7 @@ from zraft.protocol.node import (
     StepDown,
     TransferLeadership,
 )
+from zraft.transport.control import error_of
 
 NOT_LEADER = "not_leader"
 

@@ -17,7 +17,6 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
-from zraft.cluster.ask import error_of
 from zraft.cluster.conditions import (
     Statuses,
     is_settled,
@@ -26,8 +25,8 @@ from zraft.cluster.conditions import (
     unmet,
     who_leads,
 )
-from zraft.cluster.hosts import Host, host_of
 from zraft.cluster.leadership import NOT_LEADER
+from zraft.cluster.supervisors.remote import Host, host_of
 from zraft.cluster.view import ClusterView, Deadline, NotYet
 from zraft.errors import ControlError, MembershipRefused, OutcomeUnknown, Unavailable
 from zraft.protocol.node import ChangeMembers, ChangeSpec, ControlFailure, NodeStatus, PeerStatus
@@ -39,6 +38,7 @@ from zraft.protocol.supervisor import (
     ReplaceMember,
 )
 from zraft.storage.directory import new_id
+from zraft.transport.control import error_of
 
 REFUSED = "membership_refused"
 REFUSED_MS = 1_000  # how long a leader has to refuse before it is believed: it may know more

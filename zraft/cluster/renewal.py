@@ -17,12 +17,12 @@ import sys
 from collections.abc import Mapping
 from pathlib import Path
 
-from zraft.cluster.ask import ControlSockets
-from zraft.cluster.hosts import other_hosts
-from zraft.cluster.launch import child_environment
+from zraft.cluster.supervisors.launch import child_environment
+from zraft.cluster.supervisors.remote import other_hosts
 from zraft.protocol.supervisor import FaultsReply, RenewFaults
 from zraft.system.procfs import open_pidfd
 from zraft.topology.paths import read_cluster
+from zraft.transport.control import ControlSockets
 
 RENEW_MS = 500
 _started: dict[tuple[int, Path], subprocess.Popen[bytes]] = {}  # by owner and cluster

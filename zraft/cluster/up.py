@@ -19,14 +19,20 @@ from typing import Literal
 
 import msgspec
 
-from zraft.cluster.ask import ControlSockets, SupervisorGone
 from zraft.cluster.conditions import unmet, who_leads
 from zraft.cluster.deadlines import Deadline, with_margin
 from zraft.cluster.failures import has_failed, why_not_serving
-from zraft.cluster.hosts import SILENT, Asked, ask_hosts, other_hosts
-from zraft.cluster.launch import Found, Wish, ensure_supervisor, greet, reap, wait_for_end
 from zraft.cluster.readiness import wait_for_level, wait_for_replay
 from zraft.cluster.refusals import check_nodes, check_place, check_platform, check_same
+from zraft.cluster.supervisors.launch import (
+    Found,
+    Wish,
+    ensure_supervisor,
+    greet,
+    reap,
+    wait_for_end,
+)
+from zraft.cluster.supervisors.remote import SILENT, Asked, ask_hosts, other_hosts
 from zraft.cluster.view import DEFAULT_TIMEOUT_MS, ClusterView
 from zraft.core.model import quorum_size
 from zraft.errors import (
@@ -42,6 +48,7 @@ from zraft.inputs.text import quoted
 from zraft.protocol.node import ControlFailure, NodeStatus
 from zraft.protocol.supervisor import STOPPING, Act, ActReply, NodeRow, Progress, Up, UpReply
 from zraft.topology.paths import ClusterFile, cluster_dir, read_cluster
+from zraft.transport.control import ControlSockets, SupervisorGone
 
 SILENT_MS = 5_000  # how long there may be no leader while other hosts are silent
 

@@ -16,7 +16,6 @@ from typing import NamedTuple, Self, TypeVar
 import msgspec
 
 from zraft import clock
-from zraft.cluster.ask import ControlSockets, Question, SupervisorGone, error_of
 from zraft.cluster.conditions import (
     Statuses,
     check_conditions,
@@ -30,11 +29,18 @@ from zraft.cluster.contexts import NOT_ASKED, is_context, is_old, learn, may_ask
 from zraft.cluster.deadlines import Deadline as Deadline  # noqa: PLC0414  # its first home
 from zraft.cluster.deadlines import IdleTimeout, ProgressMeter
 from zraft.cluster.failures import with_reason
-from zraft.cluster.files import HostFiles
-from zraft.cluster.hosts import NOWHERE, TABLE_MS, Host, host_of, other_hosts, silent_row
-from zraft.cluster.launch import greet
-from zraft.cluster.ownership import find_owner
-from zraft.cluster.record import rows_without_supervisor
+from zraft.cluster.supervisors.files import HostFiles
+from zraft.cluster.supervisors.launch import greet
+from zraft.cluster.supervisors.ownership import find_owner
+from zraft.cluster.supervisors.record import rows_without_supervisor
+from zraft.cluster.supervisors.remote import (
+    NOWHERE,
+    TABLE_MS,
+    Host,
+    host_of,
+    other_hosts,
+    silent_row,
+)
 from zraft.errors import ControlError, NotRunning, Unavailable
 from zraft.protocol.node import (
     ControlFailure,
@@ -57,6 +63,7 @@ from zraft.protocol.supervisor import (
     TableReply,
 )
 from zraft.topology.paths import ClusterFile, cluster_dir, read_cluster
+from zraft.transport.control import ControlSockets, Question, SupervisorGone, error_of
 
 DEFAULT_TIMEOUT_MS = IdleTimeout(30_000)
 TABLE_TIMEOUT_MS = 2_000

@@ -12,7 +12,6 @@ from collections.abc import Mapping, Sequence
 
 from zraft import clock
 from zraft.client.sync.client import Client
-from zraft.cluster.ask import error_of
 from zraft.cluster.control import Cluster, UpSpec
 from zraft.cluster.logs.files import LogFiles
 from zraft.cluster.logs.merge import WINDOW_NS, Merger
@@ -26,6 +25,7 @@ from zraft.storage.directory import open_member
 from zraft.storage.inspection import inspect_log
 from zraft.storage.wal import Wal
 from zraft.testing.bare.core_disk import payload_at
+from zraft.transport.control import error_of
 
 LOOK_EVERY_MS = 20
 STATUS_MS = 300  # a paused node does not answer

@@ -9,10 +9,10 @@ from typing import Literal
 import msgspec
 
 from zraft.client.aio.client import AsyncClient
-from zraft.cluster.ask import error_of
 from zraft.cluster.control import Cluster
 from zraft.cluster.faults import CLI
 from zraft.errors import ZraftError
+from zraft.transport.control import error_of
 
 TIMEOUT_MS = 10_000
 MOST_CHARACTERS = 100

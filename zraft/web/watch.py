@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import NamedTuple
 
-from zraft.cluster.record import rows_without_supervisor
+from zraft.cluster.supervisors.record import rows_without_supervisor
 from zraft.cluster.view import ASK_MS, ClusterView
 from zraft.config import Timing
 from zraft.errors import ZraftError

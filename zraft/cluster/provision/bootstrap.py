@@ -17,13 +17,12 @@ import msgspec
 
 from zraft import clock
 from zraft._version import __version__
-from zraft.cluster.ask import ControlSockets
 from zraft.cluster.provision.credentials import JoinCode
 from zraft.cluster.provision.hosts_file import HostEntry, HostsFile, supervisors_of
 from zraft.cluster.provision.join import Joining, JoinSpec
 from zraft.cluster.provision.join_listener import LOOK_MS, Doorstep
 from zraft.cluster.provision.keyring import MAX_LABEL, change_keys, known_keys
-from zraft.cluster.record import find_supervisor
+from zraft.cluster.supervisors.record import find_supervisor
 from zraft.cluster.view import ClusterView
 from zraft.errors import ControlError, Unavailable, ZraftError
 from zraft.inputs.text import quoted
@@ -34,6 +33,7 @@ from zraft.topology.hostnames import is_number
 from zraft.topology.keys import Role, write_key_pair
 from zraft.topology.paths import cluster_dir
 from zraft.topology.resolver import Lookups, look_up
+from zraft.transport.control import ControlSockets
 
 ASK_MS = 3_000
 ASK_EVERY_MS = 1_000

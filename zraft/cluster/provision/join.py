@@ -18,7 +18,6 @@ from typing import NamedTuple
 import msgspec
 
 from zraft import clock
-from zraft.cluster.ask import ControlSockets, error_of
 from zraft.cluster.conditions import Statuses, unmet, who_leads
 from zraft.cluster.control import Cluster
 from zraft.cluster.leadership import NOT_LEADER
@@ -54,6 +53,7 @@ from zraft.topology.paths import (
     socket_dir,
 )
 from zraft.topology.resolver import FIRST_MS, look_up
+from zraft.transport.control import ControlSockets, error_of
 
 JOINING_FILE = "joining.json"
 ASK_MS = 5_000

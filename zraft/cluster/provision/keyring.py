@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from zraft.cluster.ask import error_of
 from zraft.cluster.conditions import Statuses, unmet, who_leads
 from zraft.cluster.leadership import NOT_LEADER
 from zraft.cluster.provision.credentials import AccessFile
@@ -28,6 +27,7 @@ from zraft.protocol.node import (
 )
 from zraft.topology.addresses import Known, KnownKey
 from zraft.topology.keys import KeyPair, Role, new_key_pair
+from zraft.transport.control import error_of
 
 MAX_LABEL = 64  # bytes, as the replicated table has it
 SHORTEST_KEY = 8  # hex digits that select one

@@ -9,12 +9,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from zraft.cluster.ask import ControlSockets
 from zraft.cluster.view import ClusterView
 from zraft.protocol.node import Locate, Whoami
 from zraft.topology.addresses import NodeAddress
 from zraft.topology.hostnames import is_name, keep_numbers
 from zraft.topology.resolver import FIRST_MS, look_up
+from zraft.transport.control import ControlSockets
 
 ASK_MS = 1000
 

@@ -19,7 +19,6 @@ from pathlib import Path
 import msgspec
 
 from zraft import clock
-from zraft.cluster.ask import ControlSockets, error_of
 from zraft.cluster.conditions import majority, unmet, who_leads
 from zraft.cluster.control import Cluster
 from zraft.cluster.leadership import NOT_LEADER
@@ -39,6 +38,7 @@ from zraft.storage.files import OS_FILES, PRIVATE_DIRECTORY, DiskStep, replace_f
 from zraft.topology.addresses import Known
 from zraft.topology.keys import KEY_FILE, KeyPair, new_key_pair, read_key_pair, write_key_pair
 from zraft.topology.paths import read_cluster_file, render_cluster_file
+from zraft.transport.control import ControlSockets, error_of
 
 ASIDE = "rekey"
 OLD_FILE = "old"

@@ -18,8 +18,8 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from zraft.cluster.launch import child_environment
-from zraft.cluster.record import find_supervisor
+from zraft.cluster.supervisors.launch import child_environment
+from zraft.cluster.supervisors.record import find_supervisor
 from zraft.errors import ControlError, SupervisorError
 from zraft.storage.files import DiskStep
 from zraft.topology.paths import DEFAULT_CLUSTER

@@ -25,12 +25,12 @@ import msgspec
 
 from zraft import clock
 from zraft._version import __version__
-from zraft.cluster.ask import ControlSockets, Running, SupervisorGone, error_of
-from zraft.cluster.record import find_supervisor
+from zraft.cluster.supervisors.record import find_supervisor
 from zraft.errors import EXIT_LOCKED, SupervisorError
 from zraft.protocol.node import ControlFailure
 from zraft.protocol.supervisor import SUPERVISOR_CONTROL_VERSION, Hello, HelloReply, Retire
 from zraft.system.procfs import open_pidfd
+from zraft.transport.control import ControlSockets, Running, SupervisorGone, error_of
 
 START_TIMEOUT_MS = 10_000
 HELLO_TIMEOUT_MS = 1_000

@@ -14,7 +14,7 @@ from typing import NamedTuple
 import msgspec
 
 from zraft import clock
-from zraft.cluster.ownership import Owner, find_owner, last_exit_noted, read_load_state
+from zraft.cluster.supervisors.ownership import Owner, find_owner, last_exit_noted, read_load_state
 from zraft.config import Config
 from zraft.errors import ConfigError, ForeignDataError, StorageError, ZraftError
 from zraft.protocol.supervisor import NodeRecord, NodeRow, ProcessState, StateFile

@@ -17,7 +17,6 @@ from typing import NamedTuple
 import msgspec
 
 from zraft._version import __version__
-from zraft.cluster.ask import ControlSockets, Question
 from zraft.errors import EXIT_LOCKED, OutcomeUnknown, Unavailable
 from zraft.protocol.node import ControlFailure
 from zraft.protocol.supervisor import (
@@ -30,6 +29,7 @@ from zraft.protocol.supervisor import (
     SupervisorRequest,
 )
 from zraft.topology.paths import ClusterFile
+from zraft.transport.control import ControlSockets, Question
 from zraft.transport.tcp import leads_nowhere
 
 GREETING_MS = 1_000

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from zraft.cluster.ask import ControlSockets, Question, error_of
-from zraft.cluster.hosts import Host
+from zraft.cluster.supervisors.remote import Host
 from zraft.errors import Unavailable
 from zraft.protocol.node import ControlFailure
 from zraft.protocol.supervisor import FilesReply, ReadFiles, SupervisorReply
+from zraft.transport.control import ControlSockets, Question, error_of
 
 
 class HostFiles:
