@@ -44,9 +44,9 @@ from tests.bench.handover import (
 from tests.bench.machine import NOT_JUDGED_MS, Machine, MachineFigures
 from tests.bench.place import NAME, Host, Place, describe_host, open_cluster, open_place
 from zraft import Client, clock
+from zraft.bench.cluster_load import ClusterLoad
+from zraft.bench.latency import median
 from zraft.errors import SupervisorError
-from zraft.testing.load.cluster_load import ClusterLoad
-from zraft.testing.load.latency import median
 
 SCHEMA = "zraft.bars/1"
 NODES = 5

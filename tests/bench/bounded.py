@@ -16,9 +16,9 @@ import psutil
 
 from tests.bench.command import EXIT_CHECK_FAILED, tell, write
 from tests.bench.place import NAME, Place, open_cluster, open_place
+from zraft.bench.cluster_load import KEYS, ClusterLoad
 from zraft.cluster.control import Cluster
 from zraft.errors import SupervisorError
-from zraft.testing.load.cluster_load import KEYS, ClusterLoad
 
 SCHEMA = "zraft.bench.bounded/1"
 MIB = 1 << 20

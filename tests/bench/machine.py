@@ -22,7 +22,7 @@ import zmq
 
 from tests.bench.helper import Helper, say, say_ready
 from zraft import clock
-from zraft.testing.load.latency import median, percentile
+from zraft.bench.latency import median, percentile
 
 MODULE = "tests.bench.machine"
 MESSAGE = b"m" * 128

@@ -28,9 +28,9 @@ from tests.bench.place import (
 )
 from tests.bench.yardstick import BareLoop
 from zraft import clock
+from zraft.bench.cluster_load import ClusterLoad
+from zraft.bench.latency import Rates, median
 from zraft.cluster.control import Cluster
-from zraft.testing.load.cluster_load import ClusterLoad
-from zraft.testing.load.latency import Rates, median
 
 SCHEMA = "zraft.bench.put/1"
 ONE_BY_ONE_COUNT = 1_000  # with few outstanding: each takes a whole round trip and sync

@@ -12,10 +12,10 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from zraft import clock
+from zraft.bench.cluster_load import ClusterLoad
 from zraft.cluster.control import Cluster
 from zraft.errors import SupervisorError
 from zraft.protocol.node import Accepted, TakeSnapshot
-from zraft.testing.load.cluster_load import ClusterLoad
 
 NODES = 3
 KEYS = 1_000_000

@@ -31,10 +31,10 @@ from tests.bench.place import (
     open_place,
 )
 from zraft import clock
+from zraft.bench.cluster_load import KEYS, ClusterLoad
+from zraft.bench.latency import median
 from zraft.cluster.provision.ports import HIGHEST_PORT, can_bind
 from zraft.errors import Unavailable
-from zraft.testing.load.cluster_load import KEYS, ClusterLoad
-from zraft.testing.load.latency import median
 from zraft.topology.addresses import FIRST_PORT
 from zraft.topology.paths import LOOPBACK
 from zraft.web.door import KEY_HEADER, Door, read_door

@@ -21,12 +21,12 @@ from tests.bench.command import positive, tell, write
 from tests.bench.helper import Helper, say, say_ready
 from tests.bench.place import NAME, Place, cpu_seconds, describe_host, open_cluster, open_place
 from zraft import AsyncClient, Client, clock
+from zraft.bench.cluster_load import succeeded
+from zraft.bench.generator import Load, generate
+from zraft.bench.latency import percentile
 from zraft.cluster.control import Settings
 from zraft.machine.kv.results import decode_put_result
 from zraft.protocol.client import Reply
-from zraft.testing.load.cluster_load import succeeded
-from zraft.testing.load.generator import Load, generate
-from zraft.testing.load.latency import percentile
 
 SCHEMA = "zraft.bench.watch/1"
 MODULE = "tests.bench.watch"

@@ -30,7 +30,7 @@ import zmq
 
 from tests.bench.helper import Helper, say_ready
 from zraft import clock
-from zraft.testing.load.latency import Latencies
+from zraft.bench.latency import Latencies
 
 MODULE = "tests.bench.yardstick"
 HWM = 100_000

@@ -17,7 +17,7 @@ import pytest
 from tests.bench import bounded, watch
 from tests.bench.place import open_cluster, open_place
 from tests.cluster.harness import wait_until
-from zraft.testing.load.cluster_load import ClusterLoad
+from zraft.bench.cluster_load import ClusterLoad
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

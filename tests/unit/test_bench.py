@@ -12,8 +12,8 @@ from tests.bench.bars import judge_sim, verdict
 from tests.bench.command import numbers, run
 from tests.bench.cpu import CpuRound
 from tests.bench.place import find_disk
+from zraft.bench.latency import Latencies, median, percentile
 from zraft.errors import ConfigError
-from zraft.testing.load.latency import Latencies, median, percentile
 
 
 def test_percentile_is_a_value_that_was_measured() -> None:

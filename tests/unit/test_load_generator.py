@@ -9,11 +9,11 @@ from typing import Any, cast
 import pytest
 
 from zraft import Client, OutcomeUnknown, Unavailable, ZraftError
+from zraft.bench import generator
+from zraft.bench.generator import Histogram, Load, Tally, generate, total
+from zraft.bench.plot import BOTTOM, TOP, Chart, svg
 from zraft.client.pending import Finished
 from zraft.protocol.client import Code, Consistency, Reply
-from zraft.testing.load import generator
-from zraft.testing.load.generator import Histogram, Load, Tally, generate, total
-from zraft.testing.load.plot import BOTTOM, TOP, Chart, svg
 
 MS = 1_000_000
 OK = Reply(1, Code.OK, 1, 1, 1, 1, b"")

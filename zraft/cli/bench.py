@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Annotated, Any, cast
 import msgspec
 import typer
 
+from zraft.bench.plot import Chart, bars, figure, svg
 from zraft.cli.confirm import confirm
 from zraft.cli.durations import format_ms, parse_duration_ms
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_OK, usage_error
@@ -20,13 +21,12 @@ from zraft.cli.options import GroupWithDefault, Run, command, noun
 from zraft.cli.output import plural, printable
 from zraft.errors import ControlError, NotRunning, OutcomeUnknown, Unavailable
 from zraft.system.interrupts import exit_on_signals
-from zraft.testing.load.plot import Chart, bars, figure, svg
 
 if TYPE_CHECKING:
+    from zraft.bench.generator import Histogram, Load, Tally
     from zraft.client.arguments import ReadConsistency
     from zraft.cluster.control import Cluster
     from zraft.protocol.supervisor import Action, ActionResult
-    from zraft.testing.load.generator import Histogram, Load, Tally
 
 CONSISTENCIES = ("linearizable", "lease", "stale")
 PERCENTILES = {"p50": 50, "p90": 90, "p95": 95, "p99": 99, "p99.9": 99.9, "max": 100}
@@ -94,8 +94,8 @@ def run(
     It writes keys of its own below zraft-bench/, and deletes them at the end. Like any writes,
     these push older revisions out of the store's history. Exit 8: not every request succeeded.
     """
-    from zraft.testing.load.generator import Load, total
-    from zraft.testing.load.generators import start_generators
+    from zraft.bench.generator import Load, total
+    from zraft.bench.generators import start_generators
 
     if consistency not in CONSISTENCIES:
         raise usage_error(f'--consistency: no kind "{consistency}"', CONSISTENCIES, consistency)
@@ -132,10 +132,10 @@ def run(
 @contextmanager
 def _own_keys(run: Run, load: Load) -> Iterator[None]:
     """Try one request of each kind, and write the keys that will be read; delete all at the end."""
+    from zraft.bench.cluster_load import succeeded
+    from zraft.bench.generator import generate
     from zraft.cluster.supervisors.record import recorded_config
     from zraft.config import BUILT_IN_MACHINE
-    from zraft.testing.load.cluster_load import succeeded
-    from zraft.testing.load.generator import generate
 
     machine = recorded_config(run.cluster_file()).machine.name
     if machine != BUILT_IN_MACHINE:
@@ -286,8 +286,8 @@ def failover(
     Each round waits until all nodes run and agree, sends SIGKILL to the leader, and starts it
     again, also if you press Ctrl-C. It changes no data, and works with any state machine.
     """
+    from zraft.bench.generator import Histogram
     from zraft.cluster.control import Cluster
-    from zraft.testing.load.generator import Histogram
 
     _check_picture(picture)
     check_runs(run, run.cluster_file())

@@ -18,10 +18,10 @@ from tests.bench.cpu import cpu_s
 from tests.bench.helper import Helper
 from tests.bench.place import BUILD, NAME, Place, cpu_seconds
 from tests.bench.yardstick import BareLoop
+from zraft.bench.cluster_load import succeeded
+from zraft.bench.generator import Histogram, Load
+from zraft.bench.generators import start_generators
 from zraft.errors import ConfigError
-from zraft.testing.load.cluster_load import succeeded
-from zraft.testing.load.generator import Histogram, Load
-from zraft.testing.load.generators import start_generators
 
 ROOT = BUILD.parent
 NODES = 3

@@ -17,8 +17,8 @@ from tests.bench.cpu import children_cpu_s
 from tests.bench.place import Place, cpu_seconds
 from tests.cluster.harness import wait_until
 from tests.etcd_server import Answer, Etcd, Refused
+from zraft.bench.generator import Histogram, Load
 from zraft.errors import Unavailable
-from zraft.testing.load.generator import Histogram, Load
 
 INSTALL = "apt install etcd-server nghttp2-client"
 

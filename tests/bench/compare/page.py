@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from tests.bench.compare.contenders import Sample
 from tests.bench.compare.parts import CONTROL, Result
-from zraft.testing.load.plot import Chart, figure, svg
+from zraft.bench.plot import Chart, figure, svg
 
 NOISE = 0.1  # a smaller difference is none
 FAILOVER_AIMS_MS = {50: 40, 95: 150}  # by percentile

@@ -31,7 +31,7 @@ from tests.bench.compare.contenders import (
 )
 from tests.bench.cpu import children_cpu_s
 from tests.bench.place import Place, open_cluster, open_place
-from zraft.testing.load.generator import Load
+from zraft.bench.generator import Load
 
 NODE_COUNTS = (1, 3, 5, 7, 9)
 SIZES_BYTES = (16, 256, 4096, 65_536)

@@ -26,8 +26,8 @@ from tests.bench.helper import Helper, say
 from tests.bench.place import Place, cpu_seconds
 from tests.cluster.harness import wait_until
 from zraft import clock
-from zraft.testing.load.cluster_load import succeeded
-from zraft.testing.load.generator import Load, Tally
+from zraft.bench.cluster_load import succeeded
+from zraft.bench.generator import Load, Tally
 
 INSTALL = ".venv/bin/python3 -m pip install pysyncobj"
 MODULE = "tests.bench.compare.syncobj"

@@ -22,9 +22,9 @@ from zraft.testing.judge.store_history import (
     encode_line,
     read_store_history,
 )
+from zraft.testing.kv_workload import PREFIX, encode, item_of, with_answer
 from zraft.testing.live import load, store_load
 from zraft.testing.live.recipe_load import QUEUE
-from zraft.testing.load.store_user import PREFIX, encode, item_of, with_answer
 
 JUDGE_MS = 300_000
 CLAIMS_END_S = 10.0

@@ -22,7 +22,7 @@ from zraft.machine.kv.commands import encode_compact, encode_grant, encode_renew
 from zraft.machine.kv.results import decode_changes_result, decode_lease_result, decode_renew_result
 from zraft.protocol.client import Consistency, Reply
 from zraft.testing.judge.store_history import Heard, Lease, Line
-from zraft.testing.load.store_user import PREFIX, StoreUser, encode, item_of, with_answer
+from zraft.testing.kv_workload import PREFIX, StoreUser, encode, item_of, with_answer
 from zraft.testing.sim.client_shell import ClientShell
 
 if TYPE_CHECKING:

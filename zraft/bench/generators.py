@@ -11,10 +11,10 @@ from itertools import zip_longest
 import msgspec
 from msgspec.structs import replace
 
+from zraft.bench import generator
+from zraft.bench.generator import READY, Load, Tally, total
 from zraft.cluster.supervisors.launch import child_environment
 from zraft.errors import SupervisorError
-from zraft.testing.load import generator
-from zraft.testing.load.generator import READY, Load, Tally, total
 
 
 class Generators:

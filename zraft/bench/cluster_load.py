@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from types import TracebackType
 
+from zraft.bench.generator import Load, Tally, generate, total
+from zraft.bench.latency import Rates
 from zraft.client.sync.client import Client
 from zraft.errors import Unavailable
-from zraft.testing.load.generator import Load, Tally, generate, total
-from zraft.testing.load.latency import Rates
 
 KEYS = 1_000
 TIMEOUT_S = 30.0

@@ -1,1 +1,0 @@
-"""Put a load on a running cluster, and measure how long each request takes."""
