@@ -14,7 +14,7 @@ import random
 from collections.abc import Sequence
 from typing import Any, Literal
 
-from zraft.testing.judge.history import Kind, Operation, Value
+from zraft.testing.checker.history import Kind, Operation, Value
 
 KINDS: dict[str, tuple[Kind, ...]] = {
     "register": ("get", "put"),

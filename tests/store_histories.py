@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from zraft.testing.judge.history import Status
-from zraft.testing.judge.store_history import (
+from zraft.testing.checker.history import Status
+from zraft.testing.checker.store_history import (
     Answer,
     Condition,
     Delete,

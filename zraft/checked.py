@@ -26,8 +26,8 @@ from zraft.config import BUILT_IN_MACHINE
 from zraft.errors import ControlError, did_you_mean
 from zraft.events.catalog import EVENTS
 from zraft.local import LocalCluster
-from zraft.testing.judge.history import Operation
-from zraft.testing.judge.linearizability import check_history
+from zraft.testing.checker.history import Operation
+from zraft.testing.checker.linearizability import check_history
 from zraft.testing.live.recorded import AsyncRecordedClient, RecordedClient, Recording
 
 JUDGE_S = 60.0

@@ -19,10 +19,10 @@ from msgspec.structs import replace
 
 from tests.cluster.harness import wait_until
 from zraft.errors import ControlError
-from zraft.testing.judge.history import Operation, read_history
-from zraft.testing.judge.linearizability import check_history
-from zraft.testing.judge.store import check_store
-from zraft.testing.judge.store_history import (
+from zraft.testing.checker.history import Operation, read_history
+from zraft.testing.checker.linearizability import check_history
+from zraft.testing.checker.store import check_store
+from zraft.testing.checker.store_history import (
     Delivered,
     Heard,
     Line,

@@ -20,8 +20,8 @@ import pytest
 from tests.hosts.clusters import AT_LENGTH, PATIENT, HostCluster, give_access
 from tests.hosts.network import Host, hosts
 from zraft import clock
-from zraft.testing.judge.history import Operation, read_history
-from zraft.testing.judge.linearizability import check_history
+from zraft.testing.checker.history import Operation, read_history
+from zraft.testing.checker.linearizability import check_history
 from zraft.testing.live.load import LoadSpec
 
 pytestmark = [

@@ -10,10 +10,10 @@ import pytest
 from zraft.core.model import Configuration, Entries, HardState, Recovered
 from zraft.errors import ConfigError
 from zraft.protocol.client import Request
+from zraft.testing.rng import Draws
 from zraft.testing.sim.agenda import Agenda
 from zraft.testing.sim.campaign import Progress, parse_seeds, run_campaign
 from zraft.testing.sim.clock import NodeClock
-from zraft.testing.sim.draws import Draws
 from zraft.testing.sim.marks import REQUIRED, Marks, missing
 from zraft.testing.sim.plan import FAULTS, draw_plan
 from zraft.testing.sim.runner import Simulation, run_seed

@@ -9,8 +9,8 @@ import pytest
 
 from tests.store_histories import heard, made, put
 from zraft.cli.main import main
-from zraft.testing.judge.history import Operation, write_history
-from zraft.testing.judge.store_history import Line, write_store_history
+from zraft.testing.checker.history import Operation, write_history
+from zraft.testing.checker.store_history import Line, write_store_history
 
 STALE = [
     Operation(

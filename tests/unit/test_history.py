@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from zraft.errors import EXIT_DATA
-from zraft.testing.judge.history import (
+from zraft.testing.checker.history import (
     EXAMPLE,
     HistoryError,
     HistoryWriter,

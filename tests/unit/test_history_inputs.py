@@ -12,7 +12,7 @@ from hypothesis import given, seed, settings
 from hypothesis import strategies as st
 
 from zraft.cli.main import main
-from zraft.testing.judge import formats, history
+from zraft.testing.checker import formats, history
 
 TIMES = {"invoke": 1, "return": 2, "status": "ok"}
 LATER = {"invoke": 3, "return": 4, "status": "ok"}

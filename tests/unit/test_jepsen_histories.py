@@ -5,8 +5,8 @@ import json
 import pytest
 
 from zraft.cli.main import main
-from zraft.testing.judge import jepsen
-from zraft.testing.judge.edn import EdnError, read_forms, spell
+from zraft.testing.checker import jepsen
+from zraft.testing.checker.edn import EdnError, read_forms, spell
 
 GOOD, BAD, UNDECIDED, REFUSED = 0, 8, 9, 65
 

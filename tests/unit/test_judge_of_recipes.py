@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from zraft.testing.judge.history import Status
-from zraft.testing.judge.store import check_store
-from zraft.testing.judge.store_history import (
+from zraft.testing.checker.history import Status
+from zraft.testing.checker.store import check_store
+from zraft.testing.checker.store_history import (
     Delivered,
     Enqueued,
     Line,

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from tests.store_histories import delete, get, gone, heard, lease, made, put, txn
-from zraft.testing.judge.history import HistoryError
-from zraft.testing.judge.store import check_store
-from zraft.testing.judge.store_history import (
+from zraft.testing.checker.history import HistoryError
+from zraft.testing.checker.store import check_store
+from zraft.testing.checker.store_history import (
     Condition,
     Delete,
     Get,

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from zraft.testing.judge.history import Kind, Operation, Value
-from zraft.testing.judge.linearizability import CheckResult, check_history
+from zraft.testing.checker.history import Kind, Operation, Value
+from zraft.testing.checker.linearizability import CheckResult, check_history
 
 
 def op(

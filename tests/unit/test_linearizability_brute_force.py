@@ -10,12 +10,12 @@ import msgspec
 import pytest
 
 from tests.small_histories import KINDS, is_linearizable, random_history
-from zraft.testing.judge.counterexample import Counterexample, weaken
-from zraft.testing.judge.history import Operation
-from zraft.testing.judge.linearizability import check_history
-from zraft.testing.judge.log_order import follows_index, is_indexed
-from zraft.testing.judge.problem import compile_key, fit_of, happened
-from zraft.testing.judge.search import search
+from zraft.testing.checker.counterexample import Counterexample, weaken
+from zraft.testing.checker.history import Operation
+from zraft.testing.checker.linearizability import check_history
+from zraft.testing.checker.log_order import follows_index, is_indexed
+from zraft.testing.checker.problem import compile_key, fit_of, happened
+from zraft.testing.checker.search import search
 
 SEEDS = 4_000
 PARTS = 4

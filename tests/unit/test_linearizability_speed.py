@@ -9,8 +9,8 @@ import msgspec
 import pytest
 
 from zraft import clock
-from zraft.testing.judge.history import Kind, Operation, Value, decode_operation, encode_operation
-from zraft.testing.judge.linearizability import check_history
+from zraft.testing.checker.history import Kind, Operation, Value, decode_operation, encode_operation
+from zraft.testing.checker.linearizability import check_history
 
 OPERATIONS = 100_000
 KEYS = 500

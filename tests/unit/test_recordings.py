@@ -10,7 +10,7 @@ import pytest
 
 from tests.store_histories import heard, put
 from zraft.cli.main import main
-from zraft.testing.judge.store_history import Line, write_store_history
+from zraft.testing.checker.store_history import Line, write_store_history
 from zraft.web.export import packed_in
 
 

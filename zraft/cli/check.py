@@ -21,9 +21,9 @@ from zraft.inputs.text import printable, quoted
 from zraft.system.interrupts import exit_on_signals
 
 if TYPE_CHECKING:
-    from zraft.testing.judge.formats import History
-    from zraft.testing.judge.linearizability import CheckResult
-    from zraft.testing.judge.store import StoreResult
+    from zraft.testing.checker.formats import History
+    from zraft.testing.checker.linearizability import CheckResult
+    from zraft.testing.checker.store import StoreResult
     from zraft.testing.live.load import Counts
     from zraft.testing.live.runner import Progress, RunResult, RunSpec
 
@@ -124,8 +124,8 @@ def file(
 
 
 def _judge(history: History, timeout_ms: int) -> tuple[History, CheckResult | StoreResult]:
-    from zraft.testing.judge.linearizability import check_history
-    from zraft.testing.judge.store import check_store
+    from zraft.testing.checker.linearizability import check_history
+    from zraft.testing.checker.store import check_store
 
     if history.format == "zraft-store":
         return history, check_store(history.store_lines)
@@ -135,9 +135,9 @@ def _judge(history: History, timeout_ms: int) -> tuple[History, CheckResult | St
 
 
 def _read_history(path: str, model: str | None, initial: str | None) -> History:
-    from zraft.testing.judge.formats import read_any_history
-    from zraft.testing.judge.history import HistoryError
-    from zraft.testing.judge.jepsen import MODELS
+    from zraft.testing.checker.formats import read_any_history
+    from zraft.testing.checker.history import HistoryError
+    from zraft.testing.checker.jepsen import MODELS
 
     if model is not None and model not in MODELS:
         raise usage_error(f'--model: no model "{printable(model)}"', tuple(MODELS), model)
@@ -159,7 +159,7 @@ def _read_history(path: str, model: str | None, initial: str | None) -> History:
 
 
 def _parse_initial(text: str) -> object:
-    from zraft.testing.judge.edn import read_forms
+    from zraft.testing.checker.edn import read_forms
 
     try:
         ((_, value),) = read_forms([(1, text.encode().decode())])

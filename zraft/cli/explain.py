@@ -32,7 +32,7 @@ WITH_ERRORS = (
     "zraft.transport.control",
     "zraft.cluster.up",
     "zraft.testing.bare.notation",
-    "zraft.testing.judge.history",
+    "zraft.testing.checker.history",
     "zraft.protocol.wire",
 )
 """Where errors are that only one part of zraft has; the others are in `zraft.errors`."""

@@ -110,9 +110,9 @@ def of_check(directory: Path, last_ms: int | None) -> Recording:
 
 def _read_verdict(directory: Path, ended_ns: int) -> tuple[list[Text], list[Failure]]:
     """Return what the entries of a checked run say, and what its checker found."""
-    from zraft.testing.judge.formats import read_any_history
-    from zraft.testing.judge.linearizability import check_history
-    from zraft.testing.judge.store import check_store
+    from zraft.testing.checker.formats import read_any_history
+    from zraft.testing.checker.linearizability import check_history
+    from zraft.testing.checker.store import check_store
     from zraft.testing.live.runner import CRASHED
 
     path = directory / VERDICT

@@ -14,10 +14,10 @@ from zraft.cli.durations import format_ms
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_INCONCLUSIVE, EXIT_OK
 from zraft.cli.output import Output, join_and, plural
 from zraft.inputs.text import printable
-from zraft.testing.judge.counterexample import Counterexample, spell
-from zraft.testing.judge.history import Operation, to_fields
-from zraft.testing.judge.linearizability import CheckResult
-from zraft.testing.judge.store import StoreResult
+from zraft.testing.checker.counterexample import Counterexample, spell
+from zraft.testing.checker.history import Operation, to_fields
+from zraft.testing.checker.linearizability import CheckResult
+from zraft.testing.checker.store import StoreResult
 
 BAR_COLUMNS = 28
 MAX_BARS = 12

@@ -1,7 +1,7 @@
 """What a client of the store asks for, at random, and how its questions and answers are encoded.
 
 Check runs on real processes and the simulator use it. It knows requests as histories describe them
-(`zraft.testing.judge.store_history`), so what was asked and what is judged are the same.
+(`zraft.testing.checker.store_history`), so what was asked and what is judged are the same.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from zraft.machine.kv.results import (
     decode_txn_result,
 )
 from zraft.protocol.client import Consistency
-from zraft.testing.judge.store_history import (
+from zraft.testing.checker.store_history import (
     Answer,
     Condition,
     Delete,
@@ -31,7 +31,7 @@ from zraft.testing.judge.store_history import (
     Step,
     Txn,
 )
-from zraft.testing.sim.draws import Draws
+from zraft.testing.rng import Draws
 
 PREFIX = "s"  # of all keys
 KINDS = (("change", 70.0), ("get", 15.0), ("scan", 5.0), ("past", 10.0))

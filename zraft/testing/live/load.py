@@ -38,7 +38,7 @@ from zraft.machine.kv.results import (
     decode_incr_result,
 )
 from zraft.protocol.client import Consistency, Reply
-from zraft.testing.judge.history import HistoryWriter, Kind, Operation, Status, Value
+from zraft.testing.checker.history import HistoryWriter, Kind, Operation, Status, Value
 
 TELL_EVERY_MS = 200
 STDIN = 0

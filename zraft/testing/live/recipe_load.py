@@ -19,10 +19,10 @@ from zraft import clock
 from zraft.client.aio.client import AsyncClient
 from zraft.client.results import CallResult
 from zraft.errors import LockLost, RequestError, TimedOut
-from zraft.testing.judge.history import Status
-from zraft.testing.judge.store import ROUNDING_NS
-from zraft.testing.judge.store_history import Delivered, Enqueued, Line, Locked
-from zraft.testing.sim.draws import Draws
+from zraft.testing.checker.history import Status
+from zraft.testing.checker.store import ROUNDING_NS
+from zraft.testing.checker.store_history import Delivered, Enqueued, Line, Locked
+from zraft.testing.rng import Draws
 
 QUEUE = "jobs"
 LOCKS = ("a", "b", "c", "d")

@@ -1,7 +1,7 @@
 """Clients that remember what they asked and what they were told, for the judge.
 
 A `Recording` collects the operations of several clients of one cluster. It understands requests
-about single keys of the key-value store, which is what `zraft.testing.judge.linearizability` can
+about single keys of the key-value store, which is what `zraft.testing.checker.linearizability` can
 judge. If a client changed keys in another way, `unjudged` says how, because a verdict on the rest
 would mean nothing.
 """
@@ -37,7 +37,7 @@ from zraft.machine.kv.results import (
     decode_incr_result,
 )
 from zraft.protocol.client import Consistency, Flag
-from zraft.testing.judge.history import Kind, Operation, Value
+from zraft.testing.checker.history import Kind, Operation, Value
 
 _MAX_DIGITS = 100  # more than `incr` counts with; `int` refuses thousands
 

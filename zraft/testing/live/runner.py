@@ -32,7 +32,7 @@ from zraft.client.sync.client import Client
 from zraft.cluster.conditions import leadership, members
 from zraft.cluster.control import Cluster, UpSpec
 from zraft.errors import RequestError, Unavailable
-from zraft.testing.judge.linearizability import CheckResult
+from zraft.testing.checker.linearizability import CheckResult
 from zraft.testing.live.drivers import Drivers
 from zraft.testing.live.load import Counts, LoadSpec
 from zraft.testing.live.nemesis import NEMESES, PILING, Nemesis

@@ -32,11 +32,11 @@ import zraft
 from zraft import clock
 from zraft.errors import Compacted, InvalidCommand, RequestError
 from zraft.machine.kv.results import ChangesResult
-from zraft.testing.judge.store_history import Heard, Lease, Line, encode_line
+from zraft.testing.checker.store_history import Heard, Lease, Line, encode_line
 from zraft.testing.kv_workload import PREFIX, StoreUser, encode, item_of, with_answer
 from zraft.testing.live.load import CHANCE_OWN_NODE, STDIN, STDOUT, TELL_EVERY_MS, Counts, LoadSpec
 from zraft.testing.live.recipe_load import Holder, PausingClient, Worker, outcome_of
-from zraft.testing.sim.draws import Draws
+from zraft.testing.rng import Draws
 
 TTL_MS = (300, 1500)
 CHANCE_LEASE = 0.02  # of a writer without a lease, to take one before a request

@@ -11,10 +11,10 @@ from typing import NamedTuple
 from zraft import clock
 from zraft.client.sync.client import Client
 from zraft.errors import Compacted, TimedOut
-from zraft.testing.judge.history import Operation, encode_operation, read_history
-from zraft.testing.judge.linearizability import CheckResult, check_history
-from zraft.testing.judge.store import StoreResult, check_store
-from zraft.testing.judge.store_history import (
+from zraft.testing.checker.history import Operation, encode_operation, read_history
+from zraft.testing.checker.linearizability import CheckResult, check_history
+from zraft.testing.checker.store import StoreResult, check_store
+from zraft.testing.checker.store_history import (
     Delivered,
     Heard,
     Scan,

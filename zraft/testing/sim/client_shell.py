@@ -11,7 +11,7 @@ from zraft.client.pending import Finished
 from zraft.core.model import MemberId
 from zraft.protocol.client import Reply, Request
 from zraft.protocol.wire import decode_replies, decode_requests, encode_replies, encode_requests
-from zraft.testing.sim.draws import Draws
+from zraft.testing.rng import Draws
 from zraft.testing.sim.network import CLUSTER
 
 if TYPE_CHECKING:

@@ -11,11 +11,11 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from zraft.protocol.client import Consistency
-from zraft.testing.judge.history import Kind, Status
-from zraft.testing.judge.history import Operation as Judged
-from zraft.testing.judge.linearizability import check_history
-from zraft.testing.judge.store import check_store
-from zraft.testing.judge.store_history import Lease, Line, Locked
+from zraft.testing.checker.history import Kind, Status
+from zraft.testing.checker.history import Operation as Judged
+from zraft.testing.checker.linearizability import check_history
+from zraft.testing.checker.store import check_store
+from zraft.testing.checker.store_history import Lease, Line, Locked
 from zraft.testing.sim.history import COUNTER, Operation
 from zraft.testing.sim.trace import Violation
 

@@ -1,7 +1,7 @@
 """A simulated client whose processes compete for one lock, in the steps that `client.lock` takes.
 
 A holder makes one write that checks its token. Then it renews the lock, releases it, or dies and
-lets it expire. In the end `zraft.testing.judge.recipes` checks exclusion, tokens and those writes.
+lets it expire. In the end `zraft.testing.checker.recipes` checks exclusion, tokens and those writes.
 """
 
 from __future__ import annotations
@@ -19,8 +19,8 @@ from zraft.errors import RequestError, ZraftError
 from zraft.machine.kv import commands as codec
 from zraft.machine.kv import results
 from zraft.protocol.client import Consistency, Flag, Reply
-from zraft.testing.judge.store import ROUNDING_NS
-from zraft.testing.judge.store_history import Locked
+from zraft.testing.checker.store import ROUNDING_NS
+from zraft.testing.checker.store_history import Locked
 from zraft.testing.sim.client_shell import ClientShell
 from zraft.testing.sim.judge import CLOCK_ERROR
 

@@ -17,7 +17,7 @@ from zraft.core.model import (
 )
 
 if TYPE_CHECKING:
-    from zraft.testing.sim.draws import Draws
+    from zraft.testing.rng import Draws
     from zraft.testing.sim.finding import Finding
     from zraft.testing.sim.members import MemberChecks
     from zraft.testing.sim.network import Network

@@ -22,7 +22,7 @@ from zraft.machine.objects import calls
 from zraft.machine.objects.classes import newest_methods
 from zraft.machine.objects.machine import ObjectMachine
 from zraft.machine.objects.values import MISFITS, to_bytes
-from zraft.testing.sim.draws import Draws
+from zraft.testing.rng import Draws
 
 WORDS = ("ada", "bob", "cy", "dee", "eve", "")
 NUMBERS = (0, 1, 1, 2, 2, 3, 5, 10, 100, -1)

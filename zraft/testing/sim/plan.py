@@ -14,7 +14,7 @@ from zraft.machine.kv.history import Bounds
 from zraft.machine.levels import NEWEST, WITH_KEYS
 from zraft.node.server.ports import Limits, SnapshotLimits
 from zraft.node.setup import STEADY_MS
-from zraft.testing.sim.draws import Draws
+from zraft.testing.rng import Draws
 
 FAULTS = (
     "kill",

@@ -25,7 +25,7 @@ from zraft.errors import ConfigError, ZraftError
 from zraft.machine.kv.commands import encode_put
 from zraft.machine.levels import WITH_HISTORY, WITH_KEY_TTL
 from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
-from zraft.testing.sim.draws import Draws
+from zraft.testing.rng import Draws
 from zraft.testing.sim.judge import judge, judge_store
 from zraft.testing.sim.listener import Listener
 from zraft.testing.sim.node import SimNode

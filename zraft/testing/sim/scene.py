@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from zraft.core.model import Configuration, MemberId
+from zraft.testing.rng import Draws
 from zraft.testing.sim.agenda import Agenda
-from zraft.testing.sim.draws import Draws
 from zraft.testing.sim.listener import Listener
 from zraft.testing.sim.marks import Marks
 from zraft.testing.sim.places import Places

@@ -14,7 +14,7 @@ from zraft.core.membership import is_member
 from zraft.core.model import ChangeKind, Configuration, MemberChange, MemberId, MemberInfo
 
 if TYPE_CHECKING:
-    from zraft.testing.sim.draws import Draws
+    from zraft.testing.rng import Draws
     from zraft.testing.sim.finding import Finding
     from zraft.testing.sim.members import MemberChecks
     from zraft.testing.sim.node import SimNode

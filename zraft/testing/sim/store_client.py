@@ -1,7 +1,7 @@
 """A simulated client that uses the store: transactions, the past, leases, compactions and watches.
 
 It writes keys of its own, beside the other clients. Writers run one request at a time, and watchers
-always have a subscription, as `client.kv.changes` has. In the end `zraft.testing.judge.store` gets
+always have a subscription, as `client.kv.changes` has. In the end `zraft.testing.checker.store` gets
 everything that they saw. It also gets what the log says, from a replica that is never cut off, so
 that it knows what became of every transaction.
 """
@@ -21,7 +21,7 @@ from zraft.errors import Compacted, InvalidCommand, RequestError, ZraftError
 from zraft.machine.kv.commands import encode_compact, encode_grant, encode_renew
 from zraft.machine.kv.results import decode_changes_result, decode_lease_result, decode_renew_result
 from zraft.protocol.client import Consistency, Reply
-from zraft.testing.judge.store_history import Heard, Lease, Line
+from zraft.testing.checker.store_history import Heard, Lease, Line
 from zraft.testing.kv_workload import PREFIX, StoreUser, encode, item_of, with_answer
 from zraft.testing.sim.client_shell import ClientShell
 

@@ -14,7 +14,7 @@ from zraft.machine.kv.results import decode_changes_result
 from zraft.machine.kv.store import KV
 from zraft.machine.levels import NEWEST
 from zraft.protocol.entries import Entry
-from zraft.testing.judge.store_history import Heard, Item
+from zraft.testing.checker.store_history import Heard, Item
 from zraft.testing.kv_workload import PREFIX, item_of
 from zraft.testing.sim.agenda import Agenda
 

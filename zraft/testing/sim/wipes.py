@@ -32,8 +32,8 @@ from zraft.core.model import ChangeKind, Configuration, MemberChange, MemberId, 
 from zraft.testing.sim.trace import Violation
 
 if TYPE_CHECKING:
+    from zraft.testing.rng import Draws
     from zraft.testing.sim.canon import Canon
-    from zraft.testing.sim.draws import Draws
     from zraft.testing.sim.members import MemberChecks
     from zraft.testing.sim.node import SimNode
     from zraft.testing.sim.nodes import Nodes

@@ -17,9 +17,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
 
-from zraft.testing.judge.edn import spell
-from zraft.testing.judge.history import Kind, LineError, Operation, Status, Value
-from zraft.testing.judge.jepsen_events import Event, shown
+from zraft.testing.checker.edn import spell
+from zraft.testing.checker.history import Kind, LineError, Operation, Status, Value
+from zraft.testing.checker.jepsen_events import Event, shown
 
 
 class Model(NamedTuple):

@@ -30,9 +30,8 @@ from operator import attrgetter
 from typing import Literal, NamedTuple
 
 from zraft import clock
-from zraft.testing.judge.complaint import Complaint, spell
-from zraft.testing.judge.recipes import check_locks, check_queue
-from zraft.testing.judge.store_history import (
+from zraft.testing.checker.recipes import check_locks, check_queue
+from zraft.testing.checker.store_history import (
     Delete,
     Delivered,
     Enqueued,
@@ -44,8 +43,9 @@ from zraft.testing.judge.store_history import (
     Put,
     Txn,
 )
-from zraft.testing.judge.store_model import Items, changes_store, run, take
-from zraft.testing.judge.watches import check_watches
+from zraft.testing.checker.store_model import Items, changes_store, run, take
+from zraft.testing.checker.violation import Complaint, spell
+from zraft.testing.checker.watches import check_watches
 
 NEVER_NS = 1 << 62
 MAX_COMPLAINTS = 20

@@ -11,8 +11,8 @@ from typing import Any, Literal
 import msgspec
 
 from zraft.inputs.files import Source, name_of
-from zraft.testing.judge import jepsen, jepsen_events, store_history
-from zraft.testing.judge.history import (
+from zraft.testing.checker import jepsen, jepsen_events, store_history
+from zraft.testing.checker.history import (
     EXAMPLE,
     LineError,
     Operation,

@@ -30,8 +30,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from zraft.testing.judge.history import Operation, Value
-from zraft.testing.judge.values import Effects
+from zraft.testing.checker.history import Operation, Value
+from zraft.testing.checker.values import Effects
 
 NEVER_NS = 1 << 200
 """The return time of a write with an unknown outcome."""

@@ -20,9 +20,9 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 from heapq import heappop, heappush
 
-from zraft.testing.judge.history import Operation
-from zraft.testing.judge.problem import NEVER_NS, fit_of
-from zraft.testing.judge.values import ABSENT, ILLEGAL, Effects
+from zraft.testing.checker.history import Operation
+from zraft.testing.checker.problem import NEVER_NS, fit_of
+from zraft.testing.checker.values import ABSENT, ILLEGAL, Effects
 
 
 def index_of(op: Operation) -> int | None:

@@ -18,10 +18,10 @@ from dataclasses import dataclass
 import msgspec
 
 from zraft import clock
-from zraft.testing.judge.history import Operation, Value
-from zraft.testing.judge.problem import compile_key, fit_of, happened
-from zraft.testing.judge.search import SearchResult, search
-from zraft.testing.judge.values import OTHER_NUMBER, OTHER_TEXT
+from zraft.testing.checker.history import Operation, Value
+from zraft.testing.checker.problem import compile_key, fit_of, happened
+from zraft.testing.checker.search import SearchResult, search
+from zraft.testing.checker.values import OTHER_NUMBER, OTHER_TEXT
 
 CORE_CONFIGURATIONS = 20_000
 MAX_CONFIGURATIONS = 1_000_000

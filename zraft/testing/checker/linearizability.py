@@ -17,11 +17,11 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 
 from zraft import clock
-from zraft.testing.judge.counterexample import Counterexample, explain
-from zraft.testing.judge.history import Operation
-from zraft.testing.judge.log_order import follows_index, is_indexed
-from zraft.testing.judge.problem import compile_key, happened
-from zraft.testing.judge.search import SearchResult, Verdict, search
+from zraft.testing.checker.counterexample import Counterexample, explain
+from zraft.testing.checker.history import Operation
+from zraft.testing.checker.log_order import follows_index, is_indexed
+from zraft.testing.checker.problem import compile_key, happened
+from zraft.testing.checker.search import SearchResult, Verdict, search
 
 FIRST_CONFIGURATIONS = 20_000
 MAX_CONFIGURATIONS = 2_000_000  # about 200 MB

@@ -24,7 +24,7 @@ count on it `until` then. Its `status` is that of a write that checked the token
 write's revision. An *enqueue* line is the put of the job `name`, which no other job has. A
 *delivery* line is like a lock line, for a job; its `status` is that of the acknowledgement.
 
-`status`, `invoke` and `return` are those of `zraft.testing.judge.history`.
+`status`, `invoke` and `return` are those of `zraft.testing.checker.history`.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from typing import Any, Literal, get_args
 
 import msgspec
 
-from zraft.testing.judge.history import HistoryError, Number, Status, read_decoded
+from zraft.testing.checker.history import HistoryError, Number, Status, read_decoded
 
 Relation = Literal["=", "!=", "<", ">"]
 

@@ -16,8 +16,8 @@ from collections.abc import Iterator, Sequence
 from itertools import groupby, pairwise
 from operator import attrgetter
 
-from zraft.testing.judge.complaint import Complaint
-from zraft.testing.judge.store_history import Delivered, Enqueued, Held, Locked
+from zraft.testing.checker.store_history import Delivered, Enqueued, Held, Locked
+from zraft.testing.checker.violation import Complaint
 
 
 def check_locks(holds: Sequence[Locked]) -> Iterator[Complaint]:

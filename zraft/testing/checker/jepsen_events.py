@@ -15,8 +15,8 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from zraft.testing.judge.edn import MAX_DEPTH, EdnError, read_forms, spell
-from zraft.testing.judge.history import LineError
+from zraft.testing.checker.edn import MAX_DEPTH, EdnError, read_forms, spell
+from zraft.testing.checker.history import LineError
 
 Lines = Iterable[tuple[int, str]]
 """Lines with their numbers."""

@@ -19,8 +19,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Literal
 
-from zraft.testing.judge.problem import KeyProblem, Level
-from zraft.testing.judge.values import ABSENT
+from zraft.testing.checker.problem import KeyProblem, Level
+from zraft.testing.checker.values import ABSENT
 
 Verdict = Literal["linearizable", "not-linearizable", "undecided"]
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from zraft.testing.judge.store_history import Answer, Item
+from zraft.testing.checker.store_history import Answer, Item
 
 MAX_ITEMS = 3
 

@@ -16,8 +16,8 @@ from collections.abc import Mapping, Sequence
 from itertools import groupby, pairwise
 from operator import attrgetter
 
-from zraft.testing.judge.complaint import Complaint, spell
-from zraft.testing.judge.store_history import Heard, Item
+from zraft.testing.checker.store_history import Heard, Item
+from zraft.testing.checker.violation import Complaint, spell
 
 Changes = Mapping[int, Mapping[str, Item]]
 """What each revision changed, by key; revisions increase."""

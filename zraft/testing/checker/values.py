@@ -20,7 +20,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Iterable
 
-from zraft.testing.judge.history import Operation, Value
+from zraft.testing.checker.history import Operation, Value
 
 ABSENT = 0
 OTHER_TEXT = 1

@@ -5,16 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from zraft.testing.judge.store_history import (
-    Answer,
-    Condition,
-    Delete,
-    Get,
-    Item,
-    Put,
-    Step,
-    Txn,
-)
+from zraft.testing.checker.store_history import Answer, Condition, Delete, Get, Item, Put, Step, Txn
 
 Items = dict[str, Item]
 

@@ -1,1 +1,0 @@
-"""The judge: is there an order of the operations that explains what every client was told?"""
