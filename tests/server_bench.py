@@ -25,7 +25,7 @@ from zraft.protocol.entries import EntryCodec
 from zraft.protocol.wire import decode_header, decode_message, encode_message
 from zraft.storage.base import Identity
 from zraft.storage.snapshots.store import SnapshotStore
-from zraft.testing.sim.disk import SimulatedDisk
+from zraft.testing.sim.env.disk import SimulatedDisk
 from zraft.transport.base import PeerDown
 
 CLUSTER = b"\x01" * 8

@@ -9,7 +9,7 @@ from tests.wal_logs import CONFIGURATION, IDENTITY
 from zraft.core.model import Configuration, MemberInfo, SnapshotMeta
 from zraft.storage.base import Identity
 from zraft.storage.snapshots.store import Incoming, SnapshotStore, SnapshotWriter
-from zraft.testing.sim.disk import SimulatedDisk, Stopped
+from zraft.testing.sim.env.disk import SimulatedDisk, Stopped
 
 SNAPSHOTS = Path("/n1/snap")
 SECTIONS: tuple[tuple[str, bytes], ...] = (

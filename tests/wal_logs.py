@@ -9,7 +9,7 @@ from zraft.core.model import Configuration, Entries, HardState, Recovered
 from zraft.storage.base import Identity
 from zraft.storage.segment import Segment, parse_segment_name, read_segment, segment_name
 from zraft.storage.wal import Wal
-from zraft.testing.sim.disk import SimulatedDisk
+from zraft.testing.sim.env.disk import SimulatedDisk
 
 IDENTITY = Identity(0x1111_2222_3333_4444, 0xAAAA_BBBB_CCCC_DDDD)
 CONFIGURATION = Configuration((7, 8, IDENTITY.member_id))

@@ -8,7 +8,7 @@ from random import Random
 from hypothesis import given
 from hypothesis import strategies as st
 
-from zraft.testing.sim.disk import SECTOR_BYTES, SimulatedDisk
+from zraft.testing.sim.env.disk import SECTOR_BYTES, SimulatedDisk
 
 PATH = Path("/file")
 WRITES = st.tuples(st.just("write"), st.integers(0, 2000), st.binary(max_size=1500))

@@ -31,7 +31,7 @@ from zraft.storage.recovery import recover
 from zraft.storage.snapshots.format import snapshot_name
 from zraft.storage.snapshots.store import SnapshotStore
 from zraft.storage.wal import Wal
-from zraft.testing.sim.disk import Stopped
+from zraft.testing.sim.env.disk import Stopped
 
 STEPS = st.one_of(st.none(), st.integers(0, 25))
 TERM_ENTRIES = 7

@@ -16,7 +16,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, 
 from tests.wal_logs import CONFIGURATION, new_disk, open_log
 from zraft.core.model import Entries, EntryId, HardState, Recovered, SnapshotMeta
 from zraft.storage.wal import Wal
-from zraft.testing.sim.disk import Stopped
+from zraft.testing.sim.env.disk import Stopped
 
 PAYLOAD = st.one_of(
     st.binary(max_size=40),

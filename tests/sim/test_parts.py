@@ -11,13 +11,13 @@ from zraft.core.model import Configuration, Entries, HardState, Recovered
 from zraft.errors import ConfigError
 from zraft.protocol.client import Request
 from zraft.testing.rng import Draws
-from zraft.testing.sim.agenda import Agenda
 from zraft.testing.sim.campaign import Progress, parse_seeds, run_campaign
-from zraft.testing.sim.clock import NodeClock
+from zraft.testing.sim.env.clock import NodeClock
+from zraft.testing.sim.env.scheduler import Agenda
+from zraft.testing.sim.env.storage import Shadow
 from zraft.testing.sim.marks import REQUIRED, Marks, missing
 from zraft.testing.sim.plan import FAULTS, draw_plan
 from zraft.testing.sim.runner import Simulation, run_seed
-from zraft.testing.sim.storage import Shadow
 from zraft.testing.sim.trace import Violation
 from zraft.testing.sim.world import World
 from zraft.testing.zoo.catalog import planted

@@ -24,7 +24,7 @@ from tests.wal_logs import (
 from zraft.errors import StorageError
 from zraft.storage.directory import NamedMember, create_member
 from zraft.storage.wal import Wal
-from zraft.testing.sim.disk import SimulatedDisk, Stopped
+from zraft.testing.sim.env.disk import SimulatedDisk, Stopped
 
 
 class ForgetfulDisk(SimulatedDisk):

@@ -27,7 +27,7 @@ from zraft.errors import CorruptLogError, ForeignDataError, StorageError
 from zraft.storage.batch import BatchType, encode_batch
 from zraft.storage.inspection import LogFacts, inspect_log
 from zraft.storage.segment import segment_name
-from zraft.testing.sim.disk import SimulatedDisk
+from zraft.testing.sim.env.disk import SimulatedDisk
 
 
 def look(disk: SimulatedDisk, *, writing: bool = False) -> LogFacts:

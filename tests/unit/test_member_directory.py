@@ -39,7 +39,7 @@ from zraft.storage.directory import (
 )
 from zraft.storage.files import OS_FILES, Files, OsFiles
 from zraft.storage.wal import Wal
-from zraft.testing.sim.disk import SimulatedDisk, Stopped
+from zraft.testing.sim.env.disk import SimulatedDisk, Stopped
 
 MEMBERS = (NamedMember("n1", 0x30), NamedMember("n2", 0x10), NamedMember("n3", 0x20))
 CLUSTER_ID = 0xC0FFEE

@@ -20,7 +20,7 @@ from zraft.client.nodes import Member
 from zraft.core.model import MemberInfo
 from zraft.node.discovery.address_book import NUMBERS_MS, AddressBook
 from zraft.node.discovery.member_table import to_known
-from zraft.testing.sim.finding import SimLanes
+from zraft.testing.sim.env.discovery import SimLanes
 from zraft.topology import resolver as lookups
 from zraft.topology.addresses import KNOWN_FILE, Known, KnownMember
 from zraft.topology.hostnames import NAMES_FILE, is_name, keep_numbers, read_numbers

@@ -24,7 +24,7 @@ from zraft.storage.recovery import recover
 from zraft.storage.snapshots.format import snapshot_name
 from zraft.storage.snapshots.store import SnapshotStore
 from zraft.storage.wal import Wal
-from zraft.testing.sim.disk import SimulatedDisk
+from zraft.testing.sim.env.disk import SimulatedDisk
 
 
 def start(disk: SimulatedDisk) -> tuple[Recovered, Wal, SnapshotStore]:

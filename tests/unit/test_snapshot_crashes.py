@@ -36,7 +36,7 @@ from zraft.storage.snapshots import files
 from zraft.storage.snapshots.format import snapshot_name
 from zraft.storage.snapshots.store import SnapshotStore, SnapshotWriter
 from zraft.storage.wal import Wal
-from zraft.testing.sim.disk import SimulatedDisk, Stopped
+from zraft.testing.sim.env.disk import SimulatedDisk, Stopped
 
 LAST_INDEX = 12
 SEEDS = range(4)  # 0: the process dies; others: the machine

@@ -39,7 +39,7 @@ from zraft.storage.snapshots.format import (
 )
 from zraft.storage.snapshots.reader import READ_BYTES, verify_snapshot
 from zraft.storage.snapshots.store import Incoming, SnapshotStore
-from zraft.testing.sim.disk import Stopped
+from zraft.testing.sim.env.disk import Stopped
 
 # ------------------------------------------------------------------------------------ write, read
 

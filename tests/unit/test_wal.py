@@ -31,7 +31,7 @@ from zraft.core.model import Entries, HardState
 from zraft.storage import log_files
 from zraft.storage import wal as wal_module
 from zraft.storage.wal import AHEAD_BYTES, CALLS_TO_SYNC, Wal
-from zraft.testing.sim.disk import Stopped
+from zraft.testing.sim.env.disk import Stopped
 
 # ---------------------------------------------------------------------------------------- rotation
 

@@ -38,7 +38,7 @@ from zraft.storage.batch import (
 )
 from zraft.storage.replay import replay
 from zraft.storage.segment import Segment, read_segment
-from zraft.testing.sim.disk import SimulatedDisk
+from zraft.testing.sim.env.disk import SimulatedDisk
 
 RANDOM = random.Random(20)
 NOISE = RANDOM.randbytes(1 << 16)

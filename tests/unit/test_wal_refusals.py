@@ -38,7 +38,7 @@ from zraft.storage.segment import (
     read_segment_header,
 )
 from zraft.storage.wal import Wal
-from zraft.testing.sim.disk import SimulatedDisk
+from zraft.testing.sim.env.disk import SimulatedDisk
 
 # ---------------------------------------------------------------------------------------- identity
 

@@ -12,10 +12,10 @@ from zraft.core.model import MemberId
 from zraft.protocol.client import Reply, Request
 from zraft.protocol.wire import decode_replies, decode_requests, encode_replies, encode_requests
 from zraft.testing.rng import Draws
-from zraft.testing.sim.network import CLUSTER
+from zraft.testing.sim.env.network import CLUSTER
 
 if TYPE_CHECKING:
-    from zraft.testing.sim.nodes import Nodes
+    from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.scene import Scene
 
 CONNECT_US = 300

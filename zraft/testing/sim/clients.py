@@ -35,8 +35,8 @@ from zraft.testing.sim.session_use import SessionUse
 
 if TYPE_CHECKING:
     from zraft.testing.sim.canon import Canon
+    from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.history import History
-    from zraft.testing.sim.nodes import Nodes
     from zraft.testing.sim.scene import Scene
 
 KINDS = (("put", 4.0), ("get", 4.0), ("cas", 1.5), ("delete", 0.5), ("incr", 0.5))

@@ -22,10 +22,10 @@ from typing import TYPE_CHECKING
 from zraft.node.server.ports import ForwardBatch
 
 if TYPE_CHECKING:
-    from zraft.testing.sim.finding import Finding
-    from zraft.testing.sim.network import Link, Network
-    from zraft.testing.sim.node import SimNode
-    from zraft.testing.sim.nodes import Nodes
+    from zraft.testing.sim.env.discovery import Finding
+    from zraft.testing.sim.env.network import Link, Network
+    from zraft.testing.sim.env.node import SimNode
+    from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.scene import Scene
 
 LAST_US = 2_000

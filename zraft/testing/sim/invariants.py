@@ -46,10 +46,10 @@ from zraft.testing.sim.snapshots import SnapshotWatch
 from zraft.testing.sim.trace import Violation
 
 if TYPE_CHECKING:
+    from zraft.testing.sim.env.node import SimNode
+    from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.history import History
     from zraft.testing.sim.members import MemberChecks
-    from zraft.testing.sim.node import SimNode
-    from zraft.testing.sim.nodes import Nodes
     from zraft.testing.sim.reads import ReadChecks
     from zraft.testing.sim.scene import Scene
     from zraft.testing.sim.wipes import Wipes

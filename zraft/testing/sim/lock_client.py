@@ -25,7 +25,7 @@ from zraft.testing.sim.client_shell import ClientShell
 from zraft.testing.sim.judge import CLOCK_ERROR
 
 if TYPE_CHECKING:
-    from zraft.testing.sim.nodes import Nodes
+    from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.scene import Scene
 
 NAME = "door"

@@ -11,14 +11,14 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from zraft.core.model import NOBODY, MemberId, Role
-from zraft.testing.sim.network import Link
-from zraft.testing.sim.node import SimNode
+from zraft.testing.sim.env.network import Link
+from zraft.testing.sim.env.node import SimNode
 
 if TYPE_CHECKING:
+    from zraft.testing.sim.env.network import Network
+    from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.hosts import Hosts
     from zraft.testing.sim.members import MemberChecks
-    from zraft.testing.sim.network import Network
-    from zraft.testing.sim.nodes import Nodes
     from zraft.testing.sim.scene import Scene
     from zraft.testing.sim.sleepers import Sleepers
     from zraft.testing.sim.wipes import Wipes

@@ -18,11 +18,11 @@ from zraft.core.model import (
 
 if TYPE_CHECKING:
     from zraft.testing.rng import Draws
-    from zraft.testing.sim.finding import Finding
+    from zraft.testing.sim.env.discovery import Finding
+    from zraft.testing.sim.env.network import Network
+    from zraft.testing.sim.env.node import SimNode
+    from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.members import MemberChecks
-    from zraft.testing.sim.network import Network
-    from zraft.testing.sim.node import SimNode
-    from zraft.testing.sim.nodes import Nodes
     from zraft.testing.sim.scene import Scene
     from zraft.testing.sim.sleepers import Sleepers
     from zraft.testing.sim.wipes import Wipes

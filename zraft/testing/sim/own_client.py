@@ -14,7 +14,7 @@ from zraft.testing.sim.history import Operation
 from zraft.testing.sim.own_calls import Requests
 
 if TYPE_CHECKING:
-    from zraft.testing.sim.nodes import Nodes
+    from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.own_history import OwnHistory
     from zraft.testing.sim.scene import Scene
 

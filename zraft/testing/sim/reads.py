@@ -25,9 +25,9 @@ from zraft.testing.sim.trace import Violation
 
 if TYPE_CHECKING:
     from zraft.testing.sim.canon import Canon
+    from zraft.testing.sim.env.node import SimNode
+    from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.history import Operation
-    from zraft.testing.sim.node import SimNode
-    from zraft.testing.sim.nodes import Nodes
     from zraft.testing.sim.scene import Scene
 
 DRIFT = 1.06

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from zraft.core.model import Configuration, MemberId
 from zraft.testing.rng import Draws
-from zraft.testing.sim.agenda import Agenda
+from zraft.testing.sim.env.scheduler import Agenda
+from zraft.testing.sim.env.topology import Places
 from zraft.testing.sim.listener import Listener
 from zraft.testing.sim.marks import Marks
-from zraft.testing.sim.places import Places
 from zraft.testing.sim.plan import Plan
 from zraft.testing.sim.trace import Trace
 

@@ -19,8 +19,8 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from zraft.testing.sim.canon import Canon
+    from zraft.testing.sim.env.node import SimNode
     from zraft.testing.sim.marks import Marks
-    from zraft.testing.sim.node import SimNode
 
 MARKS = {
     "snapshot.taken": "snapshot_taken",

@@ -30,7 +30,7 @@ from zraft.machine.kv.store import KV
 from zraft.machine.replica import Replica
 from zraft.node.server.server import Server
 from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
-from zraft.testing.sim.node import SimNode
+from zraft.testing.sim.env.node import SimNode
 from zraft.testing.sim.trace import Violation
 from zraft.testing.sim.world import World
 

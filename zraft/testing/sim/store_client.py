@@ -26,7 +26,7 @@ from zraft.testing.kv_workload import PREFIX, StoreUser, encode, item_of, with_a
 from zraft.testing.sim.client_shell import ClientShell
 
 if TYPE_CHECKING:
-    from zraft.testing.sim.nodes import Nodes
+    from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.scene import Scene
 
 KEYS = 5

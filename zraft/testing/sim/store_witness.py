@@ -16,7 +16,7 @@ from zraft.machine.levels import NEWEST
 from zraft.protocol.entries import Entry
 from zraft.testing.checker.store_history import Heard, Item
 from zraft.testing.kv_workload import PREFIX, item_of
-from zraft.testing.sim.agenda import Agenda
+from zraft.testing.sim.env.scheduler import Agenda
 
 
 class StoreWitness:

@@ -15,7 +15,10 @@ from zraft.protocol.client import Reply, Request
 from zraft.testing.sim.canon import Canon
 from zraft.testing.sim.client_shell import ClientShell
 from zraft.testing.sim.clients import SimClient
-from zraft.testing.sim.finding import Finding
+from zraft.testing.sim.env.discovery import Finding
+from zraft.testing.sim.env.network import Network
+from zraft.testing.sim.env.node import SimNode
+from zraft.testing.sim.env.nodes import Nodes
 from zraft.testing.sim.history import History
 from zraft.testing.sim.hosts import Hosts
 from zraft.testing.sim.invariants import Invariants
@@ -23,9 +26,6 @@ from zraft.testing.sim.listener import Listener
 from zraft.testing.sim.lock_client import LockClient
 from zraft.testing.sim.members import MemberChecks
 from zraft.testing.sim.nemesis import Nemesis
-from zraft.testing.sim.network import Network
-from zraft.testing.sim.node import SimNode
-from zraft.testing.sim.nodes import Nodes
 from zraft.testing.sim.operators import Operators
 from zraft.testing.sim.own_client import OwnClient
 from zraft.testing.sim.own_history import OwnHistory

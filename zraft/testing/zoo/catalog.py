@@ -52,7 +52,7 @@ from zraft.node.server.lessor import Upkeep
 from zraft.node.server.server import Server
 from zraft.protocol.wire import Here
 from zraft.testing.bare.core_disk import Disk
-from zraft.testing.sim import node as sim_node
+from zraft.testing.sim.env import node as sim_node
 from zraft.testing.zoo import store_bugs
 from zraft.testing.zoo.node_bugs import (
     apply_by_the_clock,

@@ -15,9 +15,9 @@ from zraft.node.server.digests import DigestWatch, View
 from zraft.node.server.server import Server
 from zraft.storage.snapshots.store import SnapshotStore
 from zraft.testing.bare.core_disk import Disk
-from zraft.testing.sim.node import SimNode
-from zraft.testing.sim.node_parts import open_disk
-from zraft.testing.sim.storage import SimStorage, log_directory, make_disk
+from zraft.testing.sim.env.node import SimNode
+from zraft.testing.sim.env.node_parts import open_disk
+from zraft.testing.sim.env.storage import SimStorage, log_directory, make_disk
 
 # Lost disks
 

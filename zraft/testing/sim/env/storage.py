@@ -27,7 +27,7 @@ from zraft.core.model import (
 from zraft.events.spec import Report
 from zraft.storage.base import Identity, StorageStats
 from zraft.storage.wal import Wal
-from zraft.testing.sim.disk import SimulatedDisk
+from zraft.testing.sim.env.disk import SimulatedDisk
 from zraft.testing.sim.trace import Violation
 
 CLUSTER_ID = 0x5A52414654  # any number: all frames and files of a world carry it

@@ -27,25 +27,20 @@ from zraft.node.server.ports import ForwardBatch, RequestBatch
 from zraft.node.server.server import Server
 from zraft.protocol.client import Code, Reply, Request
 from zraft.storage.recovery import recover
-from zraft.testing.sim.clock import NodeClock
-from zraft.testing.sim.core import WatchedRaft
-from zraft.testing.sim.disk import SimulatedDisk, Stopped
-from zraft.testing.sim.fuse import Fuse
-from zraft.testing.sim.node_parts import make_core, make_server, make_turn, open_disk
-from zraft.testing.sim.ports import SimBulk, SimClients, SimPeers
-from zraft.testing.sim.storage import (
-    Shadow,
-    SimStorage,
-    make_disk,
-    make_empty_disk,
-)
+from zraft.testing.sim.env.clock import NodeClock
+from zraft.testing.sim.env.core import WatchedRaft
+from zraft.testing.sim.env.crash_trigger import Fuse
+from zraft.testing.sim.env.disk import SimulatedDisk, Stopped
+from zraft.testing.sim.env.node_parts import make_core, make_server, make_turn, open_disk
+from zraft.testing.sim.env.ports import SimBulk, SimClients, SimPeers
+from zraft.testing.sim.env.storage import Shadow, SimStorage, make_disk, make_empty_disk
 from zraft.transport.base import PeerDown
 
 if TYPE_CHECKING:
     from zraft.testing.sim.canon import Canon
-    from zraft.testing.sim.finding import Finding
+    from zraft.testing.sim.env.discovery import Finding
+    from zraft.testing.sim.env.network import Network
     from zraft.testing.sim.invariants import Invariants
-    from zraft.testing.sim.network import Network
     from zraft.testing.sim.scene import Scene
 
 _BUSY, _UNAVAILABLE = int(Code.BUSY), int(Code.UNAVAILABLE)

@@ -8,7 +8,7 @@ from zraft.core.raft import Raft
 from zraft.core.ready import Ready
 
 if TYPE_CHECKING:
-    from zraft.testing.sim.node import SimNode
+    from zraft.testing.sim.env.node import SimNode
 
 
 class WatchedRaft(Raft):

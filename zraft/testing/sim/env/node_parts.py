@@ -13,11 +13,11 @@ from zraft.node.server.turn import Turn
 from zraft.protocol.entries import EntryCodec
 from zraft.storage.base import Identity
 from zraft.storage.snapshots.store import SnapshotStore
-from zraft.testing.sim.core import WatchedRaft
-from zraft.testing.sim.storage import CLUSTER_ID, SimStorage, snapshot_directory
+from zraft.testing.sim.env.core import WatchedRaft
+from zraft.testing.sim.env.storage import CLUSTER_ID, SimStorage, snapshot_directory
 
 if TYPE_CHECKING:
-    from zraft.testing.sim.node import SimNode
+    from zraft.testing.sim.env.node import SimNode
 
 
 def open_disk(node: SimNode, report: Report) -> tuple[SimStorage, SnapshotStore]:

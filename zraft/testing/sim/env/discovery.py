@@ -30,9 +30,9 @@ from zraft.transport.peers import PeerSockets
 
 if TYPE_CHECKING:
     from zraft.protocol.wire import Here
-    from zraft.testing.sim.network import Network
-    from zraft.testing.sim.node import SimNode
-    from zraft.testing.sim.nodes import Nodes
+    from zraft.testing.sim.env.network import Network
+    from zraft.testing.sim.env.node import SimNode
+    from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.scene import Scene
 
 

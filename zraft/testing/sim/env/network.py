@@ -14,13 +14,13 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 from zraft.core.messages import InstallSnapshot, Message, RequestVote
 from zraft.core.model import MemberId
 from zraft.protocol.wire import decode_message, encode_message, first_epoch
-from zraft.testing.sim.storage import CLUSTER_ID
+from zraft.testing.sim.env.storage import CLUSTER_ID
 from zraft.transport.base import Lane
 from zraft.transport.filter import HeaderFilter, Refused
 
 if TYPE_CHECKING:
-    from zraft.testing.sim.node import SimNode
-    from zraft.testing.sim.nodes import Nodes
+    from zraft.testing.sim.env.node import SimNode
+    from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.scene import Scene
 
 Cargo: TypeAlias = "tuple[Link, Any, Message, int]"

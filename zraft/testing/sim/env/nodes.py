@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from zraft.core.model import MemberId, Role
 
 if TYPE_CHECKING:
-    from zraft.testing.sim.node import SimNode
+    from zraft.testing.sim.env.node import SimNode
 
 
 class Nodes(dict[MemberId, "SimNode"]):

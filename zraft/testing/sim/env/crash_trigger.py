@@ -6,7 +6,7 @@ import errno
 import os
 from pathlib import Path
 
-from zraft.testing.sim.disk import Stopped
+from zraft.testing.sim.env.disk import Stopped
 
 
 class Fuse:
