@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from zraft.core.model import MemberId
-from zraft.testing.sim.hosts import BOOT_US, LAST_US, UNHEARD_US, WINDOW_US
+from zraft.testing.sim.faults.hosts import BOOT_US, LAST_US, UNHEARD_US, WINDOW_US
 from zraft.testing.sim.plan import HOST_FAULTS, Plan, draw_plan
 from zraft.testing.sim.runner import Simulation
 from zraft.testing.sim.trace import Violation

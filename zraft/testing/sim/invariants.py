@@ -48,11 +48,11 @@ from zraft.testing.sim.trace import Violation
 if TYPE_CHECKING:
     from zraft.testing.sim.env.node import SimNode
     from zraft.testing.sim.env.nodes import Nodes
+    from zraft.testing.sim.faults.wipes import Wipes
     from zraft.testing.sim.history import History
     from zraft.testing.sim.members import MemberChecks
     from zraft.testing.sim.reads import ReadChecks
     from zraft.testing.sim.scene import Scene
-    from zraft.testing.sim.wipes import Wipes
 
 _LEVEL = int(EntryType.LEVEL)  # a plain number: comparing with an enum's member is slower
 _LEADER = Role.LEADER  # faster than through the class

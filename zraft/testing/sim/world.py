@@ -19,22 +19,22 @@ from zraft.testing.sim.env.discovery import Finding
 from zraft.testing.sim.env.network import Network
 from zraft.testing.sim.env.node import SimNode
 from zraft.testing.sim.env.nodes import Nodes
+from zraft.testing.sim.faults.hosts import Hosts
+from zraft.testing.sim.faults.nemesis import Nemesis
+from zraft.testing.sim.faults.operators import Operators
+from zraft.testing.sim.faults.stale_members import Sleepers
+from zraft.testing.sim.faults.wipes import Wipes
 from zraft.testing.sim.history import History
-from zraft.testing.sim.hosts import Hosts
 from zraft.testing.sim.invariants import Invariants
 from zraft.testing.sim.listener import Listener
 from zraft.testing.sim.lock_client import LockClient
 from zraft.testing.sim.members import MemberChecks
-from zraft.testing.sim.nemesis import Nemesis
-from zraft.testing.sim.operators import Operators
 from zraft.testing.sim.own_client import OwnClient
 from zraft.testing.sim.own_history import OwnHistory
 from zraft.testing.sim.plan import Plan
 from zraft.testing.sim.reads import ReadChecks
 from zraft.testing.sim.scene import Scene
-from zraft.testing.sim.sleepers import Sleepers
 from zraft.testing.sim.store_client import StoreClient
-from zraft.testing.sim.wipes import Wipes
 
 CLIENT_LATENCY_US = 200
 

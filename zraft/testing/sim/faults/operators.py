@@ -22,10 +22,10 @@ if TYPE_CHECKING:
     from zraft.testing.sim.env.network import Network
     from zraft.testing.sim.env.node import SimNode
     from zraft.testing.sim.env.nodes import Nodes
+    from zraft.testing.sim.faults.stale_members import Sleepers
+    from zraft.testing.sim.faults.wipes import Wipes
     from zraft.testing.sim.members import MemberChecks
     from zraft.testing.sim.scene import Scene
-    from zraft.testing.sim.sleepers import Sleepers
-    from zraft.testing.sim.wipes import Wipes
 
 SLEEP_GAP_US = 100_000
 """Mean time between changes while a member sleeps, which is to find another cluster."""

@@ -17,11 +17,11 @@ from zraft.testing.sim.env.node import SimNode
 if TYPE_CHECKING:
     from zraft.testing.sim.env.network import Network
     from zraft.testing.sim.env.nodes import Nodes
-    from zraft.testing.sim.hosts import Hosts
+    from zraft.testing.sim.faults.hosts import Hosts
+    from zraft.testing.sim.faults.stale_members import Sleepers
+    from zraft.testing.sim.faults.wipes import Wipes
     from zraft.testing.sim.members import MemberChecks
     from zraft.testing.sim.scene import Scene
-    from zraft.testing.sim.sleepers import Sleepers
-    from zraft.testing.sim.wipes import Wipes
 
 IMPATIENT = 0.3
 """How often an operator asks a second time for a stop."""
