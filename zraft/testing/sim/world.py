@@ -13,8 +13,11 @@ from zraft.core.model import MemberId
 from zraft.node.server.ports import ForwardBatch
 from zraft.protocol.client import Reply, Request
 from zraft.testing.sim.canon import Canon
-from zraft.testing.sim.client_shell import ClientShell
-from zraft.testing.sim.clients import SimClient
+from zraft.testing.sim.clients.kv import SimClient
+from zraft.testing.sim.clients.lock import LockClient
+from zraft.testing.sim.clients.shell import ClientShell
+from zraft.testing.sim.clients.store import StoreClient
+from zraft.testing.sim.clients.user_machine import OwnClient
 from zraft.testing.sim.env.discovery import Finding
 from zraft.testing.sim.env.network import Network
 from zraft.testing.sim.env.node import SimNode
@@ -27,14 +30,11 @@ from zraft.testing.sim.faults.wipes import Wipes
 from zraft.testing.sim.history import History
 from zraft.testing.sim.invariants import Invariants
 from zraft.testing.sim.listener import Listener
-from zraft.testing.sim.lock_client import LockClient
 from zraft.testing.sim.members import MemberChecks
-from zraft.testing.sim.own_client import OwnClient
 from zraft.testing.sim.own_history import OwnHistory
 from zraft.testing.sim.plan import Plan
 from zraft.testing.sim.reads import ReadChecks
 from zraft.testing.sim.scene import Scene
-from zraft.testing.sim.store_client import StoreClient
 
 CLIENT_LATENCY_US = 200
 

@@ -23,7 +23,7 @@ from zraft.machine.kv.results import decode_changes_result, decode_lease_result,
 from zraft.protocol.client import Consistency, Reply
 from zraft.testing.checker.store_history import Heard, Lease, Line
 from zraft.testing.kv_workload import PREFIX, StoreUser, encode, item_of, with_answer
-from zraft.testing.sim.client_shell import ClientShell
+from zraft.testing.sim.clients.shell import ClientShell
 
 if TYPE_CHECKING:
     from zraft.testing.sim.env.nodes import Nodes

@@ -21,7 +21,7 @@ from zraft.machine.kv import results
 from zraft.protocol.client import Consistency, Flag, Reply
 from zraft.testing.checker.store import ROUNDING_NS
 from zraft.testing.checker.store_history import Locked
-from zraft.testing.sim.client_shell import ClientShell
+from zraft.testing.sim.clients.shell import ClientShell
 from zraft.testing.sim.judge import CLOCK_ERROR
 
 if TYPE_CHECKING:

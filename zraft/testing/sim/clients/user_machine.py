@@ -9,9 +9,9 @@ from zraft.client.sessions import ClientSession
 from zraft.errors import RequestError
 from zraft.machine.load import load_machine
 from zraft.protocol.client import Consistency, Reply
-from zraft.testing.sim.client_shell import ClientShell
+from zraft.testing.sim.clients.shell import ClientShell
+from zraft.testing.sim.clients.user_calls import Requests
 from zraft.testing.sim.history import Operation
-from zraft.testing.sim.own_calls import Requests
 
 if TYPE_CHECKING:
     from zraft.testing.sim.env.nodes import Nodes

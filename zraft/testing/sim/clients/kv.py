@@ -29,9 +29,9 @@ from zraft.machine.kv.results import (
     decode_put_result,
 )
 from zraft.protocol.client import Consistency, Reply
-from zraft.testing.sim.client_shell import ClientShell
+from zraft.testing.sim.clients.session_use import SessionUse
+from zraft.testing.sim.clients.shell import ClientShell
 from zraft.testing.sim.history import COUNTER, Operation, decode_output
-from zraft.testing.sim.session_use import SessionUse
 
 if TYPE_CHECKING:
     from zraft.testing.sim.canon import Canon
