@@ -18,7 +18,7 @@ from zraft.machine.session_ops import (
 )
 from zraft.protocol.client import Code, Reply
 from zraft.protocol.entries import EntryCodec, decode_entry
-from zraft.testing.sim.history import Operation
+from zraft.testing.sim.checks.history import Operation
 from zraft.testing.sim.plan import draw_plan
 from zraft.testing.sim.trace import Violation
 from zraft.testing.sim.world import World

@@ -41,7 +41,7 @@ from zraft.machine.kv.store import MAX_EXPIRED_KEYS
 from zraft.machine.levels import NEWEST, WITH_HISTORY, WITH_KEY_TTL
 from zraft.protocol.client import Code, Consistency
 from zraft.protocol.entries import decode_entry, pack
-from zraft.testing.sim.store_checks import count_values
+from zraft.testing.sim.checks.store import count_values
 
 
 class Timed(Store):

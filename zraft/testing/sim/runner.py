@@ -26,12 +26,12 @@ from zraft.machine.kv.commands import encode_put
 from zraft.machine.levels import WITH_HISTORY, WITH_KEY_TTL
 from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
 from zraft.testing.rng import Draws
+from zraft.testing.sim.checks.linearizability import judge, judge_store
+from zraft.testing.sim.checks.store import StoreChecks
 from zraft.testing.sim.env.node import SimNode
 from zraft.testing.sim.faults.operators import is_settled
-from zraft.testing.sim.judge import judge, judge_store
 from zraft.testing.sim.listener import Listener
 from zraft.testing.sim.plan import Plan, draw_plan
-from zraft.testing.sim.store_checks import StoreChecks
 from zraft.testing.sim.trace import STEPS_KEPT, Violation
 from zraft.testing.sim.world import World
 

@@ -12,7 +12,12 @@ from collections.abc import Callable
 from zraft.core.model import MemberId
 from zraft.node.server.ports import ForwardBatch
 from zraft.protocol.client import Reply, Request
-from zraft.testing.sim.canon import Canon
+from zraft.testing.sim.checks.committed_log import Canon
+from zraft.testing.sim.checks.history import History
+from zraft.testing.sim.checks.invariants import Invariants
+from zraft.testing.sim.checks.members import MemberChecks
+from zraft.testing.sim.checks.reads import ReadChecks
+from zraft.testing.sim.checks.user_machine import OwnHistory
 from zraft.testing.sim.clients.kv import SimClient
 from zraft.testing.sim.clients.lock import LockClient
 from zraft.testing.sim.clients.shell import ClientShell
@@ -27,13 +32,8 @@ from zraft.testing.sim.faults.nemesis import Nemesis
 from zraft.testing.sim.faults.operators import Operators
 from zraft.testing.sim.faults.stale_members import Sleepers
 from zraft.testing.sim.faults.wipes import Wipes
-from zraft.testing.sim.history import History
-from zraft.testing.sim.invariants import Invariants
 from zraft.testing.sim.listener import Listener
-from zraft.testing.sim.members import MemberChecks
-from zraft.testing.sim.own_history import OwnHistory
 from zraft.testing.sim.plan import Plan
-from zraft.testing.sim.reads import ReadChecks
 from zraft.testing.sim.scene import Scene
 
 CLIENT_LATENCY_US = 200

@@ -1,7 +1,7 @@
 """The bugs of the zoo in the key-value store: watches, leases, transactions and locks.
 
 All nodes have them alike, so comparing states finds none of them; only the checker of the store's
-history does, or the last phase of a simulation (`zraft.testing.sim.store_checks`).
+history does, or the last phase of a simulation (`zraft.testing.sim.checks.store`).
 See `zraft.testing.zoo.catalog`, which names them.
 """
 

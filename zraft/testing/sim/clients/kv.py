@@ -29,14 +29,14 @@ from zraft.machine.kv.results import (
     decode_put_result,
 )
 from zraft.protocol.client import Consistency, Reply
+from zraft.testing.sim.checks.history import COUNTER, Operation, decode_output
 from zraft.testing.sim.clients.session_use import SessionUse
 from zraft.testing.sim.clients.shell import ClientShell
-from zraft.testing.sim.history import COUNTER, Operation, decode_output
 
 if TYPE_CHECKING:
-    from zraft.testing.sim.canon import Canon
+    from zraft.testing.sim.checks.committed_log import Canon
+    from zraft.testing.sim.checks.history import History
     from zraft.testing.sim.env.nodes import Nodes
-    from zraft.testing.sim.history import History
     from zraft.testing.sim.scene import Scene
 
 KINDS = (("put", 4.0), ("get", 4.0), ("cas", 1.5), ("delete", 0.5), ("incr", 0.5))

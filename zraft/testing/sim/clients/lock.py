@@ -21,8 +21,8 @@ from zraft.machine.kv import results
 from zraft.protocol.client import Consistency, Flag, Reply
 from zraft.testing.checker.store import ROUNDING_NS
 from zraft.testing.checker.store_history import Locked
+from zraft.testing.sim.checks.linearizability import CLOCK_ERROR
 from zraft.testing.sim.clients.shell import ClientShell
-from zraft.testing.sim.judge import CLOCK_ERROR
 
 if TYPE_CHECKING:
     from zraft.testing.sim.env.nodes import Nodes

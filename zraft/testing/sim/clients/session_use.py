@@ -22,11 +22,11 @@ from zraft.errors import OutcomeUnknown, SessionExpired, Withdrawn, ZraftError
 from zraft.machine.session_ops import SessionOp, encode_op
 from zraft.protocol.client import Consistency, Flag, Reply
 from zraft.protocol.request_ids import Name, parse_name
-from zraft.testing.sim.history import Operation
+from zraft.testing.sim.checks.history import Operation
 from zraft.testing.sim.trace import Violation
 
 if TYPE_CHECKING:
-    from zraft.testing.sim.history import History
+    from zraft.testing.sim.checks.history import History
     from zraft.testing.sim.scene import Scene
 
 IMPATIENT = 0.3

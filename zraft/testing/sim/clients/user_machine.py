@@ -9,13 +9,13 @@ from zraft.client.sessions import ClientSession
 from zraft.errors import RequestError
 from zraft.machine.load import load_machine
 from zraft.protocol.client import Consistency, Reply
+from zraft.testing.sim.checks.history import Operation
 from zraft.testing.sim.clients.shell import ClientShell
 from zraft.testing.sim.clients.user_calls import Requests
-from zraft.testing.sim.history import Operation
 
 if TYPE_CHECKING:
+    from zraft.testing.sim.checks.user_machine import OwnHistory
     from zraft.testing.sim.env.nodes import Nodes
-    from zraft.testing.sim.own_history import OwnHistory
     from zraft.testing.sim.scene import Scene
 
 PROCESSES = 4

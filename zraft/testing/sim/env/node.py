@@ -37,10 +37,10 @@ from zraft.testing.sim.env.storage import Shadow, SimStorage, make_disk, make_em
 from zraft.transport.base import PeerDown
 
 if TYPE_CHECKING:
-    from zraft.testing.sim.canon import Canon
+    from zraft.testing.sim.checks.committed_log import Canon
+    from zraft.testing.sim.checks.invariants import Invariants
     from zraft.testing.sim.env.discovery import Finding
     from zraft.testing.sim.env.network import Network
-    from zraft.testing.sim.invariants import Invariants
     from zraft.testing.sim.scene import Scene
 
 _BUSY, _UNAVAILABLE = int(Code.BUSY), int(Code.UNAVAILABLE)

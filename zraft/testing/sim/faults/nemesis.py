@@ -15,12 +15,12 @@ from zraft.testing.sim.env.network import Link
 from zraft.testing.sim.env.node import SimNode
 
 if TYPE_CHECKING:
+    from zraft.testing.sim.checks.members import MemberChecks
     from zraft.testing.sim.env.network import Network
     from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.faults.hosts import Hosts
     from zraft.testing.sim.faults.stale_members import Sleepers
     from zraft.testing.sim.faults.wipes import Wipes
-    from zraft.testing.sim.members import MemberChecks
     from zraft.testing.sim.scene import Scene
 
 IMPATIENT = 0.3

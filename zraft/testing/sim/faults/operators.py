@@ -18,13 +18,13 @@ from zraft.core.model import (
 
 if TYPE_CHECKING:
     from zraft.testing.rng import Draws
+    from zraft.testing.sim.checks.members import MemberChecks
     from zraft.testing.sim.env.discovery import Finding
     from zraft.testing.sim.env.network import Network
     from zraft.testing.sim.env.node import SimNode
     from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.faults.stale_members import Sleepers
     from zraft.testing.sim.faults.wipes import Wipes
-    from zraft.testing.sim.members import MemberChecks
     from zraft.testing.sim.scene import Scene
 
 SLEEP_GAP_US = 100_000

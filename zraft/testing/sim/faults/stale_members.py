@@ -15,10 +15,10 @@ from zraft.core.model import ChangeKind, Configuration, MemberChange, MemberId, 
 
 if TYPE_CHECKING:
     from zraft.testing.rng import Draws
+    from zraft.testing.sim.checks.members import MemberChecks
     from zraft.testing.sim.env.discovery import Finding
     from zraft.testing.sim.env.node import SimNode
     from zraft.testing.sim.env.nodes import Nodes
-    from zraft.testing.sim.members import MemberChecks
     from zraft.testing.sim.scene import Scene
 
 LOOK_US = 50_000

@@ -33,10 +33,10 @@ from zraft.testing.sim.trace import Violation
 
 if TYPE_CHECKING:
     from zraft.testing.rng import Draws
-    from zraft.testing.sim.canon import Canon
+    from zraft.testing.sim.checks.committed_log import Canon
+    from zraft.testing.sim.checks.members import MemberChecks
     from zraft.testing.sim.env.node import SimNode
     from zraft.testing.sim.env.nodes import Nodes
-    from zraft.testing.sim.members import MemberChecks
     from zraft.testing.sim.scene import Scene
 
 

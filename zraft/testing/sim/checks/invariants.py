@@ -41,17 +41,17 @@ from zraft.core.ready import Ready
 from zraft.core.state import RaftState
 from zraft.machine.levels import decode_level
 from zraft.protocol.entries import decode_entry
-from zraft.testing.sim.canon import Canon, chained
-from zraft.testing.sim.snapshots import SnapshotWatch
+from zraft.testing.sim.checks.committed_log import Canon, chained
+from zraft.testing.sim.checks.snapshots import SnapshotWatch
 from zraft.testing.sim.trace import Violation
 
 if TYPE_CHECKING:
+    from zraft.testing.sim.checks.history import History
+    from zraft.testing.sim.checks.members import MemberChecks
+    from zraft.testing.sim.checks.reads import ReadChecks
     from zraft.testing.sim.env.node import SimNode
     from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.faults.wipes import Wipes
-    from zraft.testing.sim.history import History
-    from zraft.testing.sim.members import MemberChecks
-    from zraft.testing.sim.reads import ReadChecks
     from zraft.testing.sim.scene import Scene
 
 _LEVEL = int(EntryType.LEVEL)  # a plain number: comparing with an enum's member is slower

@@ -32,11 +32,11 @@ from zraft.core.notices import (
 )
 from zraft.core.state import RaftState
 from zraft.protocol.entries import Entry, decode_configuration
-from zraft.testing.sim.reads import DRIFT, ROUNDING_US
+from zraft.testing.sim.checks.reads import DRIFT, ROUNDING_US
 from zraft.testing.sim.trace import Violation
 
 if TYPE_CHECKING:
-    from zraft.testing.sim.canon import Canon
+    from zraft.testing.sim.checks.committed_log import Canon
     from zraft.testing.sim.env.node import SimNode
     from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.scene import Scene

@@ -16,7 +16,7 @@ from zraft.testing.checker.history import Operation as Judged
 from zraft.testing.checker.linearizability import check_history
 from zraft.testing.checker.store import check_store
 from zraft.testing.checker.store_history import Lease, Line, Locked
-from zraft.testing.sim.history import COUNTER, Operation
+from zraft.testing.sim.checks.history import COUNTER, Operation
 from zraft.testing.sim.trace import Violation
 
 MAX_CONFIGURATIONS = 200_000

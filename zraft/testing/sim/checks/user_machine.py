@@ -30,11 +30,11 @@ from zraft.machine.objects.calls import describe_call
 from zraft.machine.replica import Replica, Section
 from zraft.protocol.client import Reply
 from zraft.protocol.entries import Entry, decode_entry, pack
-from zraft.testing.sim.history import History, Operation
+from zraft.testing.sim.checks.history import History, Operation
 from zraft.testing.sim.trace import Violation
 
 if TYPE_CHECKING:
-    from zraft.testing.sim.reads import ReadChecks
+    from zraft.testing.sim.checks.reads import ReadChecks
     from zraft.testing.sim.scene import Scene
 
 RESTORE_EVERY = 7  # entries

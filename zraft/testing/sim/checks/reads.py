@@ -24,10 +24,10 @@ from zraft.protocol.client import Consistency, Reply
 from zraft.testing.sim.trace import Violation
 
 if TYPE_CHECKING:
-    from zraft.testing.sim.canon import Canon
+    from zraft.testing.sim.checks.committed_log import Canon
+    from zraft.testing.sim.checks.history import Operation
     from zraft.testing.sim.env.node import SimNode
     from zraft.testing.sim.env.nodes import Nodes
-    from zraft.testing.sim.history import Operation
     from zraft.testing.sim.scene import Scene
 
 DRIFT = 1.06

@@ -18,7 +18,7 @@ from zraft.testing.sim.trace import Violation
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from zraft.testing.sim.canon import Canon
+    from zraft.testing.sim.checks.committed_log import Canon
     from zraft.testing.sim.env.node import SimNode
     from zraft.testing.sim.marks import Marks
 

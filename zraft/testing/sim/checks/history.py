@@ -44,12 +44,12 @@ from zraft.machine.session_ops import Fate, decode_resolution
 from zraft.protocol.client import Consistency, Reply
 from zraft.protocol.entries import Entry
 from zraft.protocol.request_ids import Name
-from zraft.testing.sim.sessions import SessionModel
-from zraft.testing.sim.store_witness import StoreWitness
+from zraft.testing.sim.checks.sessions import SessionModel
+from zraft.testing.sim.checks.store_witness import StoreWitness
 from zraft.testing.sim.trace import Violation
 
 if TYPE_CHECKING:
-    from zraft.testing.sim.reads import ReadChecks
+    from zraft.testing.sim.checks.reads import ReadChecks
     from zraft.testing.sim.scene import Scene
 
 
