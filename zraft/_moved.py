@@ -3,6 +3,12 @@
 MODULES = {
     "zraft.addresses": "zraft.topology.addresses",
     "zraft.api": "zraft.protocol.node",
+    "zraft.cli.aim": "zraft.cli.targets",
+    "zraft.cli.entries": "zraft.cli.render.entries",
+    "zraft.cli.fault_words": "zraft.cli.render.faults",
+    "zraft.cli.status": "zraft.cli.render.status",
+    "zraft.cli.verdict": "zraft.cli.render.verdict",
+    "zraft.cli.voters": "zraft.cli.render.voters",
     "zraft.client.aio_kv": "zraft.client.aio.kv",
     "zraft.client.aio_named": "zraft.client.aio.requests",
     "zraft.client.conditions": "zraft.cluster.conditions",

@@ -16,7 +16,7 @@ from typing import Any
 
 from zraft.cli.logs import Story, short_name
 from zraft.cli.output import Output
-from zraft.cli.verdict import write_verdict
+from zraft.cli.render.verdict import write_verdict
 from zraft.client.aio.client import AsyncClient
 from zraft.client.sync.client import Client
 from zraft.cluster.logs.files import SUPERVISOR, LogFiles

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from zraft.cli.fault_words import (
+from zraft.cli.render.faults import (
     cut_off,
     explain,
     fault_document,

@@ -10,9 +10,9 @@ import pytest
 
 from tests.data_directories import DiskCluster, append, make_cluster, noop, payload, put
 from tests.snapshot_files import take
-from zraft.cli.entries import describe_command, describe_entry, show
 from zraft.cli.inspect import parse_range
 from zraft.cli.main import main
+from zraft.cli.render.entries import describe_command, describe_entry, show
 from zraft.core.model import Configuration, EntryType, MemberInfo, SnapshotMeta
 from zraft.errors import ControlError
 from zraft.machine.kv.commands import Compare, Delete, Put, Relation, Target, Txn, encode_txn

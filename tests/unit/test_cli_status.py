@@ -10,8 +10,8 @@ import pytest
 
 from zraft import clock
 from zraft.cli.output import Output
-from zraft.cli.status import print_status, status_document
-from zraft.cli.voters import may_fail, weak_spot
+from zraft.cli.render.status import print_status, status_document
+from zraft.cli.render.voters import may_fail, weak_spot
 from zraft.protocol.node import FaultRule, FaultStatus, NodeStatus, PeerStatus
 from zraft.protocol.supervisor import LastExit, NodeRow
 

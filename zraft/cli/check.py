@@ -91,7 +91,7 @@ def file(
     printed. Exit 9: undecided, because no operation succeeded, or because time (--timeout, default
     60s) or memory ran out.
     """
-    from zraft.cli.verdict import EXIT_OF, verdict_document
+    from zraft.cli.render.verdict import EXIT_OF, verdict_document
 
     timeout_ms = run.timeout_ms(DEFAULT_TIMEOUT_MS)
     with run.out.working(f"checking {name_of(path)}"):
@@ -172,7 +172,7 @@ def _parse_initial(text: str) -> object:
 
 
 def _write_file(out: Output, result: CheckResult | StoreResult, history: History) -> None:
-    from zraft.cli.verdict import write_verdict
+    from zraft.cli.render.verdict import write_verdict
 
     write_verdict(out, result)
     if history.assumptions:
@@ -303,7 +303,7 @@ def _say_counts(counts: Counts) -> str:
 
 
 def _exit_code(result: RunResult) -> int:
-    from zraft.cli.verdict import EXIT_OF
+    from zraft.cli.render.verdict import EXIT_OF
 
     code = EXIT_OF[result.check.verdict]
     if result.crashes:
@@ -314,7 +314,7 @@ def _exit_code(result: RunResult) -> int:
 def _run_document(result: RunResult, directory: Path) -> dict[str, Any]:
     import msgspec
 
-    from zraft.cli.verdict import verdict_document
+    from zraft.cli.render.verdict import verdict_document
 
     return {
         "schema": "zraft.check.run/1",
@@ -331,7 +331,7 @@ def _run_document(result: RunResult, directory: Path) -> dict[str, Any]:
 
 
 def _write_run(out: Output, result: RunResult, directory: Path) -> None:
-    from zraft.cli.verdict import write_verdict
+    from zraft.cli.render.verdict import write_verdict
 
     faults = ", ".join(f"{result.faults[kind]} {kind}" for kind in result.spec.nemeses)
     out.line(

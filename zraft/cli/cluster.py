@@ -53,7 +53,7 @@ WATCH_MS = 1_000
 
 def observe(cluster: Cluster, timeout_ms: int = 1_000) -> dict[str, Any]:
     """Ask every node of a cluster and return the status document."""
-    from zraft.cli.status import status_document
+    from zraft.cli.render.status import status_document
     from zraft.cluster.control import leadership
 
     statuses, rows = cluster.overview(timeout_ms=timeout_ms)
@@ -77,7 +77,7 @@ def observe(cluster: Cluster, timeout_ms: int = 1_000) -> dict[str, Any]:
 
 def short_status(name: str, environ: Mapping[str, str]) -> str:
     """Return a few lines about a cluster, for `zraft` without arguments. Never fails."""
-    from zraft.cli.status import headline
+    from zraft.cli.render.status import headline
     from zraft.cluster.control import Cluster
     from zraft.errors import ZraftError
 
@@ -451,7 +451,7 @@ def status(
     watch: Annotated[bool, typer.Option("--watch", help="Repeat every second.")] = False,
 ) -> int:
     """Show the state of every node, and where nodes disagree."""
-    from zraft.cli.status import print_status
+    from zraft.cli.render.status import print_status
     from zraft.cluster.control import Cluster
 
     cluster = Cluster.open(run.cluster, run.environ)

@@ -13,10 +13,11 @@ from typing import Annotated, Any
 
 import typer
 
-from zraft.cli.aim import Aim, ExpectTerm, Seed, Targets, aim
 from zraft.cli.durations import format_ms, parse_duration_ms
 from zraft.cli.errors import EXIT_OK
-from zraft.cli.fault_words import (
+from zraft.cli.options import Run, command, noun
+from zraft.cli.output import join_and, plural
+from zraft.cli.render.faults import (
     explain,
     fault_document,
     hits,
@@ -28,8 +29,7 @@ from zraft.cli.fault_words import (
     parse_rate,
     where,
 )
-from zraft.cli.options import Run, command, noun
-from zraft.cli.output import join_and, plural
+from zraft.cli.targets import Aim, ExpectTerm, Seed, Targets, aim
 from zraft.cluster.faults import CLI, FaultView
 from zraft.cluster.targets import resolve
 from zraft.errors import ControlError, NotRunning, Unavailable

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from zraft.cli.options import Run
-from zraft.cli.voters import may_fail
+from zraft.cli.render.voters import may_fail
 from zraft.errors import NotRunning
 
 if TYPE_CHECKING:

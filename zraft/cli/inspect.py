@@ -17,10 +17,15 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from zraft.cli.entries import Names, configuration_document, describe_configuration, describe_entry
 from zraft.cli.errors import EXIT_OK, usage_error
 from zraft.cli.options import Run
 from zraft.cli.output import Output, join_and, printable
+from zraft.cli.render.entries import (
+    Names,
+    configuration_document,
+    describe_configuration,
+    describe_entry,
+)
 from zraft.cli.snapshot import newest_snapshot, show_snapshot
 from zraft.cluster.supervisors.ownership import Owner, find_owner
 from zraft.cluster.targets import resolve, views

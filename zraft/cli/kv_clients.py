@@ -191,7 +191,7 @@ def _resolve_at(run: Run, at: str, file: ClusterFile) -> str:
 def explain(run: Run, error: Unavailable | OutcomeUnknown) -> None:
     """Add to a failure what the nodes say right now; a stopped cluster becomes NotRunning."""
     from zraft.cli.cluster import observe
-    from zraft.cli.fault_words import one_line
+    from zraft.cli.render.faults import one_line
     from zraft.cluster.control import Cluster
 
     try:

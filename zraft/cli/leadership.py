@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from zraft.cli.aim import Aim, ExpectTerm, Seed, Targets, aim
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.membership import one
 from zraft.cli.node import app
 from zraft.cli.options import Run, command
 from zraft.cli.output import printable
+from zraft.cli.targets import Aim, ExpectTerm, Seed, Targets, aim
 from zraft.protocol.node import Campaign, StepDown
 
 if TYPE_CHECKING:

@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from zraft import clock
-from zraft.cli.aim import Aim, ExpectTerm, aim
 from zraft.cli.confirm import confirm, confirm_by_name
 from zraft.cli.durations import format_ms
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.node import app
 from zraft.cli.options import Run, command
 from zraft.cli.output import join_and
+from zraft.cli.targets import Aim, ExpectTerm, aim
 from zraft.cluster.deadlines import IdleTimeout
 from zraft.errors import ControlError
 

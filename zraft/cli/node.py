@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from zraft import clock
-from zraft.cli.aim import Aim, ExpectTerm, Seed, Targets, aim
 from zraft.cli.durations import format_ms, parse_duration_ms
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import Run, command, noun
 from zraft.cli.output import printable
+from zraft.cli.targets import Aim, ExpectTerm, Seed, Targets, aim
 from zraft.cluster.deadlines import IdleTimeout
 from zraft.errors import Unavailable, ZraftError
 from zraft.protocol.node import NodeStatus
@@ -74,7 +74,7 @@ def raise_failures(results: Sequence[ActionResult]) -> None:
 def list_(run: Run) -> int:
     """List the nodes with their state, and why one is down."""
     from zraft.cli.cluster import observe
-    from zraft.cli.status import print_nodes
+    from zraft.cli.render.status import print_nodes
     from zraft.cluster.control import Cluster
 
     cluster = Cluster.open(run.cluster, run.environ)

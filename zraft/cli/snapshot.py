@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 
 import typer
 
-from zraft.cli.entries import Names, configuration_document, describe_configuration
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import Run, command, noun
 from zraft.cli.output import join_and, printable
+from zraft.cli.render.entries import Names, configuration_document, describe_configuration
 from zraft.cluster.deadlines import IdleTimeout
 from zraft.cluster.targets import resolve, views
 from zraft.errors import (

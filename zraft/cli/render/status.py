@@ -14,9 +14,9 @@ from typing import Any
 import msgspec
 
 from zraft.cli.durations import format_ms
-from zraft.cli.fault_words import cut_off, fault_document, one_line
 from zraft.cli.output import Cell, Output, join_and, plural, printable
-from zraft.cli.voters import weak_spot
+from zraft.cli.render.faults import cut_off, fault_document, one_line
+from zraft.cli.render.voters import weak_spot
 from zraft.cluster.contexts import NOT_ASKED
 from zraft.cluster.faults import faults_of
 from zraft.cluster.quorum import Quorum, Statuses, judge_quorum
