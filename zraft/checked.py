@@ -14,7 +14,7 @@ import warnings
 from collections.abc import Mapping
 from typing import Any
 
-from zraft.cli.logs import Story, short_name
+from zraft.cli.commands.logs import Story, short_name
 from zraft.cli.output import Output
 from zraft.cli.render.verdict import write_verdict
 from zraft.client.aio.client import AsyncClient

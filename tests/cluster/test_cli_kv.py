@@ -14,8 +14,8 @@ from tests.cluster.harness import live_cluster
 from tests.cluster.in_process import InProcess
 from tests.cluster.test_cli import Shell
 from zraft import Client, clock
-from zraft.cli import kv_import
-from zraft.cli.kv_dumps import Record
+from zraft.cli.commands.kv import importing
+from zraft.cli.commands.kv.dumps import Record
 from zraft.client.sync.kv import KvClient
 from zraft.errors import OutcomeUnknown, Unavailable
 from zraft.machine.kv.commands import MAX_KEY_BYTES
@@ -122,14 +122,14 @@ def test_a_cut_export_imports_nothing(zraft, client):
 
 
 def test_an_interrupted_import_says_how_far_it_came_and_can_be_repeated(zraft, client, monkeypatch):
-    batches = kv_import.batches
+    batches = importing.batches
 
     def failing(records):
         yield next(batches(records))
         raise Unavailable("nothing changed")
 
     with monkeypatch.context() as patch:
-        patch.setattr(kv_import, "batches", failing)
+        patch.setattr(importing, "batches", failing)
         assert "128 of 300 keys" in zraft("kv", "import", stdin=many(300), expect=6).stderr
     assert len(contents(client)) == 128
     zraft("kv", "import", stdin=many(300))
@@ -180,7 +180,7 @@ def test_a_stale_export_needs_no_quorum():
 
 
 def test_a_lease_that_ends_during_an_import_costs_only_its_keys(zraft, client):
-    writer = kv_import.BatchWriter(client, client.kv)
+    writer = importing.BatchWriter(client, client.kv)
     writer.write([Record(b"a", b"", 7, 60_000)])
     client.kv.revoke(client.kv.entry("a").item.lease)
     batch = [Record(b"b", b"", 7, 60_000), Record(b"c", b""), Record(b"d", b"", 8, 60_000)]
@@ -349,6 +349,6 @@ def test_get_loads_none_of_the_large_verbs(live):
     shell = Shell(live)
     shell.environ["PYTHONPROFILEIMPORTTIME"] = "1"
     imported = shell.run("kv", "get", "none", expect=4).stderr.decode()
-    assert "zraft.cli.kv_values" in imported
+    assert "zraft.cli.commands.kv.values" in imported
     for module in ("kv_listing", "txn_text", "kv_dumps"):
         assert f"zraft.cli.{module}" not in imported

@@ -9,11 +9,11 @@ from contextlib import suppress
 from hypothesis import given, seed, settings
 from hypothesis import strategies as st
 
-from zraft.cli import kv_dumps, txn_text
-from zraft.cli.kv_dumps import Dump
-from zraft.cli.kv_json import JsonStream
-from zraft.cli.txn_parts import BadLine
-from zraft.cli.txn_words import split_words
+from zraft.cli.commands.kv import dumps, txn_text
+from zraft.cli.commands.kv.dumps import Dump
+from zraft.cli.commands.kv.json_stream import JsonStream
+from zraft.cli.commands.kv.txn_parts import BadLine
+from zraft.cli.commands.kv.txn_words import split_words
 from zraft.errors import ControlError
 from zraft.machine.kv.commands import Put, decode_command, encode_txn
 
@@ -96,9 +96,7 @@ def outcome(pieces, format_):
 
 @seed(5)
 @QUICK
-@given(
-    st.lists(DOCUMENTS, max_size=2), st.integers(0, 3), st.sampled_from([None, *kv_dumps.FORMATS])
-)
+@given(st.lists(DOCUMENTS, max_size=2), st.integers(0, 3), st.sampled_from([None, *dumps.FORMATS]))
 def test_an_export_is_read_or_refused_alike_in_pieces_of_any_size(documents, cut, format_):
     text = "\n".join(json.dumps(document, indent=1) for document in documents)
     text = text[: len(text) - cut]

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from zraft.cli.completion import suggest
+from zraft.cli.commands.completion import suggest
 from zraft.cli.main import NOUNS, main, make_program
 from zraft.cli.output import MODES
 from zraft.faults.crashpoints import POINTS

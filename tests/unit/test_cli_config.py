@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from zraft.cli.config import READY_MADE
+from zraft.cli.commands.config import READY_MADE
 from zraft.cli.main import main
 from zraft.config import KEYS, Config, load_config
 

@@ -348,7 +348,7 @@ def test_full_disk_behind_stdout_is_no_bug() -> None:
 def test_bug_in_the_program_ends_with_1_and_a_report(tmp_path: Path) -> None:
     """No traceback reaches the user, unless --debug asks for it."""
     program = (
-        "import sys, zraft.cli.version as v\n"
+        "import sys, zraft.cli.commands.version as v\n"
         "v.version_document = lambda: 1 // 0\n"
         "from zraft.cli.main import main\n"
         "sys.exit(main())\n"

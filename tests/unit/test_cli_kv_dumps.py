@@ -7,9 +7,9 @@ import json
 
 import pytest
 
-from zraft.cli.kv_dumps import Dump, Record
-from zraft.cli.kv_import import LeasePolicy, batches
-from zraft.cli.kv_json import JsonStream
+from zraft.cli.commands.kv.dumps import Dump, Record
+from zraft.cli.commands.kv.importing import LeasePolicy, batches
+from zraft.cli.commands.kv.json_stream import JsonStream
 from zraft.errors import ControlError
 
 EXPORT = """\

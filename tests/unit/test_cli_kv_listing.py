@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from tests.kv_store import Store
-from zraft.cli.kv_listing import HELD_PAGES, Listing
-from zraft.cli.kv_options import ReadOptions
+from zraft.cli.commands.kv.listing import HELD_PAGES, Listing
+from zraft.cli.commands.kv.options import ReadOptions
 from zraft.client.outcomes import Case, refused
 from zraft.client.results import CallResult
 from zraft.client.sync.kv import KvClient

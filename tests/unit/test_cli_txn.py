@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from zraft.cli.txn_text import parse_txn
+from zraft.cli.commands.kv.txn_text import parse_txn
 from zraft.errors import ControlError
 from zraft.machine.kv.commands import (
     Compare,

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from zraft.cli.trace import picture
+from zraft.cli.commands.trace import picture
 from zraft.cluster.logs.merge import Line
 from zraft.cluster.logs.request_trace import journey
 from zraft.errors import OutcomeUnknown

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from tests.kv_store import Store
-from zraft.cli.txn_text import parse_txn
+from zraft.cli.commands.kv.txn_text import parse_txn
 from zraft.client.transactions import Conditions
 from zraft.errors import ControlError, InvalidCommand
 from zraft.machine.base import CommandError

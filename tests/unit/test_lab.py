@@ -12,8 +12,8 @@ import msgspec
 import pytest
 
 from tests.unit.test_quoted_commands import Quote, check
-from zraft.cli.explain import all_topics
-from zraft.cli.lab import wrap
+from zraft.cli.commands.explain import all_topics
+from zraft.cli.commands.lab import wrap
 from zraft.cli.main import main
 from zraft.errors import ControlError, ZraftError
 from zraft.events.catalog import EVENTS

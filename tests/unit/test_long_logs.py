@@ -9,7 +9,7 @@ import pytest
 
 from tests.unit.test_cli_logs import cluster, record, tail, write
 from tests.unit.test_cli_remote_logs import Host
-from zraft.cli import logs, recordings
+from zraft.cli.commands import logs, recordings
 from zraft.cli.main import main
 from zraft.cluster.logs import blocks as logblocks
 from zraft.cluster.logs import files as logfiles

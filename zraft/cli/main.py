@@ -53,10 +53,20 @@ NOUNS = (
     "config",
     "completion",
 )
-MORE_VERBS = {"node": ("membership", "leadership"), "cluster": ("restart", "joining")}
-"""Modules with more verbs of a noun."""
 VERBS = ("lock", "elect", "trace", "explain", "doctor", "version")
 """Commands without a noun."""
+MODULES = {
+    "cluster": ("cluster.lifecycle", "cluster.restart", "cluster.join"),
+    "node": ("node.lifecycle", "node.membership", "node.leadership"),
+    "kv": ("kv.verbs",),
+    "lock": ("lock.lock",),
+    "elect": ("lock.elect",),
+    "doctor": ("doctor.diagnose",),
+}
+"""Where a command is in `zraft.cli.commands`, if not in the module of its name.
+
+The first module has the `app`, and the others add verbs to it.
+"""
 EXIT_INTERRUPTED = 130
 YOUNG_OBJECTS = 50_000  # before a collection: about as many as the imports of a command create
 
@@ -180,10 +190,9 @@ def load_command(name: str) -> Any:
 
     from typer.main import get_command
 
-    app = importlib.import_module(f"zraft.cli.{name}").app
-    for module in MORE_VERBS.get(name, ()):
-        importlib.import_module(f"zraft.cli.{module}")
-    return get_command(app)
+    paths = MODULES.get(name, (name,))
+    modules = [importlib.import_module(f"zraft.cli.commands.{path}") for path in paths]
+    return get_command(modules[0].app)
 
 
 def _error_output(arguments: Sequence[str]) -> Any:
@@ -219,7 +228,7 @@ def _welcome() -> int:
     environ = os.environ
     name = environ.get("ZRAFT_CLUSTER") or "default"
     if (_state_root() / name / "cluster.toml").exists():
-        from zraft.cli.cluster import short_status
+        from zraft.cli.commands.cluster.lifecycle import short_status
 
         sys.stdout.write(short_status(name, environ))
     sys.stdout.write(HELP)

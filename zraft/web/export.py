@@ -19,7 +19,7 @@ _EXPORT = re.compile(r"^export ((?:async )?(?:function|class|const) ([\w$]+))", 
 
 
 def one_file(recording: object) -> str:
-    """Return the page with a recording in it: see `zraft.cli.recordings`."""
+    """Return the page with a recording in it: see `zraft.cli.commands.recordings`."""
     script = one_script(FIRST)
     digest = base64.b64encode(hashlib.sha256(script.encode()).digest()).decode()
     policy = (

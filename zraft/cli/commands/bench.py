@@ -1,0 +1,351 @@
+"""`zraft bench`: how fast is this cluster, and how soon does it replace a dead leader?"""
+
+from __future__ import annotations
+
+import math
+import secrets
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Any, cast
+
+import msgspec
+import typer
+
+from zraft.bench.plot import Chart, bars, figure, svg
+from zraft.cli.commands.kv.connect import DEFAULT_TIMEOUT_MS, check_runs, connected
+from zraft.cli.confirm import confirm
+from zraft.cli.durations import format_ms, parse_duration_ms
+from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_OK, usage_error
+from zraft.cli.options import GroupWithDefault, Run, command, noun
+from zraft.cli.output import plural, printable
+from zraft.errors import ControlError, NotRunning, OutcomeUnknown, Unavailable
+from zraft.system.interrupts import exit_on_signals
+
+if TYPE_CHECKING:
+    from zraft.bench.generator import Histogram, Load, Tally
+    from zraft.client.arguments import ReadConsistency
+    from zraft.cluster.control import Cluster
+    from zraft.protocol.supervisor import Action, ActionResult
+
+CONSISTENCIES = ("linearizable", "lease", "stale")
+PERCENTILES = {"p50": 50, "p90": 90, "p95": 95, "p99": 99, "p99.9": 99.9, "max": 100}
+ROWS = 10  # of the plot in the terminal
+ROUND_TIMEOUT_MS = 30_000
+
+Picture = Annotated[
+    Path | None, typer.Option("--svg", metavar="FILE", help="Also draw the result into this file.")
+]
+
+
+class RunByDefault(GroupWithDefault):
+    """`zraft bench` on its own runs a load."""
+
+    default_verb = "run"
+
+
+app = noun(
+    "bench",
+    "Measure the throughput, latency and failover time of your cluster.",
+    ["zraft bench", "zraft bench --rate 2000 --reads 90", "zraft bench failover --rounds 50"],
+    RunByDefault,
+)
+
+
+def _number(flag: str, text: str, least: int, most: int, metavar: str = "N") -> Any:
+    return typer.Option(flag, min=least, max=most, metavar=metavar, help=text)
+
+
+@command(
+    app,
+    "bench run",
+    examples=[
+        "zraft bench --outstanding 1                   # the latency of a single write",
+        "zraft bench --clients 2 --outstanding 500     # as many writes as possible",
+        "zraft bench --rate 2000 --reads 90 --duration 1m --svg load.svg",
+    ],
+)
+def run(
+    run: Run,
+    clients: Annotated[int, _number("--clients", "Client processes.", 1, 64)] = 1,
+    outstanding: Annotated[
+        int, _number("--outstanding", "Requests that each client has in flight.", 1, 10_000)
+    ] = 64,
+    rate: Annotated[
+        int | None,
+        _number("--rate", "Requests per second; latency counts from when each is due.", 1, 10**7),
+    ] = None,
+    duration: Annotated[
+        str, typer.Option("--duration", metavar="TIME", help="How long to measure.")
+    ] = "10s",
+    size: Annotated[int, _number("--size", "Size of a value.", 0, 10**6, "BYTES")] = 256,
+    keys: Annotated[int, _number("--keys", "Number of different keys.", 1, 10**7)] = 1000,
+    reads: Annotated[int, _number("--reads", "Share of reads.", 0, 100, "PERCENT")] = 0,
+    consistency: Annotated[
+        str,
+        typer.Option(
+            "--consistency", metavar="KIND", help="Of reads: linearizable, lease or stale."
+        ),
+    ] = "linearizable",
+    picture: Picture = None,
+) -> int:
+    """Put a load on the key-value store, and measure throughput and latency.
+
+    It writes keys of its own below zraft-bench/, and deletes them at the end. Like any writes,
+    these push older revisions out of the store's history. Exit 8: not every request succeeded.
+    """
+    from zraft.bench.generator import Load, total
+    from zraft.bench.generators import start_generators
+
+    if consistency not in CONSISTENCIES:
+        raise usage_error(f'--consistency: no kind "{consistency}"', CONSISTENCIES, consistency)
+    duration_ms = parse_duration_ms(duration, "--duration")
+    if duration_ms < ROWS:
+        raise ControlError(f"--duration: {duration} is too short", try_="--duration 10s")
+    _check_picture(picture)
+    load = Load(
+        duration_ms=duration_ms,
+        outstanding=outstanding,
+        rate=rate or 0,
+        size_bytes=size,
+        keys=keys,
+        prefix=f"zraft-bench/{secrets.token_hex(4)}/",
+        read_share=reads / 100,
+        consistency=consistency,
+        timeout_ms=run.timeout_ms(DEFAULT_TIMEOUT_MS),
+        interval_ms=min(1000, duration_ms // ROWS),
+    )
+    timeline: list[dict[str, float]] = []
+    with (
+        exit_on_signals(),
+        run.out.working("preparing"),
+        _own_keys(run, load),
+        start_generators(run.cluster, clients, run.environ) as generators,
+    ):
+        run.out.message(_describe(load, clients))
+        total(generators.run(Load(count=1, read_share=1, timeout_ms=load.timeout_ms)))  # connect
+        tally = total(_followed(run, generators.run(load), timeline))
+    del timeline[duration_ms // load.interval_ms :]  # the last requests end a moment later
+    return _report(run, load, clients, tally, timeline, picture)
+
+
+@contextmanager
+def _own_keys(run: Run, load: Load) -> Iterator[None]:
+    """Try one request of each kind, and write the keys that will be read; delete all at the end."""
+    from zraft.bench.cluster_load import succeeded
+    from zraft.bench.generator import generate
+    from zraft.cluster.supervisors.record import recorded_config
+    from zraft.config import BUILT_IN_MACHINE
+
+    machine = recorded_config(run.cluster_file()).machine.name
+    if machine != BUILT_IN_MACHINE:
+        raise ControlError(
+            f'cluster "{run.cluster}" has no key-value store',
+            why=f"it replicates {machine}",
+            try_="zraft bench failover",
+        )
+    with connected(run, None) as (client, _):
+        client.kv.get(load.key(0), consistency=cast("ReadConsistency", load.consistency))
+        client.kv.put(load.key(0), bytes(load.size_bytes))
+        try:
+            if load.read_share:
+                fill = msgspec.structs.replace(
+                    load, count=load.keys, duration_ms=None, outstanding=64, rate=0, read_share=0
+                )
+                succeeded(generate(client, fill))
+            yield
+        finally:
+            _delete_keys(run, load.prefix)
+
+
+def _delete_keys(run: Run, prefix: str) -> None:
+    """Clean up; if the cluster is gone by now, the result is still worth printing."""
+    try:
+        with connected(run, None) as (client, _):
+            delete = client.kv.txn()
+            delete.then.delete_prefix(prefix)
+            while client.kv.transact(delete.txn).more:
+                pass
+    except (NotRunning, Unavailable, OutcomeUnknown):
+        run.out.message(f"the cluster does not answer, so keys below {prefix} may be left")
+
+
+def _describe(load: Load, clients: int) -> str:
+    pace = f"{load.rate:,.0f} requests/s, at most " if load.rate else ""
+    reads = f"{load.read_share:.0%} {load.consistency} reads" if load.read_share else "only writes"
+    return (
+        f"bench: {plural(clients, 'client')}, {pace}{load.outstanding} outstanding each, {reads}, "
+        f"{load.keys:,} keys with {load.size_bytes:,} B, {format_ms(load.duration_ms or 0)}"
+    )
+
+
+def _followed(
+    run: Run, tallies: Iterable[Tally], timeline: list[dict[str, float]]
+) -> Iterator[Tally]:
+    """Pass tallies on, show each as progress, and add it to the timeline."""
+    since_s = 0.0
+    for tally in tallies:
+        if tally.until_s > since_s:
+            point = {"until_s": tally.until_s, **_figures(tally.latencies, tally.until_s - since_s)}
+            timeline.append(point)
+            run.out.progress(f"{point['per_s']:,.0f} requests/s, p99 {figure(point['p99_ms'])}ms")
+            since_s = tally.until_s
+        yield tally
+
+
+def _percentiles(latencies: Histogram) -> dict[str, float]:
+    return {
+        f"{name.replace('.', '')}_ms": latencies.percentile_ms(percent)
+        for name, percent in PERCENTILES.items()
+    }
+
+
+def _figures(latencies: Histogram, elapsed_s: float) -> dict[str, float]:
+    return {"count": len(latencies), "per_s": len(latencies) / elapsed_s, **_percentiles(latencies)}
+
+
+def _report(
+    run: Run,
+    load: Load,
+    clients: int,
+    tally: Tally,
+    timeline: list[dict[str, float]],
+    picture: Path | None,
+) -> int:
+    kinds = {"writes": tally.writes, "reads": tally.reads}
+    misses = {"failed": tally.failed, "unknown": tally.unknown, "unsent": tally.unsent}
+    document = {
+        "schema": "zraft.bench/1",
+        "ok": not any(misses.values()),
+        "clients": clients,
+        "load": msgspec.to_builtins(load),
+        "elapsed_s": tally.until_s,
+        **{kind: _figures(latencies, tally.until_s) for kind, latencies in kinds.items()},
+        **misses,
+        "first_error": tally.error or None,
+        "timeline": timeline,
+    }
+    lines = {kind: [*_percentiles(found).values()] for kind, found in kinds.items() if found}
+
+    def human() -> None:
+        rows = [
+            [kind, figure(len(kinds[kind]) / tally.until_s), *(f"{figure(ms)}ms" for ms in line)]
+            for kind, line in lines.items()
+        ]
+        run.out.table(["KIND", "PER SECOND", *map(str.upper, PERCENTILES)], rows)
+        if run.out.mode != "plain":
+            run.out.line("\n".join(["", *bars(_throughput(timeline, ROWS))]))
+
+    run.out.result(document, human)
+    if tally.error:
+        counts = f"{tally.failed:,} failed, {tally.unknown:,} unknown"
+        run.out.message(f"{counts}; the first one: {printable(tally.error)}")
+    if tally.unsent:
+        run.out.message(
+            f"{tally.unsent:,} requests were due but never sent, so the real latencies are higher. "
+            "Lower --rate, or raise --outstanding or --clients."
+        )
+    if picture is not None:
+        latency = [Chart("latency in ms", "percentile", [*PERCENTILES], lines)] if lines else []
+        picture.write_text(svg([_throughput(timeline, 100), *latency]), encoding="utf-8")
+    return EXIT_OK if document["ok"] else EXIT_CHECK_FAILED
+
+
+def _throughput(timeline: Sequence[dict[str, float]], most: int) -> Chart:
+    """Return the timeline as a chart with at most so many places."""
+    size = math.ceil(len(timeline) / most)
+    groups = [timeline[start : start + size] for start in range(0, len(timeline), size)]
+    places = [format_ms(1000 * group[-1]["until_s"]) for group in groups]
+    rates = [sum(point["per_s"] for point in group) / len(group) for group in groups]
+    return Chart("requests per second", "time", places, {"succeeded": rates})
+
+
+def _check_picture(picture: Path | None) -> None:
+    """Refuse a wrong path now, and not after the measurement."""
+    if picture is not None and (picture.is_dir() or not picture.parent.is_dir()):
+        raise ControlError(
+            f"--svg: cannot write {picture}",
+            why="it is a directory" if picture.is_dir() else "its directory does not exist",
+            try_="--svg bench.svg",
+        )
+
+
+@command(
+    app,
+    "bench failover",
+    examples=["zraft bench failover --rounds 50", "zraft bench failover --yes --svg failover.svg"],
+)
+def failover(
+    run: Run,
+    rounds: Annotated[int, _number("--rounds", "How often to kill the leader.", 1, 10_000)] = 20,
+    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask first.")] = False,
+    picture: Picture = None,
+) -> int:
+    """Kill the leader again and again, and measure the time until the next write is accepted.
+
+    Each round waits until all nodes run and agree, sends SIGKILL to the leader, and starts it
+    again, also if you press Ctrl-C. It changes no data, and works with any state machine.
+    """
+    from zraft.bench.generator import Histogram
+    from zraft.cluster.control import Cluster
+
+    _check_picture(picture)
+    check_runs(run, run.cluster_file())
+    cluster, timeout_ms = Cluster.open(run.cluster, run.environ), run.timeout_ms(ROUND_TIMEOUT_MS)
+    if not yes:
+        what = f'Kill the leader of cluster "{run.cluster}" {plural(rounds, "time")}'
+        confirm(run, what, flag="--yes", again=f"zraft bench failover --rounds {rounds}")
+    times, rounds_ms = Histogram(), list[float]()
+    with exit_on_signals(), run.out.working("waiting until all nodes agree"):
+        for number in range(1, rounds + 1):
+            took_ns = _fail_over(cluster, timeout_ms)
+            times.add(took_ns)
+            rounds_ms.append(took_ns / 1e6)
+            run.out.progress(f"round {number} of {rounds}: {format_ms(rounds_ms[-1])}")
+    found, title = _percentiles(times), "ms from kill -9 to the next accepted write"
+    chart = Chart(title, "percentile", [*PERCENTILES], {plural(rounds, "round"): [*found.values()]})
+    document = {"schema": "zraft.bench.failover/1", "ok": True, **found, "rounds_ms": rounds_ms}
+    run.out.result(document, lambda: run.out.line("\n".join(bars(chart))))
+    if picture is not None:
+        each = Chart(title, "round", [*map(str, range(1, rounds + 1))], {"each round": rounds_ms})
+        picture.write_text(svg([each, chart]), encoding="utf-8")
+    return EXIT_OK
+
+
+def _fail_over(cluster: Cluster, timeout_ms: int) -> int:
+    """Kill the leader and start it again; return for how many nanoseconds writes had to wait."""
+    from zraft.cli.probe import WriteProbe
+    from zraft.cluster.conditions import who_leads
+
+    names = cluster.file.names
+    agreed = cluster.wait_for(["leader", "converged", f"up={len(names)}"], timeout_ms=timeout_ms)
+    leader = who_leads(agreed.statuses)
+    assert leader is not None, "that was a condition"
+    if len(leader.voters) < 3:
+        raise ControlError(
+            f'cluster "{cluster.name}" cannot replace its leader',
+            why=f"that takes three voters, and it has {len(leader.voters)}",
+            try_="zraft node add",
+        )
+    with WriteProbe(cluster, [name for name in names if name != leader.name]) as probe:
+        try:
+            killed_ns = _act(cluster, "kill", leader.name).mono_ns
+            accepted = probe.first_accepted(timeout_ms)
+        finally:
+            _act(cluster, "start", leader.name)
+    if killed_ns is None or accepted is None:
+        raise Unavailable(
+            f"the failover from {leader.name} could not be measured",
+            why="it was down already" if killed_ns is None else "no node accepted a write in time",
+            try_="zraft cluster status",
+        )
+    return max(0, accepted.mono_ns - killed_ns)
+
+
+def _act(cluster: Cluster, action: Action, name: str) -> ActionResult:
+    from zraft.transport.control import error_of
+
+    (result,) = cluster.act(action, [name])
+    if result.failure is not None:
+        raise error_of(result.failure)
+    return result

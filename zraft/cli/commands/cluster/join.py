@@ -1,0 +1,240 @@
+"""`zraft cluster invite | join | use`: bring a cluster to more machines.
+
+`join` makes a machine a host with a node of its own; `use` lets it reach a cluster that runs
+elsewhere.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+
+from zraft.cli.commands.cluster.lifecycle import Listen, app
+from zraft.cli.durations import format_ms, parse_duration_ms
+from zraft.cli.errors import EXIT_OK
+from zraft.cli.options import Run, command
+from zraft.cli.output import join_and, plural
+from zraft.cli.render.voters import may_fail
+from zraft.errors import ControlError
+from zraft.inputs.files import STDIN, name_of, read_text
+from zraft.inputs.text import printable, quoted
+from zraft.topology.addresses import NodeAddress
+
+if TYPE_CHECKING:
+    from zraft.cluster.provision.join import JoinResult
+
+INVITE_TIMEOUT_MS = 10_000
+JOIN_TIMEOUT_MS = 120_000
+MAX_USES = 64
+
+
+@command(
+    app,
+    "cluster invite",
+    examples=["zraft cluster invite", "zraft cluster invite --for 10m --uses 1"],
+)
+def invite(
+    run: Run,
+    lasts: Annotated[
+        str, typer.Option("--for", metavar="TIME", help="How long it holds (default: 1h).")
+    ] = "1h",
+    uses: Annotated[
+        int | None,
+        typer.Option(
+            "--uses",
+            metavar="N",
+            min=1,
+            max=MAX_USES,
+            help="For how many machines (default: any number).",
+        ),
+    ] = None,
+) -> int:
+    """Print the command with which another machine joins the cluster.
+
+    Whoever has it can join: send it as you would send a password.
+    """
+    from zraft.cluster.control import Cluster
+    from zraft.cluster.provision.join import invite as make_code
+
+    for_ms = parse_duration_ms(lasts, "--for")
+    cluster = Cluster.open(run.cluster, run.environ)
+    with run.out.working("inviting"):
+        timeout_ms = run.timeout_ms(INVITE_TIMEOUT_MS)
+        code = str(make_code(cluster, for_ms=for_ms, uses=uses or 0, timeout_ms=timeout_ms))
+    document = {
+        "schema": "zraft.cluster.invite/1",
+        "ok": True,
+        "cluster": run.cluster,
+        "join": code,
+        "for_ms": for_ms,
+        "uses": uses,
+    }
+
+    def human() -> None:
+        whom = f"up to {plural(uses, 'new machine')}" if uses and uses > 1 else "the new machine"
+        run.out.message(f"On {whom}, within {printable(lasts)}:")
+        run.out.line(f"  zraft cluster join {quoted(code)}")
+
+    run.out.result(document, human)
+    return EXIT_OK
+
+
+@command(
+    app,
+    "cluster join",
+    examples=[
+        "zraft cluster join zr1:10.0.0.1:21000:Jq3…",
+        "zraft cluster join zr1:10.0.0.1:21000:Jq3… --replace n2",
+    ],
+)
+def join(
+    run: Run,
+    code: Annotated[
+        list[str],
+        typer.Argument(
+            metavar="CODE", help="What zraft cluster invite has printed; - reads it from stdin."
+        ),
+    ],
+    host: Annotated[
+        str | None,
+        typer.Option(
+            "--host",
+            metavar="ADDR[:PORT]",
+            help="Where the others reach this machine (default: the address that leads to them).",
+        ),
+    ] = None,
+    listen: Listen = None,
+    replace: Annotated[
+        str | None,
+        typer.Option("--replace", metavar="NAME", help="Take the place of a node that is lost."),
+    ] = None,
+) -> int:
+    """Make this machine a host of a cluster, with a node that votes.
+
+    If it is interrupted, the same command goes on.
+    """
+    from zraft.cluster.provision.credentials import JoinCode
+    from zraft.cluster.provision.join import Joining, JoinSpec
+    from zraft.cluster.provision.ports import parse_address
+
+    if listen is not None and host is None:
+        raise ControlError("--listen needs --host", why="others have to know where to connect")
+    address, port, bound = ("", 0, None) if host is None else parse_address(host, listen)
+    spec = JoinSpec(
+        name=run.cluster,
+        code=JoinCode.parse(_read(STDIN, "the join code") if code == [STDIN] else " ".join(code)),
+        host=address,
+        port=port,
+        replace=replace or "",
+        listen=bound or "",
+        timeout_ms=run.timeout_ms(JOIN_TIMEOUT_MS),
+    )
+    try:
+        with run.out.working("joining"):
+            result = Joining(spec, run.environ, lambda event: run.out.progress(event.text)).run()
+    except KeyboardInterrupt:
+        run.out.message("\nnot done yet; the same command goes on where it ended")
+        raise
+    document = {
+        "schema": "zraft.cluster.join/1",
+        "ok": True,
+        "cluster": result.cluster,
+        "node": result.node,
+        "host": result.host,
+        "changed": result.changed,
+        "reached": result.reached,
+        "entries": result.entries,
+        "caught_up_ms": result.caught_up_ms,
+        "replaced": result.replaced or None,
+        "voters": result.voters,
+        "elapsed_ms": result.elapsed_ms,
+    }
+
+    def human() -> None:
+        for line in joined_lines(result, run.out.paint("✓", "green")):
+            run.out.line(line)
+
+    run.out.result(document, human)
+    return EXIT_OK
+
+
+def joined_lines(result: JoinResult, tick: str) -> list[str]:
+    """Return what a join did, in sentences."""
+    voters = may_fail(len(result.voters))
+    if not result.changed:
+        return [f"{result.node} on {result.host} is a member already, and votes", voters]
+    reached = join_and(["itself", *result.reached])
+    caught_up = f"caught up {result.entries} entries in {format_ms(result.caught_up_ms)}, votes"
+    steps = [f"{tick} {result.host} reaches {reached}", f"{tick} {result.node} joined, {caught_up}"]
+    if result.replaced:
+        gone = f"{tick} the former {result.replaced} is out, its key is refused"
+        steps = [steps[0], gone, f"{tick} {result.node} on {result.host} {caught_up}"]
+    return ["  " + "   ".join(steps), voters]
+
+
+@command(
+    app,
+    "cluster use",
+    examples=["zraft cluster use prod.zraft", "zraft cluster use - -C prod < prod.zraft"],
+)
+def use(
+    run: Run,
+    file: Annotated[
+        str,
+        typer.Argument(metavar="FILE", help="An access file from zraft key add; - reads stdin."),
+    ],
+) -> int:
+    """Install an access file, to reach a cluster that runs elsewhere.
+
+    From then on the cluster has the name of the file on this machine: -C prod for prod.zraft.
+    """
+    from zraft.cluster.contexts import use_access
+    from zraft.cluster.provision.credentials import parse_access_file
+
+    access = parse_access_file(_read(file, "the access file"), name_of(file))
+    named = run.given.get("cluster")
+    name = str(named) if named else _name_after(file) or access.cluster
+    directory = use_access(name, access, run.environ)
+    hosts = sorted({NodeAddress.parse(member.address).host for member in access.members})
+    document: dict[str, Any] = {
+        "schema": "zraft.cluster.use/1",
+        "ok": True,
+        "cluster": name,
+        "cluster_id": access.cluster_id,
+        "role": access.role,
+        "label": access.label,
+        "hosts": hosts,
+        "dir": str(directory),
+    }
+
+    def human() -> None:
+        run.out.line(f"{name}: {plural(len(hosts), 'host')}, role {access.role}")
+        run.out.hint(f"try it: zraft kv get hello -C {name}")
+
+    run.out.result(document, human)
+    return EXIT_OK
+
+
+def _name_after(file: str) -> str:
+    """Return the name that a cluster gets from its access file; empty for a pipe."""
+    from zraft.topology.paths import check_cluster_name
+
+    path = Path(file)
+    if file in {STDIN, "/dev/stdin"} or not path.is_file():
+        return ""
+    try:
+        return check_cluster_name(path.stem.lower())
+    except ControlError as error:
+        raise ControlError(
+            f'the cluster would be named after the file, but "{printable(path.stem)}" is no name',
+            why=error.why,
+            try_=f"zraft cluster use {quoted(file)} -C NAME",
+        ) from None
+
+
+def _read(file: str, what: str) -> str:
+    from zraft.cluster.provision.pasted import LIMIT_BYTES
+
+    return read_text(file, what=what, limit_bytes=LIMIT_BYTES)

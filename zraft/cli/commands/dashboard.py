@@ -1,0 +1,274 @@
+"""`zraft dashboard`: the cluster in your browser, live or as a recording in one file.
+
+The host's web process serves the page (`zraft.web.page`). This module finds it, has the supervisor
+start one if there is none, and prints a link with a key in it.
+"""
+
+from __future__ import annotations
+
+import re
+import sys
+from collections.abc import Iterator
+from importlib.util import find_spec
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from zraft import clock
+from zraft.cli.commands.sim import DEFAULT_TIME, Break, Nodes, Time, simulate
+from zraft.cli.durations import parse_duration_ms
+from zraft.cli.errors import EXIT_OK
+from zraft.cli.options import GroupWithDefault, Run, command, noun
+from zraft.errors import ConfigError, ControlError, NotRunning, Unavailable
+from zraft.inputs.text import install_hint, printable, quoted
+from zraft.web.door import Right, read_door
+
+if TYPE_CHECKING:
+    from zraft.cli.commands.recordings import Recording
+
+START_TIMEOUT_MS = 15_000
+LOOK_MS = 50
+
+
+class OpenByDefault(GroupWithDefault):
+    """`zraft dashboard` on its own opens the page."""
+
+    default_verb = "open"
+
+
+app = noun(
+    "dashboard",
+    "See the cluster in your browser, live or as a recording in one file.",
+    ["zraft dashboard", "zraft dashboard --read-only", "zraft dashboard export run.html"],
+    OpenByDefault,
+)
+
+
+def place_to_serve(run: Run, http: str | None) -> str | None:
+    """Return where the host has to answer over HTTP so that there is a page; None: as it does.
+
+    Raises:
+        ControlError: it is told not to.
+        ConfigError: what serves it is not installed.
+    """
+    from zraft.cluster.provision.ports import HIGHEST_PORT, can_bind
+    from zraft.topology.addresses import FIRST_PORT, PORTS_PER_CLUSTER, WEB_PORT, host_and_port
+    from zraft.topology.paths import LOOPBACK
+
+    if find_spec("uvicorn") is None:
+        raise ConfigError("this zraft was installed without its web part", try_=install_hint("web"))
+    if http == "off":
+        raise ControlError(
+            "--dashboard and --http off contradict each other", why="the page comes over HTTP"
+        )
+    if http is not None:
+        return http
+    try:
+        if run.cluster_file().http_address:
+            return None
+    except NotRunning:  # it is new
+        pass
+    ports = range(FIRST_PORT + WEB_PORT, HIGHEST_PORT, PORTS_PER_CLUSTER)
+    return host_and_port(LOOPBACK, next(port for port in ports if can_bind(port)))
+
+
+def page_url(run: Run, right: Right) -> str:
+    """Return the page's URL, once somebody serves it.
+
+    Raises:
+        Unavailable: nobody does in time (exit 6).
+    """
+    address = run.cluster_file().http_address
+    began_ms = clock.now_ms()
+    timeout_ms = run.timeout_ms(START_TIMEOUT_MS)
+    while clock.now_ms() - began_ms < timeout_ms:
+        door = read_door(run.directory)
+        if door is not None and door.address == address and door.is_open():
+            return door.url(right)
+        clock.pause(LOOK_MS)
+    raise Unavailable(
+        f"the web process did not answer at {address} within {timeout_ms} ms",
+        why=_last_words(run.directory),
+        try_="zraft logs tail supervisor -e 'helper.*'",
+    )
+
+
+def _last_words(directory: Path) -> str:
+    try:
+        said = (directory / "supervisor" / "web.err").read_text(errors="replace").strip()
+    except OSError:
+        said = ""
+    return said.splitlines()[-1] if said else "it is still starting, or its port is in use"
+
+
+@command(app, "dashboard open", examples=["zraft dashboard", "zraft dashboard --read-only -C exp1"])
+def open_(
+    run: Run,
+    read_only: Annotated[
+        bool,
+        typer.Option("--read-only", help="Print a link that shows everything and does nothing."),
+    ] = False,
+) -> int:
+    """Print a link to the live page. It is valid until the cluster is down.
+
+    Whoever has the link, and is on this machine, can do what its buttons do.
+    """
+    from zraft.cluster.control import Cluster
+
+    cluster = Cluster.open(run.cluster, run.environ)
+    if not any(row.pid for row in cluster.table().values()):
+        raise NotRunning(
+            f'cluster "{run.cluster}" is stopped',
+            why="there is nothing to see live",
+            try_=(f"zraft cluster up --dashboard{run.suffix}", "zraft dashboard export run.html"),
+        )
+    if not cluster.file.members:
+        raise ControlError(
+            f'this machine has no node of cluster "{run.cluster}"',
+            why="the page is served where nodes are, and opens there",
+            try_="zraft dashboard    on one of its hosts",
+        )
+    cluster.serve(place_to_serve(run, None) or cluster.file.http_address)
+    with run.out.working("starting the web process"):
+        url = page_url(run, "look" if read_only else "act")
+    document = {"schema": "zraft.dashboard/1", "ok": True, "url": url, "read_only": read_only}
+    run.out.result(document, lambda: run.out.line(url))
+    return EXIT_OK
+
+
+@command(
+    app,
+    "dashboard export",
+    examples=[
+        "zraft dashboard export run.html",
+        "zraft dashboard export run.html --since 30s --no-values",
+        "zraft dashboard export failed.html --from runs/NAME",
+        "zraft dashboard export seed.html --from 42",
+    ],
+)
+def export(
+    run: Run,
+    file: Annotated[
+        str, typer.Argument(metavar="FILE", help="The HTML file to write; - is stdout.")
+    ],
+    from_: Annotated[
+        str | None,
+        typer.Option(
+            "--from",
+            metavar="WHAT",
+            help="Instead of this cluster: a directory with logs, that of a `zraft check run`, or"
+            " a seed of `zraft sim run`.",
+        ),
+    ] = None,
+    since: Annotated[
+        str | None,
+        typer.Option("--since", metavar="TIME", help="Only the end of it: the last 30s, 5m …"),
+    ] = None,
+    no_values: Annotated[
+        bool, typer.Option("--no-values", help="Leave out all keys and values.")
+    ] = False,
+    time: Time = DEFAULT_TIME,
+    nodes: Nodes = None,
+    broken: Break = None,
+) -> int:
+    """Write what happened into one file, which opens without a server and without a network.
+
+    It is made from logs, so the cluster may have stopped. The page puts the moment that it shows
+    into its address: send that, and it opens there. A run that failed opens where that shows.
+
+    --time, --nodes and --break are for seeds, as in `zraft sim run`.
+    """
+    from zraft.web.export import one_file
+
+    last_ms = None if since is None else parse_duration_ms(since, "--since")
+    if from_ is not None and re.fullmatch("[0-9]{1,100}", from_):
+        recording = _record_seed(run, int(from_), time, nodes, broken, last_ms)
+    elif (time, nodes, broken) == (DEFAULT_TIME, None, None):
+        recording = _record_logs(run, from_, last_ms)
+    else:
+        raise ControlError(
+            "--time, --nodes and --break are for a seed",
+            why="only a simulated run can happen again",
+            try_=f"zraft dashboard export {quoted(file)} --from 42",
+        )
+    if no_values:
+        recording.drop_values()
+    page = one_file(recording).encode()
+    if _is_stdout(file):
+        sys.stdout.buffer.write(page)
+        sys.stdout.buffer.flush()
+        for note in _notes(recording):
+            run.out.message(note)
+        return EXIT_OK
+    try:
+        Path(file).write_bytes(page)
+    except (FileNotFoundError, IsADirectoryError, NotADirectoryError, PermissionError) as error:
+        raise ControlError(
+            f"{printable(file)} cannot be written",
+            why=str(error.strerror),
+            try_="name a file in a directory that you may write to",
+        ) from None
+    lasts_ms = recording.events[-1]["t"]
+    document = {
+        "schema": "zraft.dashboard.export/1",
+        "ok": True,
+        "file": str(Path(file)),
+        "bytes": len(page),
+        "nodes": recording.names,
+        "events": len(recording.events),
+        "lasts_ms": round(lasts_ms),
+        "values": recording.values,
+        "more": recording.more,
+        "more_heartbeats": recording.more_heartbeats,
+    }
+
+    def human() -> None:
+        size = f"{len(page) / 1000:.0f} KB"
+        amount = f"{len(recording.names)} nodes, {lasts_ms / 1000:.1f} s, {size}"
+        run.out.line(f"{printable(file)}   {amount}")
+        run.out.lines(_notes(recording))
+
+    run.out.result(document, human)
+    return EXIT_OK
+
+
+def _is_stdout(file: str) -> bool:
+    """Return whether the page goes where a summary would be printed into it."""
+    return file in {"-", "/dev/stdout", "/dev/fd/1", "/proc/self/fd/1"}
+
+
+def _notes(recording: Recording) -> Iterator[str]:
+    if recording.more:
+        yield "It holds only the newest events; the logs have earlier ones"
+    elif recording.more_heartbeats:
+        yield "It holds only the newest heartbeats; the logs have earlier ones"
+    if recording.values:
+        yield "It contains keys and values; to leave them out: --no-values"
+
+
+def _record_seed(
+    run: Run, seed: int, time: str, nodes: int | None, broken: str | None, last_ms: int | None
+) -> Recording:
+    from zraft.cli.commands.recordings import of_seed
+    from zraft.testing.sim.recorder import Recorder
+
+    recorder = Recorder()
+    outcome = simulate(run, seed, time, nodes, broken, steps=1, listener=recorder)
+    return of_seed(outcome, recorder, last_ms)
+
+
+def _record_logs(run: Run, from_: str | None, last_ms: int | None) -> Recording:
+    from zraft.cli.commands.recordings import LOGS, of_check, of_logs
+
+    if from_ is None:
+        run.cluster_file()  # or there is none
+        return of_logs(run.directory, last_ms)
+    directory = Path(from_)
+    if not directory.is_dir():
+        raise ControlError(
+            f"--from: {printable(from_)} is no directory, and no seed",
+            why="a recording is made from the logs in a directory, or from a whole number",
+            try_=("--from runs/NAME    a run of zraft check run", "--from 42    a simulated one"),
+        )
+    return (of_check if (directory / LOGS).is_dir() else of_logs)(directory, last_ms)

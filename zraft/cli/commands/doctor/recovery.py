@@ -1,0 +1,182 @@
+"""`zraft doctor DIR… --new-cluster NAME`: make a new cluster from what is left of a lost one.
+
+The state after the last entry of the best log is saved as a backup next to the clusters, and the
+new cluster starts from it. It gets new ids, so no member of the old cluster that comes back can be
+taken for one of the new. The old directories are only read.
+
+The command refuses if there is nothing to recover (the survivors can elect a leader themselves), if
+a survivor still runs, and, without `--accept-loss`, if the missing members may hold acknowledged
+writes that no survivor has.
+
+With `--skip-entry`, it leaves out commands that stop every node (`cli.commands.doctor.replay`). All nodes of the
+new cluster start from one state, so they cannot disagree about what was skipped.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from zraft.cli.commands.backup import new_cluster, note_of, print_restored
+from zraft.cli.commands.doctor.replay import find_fatal_entries, report_replay
+from zraft.cli.errors import EXIT_OK
+from zraft.cli.options import Run
+from zraft.cli.output import join_and
+from zraft.cluster.backups import save_backup
+from zraft.config import BUILT_IN_MACHINE
+from zraft.core.model import EntryType
+from zraft.errors import Conflict, ControlError, LockedError, NotRunning
+from zraft.inputs.text import quoted
+from zraft.protocol.entries import decode_entry
+from zraft.storage.backups import Note
+from zraft.storage.directory import LOCK_FILE, lock_holder
+from zraft.storage.survivors import Finding, Survivor, compare
+from zraft.topology.paths import (
+    ClusterFile,
+    check_cluster_name,
+    cluster_dir,
+    read_cluster_file,
+    state_root,
+)
+
+if TYPE_CHECKING:
+    from zraft.storage.directory import Member
+
+
+def recover_cluster(
+    run: Run,
+    survivors: Sequence[Survivor],
+    name: str,
+    *,
+    nodes: int | None,
+    accept_loss: bool,
+    skip: Sequence[int] = (),
+) -> int:
+    """Make the new cluster `name` from the best of the survivors' logs, and start it.
+
+    Raises:
+        ControlError: no directories were named, or the new cluster exists (exit 2).
+        Conflict: there is a quorum, or acknowledged writes may be lost (exit 5).
+        LockedError: a survivor runs (exit 75).
+        StorageError: the best log is damaged, or the disk refused.
+    """
+    if not survivors:
+        raise ControlError(
+            "--new-cluster needs the data directories of the lost cluster", try_=_EXAMPLE
+        )
+    finding = compare(survivors)
+    check_recoverable(finding, accept_loss=accept_loss, skipping=bool(skip))
+    run.cluster = check_cluster_name(name)
+    if cluster_dir(name, run.environ).exists():
+        raise ControlError(
+            f'cluster "{name}" already exists',
+            why="recovery creates a new cluster and never replaces one",
+            try_="choose another name",
+        )
+    best = finding.best
+    old = _cluster_file(best.member)
+    note = _note(best.member)
+    if skip:
+        _check_skipped(run, best, note, skip, accept_loss=accept_loss)
+        nodes = nodes or len(finding.configuration.voters)
+    path = state_root(run.environ) / f"{name}.zbak"
+    path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    with run.out.working("saving the best log"):
+        backup = save_backup(
+            best.member.directory,
+            path,
+            note,
+            index=best.last_id.index,
+            writing=False,
+            skip=skip,
+            progress=run.out.progress,
+        )
+    result = new_cluster(run, backup, nodes, like=old if skip else None)
+    print_restored(run, backup, result)
+    run.out.hint(f"the recovered state is also in {path}; the old directories are unchanged")
+    return EXIT_OK
+
+
+_EXAMPLE = "zraft doctor /old/n1 /old/n2 --new-cluster rescued -n 3"
+
+
+def replay_cluster(run: Run, survivors: Sequence[Survivor], directories: Sequence[str]) -> int:
+    """Replay the best of the survivors' logs, and say which entries stop the state machine."""
+    if not survivors:
+        raise ControlError(
+            "--replay needs the directory of a cluster or of a node",
+            try_=f"zraft doctor {quoted(run.directory)} --replay",
+        )
+    best = compare(survivors).best
+    return report_replay(run, best, _note(best.member), directories)
+
+
+def _check_skipped(
+    run: Run, best: Survivor, note: Note, skip: Sequence[int], *, accept_loss: bool
+) -> None:
+    """Refuse to skip too little, which cannot work, or too much, which loses a write."""
+    entries = best.log.entries
+    first = entries.first_index if best.snapshot is None else best.snapshot.index + 1
+    for index in skip:
+        is_replayed = max(first, entries.first_index) <= index <= entries.last_index
+        payload = entries.payloads[index - entries.first_index] if is_replayed else None
+        if payload is None or decode_entry(payload).type != EntryType.COMMAND:
+            raise ControlError(
+                f"--skip-entry: {index} is not a command in the log of {best.member.name}",
+                why=f"only commands from index {first} to {entries.last_index} can be skipped",
+                try_=f"zraft doctor {quoted(best.member.directory)} --replay",
+            )
+    fatal = {one.log_index: one for one in find_fatal_entries(run, best, note)}
+    if left := [one for index, one in fatal.items() if index not in skip]:
+        flags = " ".join(f"--skip-entry {one.log_index}" for one in left)
+        raise Conflict(
+            "the log would still stop every node",
+            why="\n".join(map(str, left)),
+            try_=f"repeat the command with {flags}",
+        )
+    harmless = [index for index in skip if index not in fatal]
+    if harmless and not accept_loss:
+        raise Conflict(
+            f"entry {harmless[0]} does not stop the state machine here",
+            why="it may have been acknowledged, and later commands may depend on it",
+            try_="leave it out, or repeat the command with --accept-loss",
+        )
+
+
+def check_recoverable(finding: Finding, *, accept_loss: bool, skipping: bool = False) -> None:
+    """Refuse if recovery is not needed, not possible yet, or may lose writes without consent."""
+    best = finding.best
+    for one in finding.survivors:
+        holder = lock_holder(one.member.directory / LOCK_FILE)
+        if holder is not None:
+            raise LockedError(
+                f"{one.member.directory} is in use",
+                why=f"process {holder} uses it, so its log may still grow",
+                try_=f"zraft cluster down -C {best.member.cluster}",
+            )
+    if finding.has_quorum and not skipping:
+        raise Conflict(
+            "there is nothing to recover",
+            why="a majority of the voters is here: they can elect a leader, and nothing is lost",
+            try_=f"zraft cluster up -C {best.member.cluster}",
+        )
+    if finding.may_be_lost and not accept_loss:
+        here = join_and([one.member.name for one in finding.survivors])
+        raise Conflict(
+            f"acknowledged writes after index {best.last_id.index} may be lost",
+            why=f"only {here} left; the missing members may have committed more on their own",
+            try_=("find the missing directories", "repeat the command with --accept-loss"),
+        )
+
+
+def _note(member: Member) -> Note:
+    """Return which state machine the lost cluster ran; without its cluster file, the built-in."""
+    cluster = _cluster_file(member)
+    return Note(member.cluster, BUILT_IN_MACHINE, "") if cluster is None else note_of(cluster)
+
+
+def _cluster_file(member: Member) -> ClusterFile | None:
+    try:
+        return read_cluster_file(member.directory.absolute().parent)
+    except NotRunning:
+        return None

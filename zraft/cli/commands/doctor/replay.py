@@ -1,0 +1,172 @@
+"""`zraft doctor DIR… --replay`: find the log entries that stop a state machine.
+
+A command that crashes the interpreter, exhausts memory or never returns stops every node, and again
+at each start, because it is in the log. Such a node cannot report which entry it was. So a child
+process replays the log and writes each index to a pipe before it applies the entry. If the child
+dies or falls silent, the last index is the answer, and the next child skips that entry.
+"""
+
+from __future__ import annotations
+
+import os
+import select
+import signal
+import subprocess
+import sys
+import tempfile
+from collections.abc import Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+import msgspec
+
+from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_OK
+from zraft.cli.options import Run
+from zraft.cli.render.entries import describe_entry
+from zraft.cluster.backups import replay
+from zraft.core.model import EntryType
+from zraft.errors import MachineError, ZraftError, say_last_words
+from zraft.inputs.text import printable, quoted
+from zraft.protocol.entries import decode_entry
+from zraft.storage.backups import Note
+from zraft.storage.directory import open_member
+from zraft.storage.survivors import Survivor
+from zraft.system.signals import end_with_parent
+
+ENTRY_TIMEOUT_MS = 30_000
+_INDEX_BYTES = 8
+_DONE = 2**64 - 1  # in the pipe, after the last index
+
+
+class FatalEntry(NamedTuple):
+    """A command that stops the state machine, and how."""
+
+    log_index: int
+    command: str
+    effect: str
+
+    def __str__(self) -> str:
+        return f"entry {self.log_index} ({self.command}) {self.effect}"
+
+
+class _Job(msgspec.Struct):
+    """What a child replays."""
+
+    directory: bytes
+    note: Note
+    last_index: int
+    skip: list[int]
+    parent: int
+    pipe: int
+
+
+def report_replay(run: Run, best: Survivor, note: Note, directories: Sequence[str]) -> int:
+    """Replay the best log, print what stops it, and return the exit code."""
+    fatal = find_fatal_entries(run, best, note)
+    skips = [f"--skip-entry {one.log_index}" for one in fatal]
+    repair = " ".join(["zraft doctor", *map(quoted, directories), "--new-cluster rescued", *skips])
+    document = {
+        "schema": "zraft.doctor.replay/1",
+        "ok": not fatal,
+        "node": best.member.name,
+        "last_index": best.last_id.index,
+        "fatal": [
+            {"index": one.log_index, "command": one.command, "effect": one.effect} for one in fatal
+        ],
+    }
+
+    def human() -> None:
+        out = run.out
+        for one in fatal:
+            out.line(f"{out.paint('✗', 'red')} {printable(str(one))}")
+        which = "all other entries" if fatal else "all entries"
+        replayed = f"{which} of {best.member.name} apply, up to index {best.last_id.index}"
+        out.line(f"{out.paint('✓', 'green')} {replayed}")
+        if fatal:
+            out.hint(f"correct the state machine and start the cluster again, or: {repair}")
+
+    run.out.result(document, human)
+    return EXIT_CHECK_FAILED if fatal else EXIT_OK
+
+
+def find_fatal_entries(run: Run, best: Survivor, note: Note) -> list[FatalEntry]:
+    """Return the commands that end the state machine's process, or outlast `--timeout`.
+
+    Raises:
+        MachineError: the replay fails for another reason than a command.
+    """
+    fatal: list[FatalEntry] = []
+    entries = best.log.entries
+    while True:
+        with run.out.working("replaying the log"):
+            skip = [one.log_index for one in fatal]
+            index, effect = _try_replay(best, note, skip, run.timeout_ms(ENTRY_TIMEOUT_MS))
+        if index == _DONE:
+            return fatal
+        payload = entries.payloads[index - entries.first_index] if index else None
+        if payload is None or index in skip or decode_entry(payload).type != EntryType.COMMAND:
+            raise MachineError(
+                f"the log of {best.member.name} cannot be replayed, and no command is the cause",
+                why=f"{f'entry {index}' if index else 'loading the state'} {effect}",
+            )
+        fatal.append(FatalEntry(index, describe_entry(payload, {}).text, effect))
+
+
+def _try_replay(best: Survivor, note: Note, skip: list[int], timeout_ms: int) -> tuple[int, str]:
+    """Run one child; return the last index that it began, and what happened then."""
+    reader, writer = os.pipe()
+    directory = os.fsencode(best.member.directory.absolute())
+    job = _Job(directory, note, best.last_id.index, skip, os.getpid(), writer)
+    words = [
+        sys.executable,
+        "-P",
+        "-m",
+        "zraft.cli.commands.doctor.replay",
+        msgspec.json.encode(job).decode(),
+    ]
+    with open(reader, "rb", buffering=0) as pipe, tempfile.TemporaryFile() as said:
+        with open(writer, "wb"):  # only the child keeps it, so that its end closes the pipe
+            child = subprocess.Popen(
+                words, stdin=subprocess.DEVNULL, stdout=said, stderr=said, pass_fds=[writer]
+            )
+        try:
+            index = 0
+            while index != _DONE:
+                # Loading a snapshot takes as long as its size demands; only an entry can hang.
+                if not select.select([pipe], [], [], timeout_ms / 1000 if index else None)[0]:
+                    return index, f"did not return within {timeout_ms / 1000:g}s"
+                if not (data := pipe.read(8192 * _INDEX_BYTES)):
+                    code = child.wait()
+                    said.seek(max(0, said.seek(0, os.SEEK_END) - 1000))
+                    return index, _effect(code, said.read())
+                index = int.from_bytes(data[-_INDEX_BYTES:])
+            return index, ""
+        finally:
+            child.kill()
+            child.wait()
+
+
+def _effect(code: int, output: bytes) -> str:
+    how = f"signal {-code} ({signal.strsignal(-code)})" if code < 0 else f"exit code {code}"
+    last_line = output.decode(errors="replace").strip().rpartition("\n")[2]
+    return f"ends the process with {how}" + (f": {last_line}" if last_line else "")
+
+
+def _run_child(job: _Job) -> int:
+    def announce(index: int) -> None:
+        os.write(job.pipe, index.to_bytes(_INDEX_BYTES))
+
+    if not end_with_parent(job.parent):
+        return 1
+    try:
+        member = open_member(Path(os.fsdecode(job.directory)))
+        replay(member, job.note, index=job.last_index, writing=True, skip=job.skip, before=announce)
+    except ZraftError as error:
+        say_last_words("; ".join(str(error).splitlines()))
+        return error.exit_code
+    announce(_DONE)
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(_run_child(msgspec.json.decode(sys.argv[1], type=_Job)))

@@ -1,0 +1,219 @@
+"""`zraft explain`: the idea behind a word, in a few lines.
+
+Nothing is written here. Ideas come from docs/concepts, events from `zraft.events.catalog`, errors from
+`zraft.errors`, and each answer names the lesson that shows it.
+"""
+
+from __future__ import annotations
+
+import difflib
+import re
+from collections.abc import Iterator
+from importlib import import_module
+from pathlib import Path
+from typing import Annotated
+
+import msgspec
+import typer
+
+from zraft import errors
+from zraft.cli.commands.lab import WIDTH, wrap
+from zraft.cli.errors import EXIT_INTERNAL, EXIT_OK, NO_ERRORS
+from zraft.cli.options import Run, command
+from zraft.errors import ConfigError, ControlError, ZraftError
+from zraft.events.catalog import EVENTS
+from zraft.lab.lesson import load, names
+
+app = typer.Typer(add_completion=False, rich_markup_mode=None)
+
+WITH_ERRORS = (
+    "zraft.cli.commands.check",
+    "zraft.cli.commands.logs",
+    "zraft.transport.control",
+    "zraft.cluster.up",
+    "zraft.testing.bare.notation",
+    "zraft.testing.checker.history",
+    "zraft.protocol.wire",
+)
+"""Where errors are that only one part of zraft has; the others are in `zraft.errors`."""
+
+_BOLD = re.compile(r"\*\*(\w+(?: \w+)?)\*\*")  # a word or two; longer ones are emphasis
+_ASIDE = re.compile(r" \(\[[^\]]+\]\([^)]+\)\)")  # a link in brackets says where there is more
+_LINK = re.compile(r"\[([^\]]+)\]\([^)]+\)")
+
+
+class Topic(msgspec.Struct, frozen=True, kw_only=True):
+    """What there is to say. `see` are commands and files for more."""
+
+    name: str
+    kind: str  # idea, event or error
+    title: str
+    text: list[str]  # paragraphs
+    see: list[str]
+
+
+@command(
+    app,
+    "explain",
+    examples=["zraft explain terms", "zraft explain election.won", "zraft explain unavailable"],
+)
+def explain(
+    run: Run,
+    topic: Annotated[
+        str, typer.Argument(metavar="[TOPIC]", help="An idea, an event or an error code.")
+    ] = "",
+) -> int:
+    """Explain an idea, an event, an error code or an exit code. Without TOPIC, list the ideas."""
+    topics = {one.name: one for one in all_topics()}
+    if not topic:
+        return _list(run, topics)
+    found = {_key(name): one for name, one in topics.items()}.get(_key(topic))
+    if found is None:
+        known = {**topics, **dict.fromkeys(names())}
+        near = difflib.get_close_matches(topic.lower(), known, n=3, cutoff=0.5)
+        raise ControlError(
+            f'nothing is called "{topic}"',
+            why="a topic is an idea, an event or an error code",
+            try_=tuple(
+                f"zraft explain {name}" if name in topics else f"zraft lab run {name}"
+                for name in near
+            )
+            or ("zraft explain",),
+        )
+    document = {"schema": "zraft.explain/1", "ok": True, **msgspec.to_builtins(found)}
+
+    def human() -> None:
+        run.out.line(run.out.paint(found.title, "bold"))
+        for paragraph in found.text:
+            run.out.line()
+            for line in paragraph.split("\n"):
+                for part in wrap(line, WIDTH):
+                    run.out.line(part)
+        run.out.line()
+        for more in found.see:
+            run.out.line(f"  {more}")
+
+    run.out.result(document, human)
+    return EXIT_OK
+
+
+def _key(name: str) -> str:
+    """Return a name as people remember it: Followers is follower, and pre-vote is PreVote."""
+    return re.sub("[ _-]", "", name.lower()).removesuffix("s")
+
+
+def _list(run: Run, topics: dict[str, Topic]) -> int:
+    ideas = [one.name for one in topics.values() if one.kind == "idea"]
+    document = {"schema": "zraft.explain/1", "ok": True, "topics": [*topics]}
+
+    def human() -> None:
+        for line in wrap(" ".join(sorted(ideas)), WIDTH):
+            run.out.line(line)
+        run.out.message(f"and {len(topics) - len(ideas)} events and error codes, by their names")
+
+    run.out.result(document, human)
+    return EXIT_OK
+
+
+def all_topics() -> Iterator[Topic]:
+    """Return everything that can be explained; of equal names, the last one counts."""
+    pages = [path for path in sorted(_concepts().glob("*.md")) if path.stem != "README"]
+    lessons = [load(name) for name in names()]
+    for words in (True, False):  # a page explains more than a word of another page
+        for path in pages:
+            title, *blocks = _blocks(path.read_text(encoding="utf-8"))
+            runs = [f"zraft lab run {one.name}" for one in lessons if one.page == path.stem]
+            see = [*runs, f"docs/concepts/{path.name}"]
+            if words:
+                yield from _words(blocks, see)
+            else:
+                title = title.lstrip("# ")
+                text = [_plain(block) for block in _idea(blocks)]
+                yield Topic(name=path.stem, kind="idea", title=title, text=text, see=see)
+    yield from _events()
+    yield from _errors()
+
+
+def _concepts() -> Path:
+    """Return docs/concepts, which lies in the package, or beside it in a checkout."""
+    package = Path(errors.__file__).parent
+    for place in (package / "concepts", package.parent / "docs" / "concepts"):
+        if place.is_dir():
+            return place
+    raise ConfigError("the explanations are missing", why=f"there is no {package / 'concepts'}")
+
+
+def _blocks(page: str) -> list[str]:
+    """Return the parts of a page that empty lines separate; the first one is its title."""
+    return [block for block in re.split(r"\n\s*\n", page.strip()) if block]
+
+
+def _idea(blocks: list[str]) -> list[str]:
+    """Return what a page says before its first example."""
+    idea: list[str] = []
+    for block in blocks:
+        if block.startswith(("    ", "```")):
+            return idea[:-1] if idea[-1].endswith(":") else idea
+        idea.append(block)
+    return idea
+
+
+def _words(blocks: list[str], see: list[str]) -> Iterator[Topic]:
+    """Return the words that a page introduces in bold, each with the sentence around it."""
+    for block in blocks:
+        if block.startswith(("    ", "```")):
+            continue
+        items = block.split("\n") if block.startswith("|") else re.split(r"\n(?=- )", block)
+        for item in items:
+            for word in _BOLD.findall(item):
+                name = word.lower().replace(" ", "-")
+                yield Topic(name=name, kind="idea", title=word, text=[_plain(item)], see=see)
+
+
+def _plain(block: str) -> str:
+    """Return text without its marks: one line a row of a table, one line a paragraph."""
+    text = _LINK.sub(r"\1", _ASIDE.sub("", block).replace("**", "").replace("`", ""))
+    if not text.startswith("|"):
+        return " ".join(text.removeprefix("- ").split())
+    rows = [row.strip("| ").split("|") for row in text.split("\n") if not row.startswith("|-")]
+    return "\n".join(" · ".join(cell.strip() for cell in row if cell.strip()) for row in rows)
+
+
+def _events() -> Iterator[Topic]:
+    for name, spec in EVENTS.items():
+        yield Topic(
+            name=name,
+            kind="event",
+            title=name,
+            text=[spec.meaning.replace("`", ""), f"Fields: {', '.join(spec.fields)}"],
+            see=[f"zraft logs tail -e {name}", "docs/EVENTS.md"],
+        )
+
+
+def _errors() -> Iterator[Topic]:
+    """Return each error by its code, and each exit code with the errors that have it."""
+    exits: dict[int, list[str]] = {code: [text] for code, text in NO_ERRORS.items()}
+    for module in WITH_ERRORS:
+        import_module(module)
+    for error in _kinds(ZraftError):
+        text = " ".join((error.__doc__ or "").replace("`", "").split())
+        exits.setdefault(error.exit_code, []).append(f"{error.code}: {text}")
+        yield Topic(
+            name=error.code,
+            kind="error",
+            title=f"error[{error.code}]",
+            text=[text, f"Exit code {error.exit_code}."],
+            see=[],
+        )
+    internal = [NO_ERRORS[EXIT_INTERNAL], f"Exit code {EXIT_INTERNAL}."]
+    yield Topic(name="internal", kind="error", title="error[internal]", text=internal, see=[])
+    for code, texts in exits.items():
+        yield Topic(name=f"{code}", kind="error", title=f"Exit code {code}", text=texts, see=[])
+
+
+def _kinds(kind: type[ZraftError]) -> Iterator[type[ZraftError]]:
+    """Yield all kinds of errors that have a code of their own."""
+    for error in kind.__subclasses__():
+        if "code" in vars(error):
+            yield error
+        yield from _kinds(error)

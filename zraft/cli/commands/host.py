@@ -1,0 +1,252 @@
+"""`zraft host`: this machine as a host of a cluster, under whatever starts programs at boot."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from zraft.cli.errors import EXIT_OK
+from zraft.cli.options import Run, command, noun
+from zraft.cli.output import join_and
+from zraft.errors import ControlError, NotRunning, Unavailable
+from zraft.inputs.text import printable
+
+REKEY_TIMEOUT_MS = 60_000
+
+app = noun(
+    "host",
+    "Keep this machine's nodes running, also after a reboot.",
+    ["zraft host install", "zraft host install --print", "zraft host run"],
+)
+
+
+@command(app, "host install", examples=["zraft host install", "zraft host install --print"])
+def install(
+    run: Run,
+    only_print: Annotated[
+        bool, typer.Option("--print", help="Show the systemd unit and change nothing.")
+    ] = False,
+) -> int:
+    """Have systemd start this machine's nodes at boot. It runs as you and needs no root."""
+    from zraft.cluster.provision.service import install as install_unit
+    from zraft.cluster.provision.service import unit_for
+
+    run.cluster_file()  # refuses a cluster that is not there
+    unit = unit_for(run.cluster, Path(sys.argv[0]).absolute(), run.environ)
+    done = [] if only_print else install_unit(unit)
+    document = {
+        "schema": "zraft.host.install/1",
+        "ok": True,
+        "cluster": run.cluster,
+        "unit": str(unit.path),
+        "text": unit.text,
+        "done": done,
+    }
+
+    def human() -> None:
+        if only_print:
+            run.out.message(f"# {printable(str(unit.path))}")
+            run.out.line(unit.text.rstrip("\n"))
+            return
+        tick = run.out.paint("✓", "green")
+        for step in (f"wrote {unit.path}", *done):
+            run.out.line(f"  {tick} {printable(step)}")
+        service = unit.path.stem
+        run.out.line(f"After an upgrade: systemctl --user reload {service}")
+
+    run.out.result(document, human)
+    return EXIT_OK
+
+
+@command(
+    app,
+    "host run",
+    examples=["zraft host run", "zraft host run --host 10.0.0.7 --http 10.0.0.7:21099"],
+)
+def run_(
+    run: Run,
+    host: Annotated[
+        str | None,
+        typer.Option(
+            "--host",
+            metavar="ADDR",
+            help="This machine's address now, if it is not always the same.",
+        ),
+    ] = None,
+    http: Annotated[
+        str | None,
+        typer.Option(
+            "--http", metavar="[ADDR:]PORT", help="Serve /live, /ready and /metrics there."
+        ),
+    ] = None,
+    hosts: Annotated[
+        Path | None,
+        typer.Option(
+            "--hosts",
+            metavar="FILE",
+            help="Join the cluster of the hosts in this file as soon as there is one"
+            " (env: ZRAFT_HOSTS).",
+        ),
+    ] = None,
+) -> int:
+    """Start this machine's nodes and watch over them until told to end.
+
+    For systemd, containers and the like. The nodes go on when this process ends; to stop them, use
+    zraft cluster down --here. In a container, its first process stops them before it ends.
+    """
+    from zraft.cluster.provision import container
+
+    if container.is_first_process():
+        container.exit_on_stop_signals()
+
+    from zraft.cli.commands.cluster.hosts import hosts_path
+    from zraft.cluster.provision.bootstrap import StandingBy
+    from zraft.cluster.provision.hosts_file import read_hosts_file
+    from zraft.cluster.provision.ports import parse_host, parse_http
+    from zraft.cluster.supervisors.launch import become_supervisor
+    from zraft.topology.paths import runtime_root
+
+    address, port = ("", 0) if host is None else parse_host(host, "--host")
+    listen = parse_http(http)
+    path = hosts_path(run, hosts)
+    for directory in (run.directory, runtime_root(run.environ)):
+        container.close_to_group(directory)
+    if path is not None and _first_port(run) is None:
+        file = read_hosts_file(path)
+        run.out.message(f"no cluster yet: zraft cluster up{run.suffix} on {file.hosts[0].name}")
+        StandingBy(run.cluster, file, address, run.environ, run.out.message, port).wait()
+    first_port = _first_port(run)
+    if port not in {0, first_port}:
+        raise ControlError(
+            f"--host: {address} has a port that is not the cluster's",
+            why="the cluster keeps the ports that cluster up, join or a hosts file chose",
+            try_=f"--host {address}",
+        )
+    if first_port is None:
+        run.out.message(
+            f"no cluster yet: zraft cluster up --host ADDRESS{run.suffix}, or zraft cluster join"
+        )
+    run.out.stderr.flush()
+    if container.is_first_process():
+        container.hold_stop_signals()
+    become_supervisor(run.directory, run.environ, host=address, http=listen)
+
+
+def _first_port(run: Run) -> int | None:
+    """Return the first of the cluster's ports on this machine; None if there is no cluster."""
+    try:
+        return run.cluster_file().base_port
+    except NotRunning:
+        return None
+
+
+@command(app, "host find", examples=["zraft host find 10.0.0.2"])
+def find_(
+    run: Run,
+    places: Annotated[
+        list[str], typer.Argument(metavar="ADDR...", help="Where another machine is now.")
+    ],
+) -> int:
+    """Tell this machine's nodes where the others are, if all machines have new addresses.
+
+    One of them is enough: it tells the rest.
+    """
+    from zraft.cluster.provision.locate import find_members
+    from zraft.cluster.provision.ports import parse_host
+    from zraft.cluster.view import ClusterView
+
+    hosts = [parse_host(place, "zraft host find", ours=False)[0] for place in places]
+    cluster = ClusterView.open(run.cluster, run.environ)
+    with run.out.working("looking"):
+        found = find_members(cluster, hosts)
+    if not found:
+        raise Unavailable(
+            f'no other machine of cluster "{run.cluster}" answers there',
+            why="only one that has the key of a member counts",
+            try_=f"zraft host run{run.suffix}    there first; then the same command again",
+        )
+    document = {"schema": "zraft.host.find/1", "ok": True, "found": found}
+    tick = run.out.paint("✓", "green")
+
+    def human() -> None:
+        for name, address in sorted(found.items()):
+            run.out.line(f"  {tick} {name} is at {address.partition('/')[0]}")
+
+    run.out.result(document, human)
+    return EXIT_OK
+
+
+@command(
+    app,
+    "host keys",
+    examples=[
+        "zraft host keys zraft-0.zraft zraft-1.zraft zraft-2.zraft > hosts.toml",
+        "zraft host keys --add hosts.toml zraft-3.zraft > more.toml",
+    ],
+)
+def keys(
+    run: Run,
+    names: Annotated[
+        list[str],
+        typer.Argument(
+            metavar="NAME...", help="Names or addresses at which hosts will be reached."
+        ),
+    ],
+    add: Annotated[
+        Path | None, typer.Option("--add", metavar="FILE", help="Keep the hosts of this file.")
+    ] = None,
+) -> int:
+    """Print a hosts file: keys for machines that do not exist yet.
+
+    Give the whole file to each of them: zraft host run --hosts FILE. The cluster begins when you
+    run zraft cluster up on the first one.
+    """
+    from zraft.cli.commands.key import close_to_others
+    from zraft.cluster.provision.hosts_file import new_entries, read_hosts_file, render_hosts_file
+    from zraft.cluster.provision.ports import LAST_FIRST_PORT
+
+    file = new_entries(names, None if add is None else read_hosts_file(add), LAST_FIRST_PORT)
+    text = render_hosts_file(file)
+    document = {
+        "schema": "zraft.host.keys/1",
+        "ok": True,
+        "hosts": [{"name": host.name, "key": host.key} for host in file.hosts],
+        "file": text,
+    }
+    close_to_others(run)
+    run.out.result(document, lambda: run.out.line(text.rstrip("\n")))
+    return EXIT_OK
+
+
+@command(app, "host rekey", examples=["zraft host rekey"])
+def rekey(run: Run) -> int:
+    """Give this machine a new key, if somebody may have read the old one.
+
+    Its nodes restart once. If it is interrupted, the same command goes on.
+    """
+    from zraft.cluster.provision.rekey import rekey as change_key
+
+    with run.out.working("changing the key"):
+        key = change_key(
+            run.cluster, run.environ, run.timeout_ms(REKEY_TIMEOUT_MS), run.out.progress
+        )
+    names = [member.name for member in run.cluster_file().members]
+    document = {
+        "schema": "zraft.host.rekey/1",
+        "ok": True,
+        "cluster": run.cluster,
+        "key": key,
+        "nodes": names,
+    }
+
+    def human() -> None:
+        run.out.line(
+            f"{join_and(names)} restarted with the key {key[:16]}…; the old one is refused"
+        )
+        run.out.hint("invitations of this machine name the old key: zraft cluster invite")
+
+    run.out.result(document, human)
+    return EXIT_OK

@@ -1,0 +1,76 @@
+"""`zraft kv compact` and `zraft kv resolve`: the store's history, and writes of unknown outcome."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import typer
+
+from zraft.cli.commands.kv.connect import connected, writing
+from zraft.cli.commands.kv.options import At, RequestId, more_verbs
+from zraft.cli.commands.kv.values import served_fields
+from zraft.cli.errors import EXIT_OK
+from zraft.cli.options import Run, command
+
+verbs = more_verbs()
+
+
+@command(verbs, "kv compact", examples=["zraft kv compact 1042"])
+def compact(
+    run: Run,
+    revision: Annotated[
+        int, typer.Argument(metavar="REVISION", min=1, help="The oldest revision to keep.")
+    ],
+    at: At = None,
+    request_id: RequestId = None,
+) -> int:
+    """Forget what the store was before a revision, which frees its memory."""
+    with writing(run, at, request_id, f"zraft kv compact {revision}") as (kv, target):
+        result = kv.compact(revision, at=target)
+    document = {
+        "schema": "zraft.kv.compact/1",
+        "ok": True,
+        "oldest": revision,
+        "rev": result.revision,
+        **served_fields(result),
+    }
+    run.out.result(document, lambda: run.out.line(f"OK  the oldest revision is {revision}"))
+    return EXIT_OK
+
+
+FATES = {
+    "applied": "applied at index {index}",
+    "withdrawn": "not applied, and it never will be",
+    "forgotten": "answered earlier; the cluster no longer remembers the result",
+}
+
+
+@command(verbs, "kv resolve", examples=["zraft kv resolve 1f-3"])
+def resolve_request(
+    run: Run,
+    request_id: Annotated[
+        str,
+        typer.Argument(metavar="REQUEST_ID", help="The id of the write, from its error message."),
+    ],
+) -> int:
+    """Find out whether a write with an unknown outcome was applied.
+
+    If it was not, the cluster withdraws it, so that it never will be.
+    """
+    with connected(run, None) as (client, _):
+        found = client.resolve(request_id)
+    fate = found.fate.name.lower()
+    document = {
+        "schema": "zraft.kv.resolve/1",
+        "ok": True,
+        "request_id": request_id,
+        "fate": fate,
+        "applied_index": found.applied_index or None,
+        "refused": bool(found.code),
+        **served_fields(found),
+    }
+    refused = ", and refused by the state machine" if found.code else ""
+    run.out.result(
+        document, lambda: run.out.line(FATES[fate].format(index=found.applied_index) + refused)
+    )
+    return EXIT_OK

@@ -1,0 +1,218 @@
+"""How `zraft kv` reaches a cluster: its client, the ids of writes, and what failures mean."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from zraft.cli.commands.kv.values import format_lease
+from zraft.cli.options import Run
+from zraft.cli.output import plural
+from zraft.errors import (
+    ControlError,
+    InvalidCommand,
+    NotFound,
+    NotRunning,
+    OutcomeUnknown,
+    RequestError,
+    Unavailable,
+)
+
+if TYPE_CHECKING:
+    from zraft.client.arguments import ReadLevel
+    from zraft.client.results import CallResult
+    from zraft.client.sync.client import Client
+    from zraft.client.sync.kv import KvClient
+    from zraft.topology.paths import ClusterFile
+
+DEFAULT_TIMEOUT_MS = 5_000
+MAX_IN_FLIGHT = 128
+
+
+@contextmanager
+def writing(
+    run: Run, at: str | None, request_id: str | None, repeat: str
+) -> Iterator[tuple[KvClient, str | None]]:
+    """Yield the store for one write, and the node that `--at` stands for.
+
+    The write gets a session of its own, or keeps the id that it had before.
+
+    Args:
+        repeat: the command that sends the same write again, shown if its outcome is unknown.
+    """
+    with connected(run, at) as (client, target):
+        try:
+            if request_id is not None:
+                yield client.repeat(request_id).kv, target
+            else:
+                with client.session() as session:
+                    yield session.kv, target
+        except OutcomeUnknown as error:
+            # Directly after the verb: the command may end with `--` and its arguments.
+            program, noun, verb, *rest = repeat.split(" ", 3)
+            again = [program, noun, verb, f"--request-id {error.request_id}{run.suffix}", *rest]
+            error.try_ = (f"{' '.join(again)}    # safe: it is applied at most once", *error.try_)
+            raise
+
+
+@contextmanager
+def needing_lease(lease: int) -> Iterator[None]:
+    """Turn the store's refusal of a lease that it does not have into NotFound (exit 4)."""
+    try:
+        yield
+    except InvalidCommand as error:
+        if is_missing_lease(error):
+            raise no_such_lease(lease) from None
+        raise
+
+
+def is_missing_lease(error: InvalidCommand) -> bool:
+    """Return whether the store refused a write because it does not have the lease."""
+    from zraft.machine.kv.txn import no_lease
+
+    return str(no_lease()) in error.why
+
+
+def no_such_lease(lease: int) -> NotFound:
+    """Return the error for a lease that the store does not have."""
+    return NotFound(
+        f"no lease {format_lease(lease)}",
+        why="it has expired, was revoked, or never existed; lease ids are hexadecimal",
+        try_="zraft lease list",
+    )
+
+
+def call_each(
+    client: Client, bodies: Sequence[bytes], level: ReadLevel, at: str | None = None
+) -> list[CallResult]:
+    """Send requests together, and return their answers in order. A write may be applied twice."""
+    from zraft.client.results import call_result
+    from zraft.protocol.client import Consistency
+
+    submit = partial(
+        client.submit,
+        consistency=level.consistency,
+        max_staleness_ms=level.max_staleness_ms,
+        at=at,
+        idempotent=level.consistency is Consistency.WRITE,
+    )
+    answers: list[CallResult] = []
+    for start in range(0, len(bodies), MAX_IN_FLIGHT):
+        ids = [submit(body) for body in bodies[start : start + MAX_IN_FLIGHT]]
+        ended: dict[int, CallResult] = {}
+        while len(ended) < len(ids):
+            ended |= {one.request_id: call_result(client.core, one) for one in client.wait()}
+        answers += [ended[request_id] for request_id in ids]
+    return answers
+
+
+@contextmanager
+def repeatable(progress: Callable[[], str], again: str) -> Iterator[None]:
+    """Make the failure of a job of many writes say how far it came, and how to finish it.
+
+    Args:
+        progress: describes what is done; returns an empty text before the first write succeeded.
+    """
+    try:
+        yield
+    except (RequestError, NotRunning) as error:
+        repeat = f"{again}    # safe to repeat"
+        if isinstance(error, RequestError) and error.maybe_applied:
+            error.try_ = (repeat,)  # instead of advice about the id of one request
+        elif progress():
+            error.try_ = (*error.try_, repeat)
+        if progress():
+            error.why = "; ".join(filter(None, (f"the last request: {error.what}", error.why)))
+            error.what = progress()
+        raise
+
+
+@contextmanager
+def connected(
+    run: Run, at: str | None, *, must_run: bool = True
+) -> Iterator[tuple[Client, str | None]]:
+    """Yield a client, and the node that `--at` stands for. Failures describe the cluster.
+
+    Without `must_run`, a stopped cluster is no error: the caller waits for it to start.
+    """
+    file = run.cluster_file()
+    if must_run:
+        check_runs(run, file)
+    if not file.members:  # it runs elsewhere: see whether its nodes have moved
+        from zraft.cluster.control import Cluster
+
+        Cluster.open(run.cluster, run.environ)
+    from zraft.client.sync.client import Client
+
+    target = None if at is None else _resolve_at(run, at, file)
+    timeout_s = run.timeout_ms(DEFAULT_TIMEOUT_MS) / 1000
+    with Client(run.cluster, timeout=timeout_s, environ=run.environ) as client:
+        try:
+            yield client, target
+        except (Unavailable, OutcomeUnknown) as error:
+            explain(run, error)
+            raise
+
+
+def check_runs(run: Run, file: ClusterFile) -> None:
+    """Raise NotRunning (exit 3) if no node can be running. Other hosts are not looked at."""
+    sockets = Path(file.socket_dir)
+    if not file.elsewhere and not any((sockets / f"{name}.ctl").exists() for name in file.names):
+        raise _stopped(run)
+
+
+def _stopped(run: Run) -> NotRunning:
+    return NotRunning(
+        f'cluster "{run.cluster}" is stopped; nothing was sent',
+        why="none of its nodes is running; its data is still there",
+        try_=f"zraft cluster up{run.suffix}",
+    )
+
+
+def _resolve_at(run: Run, at: str, file: ClusterFile) -> str:
+    """Return the one node that `--at` names, by name or by role."""
+    if at in file.names:
+        return at
+    from zraft.cluster.control import Cluster
+    from zraft.cluster.targets import resolve, views
+
+    cluster = Cluster.open(run.cluster, run.environ)
+    found = resolve([at], views(cluster.statuses(), cluster.table()), random.Random())
+    if len(found) != 1:
+        raise ControlError(f'--at: "{at}" matches {plural(len(found), "node")}, not one')
+    run.out.message(f"{at} is {found[0]}")
+    return found[0]
+
+
+def explain(run: Run, error: Unavailable | OutcomeUnknown) -> None:
+    """Add to a failure what the nodes say right now; a stopped cluster becomes NotRunning."""
+    from zraft.cli.commands.cluster.lifecycle import observe
+    from zraft.cli.render.faults import one_line
+    from zraft.cluster.control import Cluster
+
+    try:
+        document = observe(Cluster.open(run.cluster, run.environ), timeout_ms=300)
+    except ControlError:  # a client's key may not ask the nodes how they are
+        return
+    if document["status"] == "stopped" and isinstance(error, Unavailable):
+        raise _stopped(run) from None
+    quorum, contact = document["quorum"], document["contact"]
+    facts = [error.why] if error.why else []
+    if (answering := len(contact["answering"])) < quorum["need"]:
+        facts.append(
+            f"{answering} of {len(document['nodes'])} nodes answer, but a quorum needs "
+            f"{quorum['need']}"
+        )
+    elif contact["verdict"] == "lost":
+        facts.append(contact["why"])
+    elif not quorum["ok"]:
+        facts.append("no leader has a majority right now")
+    if document["faults"]:
+        told = ", ".join(one_line(fault) for fault in document["faults"])
+        facts.append(f"active faults: {told}")
+        error.try_ = (*error.try_, f"zraft fault heal --all{run.suffix}")
+    error.why = "; ".join(facts)

@@ -1,0 +1,254 @@
+"""`zraft kv export`: writes the keys with a prefix as JSON Lines, all at one revision.
+
+    {"schema":"zraft.kv.export/1","revision":42,"prefix":""}
+    {"key":"a","value":"1"}
+    {"key":"/w==","key_encoding":"base64","value":"AP8=","encoding":"base64"}
+    {"key":"w1","value":"up","lease":"000000000000001f","left_ms":27400}
+    {"end":true,"keys":3}
+
+The last line is written only after every key, so `kv import` recognises a file that was cut off.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import tempfile
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
+from itertools import chain
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Any, BinaryIO, NamedTuple
+
+import typer
+
+from zraft.cli.commands.kv.connect import call_each, connected
+from zraft.cli.commands.kv.dumps import SCHEMA
+from zraft.cli.commands.kv.listing import Listing
+from zraft.cli.commands.kv.options import (
+    At,
+    Bound,
+    Level,
+    Prefix,
+    ReadOptions,
+    Revision,
+    more_verbs,
+    read_options,
+)
+from zraft.cli.commands.kv.values import (
+    command_line,
+    excerpt,
+    explain_no_match,
+    format_lease,
+    key_fields,
+    spell,
+    to_bytes,
+    write_bytes,
+)
+from zraft.cli.errors import EXIT_OK, SystemFailure
+from zraft.cli.options import Run, command, for_cluster
+from zraft.cli.output import plural, to_json
+from zraft.client.arguments import read_level
+from zraft.errors import Unsupported
+from zraft.inputs.text import printable
+from zraft.machine.kv.commands import encode_get, encode_lease_query
+from zraft.machine.kv.results import KeyValue, decode_get_result, decode_lease_facts
+from zraft.storage.files import OS_FILES, sync_directory
+from zraft.system.interrupts import exit_on_signals
+
+if TYPE_CHECKING:
+    from zraft.client.sync.client import Client
+
+MAX_KNOWN_LEASES = 10_000
+MAX_LEASE_CHANGES = 20
+"""How often a key may get another lease while we ask for its time, before that is unknown."""
+
+verbs = more_verbs()
+
+
+@command(
+    verbs,
+    "kv export",
+    examples=["zraft kv export > all.jsonl", "zraft kv export user/ --file users.jsonl"],
+)
+def export(
+    run: Run,
+    prefix: Prefix = "",
+    file: Annotated[
+        str,
+        typer.Option(
+            "--file",
+            "-f",
+            metavar="FILE",
+            show_default=False,
+            help="Write to this file, which is replaced only by a whole export (default: stdout).",
+        ),
+    ] = "-",
+    revision: Revision = 0,
+    consistency: Level = "linearizable",
+    max_staleness: Bound = None,
+    at: At = None,
+) -> int:
+    """Write the keys that start with a prefix as JSON Lines, all at one revision.
+
+    Binary keys and values are exact. A key with a lease is written with the time that it has left.
+    `zraft kv import` reads the result.
+    """
+    options = read_options(revision, consistency, max_staleness)
+    out = run.out
+    file = "-" if file == "/dev/stdout" else file  # or the summary would follow the keys there
+    shares_terminal = file == "-" and out.stdout.isatty()
+    with (
+        connected(run, at) as (client, target),
+        contextlib.nullcontext() if shares_terminal else out.working("exporting"),
+    ):
+        listing = Listing(client.kv, to_bytes(prefix), options, target)
+        exporter = Exporter(run, listing, Expiries(client, options, target), prefix)
+        if file == "-":
+            exporter.write(listing.stream(), partial(write_bytes, out))
+        else:
+            try:
+                exporter.save(Path(file))
+            except OSError as error:
+                what = f"{printable(file)}: the export cannot be written"
+                raise SystemFailure(what, why=error.strerror or str(error)) from None
+    of = f' with prefix "{excerpt(prefix)}"' if prefix else ""
+    summary = f"exported {plural(listing.count, 'key')}{of} at revision {listing.revision}"
+    if file != "-":
+        document = {
+            "schema": "zraft.kv.exported/1",
+            "ok": True,
+            "file": file,
+            "prefix": prefix,
+            "keys": listing.count,
+            "revision": listing.revision,
+        }
+        out.result(document, lambda: out.line(f"OK  {summary} to {printable(file)}"))
+    elif not out.machine:
+        out.message(summary)
+    if not listing.count:
+        explain_no_match(out, prefix)
+        if file == "-" and prefix.endswith((".json", ".jsonl")):
+            meant = for_cluster(command_line("kv export", file=prefix), run.suffix)
+            out.message(f"the argument is a prefix; to write a file: {meant}")
+    return EXIT_OK
+
+
+class Exporter:
+    """Turns the pages of a listing into the lines of an export."""
+
+    def __init__(self, run: Run, listing: Listing, expiries: Expiries, prefix: str) -> None:
+        self._out = run.out
+        self._listing = listing
+        self._expiries = expiries
+        self._prefix = prefix
+
+    def save(self, path: Path) -> None:
+        """Write a file that appears only when it is whole; a pipe or a device gets a stream."""
+        if path.exists() and not path.is_file():
+            with path.open("wb") as stream:
+                self.write(self._listing.stream(), stream.write)
+            return
+
+        def attempt() -> None:
+            with exit_on_signals(), _replacing(path.resolve()) as stream:
+                self.write(self._listing.pages(), stream.write)
+
+        self._listing.retrying(attempt)
+
+    def write(self, pages: Iterator[list[KeyValue]], write: Callable[[bytes], object]) -> None:
+        """Write the header, the keys and the last line."""
+        first = next(pages, [])  # it determines the revision
+        listing, count = self._listing, 0
+        write(_lines([{"schema": SCHEMA, "revision": listing.revision, "prefix": self._prefix}]))
+        for page in chain([first], pages):
+            if listing.is_mixed:
+                raise Unsupported(
+                    "the export is incomplete: the store changed while it was read",
+                    why="reading an earlier revision needs zraft 0.4.0 on all members",
+                    try_="upgrade all members, or stop the writers and export again",
+                )
+            expiries = self._expiries.of(page)
+            write(_lines(_record(item, expiries.get(item.key)) for item in page))
+            count += len(page)
+            self._out.progress(f"exported {count:,} keys")
+        write(_lines([{"end": True, "keys": count}]))
+
+
+class Expiry(NamedTuple):
+    """A key's lease, and the time that it has left: 0 if the key has ended, None if unknown."""
+
+    lease: int
+    left_ms: int | None
+
+
+class Expiries:
+    """Finds out when keys expire. Leases have no history, so it asks about the present."""
+
+    def __init__(self, client: Client, options: ReadOptions, at: str | None) -> None:
+        level = read_level(options.consistency, options.max_staleness)
+        self._ask = partial(call_each, client, level=level, at=at)
+        self._left_ms: dict[int, int | None] = {}  # None: the lease has ended
+
+    def of(self, page: list[KeyValue]) -> dict[bytes, Expiry]:
+        """Return the expiry of each key that has a lease.
+
+        A put with a ttl ends the key's former lease. A key that was refreshed like this after the
+        export's revision is alive, so it gets the lease that it has now.
+        """
+        found: dict[bytes, Expiry] = {}
+        items = [item for item in page if item.lease]
+        for _ in range(MAX_LEASE_CHANGES):
+            self._look_up({item.lease for item in items})
+            found |= {item.key: Expiry(item.lease, self._left_ms[item.lease]) for item in items}
+            ended = [item for item in items if found[item.key].left_ms is None]
+            items = []
+            answers = self._ask([encode_get(item.key) for item in ended])
+            for item, answer in zip(ended, answers, strict=True):
+                now = decode_get_result(answer.body).item
+                if now is None or now.create_revision != item.create_revision:
+                    found[item.key] = Expiry(item.lease, 0)
+                elif now.lease:
+                    items.append(now)
+        return found
+
+    def _look_up(self, leases: set[int]) -> None:
+        if len(self._left_ms) > MAX_KNOWN_LEASES:
+            self._left_ms.clear()
+        unknown = sorted(leases.difference(self._left_ms))
+        answers = self._ask([*map(encode_lease_query, unknown)])
+        for lease, answer in zip(unknown, answers, strict=True):
+            facts = decode_lease_facts(answer.body).facts
+            self._left_ms[lease] = facts.left_ms if facts else None
+
+
+def _record(item: KeyValue, expiry: Expiry | None) -> dict[str, Any]:
+    record = key_fields(item.key)
+    record["value"], encoding = spell(item.value, None)
+    if encoding != "utf8":
+        record["encoding"] = encoding
+    if expiry:
+        record |= {"lease": format_lease(expiry.lease), "left_ms": expiry.left_ms}
+    return record
+
+
+def _lines(records: Iterable[dict[str, Any]]) -> bytes:
+    text = "".join(f"{to_json(record)}\n" for record in records)
+    for separator in "\x85\u2028\u2029":  # JSON allows them, but editors take them for line ends
+        text = text.replace(separator, f"\\u{ord(separator):04x}")
+    return text.encode()
+
+
+@contextlib.contextmanager
+def _replacing(path: Path) -> Iterator[BinaryIO]:
+    """Yield a private file that takes the place of `path` if the block ends without an error."""
+    descriptor, partial_name = tempfile.mkstemp(prefix=".zraft-export-", dir=path.parent)
+    try:
+        with open(descriptor, "wb") as stream:
+            yield stream
+            stream.flush()
+            os.fsync(descriptor)
+        os.replace(partial_name, path)
+        sync_directory(OS_FILES, path.parent)
+    finally:
+        Path(partial_name).unlink(missing_ok=True)

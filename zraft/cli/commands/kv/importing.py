@@ -1,0 +1,267 @@
+"""`zraft kv import`: puts the keys of an export into the store.
+
+The whole file is checked before the first write, so a damaged one changes nothing. It may be a
+pipe, so the checked records wait in a temporary file. Every write is a plain put: an import that
+was interrupted can be repeated.
+"""
+
+from __future__ import annotations
+
+import tempfile
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from typing import IO, TYPE_CHECKING, Annotated
+
+import msgpack
+import typer
+
+from zraft.cli.commands.kv.connect import call_each, connected, is_missing_lease, repeatable
+from zraft.cli.commands.kv.dumps import FORMATS, Dump, Record
+from zraft.cli.commands.kv.json_stream import JsonStream
+from zraft.cli.commands.kv.options import more_verbs, parse_ttl_ms
+from zraft.cli.commands.kv.values import command_line
+from zraft.cli.errors import EXIT_OK, SystemFailure, usage_error
+from zraft.cli.options import Run, command
+from zraft.cli.output import Output, plural
+from zraft.client.arguments import ReadLevel
+from zraft.errors import ControlError, InvalidCommand
+from zraft.inputs.files import STDIN, name_of, read_pieces
+from zraft.machine.kv.commands import (
+    MAX_OPERATIONS,
+    Put,
+    Set,
+    Txn,
+    encode_grant,
+    encode_lease_query,
+)
+from zraft.machine.kv.results import decode_lease_facts, decode_lease_result
+from zraft.protocol.client import Consistency
+
+if TYPE_CHECKING:
+    from zraft.client.sync.client import Client
+    from zraft.client.sync.kv import KvClient
+
+MAX_FILE_BYTES = 16 << 30
+MAX_BATCH_BYTES = 256 << 10
+
+verbs = more_verbs()
+
+
+@command(
+    verbs,
+    "kv import",
+    examples=[
+        "zraft kv import all.jsonl",
+        'etcdctl get --prefix "" -w json | zraft kv import',
+        "consul kv export | zraft kv import",
+    ],
+)
+def import_(
+    run: Run,
+    file: Annotated[
+        str, typer.Argument(metavar="[FILE]", help="The export (default: stdin).")
+    ] = STDIN,
+    format_: Annotated[
+        str | None,
+        typer.Option(
+            "--format",
+            metavar="KIND",
+            help="zraft, etcdctl or consul (default: as the file begins).",
+        ),
+    ] = None,
+    leased: Annotated[
+        str | None,
+        typer.Option(
+            "--leased-keys",
+            metavar="HOW",
+            help="For keys with a lease: skip, permanent, or a new time to live such as 10m. "
+            "Default: the time that they had left; skip where the file does not say.",
+        ),
+    ] = None,
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Check the file, and write nothing.")
+    ] = False,
+) -> int:
+    """Put the keys of an export into the store; it may be from zraft, etcdctl or consul.
+
+    Keys that exist are overwritten, and other keys stay. A damaged or incomplete file changes
+    nothing. If the import is interrupted, run it again.
+    """
+    if format_ is not None and format_ not in FORMATS:
+        raise usage_error(f'--format: no format "{format_}"', FORMATS, format_)
+    policy = LeasePolicy(leased)
+    out = run.out
+    if file == STDIN and not run.no_input:
+        raise ControlError("no file given, and stdin is a terminal", try_="zraft kv import FILE")
+    if not dry_run:
+        run.cluster_file()  # fail before a pipe is used up
+    with tempfile.TemporaryFile() as spool, out.working("checking"):
+        pieces = read_pieces(file, what="the export", limit_bytes=MAX_FILE_BYTES)
+        dump = Dump(JsonStream(pieces, name_of(file)), format_)
+        total = _spool(policy.apply(dump.records()), spool, out)
+        expired = 0
+        if not dry_run:
+            again = command_line("kv import", file, format=format_, leased_keys=leased)
+            expired = _write(run, spool, total, again)
+    imported, skipped = total - expired, policy.skipped + Counter(expired=expired)
+    document = {
+        "schema": "zraft.kv.import/1",
+        "ok": True,
+        "format": dump.format,
+        "dry_run": dry_run,
+        "imported": imported,
+        "skipped": skipped.total(),
+    }
+    verb = "would import" if dry_run else "imported"
+    rest = f", skipped {skipped.total()} with a lease" if skipped else ""
+    out.result(document, lambda: out.line(f"OK  {verb} {plural(imported, 'key')}{rest}"))
+    for reason, why in (("unknown", "of unknown length"), ("expired", "that has expired")):
+        if skipped[reason]:
+            out.warning(
+                f"skipped {plural(skipped[reason], 'key')} with a lease {why}; to import such "
+                "keys, add --leased-keys permanent, or a time to live: --leased-keys 10m"
+            )
+    if dump.dropped_flags:
+        out.warning(f"zraft has no flags: dropped those of {plural(dump.dropped_flags, 'key')}")
+    return EXIT_OK
+
+
+class LeasePolicy:
+    """What `--leased-keys` makes of keys that had a lease."""
+
+    def __init__(self, choice: str | None) -> None:
+        self.skipped: Counter[str] = Counter()
+        self._choice = choice
+        self._ttl_ms = None
+        if choice is not None and choice not in {"skip", "permanent"}:
+            if not choice[:1].isdigit():
+                known = ("skip", "permanent", "a time such as 10m")
+                raise usage_error(f'--leased-keys: no choice "{choice}"', known, choice)
+            self._ttl_ms = parse_ttl_ms(choice, "--leased-keys")
+
+    def apply(self, records: Iterable[Record]) -> Iterator[Record]:
+        """Yield the records to import. Each one that has a lease has a time to live."""
+        for record in records:
+            if not record.lease:
+                yield record
+            elif self._choice == "permanent":
+                yield Record(record.key, record.value)
+            elif self._choice == "skip":
+                self.skipped["chosen"] += 1
+            elif ttl_ms := self._ttl_ms or record.left_ms:
+                yield record._replace(left_ms=ttl_ms)
+            else:
+                self.skipped["unknown" if record.left_ms is None else "expired"] += 1
+
+
+def _spool(records: Iterable[Record], spool: IO[bytes], out: Output) -> int:
+    """Write all records to the temporary file, and return their number."""
+    pack, total = msgpack.Packer().pack, 0
+    try:
+        for total, record in enumerate(records, 1):
+            spool.write(pack(record))
+            if total % 1000 == 0:
+                out.progress(f"checked {total:,} keys")
+        spool.seek(0)
+    except ControlError as error:
+        error.why = "; ".join(filter(None, (error.why, "nothing was imported")))
+        raise
+    except OSError as error:
+        raise SystemFailure(
+            f"{tempfile.gettempdir()}: {error.strerror}; nothing was imported",
+            why="the keys wait in a temporary file until the whole export is checked",
+            try_="set TMPDIR to a directory with room for the export",
+        ) from None
+    return total
+
+
+def _write(run: Run, spool: IO[bytes], total: int, again: str) -> int:
+    """Put the records of the temporary file; return how many expired before their turn."""
+    done = expired = 0
+
+    def progress() -> str:
+        return f"the import is incomplete: {done:,} of {total:,} keys are written" if done else ""
+
+    try:
+        with (
+            repeatable(progress, again),
+            connected(run, None) as (client, _),
+            client.session() as session,
+        ):
+            writer = BatchWriter(client, session.kv)
+            for batch in batches(Record(*fields) for fields in msgpack.Unpacker(spool)):
+                expired += len(batch) - writer.write(batch)
+                done += len(batch)
+                run.out.progress(f"imported {done:,} of {total:,} keys")
+    except KeyboardInterrupt:
+        run.out.warning(f"{progress() or 'the import is incomplete'}; run it again to finish")
+        raise
+    return expired
+
+
+def batches(records: Iterable[Record]) -> Iterator[list[Record]]:
+    """Group records, in their order, so that each group fits into one transaction."""
+    batch: dict[bytes, Record] = {}
+    size_bytes = 0
+    for record in records:
+        record_bytes = len(record.key) + len(record.value)
+        is_full = len(batch) == MAX_OPERATIONS or size_bytes + record_bytes > MAX_BATCH_BYTES
+        if batch and (is_full or record.key in batch):
+            yield list(batch.values())
+            batch, size_bytes = {}, 0
+        batch[record.key] = record
+        size_bytes += record_bytes
+    if batch:
+        yield list(batch.values())
+
+
+class BatchWriter:
+    """Writes batches. Keys that shared a lease in the export share a new one."""
+
+    def __init__(self, client: Client, kv: KvClient) -> None:
+        self._client = client
+        self._kv = kv
+        self._leases = {0: 0}  # from the export's ids to the store's
+
+    def write(self, batch: list[Record]) -> int:
+        """Write the records whose leases have not expired meanwhile, and return their number."""
+        self._grant(batch)
+        while batch:
+            try:
+                self._put(batch)
+                break
+            except InvalidCommand as error:
+                alive = self._still_leased(batch) if is_missing_lease(error) else batch
+                if len(alive) == len(batch):
+                    raise
+                batch = alive
+        return len(batch)
+
+    def _grant(self, batch: list[Record]) -> None:
+        # A grant that is applied twice leaves a lease without keys, which expires.
+        new = {one.lease: one.left_ms or 0 for one in batch if one.lease not in self._leases}
+        answers = call_each(
+            self._client, [*map(encode_grant, new.values())], ReadLevel(Consistency.WRITE)
+        )
+        for lease, answer in zip(new, answers, strict=True):
+            self._leases[lease] = decode_lease_result(answer.body).lease
+
+    def _put(self, batch: list[Record]) -> None:
+        if len(batch) == 1:  # the largest values fit into a put, but not into a transaction
+            self._kv.put(batch[0].key, batch[0].value, lease=self._leases[batch[0].lease])
+            return
+        puts = [
+            Set(key, value, self._leases[lease]) if lease else Put(key, value)
+            for key, value, lease, _ in batch
+        ]
+        self._kv.transact(Txn([], puts))
+
+    def _still_leased(self, batch: list[Record]) -> list[Record]:
+        leases = sorted({record.lease for record in batch} - {0})
+        queries = [encode_lease_query(self._leases[lease]) for lease in leases]
+        answers = call_each(self._client, queries, ReadLevel(Consistency.LINEARIZABLE))
+        facts = (decode_lease_facts(answer.body).facts for answer in answers)
+        ended = {
+            one for one, fact in zip(leases, facts, strict=True) if not (fact and fact.left_ms)
+        }
+        return [record for record in batch if record.lease not in ended]

@@ -1,0 +1,152 @@
+"""The flags that the verbs of `zraft kv` and `zraft lease` share, and the class of both nouns."""
+
+from __future__ import annotations
+
+import importlib
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Annotated, Any, ClassVar, NamedTuple, cast
+
+import typer
+from typer.main import get_group
+
+from zraft.cli.durations import parse_duration_ms
+from zraft.cli.errors import usage_error
+from zraft.cli.options import ZraftGroup
+from zraft.errors import ControlError
+from zraft.inputs import units
+
+if TYPE_CHECKING:
+    from zraft.client.arguments import ReadConsistency
+    from zraft.protocol.client import Answer
+
+LEVELS = ("linearizable", "lease", "stale")
+
+Key = Annotated[str, typer.Argument(metavar="KEY")]
+Prefix = Annotated[
+    str, typer.Argument(metavar="[PREFIX]", help="Only keys that start with this (default: all).")
+]
+At = Annotated[
+    str | None,
+    typer.Option("--at", "--from", metavar="NODE", help="Ask only this node, by name or role."),
+]
+RequestId = Annotated[
+    str | None,
+    typer.Option(
+        "--request-id",
+        metavar="ID",
+        help="Repeat the write with this id. It is applied at most once.",
+    ),
+]
+Encoding = Annotated[
+    str | None,
+    typer.Option(
+        "--encoding", metavar="KIND", help="Encoding of values: utf8, base64, hex or raw."
+    ),
+]
+Level = Annotated[
+    str,
+    typer.Option(
+        "--consistency",
+        metavar="LEVEL",
+        help="linearizable: the latest value. lease: the same, faster, but trusts clocks. stale: "
+        "whatever the node has.",
+    ),
+]
+Revision = Annotated[
+    int,
+    typer.Option(
+        "--revision", "--rev", metavar="N", min=0, help="Read what the store was at this revision."
+    ),
+]
+Bound = Annotated[
+    str | None,
+    typer.Option(
+        "--max-staleness",
+        metavar="TIME",
+        help="With stale: fail if the value may be older, e.g. 500ms.",
+    ),
+]
+Limit = Annotated[
+    int | None,
+    typer.Option("--limit", metavar="N", min=1, help="Show at most N keys; say if more are left."),
+]
+KeysOnly = Annotated[bool, typer.Option("--keys-only", help="Show only the keys, without values.")]
+
+
+class ReadOptions(NamedTuple):
+    """What a read may see."""
+
+    revision: int = 0
+    consistency: ReadConsistency = "linearizable"
+    max_staleness: float | None = None
+
+    def fields(self, answer: Answer) -> dict[str, Any]:
+        """Return the JSON fields. The age of a stale read is null if the node cannot know it."""
+        age = {"staleness_ms": answer.staleness_ms} if self.consistency == "stale" else {}
+        return {"consistency": self.consistency, **age}
+
+
+def read_options(revision: int, consistency: str, max_staleness: str | None) -> ReadOptions:
+    """Check `--revision`, `--consistency` and `--max-staleness`."""
+    if consistency not in LEVELS:
+        raise usage_error(f'--consistency: no level "{consistency}"', LEVELS, consistency)
+    level = cast("ReadConsistency", consistency)
+    if max_staleness is None:
+        return ReadOptions(revision, level)
+    if level != "stale":
+        raise ControlError(
+            f"--max-staleness does not work with --consistency {level}",
+            why="it limits the age of stale reads; other reads always return the latest value",
+            try_="--consistency stale --max-staleness 2s",
+        )
+    return ReadOptions(revision, level, parse_duration_ms(max_staleness, "--max-staleness") / 1000)
+
+
+def parse_ttl_ms(text: str, flag: str) -> int:
+    """Return a time to live, which is never zero, and may be longer than other durations."""
+    from zraft.client.arguments import MAX_TTL_S
+
+    try:
+        ttl_ms = units.parse_duration_ms(text)
+    except ValueError:
+        return parse_duration_ms(text, flag)  # refuses it in the words of all flags
+    if ttl_ms > 1000 * MAX_TTL_S:
+        raise ControlError(f'{flag}: "{text}" is too long', why="the limit is 31 years")
+    if ttl_ms == 0:
+        raise ControlError(f"{flag}: a time to live cannot be zero", try_=f"{flag} 30s")
+    return ttl_ms
+
+
+class StoreGroup(ZraftGroup):
+    """A noun of the store. It loads large verbs on first use, and knows other tools' verbs."""
+
+    modules: ClassVar[Mapping[str, str]] = {}
+    """For each verb that is loaded on first use, the module of `zraft.cli` whose `verbs` has it."""
+    foreign: ClassVar[Mapping[str, str]] = {}
+    """For each verb of etcdctl or consul that zraft spells differently, zraft's command."""
+
+    def list_commands(self, ctx: Any) -> list[str]:
+        """Return all verbs, without loading any."""
+        return [*self.commands, *self.modules]
+
+    def get_command(self, ctx: Any, cmd_name: str) -> Any:
+        """Return a verb, or None."""
+        if cmd_name not in self.modules:
+            return super().get_command(ctx, cmd_name)
+        module = importlib.import_module(f"zraft.cli.commands.kv.{self.modules[cmd_name]}")
+        return get_group(module.verbs).commands[cmd_name]
+
+    def resolve_command(self, ctx: Any, args: list[str]) -> Any:
+        """Return the command, or raise ControlError with the one that does the same."""
+        if args[0] in self.foreign:
+            raise ControlError(
+                f'no such command "{ctx.command_path} {args[0]}"',
+                why="zraft has another name for it",
+                try_=f"zraft {self.foreign[args[0]]}",
+            )
+        return super().resolve_command(ctx, args)
+
+
+def more_verbs() -> typer.Typer:
+    """Return what holds the verbs of a module in `StoreGroup.modules`."""
+    return typer.Typer(add_completion=False, rich_markup_mode=None)

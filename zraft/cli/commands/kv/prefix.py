@@ -1,0 +1,195 @@
+"""The verbs of `zraft kv` for all keys with a prefix: scan, ls, count and delete --prefix."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import Any
+
+from zraft.cli.commands.kv.connect import connected, repeatable
+from zraft.cli.commands.kv.listing import Listing
+from zraft.cli.commands.kv.options import (
+    At,
+    Bound,
+    Encoding,
+    KeysOnly,
+    Level,
+    Limit,
+    Prefix,
+    Revision,
+    more_verbs,
+    read_options,
+)
+from zraft.cli.commands.kv.values import (
+    check_encoding,
+    command_line,
+    explain_no_match,
+    item_fields,
+    served_fields,
+    shown,
+    to_bytes,
+)
+from zraft.cli.confirm import confirm
+from zraft.cli.errors import EXIT_OK
+from zraft.cli.options import Run, command
+from zraft.cli.output import Output, plural, to_json
+from zraft.machine.kv.commands import DeleteRange, Txn, prefix_end
+from zraft.machine.kv.results import KeyValue
+
+verbs = more_verbs()
+
+
+@command(
+    verbs, "kv scan", examples=["zraft kv scan user/ --limit 100", "zraft kv scan --keys-only"]
+)
+def scan(
+    run: Run,
+    prefix: Prefix = "",
+    limit: Limit = None,
+    keys_only: KeysOnly = False,
+    revision: Revision = 0,
+    consistency: Level = "linearizable",
+    max_staleness: Bound = None,
+    at: At = None,
+    encoding: Encoding = None,
+) -> int:
+    """List the keys that start with a prefix, in order, all at one revision."""
+    options = read_options(revision, consistency, max_staleness)
+    check_encoding(encoding)
+    out = run.out
+    head = {"schema": "zraft.kv.scan/1", "prefix": prefix}
+
+    def documents(pages: Iterable[list[KeyValue]]) -> Iterable[list[dict[str, Any]]]:
+        return ([item_fields(item, encoding, keys_only) for item in page] for page in pages)
+
+    def tail() -> dict[str, Any]:
+        return {
+            "count": listing.count,
+            "more": listing.more,
+            "revision": listing.revision,
+            **options.fields(listing.last),
+            **served_fields(listing.last),
+            "ok": True,
+        }
+
+    with connected(run, at) as (client, target):
+        listing = Listing(
+            client.kv, to_bytes(prefix), options, target, limit=limit, keys_only=keys_only
+        )
+        if out.field is not None or (out.quiet and not out.machine):
+            # The keys are kept only for a field among them.
+            keep = (out.field or "").partition(".")[0] == "items"
+            items = listing.retrying(
+                lambda: [item for page in documents(listing.pages()) if keep for item in page]
+            )
+            out.result({**head, "items": items, **tail()}, lambda: None)
+        elif out.machine:
+            _print_document(out, head, documents(listing.stream()), tail)
+        elif keys_only:
+            for page in listing.stream():
+                out.lines(shown(item.key) for item in page)
+        else:
+            rows = ([_row(item, encoding) for item in page] for page in listing.stream())
+            out.long_table(("KEY", "REV", "VALUE"), rows)
+    if listing.is_mixed:
+        out.warning(
+            "the store changed during the scan, so the keys are from several revisions; "
+            "reading one revision needs zraft 0.4.0 on all members"
+        )
+    if listing.more and out.mode != "json":
+        out.stdout.flush()
+        out.message(f"more keys are left: stopped at --limit {limit}")
+    elif not listing.count and not out.machine:
+        out.message("no keys")
+        explain_no_match(out, prefix)
+    return EXIT_OK
+
+
+def _row(item: KeyValue, encoding: str | None) -> tuple[str, str, str]:
+    return shown(item.key), str(item.mod_revision), shown(item.value, encoding)
+
+
+def _print_document(
+    out: Output,
+    head: dict[str, Any],
+    pages: Iterable[list[dict[str, Any]]],
+    tail: Callable[[], dict[str, Any]],
+) -> None:
+    """Print one JSON document while its items arrive. After a failure it is not valid JSON."""
+    opening, separator = to_json(head)[:-1] + ',"items":[', ""
+    for page in pages:
+        out.stdout.write(opening + separator + to_json(page)[1:-1])
+        opening, separator = "", ","
+    out.line(f"{opening}],{to_json(tail())[1:]}")
+
+
+@command(verbs, "kv ls", examples=["zraft kv ls", "zraft kv ls user/"])
+def ls(
+    run: Run,
+    prefix: Prefix = "",
+    limit: Limit = None,
+    revision: Revision = 0,
+    consistency: Level = "linearizable",
+    max_staleness: Bound = None,
+    at: At = None,
+) -> int:
+    """List the keys that start with a prefix, without their values."""
+    return scan(run, prefix, limit, True, revision, consistency, max_staleness, at)
+
+
+@command(verbs, "kv count", examples=["zraft kv count", "zraft kv count user/"])
+def count(
+    run: Run,
+    prefix: Prefix = "",
+    revision: Revision = 0,
+    consistency: Level = "linearizable",
+    max_staleness: Bound = None,
+    at: At = None,
+) -> int:
+    """Print how many keys start with a prefix."""
+    options = read_options(revision, consistency, max_staleness)
+    with connected(run, at) as (client, target):
+        total = client.kv.count(to_bytes(prefix), **options._asdict(), at=target)
+    document = {"schema": "zraft.kv.count/1", "ok": True, "prefix": prefix, "count": total}
+    run.out.result(document, lambda: run.out.line(str(total)))
+    if not total:
+        explain_no_match(run.out, prefix)
+    return EXIT_OK
+
+
+def delete_prefix(run: Run, prefix: str, at: str | None, *, yes: bool) -> int:
+    """Delete all keys with a prefix, in as many transactions as that takes."""
+    if not prefix and not yes:  # most often a shell variable that was not set
+        question = f'Delete every key of cluster "{run.cluster}"'
+        confirm(run, question, flag="--yes", again="zraft kv delete --prefix ''")
+    start = to_bytes(prefix)
+    txn = Txn([], [DeleteRange(start, prefix_end(start))])
+    deleted = 0
+
+    def progress() -> str:
+        return f"deleted {plural(deleted, 'key')}; more may be left" if deleted else ""
+
+    with (
+        repeatable(progress, command_line("kv delete", prefix, prefix=True, yes=not prefix)),
+        connected(run, at) as (client, target),
+        client.session() as session,
+        run.out.working("deleting"),
+    ):
+        while True:
+            result = session.kv.transact(txn, at=target)
+            deleted += sum(part for part in result.responses if isinstance(part, int))
+            if not result.more:
+                break
+            run.out.progress(f"deleted {deleted:,} keys")
+    document = {
+        "schema": "zraft.kv.delete/1",
+        "ok": True,
+        "prefix": prefix,
+        "deleted": deleted,
+        "rev": result.revision,
+        **served_fields(result),
+    }
+    line = f"OK  deleted {plural(deleted, 'key')}  rev {result.revision}"
+    run.out.result(document, lambda: run.out.line(line))
+    if not deleted:
+        explain_no_match(run.out, prefix)
+    return EXIT_OK

@@ -1,0 +1,49 @@
+"""`zraft kv ttl`: how long a key has left."""
+
+from __future__ import annotations
+
+from zraft.cli.commands.kv.connect import connected
+from zraft.cli.commands.kv.options import At, Key, more_verbs
+from zraft.cli.commands.kv.values import (
+    excerpt,
+    format_lease,
+    format_left,
+    key_fields,
+    served_fields,
+    to_bytes,
+)
+from zraft.cli.errors import EXIT_OK
+from zraft.cli.options import Run, command
+from zraft.errors import NotFound
+
+verbs = more_verbs()
+
+
+@command(
+    verbs, "kv ttl", examples=["zraft kv ttl session/7", "zraft kv ttl session/7 --field left_ms"]
+)
+def ttl(run: Run, key: Key, at: At = None) -> int:
+    """Print how long a key has left, or "none" if it does not expire.
+
+    Exit 4 if there is no such key.
+    """
+    with connected(run, at) as (client, target):
+        while True:
+            result = client.kv.entry(to_bytes(key), at=target)
+            if result.item is None:
+                raise NotFound(f'no key "{excerpt(key)}"')
+            lease = result.item.lease
+            facts = client.kv.lease(lease, at=target).facts if lease else None
+            if facts or not lease:
+                break  # otherwise the lease ended between the two reads, and the key has changed
+    document = {
+        "schema": "zraft.kv.ttl/1",
+        "ok": True,
+        **key_fields(to_bytes(key)),
+        "lease": format_lease(lease) if facts else None,
+        "ttl_ms": facts.ttl_ms if facts else None,
+        "left_ms": facts.left_ms if facts else None,
+        **served_fields(result),
+    }
+    run.out.result(document, lambda: run.out.line(format_left(facts.left_ms) if facts else "none"))
+    return EXIT_OK

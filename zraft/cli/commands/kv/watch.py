@@ -1,0 +1,206 @@
+"""`zraft kv watch`: follows the changes revision by revision, and prints them or runs a command."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
+from itertools import groupby
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+
+from zraft.cli.commands.kv.connect import connected
+from zraft.cli.commands.kv.listing import Listing
+from zraft.cli.commands.kv.options import At, Encoding, Prefix, ReadOptions, more_verbs
+from zraft.cli.commands.kv.values import (
+    check_encoding,
+    command_line,
+    excerpt,
+    key_fields,
+    shown,
+    spell,
+    to_bytes,
+)
+from zraft.cli.durations import format_ms
+from zraft.cli.errors import EXIT_OK
+from zraft.cli.options import Run, command
+from zraft.cli.output import to_json
+from zraft.errors import Compacted, ControlError, RequestError, TimedOut
+from zraft.inputs.text import printable, quoted
+from zraft.machine.kv.results import Event
+
+if TYPE_CHECKING:
+    from zraft.machine.kv.results import ChangesResult
+
+verbs = more_verbs()
+
+
+@command(
+    verbs,
+    "kv watch",
+    examples=[
+        "zraft kv watch user/",
+        "zraft kv watch user/ --from-revision 12 --json",
+        "zraft kv watch user/ --initial -- ./on-change.sh",
+        "zraft kv watch job/done --once --timeout 1m",
+    ],
+)
+def watch(
+    run: Run,
+    prefix: Prefix = "",
+    program: Annotated[
+        list[str] | None,
+        typer.Argument(metavar="[-- COMMAND…]", help="Run this for each revision."),
+    ] = None,
+    from_revision: Annotated[
+        int | None,
+        typer.Option(
+            "--from-revision",
+            "--rev",
+            metavar="N",
+            min=1,
+            help="Begin with the changes of this revision.",
+        ),
+    ] = None,
+    initial: Annotated[
+        bool, typer.Option("--initial", help="Begin with the present values, then the changes.")
+    ] = False,
+    once: Annotated[
+        bool,
+        typer.Option("--once", help="Exit after the first change; with --timeout, exit 6 if none."),
+    ] = False,
+    keep_waiting: Annotated[
+        bool, typer.Option("--keep-waiting", help="Outlast any outage of the cluster.")
+    ] = False,
+    _is_prefix: Annotated[bool, typer.Option("--prefix", help="As in etcdctl; always on.")] = False,
+    at: At = None,
+    encoding: Encoding = None,
+) -> int:
+    """Print each change of the keys that start with a prefix, until you press Ctrl-C.
+
+    With a command, run it once for each revision that changed such keys. It gets the changes on
+    stdin, as lines of JSON, and the revision as $ZRAFT_REVISION. If it fails, the watch ends.
+    """
+    check_encoding(encoding)
+    if program and not initial and not shutil.which(program[0], path=run.environ.get("PATH")):
+        run.out.warning(
+            f'"{excerpt(program[0])}" is no command, so the first change ends the watch'
+        )
+    watcher = Watcher(run, program or [], encoding, from_revision or 0)
+    within_ms = run.timeout_ms(0) if once else 0
+    with connected(run, at, must_run=not keep_waiting) as (client, target):
+        if initial:
+            if keep_waiting:  # until a node answers
+                next(client.kv.changes(to_bytes(prefix), at=target, keep_waiting=True))
+            before = ReadOptions(max(1, from_revision - 1) if from_revision else 0)
+            watcher.report_present(Listing(client.kv, to_bytes(prefix), before, target))
+        changes = client.kv.changes(
+            to_bytes(prefix),
+            from_revision=watcher.following or None,
+            within=within_ms / 1000 or None,
+            at=target,
+            keep_waiting=keep_waiting,
+        )
+        try:
+            for revision, events in watcher.revisions(changes, prefix):
+                watcher.report(revision, events)
+                if once:
+                    return EXIT_OK
+        except (ControlError, RequestError) as error:
+            flags = {"once": once, "keep_waiting": keep_waiting, "encoding": encoding, "at": at}
+            if isinstance(error, Compacted):
+                again = watcher.command_line(prefix, **flags, initial=True)
+                error.try_ = (f"{again}    # begins with the present values",)
+            elif watcher.following:
+                again = watcher.command_line(prefix, **flags, from_revision=watcher.following)
+                error.try_ = (again, *error.try_)
+            raise
+    raise TimedOut(f"nothing changed within {format_ms(within_ms)}")
+
+
+class Watcher:
+    """Prints events, or hands them to a command."""
+
+    def __init__(
+        self, run: Run, program: Sequence[str], encoding: str | None, following: int
+    ) -> None:
+        self.following = following
+        """The first revision that has not been reported; 0 until the first answer."""
+        self._run = run
+        self._program = program
+        self._encoding = encoding
+
+    def report_present(self, listing: Listing) -> None:
+        """Report each key as a put. A command gets all in one run, also if there are none."""
+        events = (
+            Event("put", key, value, modified, created, version, lease)
+            for page in listing.stream()
+            for key, value, created, modified, version, lease in page
+        )
+        if self._program:
+            documents = [self._document(event, initial=True) for event in events]
+            self._run_program(listing.revision, documents)
+        else:
+            self._print(events, initial=True)
+        self.following = listing.revision + 1
+
+    def revisions(
+        self, changes: Iterable[ChangesResult], prefix: str
+    ) -> Iterator[tuple[int, Iterable[Event]]]:
+        """Yield each revision with its events. It counts as reported when the next is taken."""
+        for found in changes:
+            if not self._program and self._run.out.is_unread():
+                raise BrokenPipeError  # as the next change would, which may never come
+            if not self.following:
+                what = f'keys with "{excerpt(prefix)}"' if prefix else "all keys"
+                self._run.out.message(f"watching {what} from revision {found.through + 1} on")
+            for revision, events in groupby(found.events, lambda event: event.revision):
+                self.following = revision
+                yield revision, events
+            self.following = max(self.following, found.through + 1)
+
+    def report(self, revision: int, events: Iterable[Event]) -> None:
+        """Report the events of a revision."""
+        if self._program:
+            self._run_program(revision, [self._document(event) for event in events])
+        else:
+            self._print(events)
+
+    def command_line(self, prefix: str, **flags: object) -> str:
+        """Return the command for another watch with the same output or program."""
+        out = self._run.out
+        line = command_line("kv watch", prefix, **flags, json=out.mode == "json", field=out.field)
+        return " ".join([line, "--", *map(quoted, self._program)]) if self._program else line
+
+    def _print(self, events: Iterable[Event], *, initial: bool = False) -> None:
+        out = self._run.out
+        for event in events:
+            out.result(self._document(event, initial=initial), partial(self._print_line, event))
+        out.stdout.flush()
+
+    def _print_line(self, event: Event) -> None:
+        value = f"={shown(event.value, self._encoding)}" if event.type == "put" else ""
+        self._run.out.line(f"{event.revision}  {event.type:6}  {shown(event.key)}{value}")
+
+    def _document(self, event: Event, *, initial: bool = False) -> dict[str, Any]:
+        document = {"schema": "zraft.kv.event/1", "type": event.type, **key_fields(event.key)}
+        if event.type == "put":
+            document["value"], document["encoding"] = spell(event.value, self._encoding)
+            document |= {"create_rev": event.create_revision, "version": event.version}
+        return {**document, "rev": event.revision, **({"initial": True} if initial else {})}
+
+    def _run_program(self, revision: int, documents: Sequence[dict[str, Any]]) -> None:
+        """Run the command with one document on each line of its stdin."""
+        lines = "".join(to_json(document) + "\n" for document in documents)
+        environ = {**self._run.environ, "ZRAFT_REVISION": str(revision)}
+        name = printable(" ".join(self._program))
+        try:
+            done = subprocess.run(self._program, input=lines.encode(), env=environ, check=False)
+        except OSError as error:
+            why = error.strerror or str(error)
+            raise ControlError(f'"{name}" cannot be run', why=why) from None
+        if done.returncode:
+            why = f"its exit code is {done.returncode}"
+            raise ControlError(f'"{name}" failed for revision {revision}', why=why)

@@ -1,0 +1,242 @@
+"""`zraft lease`: grant, renew, revoke and inspect the leases of the key-value store.
+
+Lease ids are hexadecimal everywhere, also in JSON. Exit 4: no such lease.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from typing import TYPE_CHECKING, Annotated, Any, ClassVar, NoReturn
+
+import typer
+
+from zraft import clock
+from zraft.cli.commands.kv.connect import (
+    connected,
+    needing_lease,
+    no_such_lease,
+    repeatable,
+    writing,
+)
+from zraft.cli.commands.kv.options import At, Limit, RequestId, StoreGroup, parse_ttl_ms
+from zraft.cli.commands.kv.values import (
+    command_line,
+    format_lease,
+    format_left,
+    key_fields,
+    parse_lease,
+    served_fields,
+    shown,
+)
+from zraft.cli.durations import format_ms
+from zraft.cli.errors import EXIT_OK
+from zraft.cli.options import Run, command, noun
+from zraft.cli.output import plural
+from zraft.errors import Busy, ControlError, NotFound, OutcomeUnknown, Unavailable
+
+if TYPE_CHECKING:
+    from zraft.client.sync.kv import KvClient
+    from zraft.machine.kv.results import LeaseFacts, LeaseSummary
+
+RENEWALS_PER_TTL = 3
+
+
+class LeaseGroup(StoreGroup):
+    """All verbs of `zraft lease`."""
+
+    foreign: ClassVar = {
+        "keep-alive": "lease renew LEASE --keep-alive",
+        "keepalive": "lease renew LEASE --keep-alive",
+        "timetolive": "lease show LEASE",
+        "ttl": "lease show LEASE",
+        "ls": "lease list",
+    }
+
+
+app = noun(
+    "lease",
+    "Manage leases: keys that are put with a lease are deleted when it ends.",
+    ["zraft lease grant 30s", "zraft kv put workers/w1 up --lease 1f", "zraft lease renew 1f"],
+    LeaseGroup,
+)
+
+LeaseId = Annotated[
+    str, typer.Argument(metavar="LEASE", help="The id that lease grant printed, in hexadecimal.")
+]
+
+
+@command(app, "lease grant", examples=["zraft lease grant 30s", "LEASE=$(zraft lease grant 5m)"])
+def grant(
+    run: Run,
+    ttl: Annotated[
+        str, typer.Argument(metavar="TTL", help="How long it lasts unless renewed, e.g. 30s.")
+    ],
+    at: At = None,
+    request_id: RequestId = None,
+) -> int:
+    """Create a lease, and print its id."""
+    try:
+        ttl_ms = parse_ttl_ms(ttl, "TTL")
+    except ControlError as error:  # etcdctl takes seconds without a unit
+        error.try_ = (command_line("lease grant", f"{ttl}s" if ttl.isdecimal() else "30s"),)
+        raise
+    with writing(run, at, request_id, command_line("lease grant", ttl)) as (kv, target):
+        result = kv.grant(ttl_ms / 1000, at=target)
+    lease = format_lease(result.lease)
+    document = {
+        "schema": "zraft.lease.grant/1",
+        "ok": True,
+        "lease": lease,
+        "ttl_ms": ttl_ms,
+        **served_fields(result),
+    }
+    run.out.result(document, lambda: run.out.line(lease))
+    return EXIT_OK
+
+
+@command(app, "lease renew", examples=["zraft lease renew 1f", "zraft lease renew 1f --keep-alive"])
+def renew(
+    run: Run,
+    lease: LeaseId,
+    keep_alive: Annotated[
+        bool, typer.Option("--keep-alive", help="Renew it again and again, until you press Ctrl-C.")
+    ] = False,
+    at: At = None,
+) -> int:
+    """Give a lease its whole time to live again. Exit 4 if it has ended."""
+    lease_id = parse_lease(lease)
+    with connected(run, at) as (client, target):
+
+        def renew_once() -> None:
+            if client.idempotent().kv.renew(lease_id, at=target).over:
+                raise no_such_lease(lease_id)
+
+        renew_once()
+        ttl_ms = _facts(client.kv, lease_id, target, limit=0).ttl_ms
+        document = {
+            "schema": "zraft.lease.renew/1",
+            "ok": True,
+            "lease": format_lease(lease_id),
+            "ttl_ms": ttl_ms,
+        }
+        run.out.result(document, lambda: run.out.line(f"OK  renewed for {format_ms(ttl_ms)}"))
+        if keep_alive:
+            run.out.stdout.flush()
+            _keep_alive(run, renew_once, ttl_ms)
+    return EXIT_OK
+
+
+def _keep_alive(run: Run, renew_once: Callable[[], None], ttl_ms: int) -> NoReturn:
+    """Renew until the store says that the lease has ended. No lease expires during an outage."""
+    pause_ms, is_reachable = ttl_ms // RENEWALS_PER_TTL, True
+    while True:
+        clock.pause(pause_ms if is_reachable else min(pause_ms, 100))
+        try:
+            renew_once()
+        except (Unavailable, OutcomeUnknown, Busy):
+            if is_reachable:
+                run.out.message("the cluster does not answer; still trying to renew the lease")
+            is_reachable = False
+        else:
+            is_reachable = True
+
+
+@command(app, "lease revoke", examples=["zraft lease revoke 1f"])
+def revoke(run: Run, lease: LeaseId, at: At = None) -> int:
+    """End a lease now, and delete its keys. Exit 4 if there is no such lease."""
+    lease_id, deleted = parse_lease(lease), 0
+
+    def progress() -> str:
+        return f"deleted {deleted:,} keys of the lease; more may be left" if deleted else ""
+
+    with (
+        repeatable(progress, command_line("lease revoke", format_lease(lease_id))),
+        connected(run, at) as (client, target),
+        client.session() as session,
+        needing_lease(lease_id),
+    ):
+        result = session.kv.revoke(lease_id, at=target)
+        deleted += result.deleted
+        with suppress(NotFound), needing_lease(lease_id):  # its expiry deleted the rest
+            while result.more:
+                result = session.kv.revoke(lease_id, at=target)
+                deleted += result.deleted
+    document = {
+        "schema": "zraft.lease.revoke/1",
+        "ok": True,
+        "lease": format_lease(lease_id),
+        "deleted": deleted,
+        "rev": result.revision,
+        **served_fields(result),
+    }
+    line = f"OK  deleted {plural(deleted, 'key')}  rev {result.revision}"
+    run.out.result(document, lambda: run.out.line(line))
+    return EXIT_OK
+
+
+@command(app, "lease show", examples=["zraft lease show 1f", "zraft lease show 1f --field left_ms"])
+def show(run: Run, lease: LeaseId, limit: Limit = None, at: At = None) -> int:
+    """Show how long a lease has left, and its keys. Exit 4 if there is no such lease."""
+    lease_id = parse_lease(lease)
+    with connected(run, at) as (client, target):
+        facts = _facts(client.kv, lease_id, target, limit=limit)
+    more = len(facts.keys) < facts.total
+    document = {
+        "schema": "zraft.lease.show/1",
+        "ok": True,
+        **_fields(lease_id, facts),
+        "keys": [key_fields(key) for key in facts.keys],
+        "more": more,
+    }
+
+    def human() -> None:
+        times = f"{format_left(facts.left_ms)} of {format_ms(facts.ttl_ms)} left"
+        run.out.line(f"lease {format_lease(lease_id)}: {times}, {plural(facts.total, 'key')}")
+        run.out.lines(f"  {shown(key)}" for key in facts.keys)
+        if more:
+            run.out.message(f"more keys are left: showed {len(facts.keys):,} of {facts.total:,}")
+
+    run.out.result(document, human)
+    return EXIT_OK
+
+
+@command(app, "lease list", examples=["zraft lease list"])
+def list_(run: Run, at: At = None) -> int:
+    """List all leases, also those of keys with --ttl and of locks."""
+    with connected(run, at) as (client, target):
+        leases = client.kv.leases(at=target)
+    document = {
+        "schema": "zraft.lease.list/1",
+        "ok": True,
+        "leases": [_fields(one.lease, one) for one in leases] if run.out.machine else [],
+    }
+
+    def human() -> None:
+        if not leases:
+            run.out.message("no leases")
+            return
+        rows = [
+            (format_lease(lease), format_ms(ttl_ms), format_left(left_ms), str(total))
+            for lease, ttl_ms, left_ms, total in leases
+        ]
+        run.out.table(("LEASE", "TTL", "LEFT", "KEYS"), rows)
+
+    run.out.result(document, human)
+    return EXIT_OK
+
+
+def _facts(kv: KvClient, lease: int, at: str | None, *, limit: int | None) -> LeaseFacts:
+    facts = kv.lease(lease, limit=limit, at=at).facts
+    if facts is None:
+        raise no_such_lease(lease)
+    return facts
+
+
+def _fields(lease: int, facts: LeaseFacts | LeaseSummary) -> dict[str, Any]:
+    return {
+        "lease": format_lease(lease),
+        "ttl_ms": facts.ttl_ms,
+        "left_ms": facts.left_ms,
+        "count": facts.total,
+    }

@@ -1,0 +1,67 @@
+"""`zraft elect`: run a command on one machine, and on another one if that fails."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Annotated
+
+import typer
+
+from zraft.cli.commands.lock.lock import Owner, Program, Ttl, parse_ttl_s
+from zraft.cli.errors import EXIT_OK
+from zraft.cli.options import Run, command
+
+app = typer.Typer(add_completion=False, rich_markup_mode=None)
+
+
+@command(
+    app,
+    "elect",
+    examples=[
+        "zraft elect primary --owner 10.0.0.1:80 -- ./serve",
+        "zraft elect primary",
+        "zraft elect primary --follow",
+    ],
+)
+def elect(
+    run: Run,
+    name: Annotated[str, typer.Argument(metavar="NAME", help="Any name.")],
+    program: Program = None,
+    ttl: Ttl = "10s",
+    owner: Owner = None,
+    follow: Annotated[
+        bool, typer.Option("--follow", "-f", help="Print each new leader, until Ctrl-C.")
+    ] = False,
+    keep_waiting: Annotated[
+        bool,
+        typer.Option("--keep-waiting", help="Also wait if the cluster is stopped at the start."),
+    ] = False,
+) -> int:
+    """Run a command while this machine leads, and exit with its exit code.
+
+    Start it on several machines: one leads, the others wait. If the leadership cannot be renewed,
+    the command is stopped before anybody else leads, and started again after the next election.
+    Candidates and --follow outlast any outage of the cluster.
+    """
+    from zraft.cli.commands.lock.child import find_program
+    from zraft.cli.commands.lock.runner import report_wait, run_while_held, say_who, waiting_client
+
+    ttl_s = parse_ttl_s(ttl)
+    wait_ms = run.timeout_ms(-1)
+    if program:
+        find_program(program[0])  # better now than after a long wait
+    with waiting_client(run, keep_waiting=keep_waiting) as client:
+        timeout = None if wait_ms < 0 else wait_ms / 1000
+        election = client.election(
+            name, ttl=ttl_s, timeout=timeout, owner=owner, keep_waiting=follow or keep_waiting
+        )
+        election.on_wait = partial(report_wait, run, election)
+        if not program:
+            for leader in election.observe():
+                say_who(run, election, leader, "nobody leads")
+                run.out.stdout.flush()
+                if not follow:
+                    break
+            return EXIT_OK
+        ended = election.run(partial(run_while_held, run, program))
+    return ended.repeat()

@@ -1,0 +1,87 @@
+"""`zraft lock`: run a command while no other machine does."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Annotated
+
+import typer
+
+from zraft.cli.durations import parse_duration_ms
+from zraft.cli.options import Run, command
+from zraft.errors import ControlError
+
+app = typer.Typer(add_completion=False, rich_markup_mode=None)
+
+Program = Annotated[
+    list[str] | None,
+    typer.Argument(metavar="[-- COMMAND…]", help="Run this. Without it, print who holds it."),
+]
+Ttl = Annotated[
+    str,
+    typer.Option("--ttl", metavar="TIME", help="How long it outlives a machine that is gone."),
+]
+Owner = Annotated[
+    str | None, typer.Option("--owner", metavar="TEXT", help="What others are told about you.")
+]
+
+
+def parse_ttl_s(text: str) -> float:
+    """Return the value of --ttl in seconds."""
+    ttl_ms = parse_duration_ms(text, "--ttl")
+    if not ttl_ms:
+        raise ControlError(
+            "--ttl must be at least 1ms",
+            why="it is also the time that the holder has for each renewal",
+            try_="--ttl 10s",
+        )
+    return ttl_ms / 1000
+
+
+@command(
+    app,
+    "lock",
+    examples=[
+        "zraft lock build -- make -j4",
+        "zraft lock nightly --no-wait -- ./backup.sh",
+        "zraft lock build",
+    ],
+)
+def lock(
+    run: Run,
+    name: Annotated[str, typer.Argument(metavar="NAME", help="Any name.")],
+    program: Program = None,
+    ttl: Ttl = "10s",
+    no_wait: Annotated[
+        bool, typer.Option("--no-wait", help="Fail if somebody else holds it (exit code 5).")
+    ] = False,
+    owner: Owner = None,
+    keep_waiting: Annotated[
+        bool,
+        typer.Option("--keep-waiting", help="Wait while the cluster is stopped or unreachable."),
+    ] = False,
+) -> int:
+    """Run a command while nobody else holds the lock, and exit with its exit code.
+
+    Others wait in line; --timeout limits that. If the lock cannot be renewed, the command and its
+    process group are stopped before anybody else gets it (exit code 7). The command finds its
+    fencing token in $ZRAFT_LOCK_TOKEN: it is larger than all before.
+    """
+    from zraft.cli.commands.lock.child import find_program
+    from zraft.cli.commands.lock.runner import report_wait, run_while_held, say_who, waiting_client
+
+    ttl_s = parse_ttl_s(ttl)
+    wait_ms = 0 if no_wait else run.timeout_ms(-1)
+    if program:
+        find_program(program[0])  # better now than after a long wait
+    with waiting_client(run, keep_waiting=keep_waiting) as client:
+        timeout = None if wait_ms < 0 else wait_ms / 1000
+        wanted = client.lock(
+            name, ttl=ttl_s, timeout=timeout, owner=owner, keep_waiting=keep_waiting
+        )
+        if not program:
+            return say_who(run, wanted, wanted.holder(), "nobody holds it")
+        wanted.on_wait = partial(report_wait, run, wanted)
+        with wanted:
+            ended = run_while_held(run, program, wanted)
+    return ended.repeat()

@@ -1,0 +1,229 @@
+"""How `zraft lock` and `zraft elect` run a command for as long as they may.
+
+A command cannot ask whether the lock is still there, so it has to end before somebody else can get
+it. If renewals fail, a lock is lost in steps:
+
+    renewed ────────────────▶ a third of the ttl is left ──────▶ lost
+                              SIGTERM: end in good order         SIGKILL
+
+While the command runs, zraft blocks signals and takes them one by one: only then does the kernel
+say whether a signal came from the terminal, and so has reached the command already.
+"""
+
+from __future__ import annotations
+
+import os
+import select
+import signal
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from functools import partial
+from types import FrameType
+from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn
+
+from zraft import clock
+from zraft.cli.commands.kv.connect import DEFAULT_TIMEOUT_MS, connected
+from zraft.cli.commands.lock.child import Child
+from zraft.cli.errors import EXIT_OK
+from zraft.errors import LockBusy, LockLost, ZraftError
+from zraft.inputs.text import printable
+from zraft.system.interrupts import exit_on_signals
+
+if TYPE_CHECKING:
+    from zraft.cli.options import Run
+    from zraft.client.lines import Place
+    from zraft.client.sync.client import Client
+    from zraft.client.sync.locks import Lock
+
+ENDING = frozenset({signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT})
+SUSPENDING = frozenset({signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU})
+FOR_THE_GROUP = ENDING | SUSPENDING | {signal.SIGCONT, signal.SIGWINCH}
+"""These go to all processes of the command; the others only to the one that zraft started."""
+TAKEN = signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}
+POLL_S = 0.1  # for a lost lock; also, timers stand still while a machine sleeps
+
+_SI_KERNEL = 0x80  # in si_code: sent by the terminal or a timer, not by a process
+
+
+class Ended(NamedTuple):
+    """How a command ended. `code` is what a shell would say: 128 + n for signal n."""
+
+    code: int
+    by_ctrl_c: bool = False
+
+    def repeat(self) -> int:
+        """End zraft in the same way, once it has released the lock."""
+        if self.by_ctrl_c and os.getsid(0) != os.getpid():
+            # A shell leaves its loop or script only if Ctrl-C has killed its child, not at 130.
+            signal.signal(signal.SIGINT, signal.SIG_DFL)
+            signal.raise_signal(signal.SIGINT)
+        return self.code
+
+
+@contextmanager
+def waiting_client(run: Run, *, keep_waiting: bool) -> Iterator[Client]:
+    """Yield a client. Signals end its waits in good order, so that it leaves the wait queue."""
+
+    def end(number: int, _frame: FrameType | None) -> NoReturn:
+        raise SystemExit(128 + number)
+
+    others = (signal.SIGQUIT, signal.SIGALRM, signal.SIGUSR1, signal.SIGUSR2)
+    fatal = [number for number in others if signal.getsignal(number) is signal.SIG_DFL]
+    for number in fatal:
+        signal.signal(number, end)
+    try:
+        with exit_on_signals(), connected(run, None, must_run=not keep_waiting) as (client, _):
+            # --timeout limits the wait. A short one must not starve the requests of its holder.
+            client.timeout = max(client.timeout, DEFAULT_TIMEOUT_MS / 1000)
+            yield client
+    finally:
+        for number in fatal:
+            signal.signal(number, signal.SIG_DFL)
+
+
+def report_wait(run: Run, lock: Lock, reason: ZraftError) -> None:
+    """Say why zraft waits. A candidate that waits for the leader is too usual for that."""
+    if not isinstance(reason, LockBusy):
+        _say(run, f"still waiting: {printable(reason.why or reason.what)}")
+    elif lock.kind == "lock":
+        _say(run, f"waiting for {_title(lock)}, taken by {printable(reason.owner)}")
+
+
+def run_while_held(run: Run, program: Sequence[str], lock: Lock) -> Ended:
+    """Run a command, and end it before the lock does.
+
+    Raises:
+        LockLost: it had to be stopped.
+    """
+    variables = {b"ZRAFT_LOCK_TOKEN": b"%d" % lock.token, b"ZRAFT_LOCK_KEY": lock.key}
+    mask = signal.pthread_sigmask(signal.SIG_BLOCK, TAKEN)
+    try:
+        child = Child(program, variables, mask)
+        try:
+            return _Supervision(run, lock, child).wait()
+        finally:
+            child.close()
+    finally:
+        signal.setitimer(signal.ITIMER_REAL, 0)
+        for number in signal.sigpending() - {signal.SIGTERM, signal.SIGINT}:
+            signal.sigwait({number})  # too late for the command, or zraft's own timer
+        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+
+
+class _Supervision:
+    """Passes signals to a command, and stops it when its lock runs out."""
+
+    def __init__(self, run: Run, lock: Lock, child: Child) -> None:
+        self._run = run
+        self._lock = lock
+        self._child = child
+        self._is_stopping = False
+        self._is_told_to_end = False
+        self._saw_ctrl_c = False
+        self._suspend_with = 0  # the signal that asked for it
+        self._grace_until_ms = 0
+
+    def wait(self) -> Ended:
+        """Wait until the command has ended."""
+        child = self._child
+        while (code := child.poll()) is None:
+            wait_s = self._enforce_lock()
+            if self._suspend_with and child.is_suspended and not self._is_stopping:
+                self._suspend()
+                continue
+            # Not sigtimedwait: after SIGSTOP and SIGCONT, Python's may return an unset result.
+            signal.setitimer(signal.ITIMER_REAL, min(POLL_S, max(0.005, wait_s)))
+            self._pass_on(signal.sigwaitinfo(TAKEN))
+        while late := signal.sigpending() & ENDING:  # Ctrl-C may have reached the command first
+            self._pass_on(signal.sigwaitinfo(late))
+        if not self._is_stopping and self._lock.left:
+            by_ctrl_c = self._saw_ctrl_c and code == -signal.SIGINT
+            return Ended(code if code >= 0 else 128 - code, by_ctrl_c)
+        child.kill()  # what is left of its group
+        self._lock.lost.set()  # some of the ttl may be left, but this turn is over
+        lost = LockLost(
+            f"the command was stopped, because {_title(self._lock)} could not be renewed",
+            why="no node that has a leader was reached in time, this machine slept, or another"
+            " client removed its key or lease",
+            try_=("zraft cluster status", "a longer --ttl bears longer troubles"),
+        )
+        if self._is_told_to_end and self._lock.kind == "election":
+            raise SystemExit(lost.exit_code)  # after LockLost, a candidate would run again
+        raise lost
+
+    def _enforce_lock(self) -> float:
+        """Stop the command if the lock runs out; return the seconds until the next step."""
+        left_s = self._lock.left
+        grace_s = (self._grace_until_ms - clock.now_ms()) / 1000
+        spare_s = min(left_s, max(left_s - self._lock.ttl / 3, grace_s))
+        if not left_s:
+            self._child.kill()
+        if spare_s <= 0 and not self._is_stopping:
+            self._is_stopping = True
+            self._child.send_all(signal.SIGTERM)
+            _say(self._run, f"{_title(self._lock)} cannot be renewed: stopping")
+        return left_s if self._is_stopping else spare_s
+
+    def _pass_on(self, info: signal.struct_siginfo) -> None:
+        number, is_from_kernel = info.si_signo, info.si_code == _SI_KERNEL
+        is_own = info.si_pid == os.getpid() or (number == signal.SIGALRM and is_from_kernel)
+        if is_own or number == signal.SIGCHLD:
+            return
+        self._is_told_to_end |= number in {signal.SIGTERM, signal.SIGINT}
+        self._saw_ctrl_c |= number == signal.SIGINT and is_from_kernel
+        if number in SUSPENDING:
+            self._suspend_with = number
+        elif number == signal.SIGCONT:
+            # zraft was paused, so a renewal is overdue. That is no outage: give it a chance.
+            self._suspend_with = 0
+            self._grace_until_ms = clock.now_ms() + round(1000 * self._lock.left / 2)
+        # A terminal signals the whole group, except when it hangs up: then the session's leader.
+        is_hangup = number in {signal.SIGHUP, signal.SIGCONT} and os.getsid(0) == os.getpid()
+        if is_from_kernel and self._child.shares_group and not is_hangup:
+            return
+        if number in FOR_THE_GROUP:
+            self._child.send_all(number)
+        else:
+            self._child.send(number)
+
+    def _suspend(self) -> None:
+        """Stop as the command has, so that the shell notices, and continue both afterwards."""
+        from zraft.cli.commands.lock.renewer import stand_in
+
+        stop, self._suspend_with = partial(_stop_self, self._suspend_with), 0
+        if not stand_in(self._run.cluster, self._lock, self._child.processes(), stop):
+            _say(self._run, f"{_title(self._lock)} would be lost in a pause: the command continues")
+        if self._lock.left:
+            self._child.send_all(signal.SIGCONT)
+
+
+def _stop_self(number: int) -> None:
+    """Stop by a blocked signal, unless SIGCONT has come meanwhile; return when continued."""
+    if signal.SIGCONT in signal.sigpending():
+        return
+    handler = signal.signal(number, signal.SIG_DFL)
+    os.kill(os.getpid(), number)
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, {number})
+    signal.pthread_sigmask(signal.SIG_BLOCK, {number})
+    signal.signal(number, handler)
+
+
+def _title(lock: Lock) -> str:
+    return f'the {lock.kind} "{printable(lock.name)}"'
+
+
+def _say(run: Run, text: str) -> None:
+    """Write a message, unless stderr is closed or full: neither may get in the way of the lock."""
+    with suppress(OSError):
+        if select.select([], [run.out.stderr], [], 0)[1]:
+            run.out.message(text)
+
+
+def say_who(run: Run, lock: Lock, holder: Place | None, free: str) -> int:
+    """Print who has a lock or leads; `free`: what to say if nobody does."""
+    told: dict[str, Any] | None = None
+    if holder is not None:
+        told = {"owner": holder.owner, "token": holder.token}
+    document = {"schema": f"zraft.{lock.kind}/1", "ok": True, "name": lock.name, "holder": told}
+    run.out.result(document, lambda: run.out.line(printable(holder.owner) if holder else free))
+    return EXIT_OK

@@ -1,0 +1,412 @@
+"""`zraft node`: kill, stop, start and pause the processes of nodes, and measure what it costs.
+
+Membership is in `zraft.cli.commands.node.membership`, leadership in `zraft.cli.commands.node.leadership`. `--wait` measures the
+time from the signal to the new leader's first pre-vote, to its leadership, and to the next accepted
+write, all on CLOCK_MONOTONIC.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+
+from zraft import clock
+from zraft.cli.durations import format_ms, parse_duration_ms
+from zraft.cli.errors import EXIT_OK
+from zraft.cli.options import Run, command, noun
+from zraft.cli.output import printable
+from zraft.cli.targets import Aim, ExpectTerm, Seed, Targets, aim
+from zraft.cluster.deadlines import IdleTimeout
+from zraft.errors import Unavailable, ZraftError
+from zraft.protocol.node import NodeStatus
+
+if TYPE_CHECKING:
+    from zraft.cli.probe import Accepted
+    from zraft.protocol.supervisor import Action, ActionResult, Progress
+
+app = noun(
+    "node",
+    "Kill, stop, start, pause, add and remove nodes. Name them, or use a role such as leader.",
+    [
+        "zraft node kill leader --wait",
+        "zraft node start down",
+        "zraft node add",
+        "zraft node pause n2,n3 --for 3s",
+    ],
+)
+
+ACTION_TIMEOUT_MS = IdleTimeout(30_000)
+FAILOVER_TIMEOUT_MS = 10_000
+CAUGHT_UP_TIMEOUT_MS = IdleTimeout(10_000)
+
+Wait = Annotated[
+    bool, typer.Option("--wait", help="Wait for the failover and report how long it took.")
+]
+For = Annotated[
+    str | None,
+    typer.Option("--for", metavar="TIME", help="Undo this after the given time, e.g. 3s."),
+]
+
+
+def raise_failures(results: Sequence[ActionResult]) -> None:
+    """Raise the first failure of an action, if any, with its own error code and exit code."""
+    failed = [result for result in results if result.failure is not None]
+    if not failed:
+        return
+    failure = failed[0].failure
+    assert failure is not None
+    others = [result.name for result in failed[1:]]
+    why = failure.why + (f"; {', '.join(others)} failed too" if others else "")
+    name = failed[0].name
+    what = failure.message if failure.message.startswith(name) else f"{name}: {failure.message}"
+    error = ZraftError(what, why=why, try_=tuple(failure.try_))
+    error.code = failure.code  # type: ignore[misc]  # the node's own code, passed on
+    error.exit_code = failure.exit_code  # type: ignore[misc]  # likewise
+    raise error
+
+
+# ---------------------------------------------------------------------------------------- list
+
+
+@command(app, "node list", examples=["zraft node list", "zraft node list -o wide"])
+def list_(run: Run) -> int:
+    """List the nodes with their state, and why one is down."""
+    from zraft.cli.commands.cluster.lifecycle import observe
+    from zraft.cli.render.status import print_nodes
+    from zraft.cluster.control import Cluster
+
+    cluster = Cluster.open(run.cluster, run.environ)
+    status = observe(cluster, run.timeout_ms(1_000))
+    document = {
+        "schema": "zraft.node.list/1",
+        "ok": True,
+        "cluster": run.cluster,
+        "leader": status["leader"],
+        "term": status["term"],
+        "nodes": status["nodes"],
+    }
+    run.out.result(document, lambda: print_nodes(status["nodes"], run.out))
+    return EXIT_OK
+
+
+# ------------------------------------------------------------------- kill, stop, pause: break it
+
+
+@command(
+    app,
+    "node kill",
+    examples=[
+        "zraft node kill leader --wait",
+        "zraft node kill random:2 --seed 7",
+        "zraft node kill leader --expect-term 4 --for 3s",
+    ],
+)
+def kill(
+    run: Run,
+    targets: Targets,
+    wait: Wait = False,
+    signal: Annotated[
+        str | None,
+        typer.Option("--signal", metavar="NAME", help="Signal to send (default: SIGKILL)."),
+    ] = None,
+    undo_after: For = None,
+    expect_term: ExpectTerm = None,
+    seed: Seed = None,
+) -> int:
+    """Kill nodes with SIGKILL. They stay down until you start them."""
+    return _break(
+        run, "kill", aim(run, targets, expect_term, seed), wait, undo_after, signal=signal
+    )
+
+
+@command(
+    app,
+    "node stop",
+    examples=["zraft node stop n3", "zraft node stop leader --wait"],
+)
+def stop(
+    run: Run,
+    targets: Targets,
+    wait: Wait = False,
+    undo_after: For = None,
+    expect_term: ExpectTerm = None,
+    seed: Seed = None,
+) -> int:
+    """Stop nodes gracefully. A leader hands over first. Nodes stay down until you start them."""
+    return _break(run, "stop", aim(run, targets, expect_term, seed), wait, undo_after)
+
+
+@command(app, "node pause", examples=["zraft node pause leader --for 3s", "zraft node pause n2"])
+def pause(
+    run: Run,
+    targets: Targets,
+    wait: Wait = False,
+    undo_after: For = None,
+    expect_term: ExpectTerm = None,
+    seed: Seed = None,
+) -> int:
+    """Pause nodes with SIGSTOP, as if their machines hung. Continue them with node resume."""
+    return _break(run, "pause", aim(run, targets, expect_term, seed), wait, undo_after)
+
+
+def _break(
+    run: Run,
+    action: Action,
+    goal: Aim,
+    wait: bool,
+    undo_after: str | None,
+    signal: str | None = None,
+) -> int:
+    """Kill, stop or pause nodes; with `wait`, measure the time until a write is accepted."""
+    from zraft.cli.probe import WriteProbe
+
+    for_ms = None if undo_after is None else parse_duration_ms(undo_after, "--for")
+    timeout_ms = run.timeout_ms(ACTION_TIMEOUT_MS)
+    survivors = [node.name for node in goal.nodes if node.up and node.name not in goal.names]
+    document: dict[str, Any] = {}
+    if wait and goal.names:
+        with WriteProbe(goal.cluster, survivors) as probe:
+            results = _do(run, goal, action, for_ms, signal, timeout_ms)
+            accepted = probe.first_accepted(run.timeout_ms(FAILOVER_TIMEOUT_MS))
+        started_ns = min((r.mono_ns for r in results if r.mono_ns is not None), default=None)
+        if started_ns is not None and accepted is not None:
+            document = measured(started_ns, accepted, goal.cluster.statuses())
+            document["unavailable_at_most"] = action == "stop"  # asked only once it had ended
+    else:
+        results = _do(run, goal, action, for_ms, signal, timeout_ms)
+        accepted = None
+    document = {**action_document(action, goal, results, for_ms), **document}
+
+    def human() -> None:
+        for line in action_lines(action, goal, results, document, for_ms):
+            run.out.line(line)
+
+    run.out.result(document, human)
+    raise_failures(results)
+    if wait and goal.names and accepted is None:
+        raise Unavailable(
+            "no node accepted a write afterwards",
+            why=f"{len(survivors)} of {len(goal.nodes)} nodes are left ({', '.join(survivors)}); "
+            f"a quorum needs {len(goal.nodes) // 2 + 1}",
+            try_=(f"zraft node {_opposite(action)} {','.join(goal.names)}{run.suffix}",),
+        )
+    if wait is False and goal.leader in goal.names:
+        run.out.hint(f"watch the failover: zraft cluster status{run.suffix}")
+    return EXIT_OK
+
+
+def _do(
+    run: Run, goal: Aim, action: Action, for_ms: int | None, signal: str | None, timeout_ms: int
+) -> list[ActionResult]:
+    if not goal.names:
+        return []
+
+    def show(step: Progress) -> None:
+        if step.step == "recovering":
+            run.out.progress(f"{step.name} is {step.message}")
+
+    return goal.cluster.act(
+        action, goal.names, for_ms=for_ms, signal=signal, timeout_ms=timeout_ms, progress=show
+    )
+
+
+def measured(
+    started_ns: int,
+    accepted: Accepted,
+    after: Mapping[str, NodeStatus | None],
+) -> dict[str, Any]:
+    """Return the times of a failover in ms, counted from the signal; None if it did not happen."""
+    leaders = [
+        status for status in after.values() if status is not None and status.role == "leader"
+    ]
+    leader = max(leaders, key=lambda status: status.term, default=None)
+    unavailable_ms = max(0, round((accepted.mono_ns - started_ns) / 1e6))
+    fields: dict[str, Any] = {
+        "failover_ms": None,
+        "detected_ms": None,
+        "election_ms": None,
+        "unavailable_ms": unavailable_ms,
+        "new": {
+            "leader": leader.name if leader else None,
+            "term": leader.term if leader else accepted.term,
+        },
+    }
+    since_ns = leader.leader_since_mono_ns if leader else None
+    if leader is None or since_ns is None or since_ns < started_ns:
+        return fields  # another node led: there was no election
+    campaign_ns = leader.election_started_mono_ns or since_ns
+    fields["failover_ms"] = round((since_ns - started_ns) / 1e6)
+    fields["detected_ms"] = min(
+        fields["failover_ms"], max(0, round((campaign_ns - started_ns) / 1e6))
+    )
+    fields["election_ms"] = fields["failover_ms"] - fields["detected_ms"]
+    return fields
+
+
+def action_document(
+    action: str, goal: Aim, results: Sequence[ActionResult], for_ms: int | None
+) -> dict[str, Any]:
+    """Return the document of an action on nodes, without measurements."""
+    signals = {result.signal for result in results if result.signal is not None}
+    return {
+        "schema": "zraft.node.action/1",
+        "ok": all(result.failure is None for result in results),
+        "action": action,
+        "target": goal.target,
+        "resolved": goal.names,
+        "signal": signals.pop() if len(signals) == 1 else None,
+        "for_ms": for_ms,
+        "old": {"leader": goal.leader, "term": goal.term},
+        "results": [
+            {
+                "name": result.name,
+                "changed": result.changed,
+                "pid": result.pid,
+                "signal": result.signal,
+                "exit_code": result.exit_code,
+                "incarnation": result.incarnation,
+                "message": result.failure.message if result.failure else result.message,
+                "error": result.failure.code if result.failure else None,
+            }
+            for result in results
+        ],
+    }
+
+
+_DONE = {"kill": "killed", "stop": "stopped", "pause": "paused", "resume": "resumed"}
+
+
+def _opposite(action: str) -> str:
+    return "resume" if action == "pause" else "start"
+
+
+def action_lines(
+    action: str,
+    goal: Aim,
+    results: Sequence[ActionResult],
+    document: Mapping[str, Any],
+    for_ms: int | None,
+) -> list[str]:
+    """Return one sentence per node; the last one also reports the failover."""
+    if not results:
+        return [f'nothing to {action}: "{goal.target}" matches no node right now']
+    lines = []
+    for result in results:
+        if result.failure is not None:
+            continue
+        if not result.changed:
+            lines.append(f"{result.name}: {result.message or 'no change needed'}")
+            continue
+        facts = [goal.described(result.name), f"pid {result.pid}", result.signal or ""]
+        told = ", ".join(fact for fact in facts if fact)
+        lasting = "" if for_ms is None else f" for {format_ms(for_ms)}"
+        lines.append(f"{_DONE[action]} {result.name} ({told}){lasting}")
+    if "unavailable_ms" in document:
+        lines[-1] += f" {failover_text(document)}"
+    return [printable(line) for line in lines]
+
+
+def failover_text(document: Mapping[str, Any]) -> str:
+    """Return what the failover cost."""
+    new = document["new"]
+    bound = "at most " if document["unavailable_at_most"] else ""
+    unavailable = f"writes unavailable {bound}{document['unavailable_ms']}ms"
+    if document["failover_ms"] is None:
+        return f"→ {new['leader'] or 'no node'} still leads term {new['term']} ({unavailable})"
+    return (
+        f"→ {new['leader']} leader in term {new['term']} after {document['failover_ms']}ms"
+        f" (detected {document['detected_ms']}ms, election {document['election_ms']}ms;"
+        f" {unavailable})"
+    )
+
+
+# ------------------------------------------------------------- start, restart, resume: repair it
+
+
+@command(app, "node start", examples=["zraft node start n3", "zraft node start down"])
+def start(run: Run, targets: Targets, seed: Seed = None) -> int:
+    """Start nodes that are down. Wait until they have caught up."""
+    return _repair(run, "start", aim(run, targets, None, seed))
+
+
+@command(app, "node restart", examples=["zraft node restart n3", "zraft node restart followers"])
+def restart(run: Run, targets: Targets, expect_term: ExpectTerm = None, seed: Seed = None) -> int:
+    """Restart nodes gracefully. Wait until they have caught up."""
+    return _repair(run, "restart", aim(run, targets, expect_term, seed))
+
+
+@command(app, "node resume", examples=["zraft node resume n2", "zraft node resume all"])
+def resume(run: Run, targets: Targets, seed: Seed = None) -> int:
+    """Resume paused nodes (SIGCONT)."""
+    return _repair(run, "resume", aim(run, targets, None, seed))
+
+
+def _repair(run: Run, action: Action, goal: Aim) -> int:
+    from zraft.cli.catchup import caught_up_lines, wait_caught_up, with_late_failures
+
+    begun_ms = clock.monotonic_ms()
+    caught = []
+    with run.out.working(f"{action} {' '.join(goal.names)}"):
+        results = _do(run, goal, action, None, None, run.timeout_ms(ACTION_TIMEOUT_MS))
+        changed = [result for result in results if result.changed and result.failure is None]
+        if action != "resume":
+            run.out.progress("catching up")
+            caught = wait_caught_up(goal.cluster, changed, CAUGHT_UP_TIMEOUT_MS)
+            results = with_late_failures(goal.cluster, results, caught)
+            failed = {result.name for result in results if result.failure is not None}
+            caught = [one for one in caught if one.name not in failed]
+    document = action_document(action, goal, results, None)
+    document["caught_up"] = [one._asdict() for one in caught]
+    document["elapsed_ms"] = clock.monotonic_ms() - begun_ms
+
+    def human() -> None:
+        told = {one.name for one in caught}
+        rest = [result for result in results if result.name not in told]
+        for line in caught_up_lines(caught):
+            run.out.line(line)
+        if rest or not results:
+            for line in action_lines(action, goal, rest, document, None):
+                run.out.line(line)
+
+    run.out.result(document, human)
+    raise_failures(results)
+    return EXIT_OK
+
+
+# ----------------------------------------------------------------------------------------- inspect
+
+
+@command(
+    app,
+    "node inspect",
+    examples=[
+        "zraft node inspect n2 meta",
+        "zraft node inspect n2 wal --last 4",
+        "zraft node inspect n2 wal --index 100..120 --json",
+    ],
+)
+def inspect(
+    run: Run,
+    target: Annotated[str, typer.Argument(metavar="TARGET", help="One node, by name or role.")],
+    part: Annotated[
+        str, typer.Argument(metavar="PART", help="What to show: meta, wal or snapshot.")
+    ] = "meta",
+    last: Annotated[
+        int | None,
+        typer.Option(
+            "--last", metavar="N", help="With wal: show the last N entries (default: 20)."
+        ),
+    ] = None,
+    index: Annotated[
+        str | None, typer.Option("--index", metavar="A..B", help="With wal: show these entries.")
+    ] = None,
+) -> int:
+    """Show what a node has on disk. Changes nothing.
+
+    That is its identity and vote (meta), its log (wal) or its snapshot. The node may be down.
+    """
+    from zraft.cli.commands.node.inspect import inspect_node
+
+    return inspect_node(run, target, part, last=last, index=index)

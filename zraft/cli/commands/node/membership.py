@@ -1,0 +1,328 @@
+"""`zraft node add | remove | replace | promote | demote`: change which nodes are members.
+
+The change goes through the log (Raft, section 6). This module resolves the target, asks before
+anything is lost, shows how far a new node has caught up, and reports the result.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+
+from zraft import clock
+from zraft.cli.commands.node.lifecycle import app
+from zraft.cli.confirm import confirm, confirm_by_name
+from zraft.cli.durations import format_ms
+from zraft.cli.errors import EXIT_OK
+from zraft.cli.options import Run, command
+from zraft.cli.output import join_and
+from zraft.cli.targets import Aim, ExpectTerm, aim
+from zraft.cluster.deadlines import IdleTimeout
+from zraft.errors import ControlError
+
+if TYPE_CHECKING:
+    from zraft.cluster.control import MemberEvent, MemberResult
+
+TIMEOUT_MS = IdleTimeout(120_000)
+TOLD_EVERY_MS = 1_000
+
+Target = Annotated[
+    str, typer.Argument(metavar="TARGET", help="One node, by name or role: n3 · leader · down …")
+]
+Waits = Annotated[
+    bool,
+    typer.Option(
+        "--wait/--no-wait",
+        help="Wait until the node is a voter. It becomes one either way.",
+    ),
+]
+Force = Annotated[
+    bool, typer.Option("--force", help="Do it even if the remaining voters have no quorum.")
+]
+Yes = Annotated[bool, typer.Option("--yes", help="Do it without asking.")]
+
+
+def one(goal: Aim) -> str:
+    """Return the one node that a target matches; raise ControlError if it is not exactly one."""
+    if len(goal.names) != 1:
+        raise ControlError(
+            f'"{goal.target}" matches {join_and(goal.names) or "no node"}; name exactly one node',
+            why="a cluster changes one member at a time",
+            try_="zraft node list",
+        )
+    return goal.names[0]
+
+
+class Steps:
+    """Shows the progress of a change: on the last line of a terminal, elsewhere once a second."""
+
+    def __init__(self, run: Run) -> None:
+        self._out = run.out
+        self._told_ms = clock.monotonic_ms()
+
+    def __call__(self, event: MemberEvent) -> None:
+        """Take one step."""
+        text = step_text(event)
+        self._out.progress(text)
+        if self._out.interactive or self._out.machine:
+            return
+        now_ms = clock.monotonic_ms()
+        lasting = event.kind in {"waiting", "catching-up"}
+        if lasting and now_ms - self._told_ms < TOLD_EVERY_MS:
+            return
+        self._told_ms = now_ms
+        self._out.message(text)
+
+
+def step_text(event: MemberEvent) -> str:
+    """Return a step as a sentence."""
+    from zraft.cluster.membership import progress_text
+
+    match event.kind:
+        case "started":
+            return f"{event.name} is running"
+        case "waiting":
+            return f"{event.name} is waiting: {event.message}"
+        case "joined":
+            return f"{event.name} joined as a learner; it does not vote yet"
+        case "catching-up":
+            return f"{event.name} {progress_text(event)}"
+        case "promoted":
+            return f"{event.name} has caught up"
+        case "out":
+            return f"{event.name} is no longer a member"
+        case "stopped":
+            return f"{event.name} stopped"
+
+
+def member_document(result: MemberResult, target: str) -> dict[str, Any]:
+    """Return the document of a change of membership."""
+    return {
+        "schema": "zraft.node.action/1",
+        "ok": True,
+        "action": result.action,
+        "target": target,
+        "resolved": [result.name],
+        "signal": None,
+        "old": {"leader": result.old_leader, "term": result.old_term},
+        "new": {"leader": result.leader, "term": result.term},
+        "role": result.role,
+        "member_id": result.member_id,
+        "config_index": result.config_index,
+        "voters": result.voters,
+        "learners": result.learners,
+        "caught_up_ms": result.caught_up_ms,
+        "data": result.data,
+        "elapsed_ms": result.elapsed_ms,
+        "results": [{"name": result.name, "changed": result.changed, "pid": result.pid}],
+    }
+
+
+def member_lines(result: MemberResult) -> list[str]:
+    """Return what a membership change did, in sentences."""
+    voters = f"voters: {' '.join(result.voters)}"
+    took = f" in {format_ms(result.elapsed_ms)}"
+    caught = (
+        "" if result.caught_up_ms is None else f", caught up in {format_ms(result.caught_up_ms)}"
+    )
+    match result.action:
+        case "add" | "replace" | "promote":
+            done = {"add": "added", "replace": "replaced", "promote": "promoted"}[result.action]
+            pid = "" if result.pid is None else f" (pid {result.pid})"
+            is_ = {
+                "voter": f"now a voter{caught}; {voters}",
+                "learner": f"now a learner{caught}; {voters}",
+                "joining": "now a learner; it becomes a voter once it has caught up",
+                "gone": "",
+            }[result.role]
+            lines = [f"{done} {result.name}{pid}: {is_}"]
+        case "demote":
+            lines = [f"demoted {result.name}{took}: now a learner; {voters}"]
+        case "remove":
+            lines = [f"removed {result.name}{took}; {voters}"]
+    if result.data:
+        whose = "its" if result.action == "remove" else "the old"
+        lines.append(f"{whose} data is now in {result.data}")
+    if result.leader != result.old_leader:
+        lines.append(f"{result.leader} leads term {result.term} (before: {result.old_leader})")
+    return lines
+
+
+def _show(run: Run, result: MemberResult, target: str) -> int:
+    def human() -> None:
+        for line in member_lines(result):
+            run.out.line(line)
+        hint = advice(result)
+        if hint:
+            run.out.hint(hint)
+
+    run.out.result(member_document(result, target), human)
+    return EXIT_OK
+
+
+def advice(result: MemberResult) -> str:
+    """Return a hint if the number of voters is even: one more voter than useful."""
+    count = len(result.voters)
+    if count % 2 or result.role == "joining":
+        return ""
+    spare = (count - 1) // 2
+    return f"{count} voters tolerate the loss of {spare}, and so do {count - 1}: use an odd number"
+
+
+# ------------------------------------------------------------------------------------- the verbs
+
+
+@command(
+    app,
+    "node add",
+    examples=["zraft node add", "zraft node add n6 --no-wait", "zraft node add --learner"],
+)
+def add(
+    run: Run,
+    name: Annotated[
+        str | None,
+        typer.Argument(
+            metavar="[NAME]", help="Name of the node (default: the first free one of n1, n2 …)."
+        ),
+    ] = None,
+    learner: Annotated[
+        bool, typer.Option("--learner", help="Add a learner: it receives the log and never votes.")
+    ] = False,
+    wait: Waits = True,
+) -> int:
+    """Add a node. It joins as a learner and becomes a voter once it has caught up.
+
+    To continue an interrupted addition, pass the name of its node.
+    """
+    from zraft.cluster.control import Cluster
+
+    cluster = Cluster.open(run.cluster, run.environ)
+    try:
+        with run.out.working("adding a node"):
+            result = cluster.add_node(
+                name or "",
+                learner=learner,
+                wait=wait,
+                timeout_ms=run.timeout_ms(TIMEOUT_MS),
+                progress=Steps(run),
+            )
+    except KeyboardInterrupt:
+        run.out.message(
+            f"\nthe node may run without being a member; look: zraft cluster status{run.suffix}"
+            f"   continue: zraft node add {name or 'NAME'}{run.suffix}"
+        )
+        raise
+    return _show(run, result, name or "")
+
+
+@command(
+    app,
+    "node remove",
+    examples=["zraft node remove n4", "zraft node remove leader", "zraft node remove n5 --purge"],
+)
+def remove(
+    run: Run,
+    target: Target,
+    purge: Annotated[
+        bool, typer.Option("--purge", help="Delete the data of the node, too.")
+    ] = False,
+    force: Force = False,
+    yes: Yes = False,
+    expect_term: ExpectTerm = None,
+) -> int:
+    """Remove a node from the cluster. It may be the leader.
+
+    Its directory is renamed, not deleted, unless you pass --purge.
+    """
+    goal = aim(run, [target], expect_term, None)
+    name = one(goal)
+    if purge and not yes:
+        confirm(
+            run,
+            f"Delete the data of {name}",
+            flag="--yes",
+            again=f"zraft node remove {name} --purge",
+        )
+    if force and not yes:
+        _confirm_lost_quorum(run, goal, name, "remove")
+    with run.out.working(f"removing {name}"):
+        result = goal.cluster.remove_node(
+            name,
+            purge=purge,
+            force=force,
+            timeout_ms=run.timeout_ms(TIMEOUT_MS),
+            progress=Steps(run),
+        )
+    return _show(run, result, target)
+
+
+@command(
+    app,
+    "node replace",
+    examples=["zraft node replace n2", "zraft node replace down --no-wait"],
+)
+def replace(
+    run: Run, target: Target, wait: Waits = True, force: Force = False, yes: Yes = False
+) -> int:
+    """Replace a node whose data is lost or damaged.
+
+    A new member takes over its name, gets the data from the other nodes, and votes once it has
+    caught up. So no node votes twice because it forgot its vote. The old directory is renamed,
+    never deleted.
+    """
+    goal = aim(run, [target], None, None)
+    name = one(goal)
+    if force and not yes:
+        _confirm_lost_quorum(run, goal, name, "replace")
+    with run.out.working(f"replacing {name}"):
+        result = goal.cluster.replace_node(
+            name,
+            force=force,
+            wait=wait,
+            timeout_ms=run.timeout_ms(TIMEOUT_MS),
+            progress=Steps(run),
+        )
+    return _show(run, result, target)
+
+
+@command(app, "node promote", examples=["zraft node promote n6"])
+def promote(run: Run, target: Target, wait: Waits = True, expect_term: ExpectTerm = None) -> int:
+    """Make a learner a voter as soon as it has caught up."""
+    goal = aim(run, [target], expect_term, None)
+    name = one(goal)
+    with run.out.working(f"promoting {name}"):
+        result = goal.cluster.promote(name, wait=wait, timeout_ms=run.timeout_ms(TIMEOUT_MS))
+    return _show(run, result, target)
+
+
+@command(app, "node demote", examples=["zraft node demote n5"])
+def demote(
+    run: Run,
+    target: Target,
+    force: Force = False,
+    yes: Yes = False,
+    expect_term: ExpectTerm = None,
+) -> int:
+    """Make a voter a learner. It still receives the log but no longer votes."""
+    goal = aim(run, [target], expect_term, None)
+    name = one(goal)
+    if force and not yes:
+        _confirm_lost_quorum(run, goal, name, "demote")
+    with run.out.working(f"demoting {name}"):
+        result = goal.cluster.demote(name, force=force, timeout_ms=run.timeout_ms(TIMEOUT_MS))
+    return _show(run, result, target)
+
+
+def _confirm_lost_quorum(run: Run, goal: Aim, name: str, verb: str) -> None:
+    """Make the user type the cluster's name if the other voters have no quorum."""
+    from zraft.cluster.membership import would_lose_quorum
+
+    leader = goal.statuses.get(goal.leader or "")
+    if leader is None or name not in leader.voters:
+        return
+    up = {other for other, status in goal.statuses.items() if status is not None}
+    why = would_lose_quorum(name, leader, up)
+    if why:
+        what = f"Without {name} there is no quorum: {why}. Writes stop until other voters return."
+        confirm_by_name(run, what, flag="--yes", again=f"zraft node {verb} {name} --force")
