@@ -62,7 +62,6 @@ if TYPE_CHECKING:
     from zraft.client.aio.shared_locks import AsyncReadWriteLock, AsyncSemaphore
     from zraft.client.cache import Cache
     from zraft.client.deprecated import Info
-    from zraft.client.lines import Place
     from zraft.client.pending import Finished
     from zraft.client.results import CallResult, ResolveResult
     from zraft.client.sync.barriers import Barrier, DoubleBarrier
@@ -77,6 +76,7 @@ if TYPE_CHECKING:
     from zraft.client.sync.requests import Repeat, Session
     from zraft.client.sync.shared_locks import ReadWriteLock, Semaphore
     from zraft.client.transactions import Branch, Conditions, Side
+    from zraft.client.wait_queue import Place
     from zraft.cluster.control import Cluster
     from zraft.cluster.up import UpFailed
     from zraft.local import LocalCluster, start
@@ -233,7 +233,7 @@ _NAMES = {
     "zraft.client.aio.shared_locks": "AsyncReadWriteLock AsyncSemaphore",
     "zraft.client.cache": "Cache",
     "zraft.client.deprecated": "Info",
-    "zraft.client.lines": "Place",
+    "zraft.client.wait_queue": "Place",
     "zraft.client.pending": "Finished",
     "zraft.client.results": "CallResult ResolveResult",
     "zraft.client.sync.barriers": "Barrier DoubleBarrier",

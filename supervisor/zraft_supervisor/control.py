@@ -21,7 +21,7 @@ from zraft.topology.keys import Role
 from zraft.transport.bind import make_router
 from zraft.transport.control import failure_of
 from zraft.transport.listeners import Listeners
-from zraft_supervisor.door import Door, check_role
+from zraft_supervisor.listener import Door, check_role
 
 MAX_REQUESTS = 64  # a turn
 MAX_FRAME_BYTES = 1 << 20

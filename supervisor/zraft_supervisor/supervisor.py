@@ -76,7 +76,6 @@ from zraft_supervisor import creation
 from zraft_supervisor.children import DEFAULT_PROGRAM, NodeProgram
 from zraft_supervisor.control import Asker, ControlSocket, stopped_meanwhile, stopping
 from zraft_supervisor.disk_retry import Patience
-from zraft_supervisor.door import CopiedHostError, Door
 from zraft_supervisor.faults import FaultBook, PendingFault
 from zraft_supervisor.files import read_files
 from zraft_supervisor.fleet import Fleet
@@ -90,6 +89,7 @@ from zraft_supervisor.layout import (
     remove_sockets,
     write_lock_file,
 )
+from zraft_supervisor.listener import CopiedHostError, Door
 from zraft_supervisor.member_requests import MemberRequests
 from zraft_supervisor.members import settle
 from zraft_supervisor.requests import Pending, PendingAct, PendingDown, PendingUp

@@ -37,8 +37,8 @@ from zraft.cluster.provision.ports import HIGHEST_PORT, can_bind
 from zraft.errors import Unavailable
 from zraft.topology.addresses import FIRST_PORT
 from zraft.topology.paths import LOOPBACK
-from zraft.web.door import KEY_HEADER, Door, read_door
 from zraft.web.page import TRACE_MS
+from zraft.web.tokens import KEY_HEADER, Door, read_door
 
 MODULE = "tests.bench.viewer"
 SCHEMA = "zraft.bench.viewer/1"

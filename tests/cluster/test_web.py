@@ -20,8 +20,8 @@ from tests.cluster.harness import NAME, LiveCluster, live_cluster, wait_until
 from tests.cluster.supervised import home
 from zraft import Client, clock
 from zraft.inputs.text import install_hint
-from zraft.web.door import read_door
 from zraft.web.export import packed_in
+from zraft.web.tokens import read_door
 
 pytestmark = pytest.mark.cluster
 

@@ -18,7 +18,7 @@ from zraft.lab.lesson import names
 from zraft.lab.steps import Stage
 from zraft.lab.world import Setup
 from zraft.web.export import PAGE, one_file
-from zraft.web.sieve import kind_of
+from zraft.web.sampler import kind_of
 
 HERE = Path(__file__).parent
 

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from zraft import clock
-from zraft.client.keeping import Hold
+from zraft.client.keepalive import Hold
 from zraft.errors import Unavailable
 
 TTL_MS = 9_000

@@ -24,8 +24,8 @@ from zraft.web import health
 from zraft.web.app import is_ours
 from zraft.web.feed import Feed
 from zraft.web.metrics import Sight
+from zraft.web.poller import Host
 from zraft.web.recent import ASK_EVERY_MS, Recent
-from zraft.web.watch import Host
 
 Samples = dict[tuple[str, ...], float]
 

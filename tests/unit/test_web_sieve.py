@@ -10,7 +10,7 @@ import pytest
 
 from zraft.cluster.logs.files import LogFile
 from zraft.events.writer import Telemetry
-from zraft.web.sieve import AROUND, SILENCE, Sieve
+from zraft.web.sampler import AROUND, SILENCE, Sieve
 
 APPEND = {"kind": "AppendEntries", "message_term": 1, "epoch": 1, "bytes": 70, "heartbeat": False}
 ANSWER = APPEND | {"kind": "AppendEntriesResponse"}

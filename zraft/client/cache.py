@@ -22,7 +22,7 @@ from zraft.machine.kv.results import ChangesResult, KeyValue
 if TYPE_CHECKING:
     from zraft.client.aio.kv import AsyncKvClient
     from zraft.client.aio.requests import AsyncRequests
-    from zraft.client.keeping import Job
+    from zraft.client.keepalive import Job
     from zraft.client.sync.requests import Requests
 
     AnyClient = AsyncRequests | Requests

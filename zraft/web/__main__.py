@@ -61,9 +61,9 @@ def _serve(directory: Path, listen: str) -> None:
             why=str(error),
             try_=install_hint("web"),
         ) from error
-    from zraft.web.door import make_door
     from zraft.web.page import Page
-    from zraft.web.watch import Watch
+    from zraft.web.poller import Watch
+    from zraft.web.tokens import make_door
 
     watch = Watch(directory, os.environ)
     with _bind(listen) as listener:

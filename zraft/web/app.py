@@ -30,7 +30,7 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 from zraft.web import health
 from zraft.web.health import Health
 from zraft.web.metrics import Sight
-from zraft.web.watch import Watch
+from zraft.web.poller import Watch
 
 
 def make_app(watch: Watch, more: Sequence[Route] = ()) -> Starlette:

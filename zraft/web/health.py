@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from zraft.cluster.quorum import is_in_contact
 from zraft.protocol.node import NodeStatus
-from zraft.web.watch import Host
+from zraft.web.poller import Host
 
 MAX_BEHIND = 1000
 """How many committed entries a ready node may still have to apply."""

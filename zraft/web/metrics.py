@@ -22,7 +22,7 @@ from prometheus_client.registry import Collector
 from zraft.cluster.quorum import is_in_contact
 from zraft.events.histogram import SYNC_LIMITS_MS
 from zraft.protocol.node import NodeStatus, PeerStatus
-from zraft.web.watch import Host
+from zraft.web.poller import Host
 
 LABELS = ("cluster", "node")
 DROPPED = re.compile(r"(peer|bulk|client|forward|ctl|gate)\.dropped[._](.+)")

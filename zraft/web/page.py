@@ -4,7 +4,7 @@
     /events            the story, one JSON array a line, for as long as somebody reads it
     /do                one verb of `zraft.web.verbs`
 
-The last two want a key (`zraft.web.door`) in a header, which no other page can send, and answer
+The last two want a key (`zraft.web.tokens`) in a header, which no other page can send, and answer
 only this machine. The stream reads the log files as `zraft logs tail -f` does. As long as somebody
 looks, the nodes are asked to log every message; while nobody does, nothing runs.
 """
@@ -30,12 +30,12 @@ from zraft.cluster.view import ASK_MS, ClusterView
 from zraft.errors import ZraftError
 from zraft.protocol.node import Trace
 from zraft.topology.paths import DEFAULT_CLUSTER
-from zraft.web.door import KEY_HEADER, Door, Right
 from zraft.web.export import PAGE
 from zraft.web.feed import Event, Feed
 from zraft.web.recent import Recent
-from zraft.web.sieve import Sieve
+from zraft.web.sampler import Sieve
 from zraft.web.texts import EntryTexts
+from zraft.web.tokens import KEY_HEADER, Door, Right
 from zraft.web.verbs import Wish, carry_out
 
 TAIL_BYTES = 256 << 10  # of each file, for the story so far

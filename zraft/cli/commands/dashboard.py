@@ -22,7 +22,7 @@ from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import GroupWithDefault, Run, command, noun
 from zraft.errors import ConfigError, ControlError, NotRunning, Unavailable
 from zraft.inputs.text import install_hint, printable, quoted
-from zraft.web.door import Right, read_door
+from zraft.web.tokens import Right, read_door
 
 if TYPE_CHECKING:
     from zraft.cli.commands.recordings import Recording

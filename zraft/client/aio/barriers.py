@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from zraft.client.aio.leases import WHY_LOST
-from zraft.client.aio.places import AsyncInLine
 from zraft.client.aio.prefixes import AsyncWait, Blocked
 from zraft.client.aio.requests import AsyncRequests
-from zraft.client.lines import Place, line_prefix, this_process
+from zraft.client.aio.waiter import AsyncInLine
+from zraft.client.wait_queue import Place, line_prefix, this_process
 from zraft.errors import ControlError, LockLost, TimedOut
 from zraft.inputs.text import printable
 

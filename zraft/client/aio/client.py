@@ -26,7 +26,7 @@ from zraft.client.aio.requests import AsyncRequests, Result
 from zraft.client.arguments import to_timeout_ms
 from zraft.client.deprecated import old_timeout
 from zraft.client.discovery import Found, find_nodes
-from zraft.client.keeping import Job, Work
+from zraft.client.keepalive import Job, Work
 from zraft.client.outcomes import watch_closed
 from zraft.client.pending import Finished
 from zraft.client.results import CallResult, call_result

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from zraft.client.aio.requests import AsyncRequests
-from zraft.client.lines import line_prefix
+from zraft.client.wait_queue import line_prefix
 
 
 class AsyncCounter:

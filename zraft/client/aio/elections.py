@@ -10,8 +10,8 @@ from functools import partial
 from typing import TypeVar
 
 from zraft.client.aio.locks import AsyncLock
-from zraft.client.keeping import OUTAGES, RETRY_S
-from zraft.client.lines import Place
+from zraft.client.keepalive import OUTAGES, RETRY_S
+from zraft.client.wait_queue import Place
 from zraft.errors import LockLost
 
 PROBE_TIMEOUT_S = 1.0

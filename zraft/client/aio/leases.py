@@ -10,7 +10,7 @@ from types import TracebackType
 from zraft import clock
 from zraft.client.aio.requests import AsyncRequests
 from zraft.client.arguments import to_ttl_ms
-from zraft.client.keeping import OUTAGES, POLL_S, Hold, Job
+from zraft.client.keepalive import OUTAGES, POLL_S, Hold, Job
 from zraft.errors import ControlError, LockLost, NotHeld, RequestError
 
 END_TIMEOUT_S = 1.0

@@ -8,9 +8,9 @@ order in which they came, and only one of them wakes up each time.
 from __future__ import annotations
 
 from zraft.client.aio.leases import WHY_LOST
-from zraft.client.aio.places import AsyncInLine
 from zraft.client.aio.prefixes import AsyncWait
-from zraft.client.lines import Place
+from zraft.client.aio.waiter import AsyncInLine
+from zraft.client.wait_queue import Place
 from zraft.errors import LockBusy, LockLost
 from zraft.inputs.text import printable
 

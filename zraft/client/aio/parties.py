@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 
-from zraft.client.aio.places import AsyncInLine
 from zraft.client.aio.prefixes import AsyncWait
-from zraft.client.lines import Place
+from zraft.client.aio.waiter import AsyncInLine
+from zraft.client.wait_queue import Place
 
 
 class AsyncParty(AsyncInLine):

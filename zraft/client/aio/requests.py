@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from zraft.client.cache import Cache
     from zraft.client.core import ClientCore
     from zraft.client.discovery import Found
-    from zraft.client.keeping import Job, Work
+    from zraft.client.keepalive import Job, Work
     from zraft.machine.objects.classes import AsyncProxy, Object
 
 CLOSE_TIMEOUT_S = 1.0

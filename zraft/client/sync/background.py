@@ -27,7 +27,7 @@ from functools import partial
 
 from zraft.client.aio.client import AsyncClient
 from zraft.client.discovery import Found
-from zraft.client.keeping import Job, Work
+from zraft.client.keepalive import Job, Work
 from zraft.client.threads import Process, original, start_thread
 from zraft.errors import ControlError
 

@@ -4,10 +4,10 @@
 from __future__ import annotations
 
 from zraft.client.sync.leases import WHY_LOST
-from zraft.client.sync.places import InLine
 from zraft.client.sync.prefixes import Wait, Blocked
 from zraft.client.sync.requests import Requests
-from zraft.client.lines import Place, line_prefix, this_process
+from zraft.client.sync.waiter import InLine
+from zraft.client.wait_queue import Place, line_prefix, this_process
 from zraft.errors import ControlError, LockLost, TimedOut
 from zraft.inputs.text import printable
 

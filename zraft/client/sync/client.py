@@ -32,7 +32,7 @@ from zraft.errors import ControlError
 from zraft.protocol.request_ids import UNNAMED, Name
 
 if TYPE_CHECKING:
-    from zraft.client.keeping import Job, Work
+    from zraft.client.keepalive import Job, Work
     from zraft.client.sync.background import Background
 
 

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from zraft.client.sync.requests import Requests
-from zraft.client.lines import line_prefix
+from zraft.client.wait_queue import line_prefix
 
 
 class Counter:

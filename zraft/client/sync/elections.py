@@ -11,8 +11,8 @@ from functools import partial
 from typing import TypeVar
 
 from zraft.client.sync.locks import Lock
-from zraft.client.keeping import OUTAGES, RETRY_S
-from zraft.client.lines import Place
+from zraft.client.keepalive import OUTAGES, RETRY_S
+from zraft.client.wait_queue import Place
 from zraft.errors import LockLost
 
 PROBE_TIMEOUT_S = 1.0

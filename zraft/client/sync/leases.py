@@ -11,7 +11,7 @@ from types import TracebackType
 from zraft import clock
 from zraft.client.sync.requests import Requests
 from zraft.client.arguments import to_ttl_ms
-from zraft.client.keeping import OUTAGES, POLL_S, Hold, Job
+from zraft.client.keepalive import OUTAGES, POLL_S, Hold, Job
 from zraft.errors import ControlError, LockLost, NotHeld, RequestError
 
 END_TIMEOUT_S = 1.0

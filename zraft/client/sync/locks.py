@@ -9,9 +9,9 @@ order in which they came, and only one of them wakes up each time.
 from __future__ import annotations
 
 from zraft.client.sync.leases import WHY_LOST
-from zraft.client.sync.places import InLine
 from zraft.client.sync.prefixes import Wait
-from zraft.client.lines import Place
+from zraft.client.sync.waiter import InLine
+from zraft.client.wait_queue import Place
 from zraft.errors import LockBusy, LockLost
 from zraft.inputs.text import printable
 

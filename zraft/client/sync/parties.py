@@ -5,9 +5,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from zraft.client.sync.places import InLine
 from zraft.client.sync.prefixes import Wait
-from zraft.client.lines import Place
+from zraft.client.sync.waiter import InLine
+from zraft.client.wait_queue import Place
 
 
 class Party(InLine):

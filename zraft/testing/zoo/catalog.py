@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from itertools import count
 from typing import Any, NamedTuple
 
-from zraft.client import lines
+from zraft.client import wait_queue
 from zraft.core import (
     election,
     leases,
@@ -528,12 +528,12 @@ ZOO = {
     "lock-line-sorted-by-name": Bug(
         "a client whose key sorts first takes a lock that another one holds",
         "ZooKeeper's lock recipe, sorted by whole names",
-        (Patch(lines, "in_order", store_bugs.in_order_of_names),),
+        (Patch(wait_queue, "in_order", store_bugs.in_order_of_names),),
     ),
     "token-goes-back": Bug(
         "tokens count the clients in line, so a later holder can get a smaller one",
         "a counter that ends with the lock's keys",
-        (Patch(lines, "in_order", store_bugs.with_tokens_of_the_line),),
+        (Patch(wait_queue, "in_order", store_bugs.with_tokens_of_the_line),),
     ),
 }
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from heapq import heappop, heappush
 
-from zraft.client.lines import Place, in_order
+from zraft.client.wait_queue import Place, in_order
 from zraft.core.roles import _last_log_time_ms
 from zraft.core.state import RaftState
 from zraft.machine.base import CommandError

@@ -22,7 +22,7 @@ import msgspec
 
 from zraft import clock
 from zraft.client.arguments import to_ttl_ms
-from zraft.client.keeping import POLL_S
+from zraft.client.keepalive import POLL_S
 from zraft.client.sync.client import Client
 from zraft.client.sync.locks import Lock
 from zraft.errors import RequestError

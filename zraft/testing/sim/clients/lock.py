@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
-from zraft.client import lines
+from zraft.client import wait_queue
 from zraft.client.pending import Finished
 from zraft.client.watches import WatchPosition
 from zraft.errors import RequestError, ZraftError
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from zraft.testing.sim.scene import Scene
 
 NAME = "door"
-PREFIX = lines.line_prefix("lock", NAME)
+PREFIX = wait_queue.line_prefix("lock", NAME)
 LINE = codec.encode_range(codec.Range(PREFIX, codec.prefix_end(PREFIX)))
 TTL_MS = (200, 1_000)
 
@@ -121,7 +121,7 @@ class LockClient(ClientShell):
         """Return the token once this key is the first, or 0 if it expired before."""
         while True:
             found = results.decode_range_result((yield Ask(LINE, Consistency.LINEARIZABLE)))
-            line = lines.in_order(found.items)
+            line = wait_queue.in_order(found.items)
             keys = [place.key for place in line]
             if key not in keys:
                 return 0

@@ -1,29 +1,30 @@
+# Generated from zraft/client/aio/waiter.py by scripts/unasync.py: edit that file.
 """A place in a line, for the length of a `with` block: what locks, parties and barriers share.
 
-A client puts a key with a lease (`zraft.client.lines`), and waits for its turn. Each recipe only
+A client puts a key with a lease (`zraft.client.wait_queue`), and waits for its turn. Each recipe only
 says when that is. It does not matter whether the put is applied once or twice, or answered at all:
 the key has a name of its own, and it ends with its lease.
 """
 
 from __future__ import annotations
 
-import asyncio
+import threading
 from abc import ABC, abstractmethod
-from collections.abc import AsyncIterator, Callable
+from collections.abc import Iterator, Callable
 from functools import partial
 from types import TracebackType
 from typing import ClassVar, Self
 
-from zraft.client.aio.leases import WHY_LOST, AsyncKeyLease
-from zraft.client.aio.prefixes import AsyncWait, Blocked, read_all
-from zraft.client.aio.requests import AsyncRequests
-from zraft.client.lines import Place, encoded, in_order, line_prefix, this_process
+from zraft.client.sync.leases import WHY_LOST, KeyLease
+from zraft.client.sync.prefixes import Wait, Blocked, read_all
+from zraft.client.sync.requests import Requests
 from zraft.client.transactions import NO_TOKEN
+from zraft.client.wait_queue import Place, encoded, in_order, line_prefix, this_process
 from zraft.errors import ControlError, InvalidCommand, LockLost, NotHeld, TimedOut, ZraftError
 from zraft.inputs.text import printable
 
 
-class AsyncInLine(ABC):
+class InLine(ABC):
     """One client's place in a wait queue. It is held from its turn to the end of its block."""
 
     kind: ClassVar[str]
@@ -31,7 +32,7 @@ class AsyncInLine(ABC):
 
     def __init__(
         self,
-        client: AsyncRequests,
+        client: Requests,
         name: str,
         *,
         ttl: float,
@@ -65,11 +66,11 @@ class AsyncInLine(ABC):
         self._timeout = timeout
         self._keep_waiting = keep_waiting
         self._is_entered = False
-        self._lease: AsyncKeyLease | None = None  # also that of a waiter
+        self._lease: KeyLease | None = None  # also that of a waiter
         self._lost = client.make_event()
 
     @property
-    def lost(self) -> asyncio.Event:
+    def lost(self) -> threading.Event:
         """Set when you lose your place after your turn came; it stays set until the next turn."""
         _ = self.left  # after a pause, the background may not have run yet
         return self._lost
@@ -84,7 +85,7 @@ class AsyncInLine(ABC):
         return lease.left if lease is not None and self.token else 0.0
 
     @property
-    def lease(self) -> AsyncKeyLease:
+    def lease(self) -> KeyLease:
         """The lease of your place: keys that you put with its `id` end with it. Holders only."""
         if self._lease is None or not self.token:
             raise self._not_held()
@@ -95,11 +96,11 @@ class AsyncInLine(ABC):
         if not self.lease.left:
             raise self._lost_error()
 
-    async def __aenter__(self) -> Self:
-        await self._enter(keep_waiting=self._keep_waiting)
+    def __enter__(self) -> Self:
+        self._enter(keep_waiting=self._keep_waiting)
         return self
 
-    async def __aexit__(
+    def __exit__(
         self,
         kind: type[BaseException] | None,
         error: BaseException | None,
@@ -107,15 +108,15 @@ class AsyncInLine(ABC):
     ) -> None:
         try:
             if error is None and not self._is_inherited():
-                await self._finish()
+                self._finish()
         finally:
-            await self._exit()
+            self._exit()
 
     @abstractmethod
-    async def _blocked_by(self, line: list[Place], position: int, wait: AsyncWait) -> bytes | None:
+    def _blocked_by(self, line: list[Place], position: int, wait: Wait) -> bytes | None:
         """Return None if it is our turn; otherwise the prefix of the keys that must change."""
 
-    async def _finish(self) -> None:
+    def _finish(self) -> None:
         """Do what is left to do when the block ends without an error."""
         self.check()
 
@@ -143,10 +144,10 @@ class AsyncInLine(ABC):
     def _is_inherited(self) -> bool:
         return self._lease is not None and self._lease.is_inherited
 
-    def _wait(self, timeout: float | None, *, keep_waiting: bool) -> AsyncWait:
-        return AsyncWait(self._client, timeout, keep_waiting=keep_waiting, on_wait=self.on_wait)
+    def _wait(self, timeout: float | None, *, keep_waiting: bool) -> Wait:
+        return Wait(self._client, timeout, keep_waiting=keep_waiting, on_wait=self.on_wait)
 
-    async def _enter(self, *, keep_waiting: bool) -> None:
+    def _enter(self, *, keep_waiting: bool) -> None:
         if self._is_entered:
             raise ControlError(
                 f"{self._title} is held already, or waited for, with this object",
@@ -156,32 +157,32 @@ class AsyncInLine(ABC):
         wait = self._wait(self._timeout, keep_waiting=keep_waiting)
         self.token, self._is_entered, is_held = NO_TOKEN, True, False
         try:
-            is_held = await wait.repeat(partial(self._take_turn, wait))
+            is_held = wait.repeat(partial(self._take_turn, wait))
         finally:
             if not is_held:
-                await self._exit(is_cut_off=wait.is_cut_off)
+                self._exit(is_cut_off=wait.is_cut_off)
 
-    async def _exit(self, *, is_cut_off: bool = False) -> None:
+    def _exit(self, *, is_cut_off: bool = False) -> None:
         self._is_entered = False
-        await self._leave(is_cut_off=is_cut_off)
+        self._leave(is_cut_off=is_cut_off)
 
-    async def _leave(self, *, is_cut_off: bool = False) -> None:
+    def _leave(self, *, is_cut_off: bool = False) -> None:
         lease, self._lease = self._lease, None
         if lease is not None:
-            await lease.abandon(is_cut_off=is_cut_off)
+            lease.abandon(is_cut_off=is_cut_off)
 
-    async def _take_turn(self, wait: AsyncWait) -> bool | Blocked:
+    def _take_turn(self, wait: Wait) -> bool | Blocked:
         """Get in line unless we are, and become a holder if it is our turn."""
         if self._lease is None or not self._lease.left:
-            await self._enqueue(wait)
+            self._enqueue(wait)
         lease = self._lease
         assert lease is not None
-        revision, line = await self._line(wait.request_timeout())
+        revision, line = self._line(wait.request_timeout())
         position = next((n for n, one in enumerate(line) if one.key == self.key), None)
-        if position is not None and (blocker := await self._blocked_by(line, position, wait)):
+        if position is not None and (blocker := self._blocked_by(line, position, wait)):
             return Blocked(self._gave_up(line), blocker, revision, lease.lost)
         if position is None or not lease.left:
-            await self._leave()
+            self._leave()
             return Blocked(self._expired([one for one in line if one.key != self.key]))
         token, lost = line[position].token, self._lost
         if lost.is_set():  # by an earlier turn, whose workers must still find it set
@@ -190,18 +191,18 @@ class AsyncInLine(ABC):
         self._lost, self.token = lost, token
         return True
 
-    async def _enqueue(self, wait: AsyncWait) -> None:
+    def _enqueue(self, wait: Wait) -> None:
         """Put a key with a new lease. If that lease has ended already, the key is just missing."""
         value = encoded(self.owner, "an owner")
-        await self._leave(is_cut_off=wait.is_cut_off)
-        self._lease = lease = AsyncKeyLease(self._client, self.ttl)
-        await lease.grant(timeout=wait.request_timeout())
+        self._leave(is_cut_off=wait.is_cut_off)
+        self._lease = lease = KeyLease(self._client, self.ttl)
+        lease.grant(timeout=wait.request_timeout())
         self.key = b"%s%016x%s" % (self._prefix, lease.id, self.key_suffix)
         kv = self._client.idempotent().kv
         try:
-            await kv.put(self.key, value, lease=lease.id, timeout=wait.request_timeout())
+            kv.put(self.key, value, lease=lease.id, timeout=wait.request_timeout())
         except InvalidCommand:
-            if not await lease.is_over(timeout=wait.request_timeout()):
+            if not lease.is_over(timeout=wait.request_timeout()):
                 raise
 
     def _expired(self, others: list[Place]) -> ZraftError:
@@ -214,25 +215,25 @@ class AsyncInLine(ABC):
         error.try_ = ("take a ttl of several seconds",)
         return error
 
-    async def _line(self, timeout: float | None = None) -> tuple[int, list[Place]]:
+    def _line(self, timeout: float | None = None) -> tuple[int, list[Place]]:
         """Return a current revision, and who was in line then."""
-        revision, items = await read_all(self._client.kv, self._prefix, timeout=timeout)
+        revision, items = read_all(self._client.kv, self._prefix, timeout=timeout)
         return revision, in_order(item for item in items if item.lease)
 
-    async def _line_when(
+    def _line_when(
         self,
         holds: Callable[[list[Place]], bool],
-        wait: AsyncWait,
+        wait: Wait,
     ) -> list[Place]:
         """Wait until a condition holds for the line, and return the line."""
 
-        async def attempt() -> list[Place] | Blocked:
-            revision, line = await self._line(wait.request_timeout())
+        def attempt() -> list[Place] | Blocked:
+            revision, line = self._line(wait.request_timeout())
             return line if holds(line) else Blocked(self._gave_up(line), self._prefix, revision)
 
-        return await wait.repeat(attempt)
+        return wait.repeat(attempt)
 
-    async def _lines(self) -> AsyncIterator[list[Place]]:
+    def _lines(self) -> Iterator[list[Place]]:
         """Yield who is in line: now, and after each change."""
         wait = self._wait(None, keep_waiting=self._keep_waiting)
         told: list[Place] | None = None
@@ -241,5 +242,5 @@ class AsyncInLine(ABC):
             return line != told
 
         while True:
-            told = await self._line_when(is_new, wait)
+            told = self._line_when(is_new, wait)
             yield told
