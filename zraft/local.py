@@ -32,7 +32,6 @@ from zraft.client.arguments import ProxyOptions
 from zraft.client.sockets import Process
 from zraft.client.sync.client import Client
 from zraft.cluster.control import Cluster, Settings, UpSpec
-from zraft.cluster.deadlines import Deadline, IdleTimeout
 from zraft.cluster.logs.files import LogFiles
 from zraft.cluster.logs.merge import Merger
 from zraft.cluster.readiness import wait_for_restarted
@@ -46,6 +45,7 @@ from zraft.machine.objects.classes import AsyncProxy, Object
 from zraft.protocol.supervisor import Action
 from zraft.topology.paths import ClusterFile, read_cluster_file
 from zraft.transport.control import error_of
+from zraft.transport.deadlines import Deadline, IdleTimeout
 
 TIMEOUT_S = 30.0
 LOG_BYTES = 64 << 20  # of each log file, at most

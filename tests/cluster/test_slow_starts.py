@@ -7,8 +7,8 @@ from tests.cluster.harness import wait_until
 from tests.cluster.slow_machines import PLAN, Slow
 from tests.cluster.supervised import home
 from zraft.cluster.control import Cluster, UpFailed, UpSpec
-from zraft.cluster.deadlines import IdleTimeout
 from zraft.protocol.node import TakeSnapshot
+from zraft.transport.deadlines import IdleTimeout
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

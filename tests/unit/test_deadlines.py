@@ -5,9 +5,9 @@ import pytest
 
 from tests.unit.test_conditions import view
 from zraft import clock
-from zraft.cluster.deadlines import Deadline, IdleTimeout, ProgressMeter
 from zraft.protocol.node import PeerStatus
 from zraft.protocol.supervisor import NodeRow
+from zraft.transport.deadlines import Deadline, IdleTimeout, ProgressMeter
 
 
 def status(**fields):

@@ -21,7 +21,6 @@ import msgspec
 
 from zraft import clock
 from zraft.cluster.conditions import Leadership, check_conditions, leadership
-from zraft.cluster.deadlines import Deadline, IdleTimeout, with_margin
 from zraft.cluster.faults import Faults
 from zraft.cluster.leadership import LeadershipChange, force_election, transfer
 from zraft.cluster.listing import ClusterSummary, list_clusters
@@ -65,6 +64,7 @@ from zraft.protocol.supervisor import (
     SupervisorRequest,
 )
 from zraft.transport.control import SupervisorGone, error_of, failure_of
+from zraft.transport.deadlines import Deadline, IdleTimeout, with_margin
 
 __all__ = [
     "DEFAULT_NODES",

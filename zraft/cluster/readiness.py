@@ -10,11 +10,11 @@ import contextlib
 from collections.abc import Callable, Collection
 
 from zraft.cluster.conditions import Statuses, unmet, who_leads
-from zraft.cluster.deadlines import Deadline
 from zraft.cluster.failures import has_failed, why_not_serving
 from zraft.cluster.view import ClusterView, NotYet
 from zraft.errors import Unavailable
 from zraft.protocol.node import NodeStatus
+from zraft.transport.deadlines import Deadline
 
 LEVEL_MS = 2_000
 ELECTIONS = 5  # how many a restarted node gets to learn what is committed

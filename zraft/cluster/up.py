@@ -20,7 +20,6 @@ from typing import Literal
 import msgspec
 
 from zraft.cluster.conditions import unmet, who_leads
-from zraft.cluster.deadlines import Deadline, with_margin
 from zraft.cluster.failures import has_failed, why_not_serving
 from zraft.cluster.readiness import wait_for_level, wait_for_replay
 from zraft.cluster.refusals import check_nodes, check_place, check_platform, check_same
@@ -49,6 +48,7 @@ from zraft.protocol.node import ControlFailure, NodeStatus
 from zraft.protocol.supervisor import STOPPING, Act, ActReply, NodeRow, Progress, Up, UpReply
 from zraft.topology.paths import ClusterFile, cluster_dir, read_cluster
 from zraft.transport.control import ControlSockets, SupervisorGone
+from zraft.transport.deadlines import Deadline, with_margin
 
 SILENT_MS = 5_000  # how long there may be no leader while other hosts are silent
 

@@ -26,8 +26,6 @@ from zraft.cluster.conditions import (
     who_leads,
 )
 from zraft.cluster.contexts import NOT_ASKED, is_context, is_old, learn, may_ask_supervisors
-from zraft.cluster.deadlines import Deadline as Deadline  # noqa: PLC0414  # its first home
-from zraft.cluster.deadlines import IdleTimeout, ProgressMeter
 from zraft.cluster.failures import with_reason
 from zraft.cluster.supervisors.files import HostFiles
 from zraft.cluster.supervisors.launch import greet
@@ -64,6 +62,11 @@ from zraft.protocol.supervisor import (
 )
 from zraft.topology.paths import ClusterFile, cluster_dir, read_cluster
 from zraft.transport.control import ControlSockets, Question, SupervisorGone, error_of
+from zraft.transport.deadlines import (
+    Deadline,  # noqa: PLC0414  # its first home
+    IdleTimeout,
+    ProgressMeter,
+)
 
 DEFAULT_TIMEOUT_MS = IdleTimeout(30_000)
 TABLE_TIMEOUT_MS = 2_000

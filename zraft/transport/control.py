@@ -20,13 +20,13 @@ import msgspec
 import zmq
 
 from zraft import clock
-from zraft.cluster.deadlines import Deadline
 from zraft.errors import ControlError, RequestError, SupervisorError, ZraftError
 from zraft.protocol.node import ControlFailure, NodeReply, NodeRequest, NodeStatus
 from zraft.protocol.supervisor import HelloReply, Progress, SupervisorReply, SupervisorRequest
 from zraft.system.interrupts import interrupt_later
 from zraft.system.procfs import open_pidfd
 from zraft.topology.keys import KeyPair, read_key_pair
+from zraft.transport.deadlines import Deadline
 from zraft.transport.probe import Probe
 from zraft.transport.tcp import connect, is_tcp, leads_nowhere
 

@@ -14,8 +14,8 @@ from zraft.cli.confirm import confirm
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import Run, command, noun
 from zraft.cli.output import Output, plural, printable
-from zraft.cluster.deadlines import IdleTimeout
 from zraft.inputs.text import quoted
+from zraft.transport.deadlines import IdleTimeout
 
 if TYPE_CHECKING:
     from zraft.cluster.control import UpResult

@@ -19,7 +19,6 @@ from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import Run, command, noun
 from zraft.cli.output import join_and, printable
 from zraft.cli.render.entries import Names, configuration_document, describe_configuration
-from zraft.cluster.deadlines import IdleTimeout
 from zraft.cluster.targets import resolve, views
 from zraft.errors import (
     EXIT_DATA,
@@ -29,6 +28,7 @@ from zraft.errors import (
     Unavailable,
     ZraftError,
 )
+from zraft.transport.deadlines import IdleTimeout
 
 if TYPE_CHECKING:
     from zraft.cluster.conditions import Statuses

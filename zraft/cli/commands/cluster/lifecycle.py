@@ -19,9 +19,9 @@ from zraft.cli.durations import format_ms
 from zraft.cli.errors import EXIT_DEGRADED, EXIT_NO_QUORUM, EXIT_OK
 from zraft.cli.options import Run, command, noun
 from zraft.cli.output import Cell, Output, join_and, plural
-from zraft.cluster.deadlines import IdleTimeout
 from zraft.errors import ControlError, NotRunning
 from zraft.inputs.text import quoted
+from zraft.transport.deadlines import IdleTimeout
 
 if TYPE_CHECKING:
     from zraft.cluster.control import Cluster, UpEvent, UpResult

@@ -11,8 +11,8 @@ from zraft.cli.commands.node.lifecycle import raise_failures
 from zraft.cli.durations import format_ms
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import Run, command
-from zraft.cluster.deadlines import IdleTimeout
 from zraft.errors import ControlError
+from zraft.transport.deadlines import IdleTimeout
 
 if TYPE_CHECKING:
     from zraft.cluster.control import RestartEvent, RestartResult

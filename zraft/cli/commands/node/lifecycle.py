@@ -18,9 +18,9 @@ from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import Run, command, noun
 from zraft.cli.output import printable
 from zraft.cli.targets import Aim, ExpectTerm, Seed, Targets, aim
-from zraft.cluster.deadlines import IdleTimeout
 from zraft.errors import Unavailable, ZraftError
 from zraft.protocol.node import NodeStatus
+from zraft.transport.deadlines import IdleTimeout
 
 if TYPE_CHECKING:
     from zraft.cli.probe import Accepted

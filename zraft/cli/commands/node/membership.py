@@ -18,8 +18,8 @@ from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import Run, command
 from zraft.cli.output import join_and
 from zraft.cli.targets import Aim, ExpectTerm, aim
-from zraft.cluster.deadlines import IdleTimeout
 from zraft.errors import ControlError
+from zraft.transport.deadlines import IdleTimeout
 
 if TYPE_CHECKING:
     from zraft.cluster.control import MemberEvent, MemberResult
