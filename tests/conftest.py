@@ -17,8 +17,8 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
-from tests.needs import skip_or_fail
-from tests.ports import reserved_ports
+from tests.support.needs import skip_or_fail
+from tests.support.ports import reserved_ports
 from zraft import clock
 
 CLOSED_MS = 2_000

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.ports import reserved_ports
+from tests.support.ports import reserved_ports
 from zraft.topology.addresses import PORTS_PER_CLUSTER
 
 

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from functools import partial
 from statistics import median
 
-from tests.kv_store import Store
+from tests.support.kv_store import Store
 from zraft.machine.base import Ctx
 from zraft.machine.kv import commands as codec
 from zraft.machine.kv.commands import Compare, DeleteRange, Range, RangeFlag, Relation, Target, Txn

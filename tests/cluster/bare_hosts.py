@@ -20,7 +20,7 @@ import msgspec
 
 from tests.cluster.bare_nodes import ROOT, read_ready_line
 from tests.cluster.harness import print_last_events, wait_until
-from tests.ports import reserved_ports
+from tests.support.ports import reserved_ports
 from zraft.machine.levels import NEWEST
 from zraft.protocol.node import (
     ControlFailure,

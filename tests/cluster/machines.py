@@ -30,7 +30,7 @@ from tests.cluster.harness import (
     print_last_events,
     wait_until,
 )
-from tests.ports import own_address
+from tests.support.ports import own_address
 from zraft.cluster.control import Cluster, Settings, UpSpec
 
 PROGRAM = str(Path(sys.executable).with_name("zraft"))

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 import zraft
-from tests.client_fake_nodes import FakeNodes
 from tests.cluster.bare_nodes import BareNodes, bare_nodes
+from tests.support.client_fake_nodes import FakeNodes
 from zraft.errors import NotFound, OutcomeUnknown, RequestError, Unavailable
 from zraft.machine.kv.commands import Compare, Get, Put, Relation, Target, Txn
 

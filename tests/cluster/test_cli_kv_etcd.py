@@ -10,7 +10,7 @@ import pytest
 
 from tests.cluster.harness import live_cluster
 from tests.cluster.in_process import InProcess
-from tests.etcd_server import etcd
+from tests.support.etcd_server import etcd
 from zraft import Client
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.needs("etcd", "etcdctl")]

@@ -79,7 +79,7 @@ def test_no_request_stops_a_node_and_all_nodes_have_the_same_initial_value(tmp_p
 
 @pytest.mark.timeout(600)  # without mypy's cache, on a busy machine
 def test_mypy_knows_the_methods_of_a_proxy() -> None:
-    command = [sys.executable, "-m", "mypy", "tests/proxy_types.py"]
+    command = [sys.executable, "-m", "mypy", "tests/support/proxy_types.py"]
     root = Path(__file__).parents[2]
     done = subprocess.run(command, cwd=root, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout

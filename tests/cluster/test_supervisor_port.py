@@ -13,7 +13,7 @@ import pytest
 import zmq
 
 from tests.cluster.supervised import Home, home
-from tests.ports import own_address
+from tests.support.ports import own_address
 from zraft.cluster.provision.keyring import let_in, revoke_keys
 from zraft.cluster.supervisors.remote import Host, ask_hosts
 from zraft.errors import EXIT_LOCKED, SupervisorError

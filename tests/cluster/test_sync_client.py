@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from tests.client_fake_nodes import FakeNodes
+from tests.support.client_fake_nodes import FakeNodes
 from zraft import Client, clock
 from zraft.errors import (
     Busy,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.membership_clusters import (
+from tests.support.membership_clusters import (
     ADD,
     ADD_LEARNER,
     DEMOTE,

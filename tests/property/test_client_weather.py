@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from tests.client_shell import CLUSTER, READ, WRITE, Shell
+from tests.support.client_shell import CLUSTER, READ, WRITE, Shell
 from zraft.client.pending import Finished
 from zraft.errors import (
     Busy,

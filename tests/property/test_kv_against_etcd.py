@@ -9,8 +9,8 @@ from contextlib import closing
 
 import pytest
 
-from tests.etcd_server import Etcd, Refused, etcd
-from tests.kv_store import Store
+from tests.support.etcd_server import Etcd, Refused, etcd
+from tests.support.kv_store import Store
 from zraft.client.watches import WatchPosition
 from zraft.machine.base import CommandError
 from zraft.machine.kv.commands import (

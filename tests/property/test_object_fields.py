@@ -11,7 +11,7 @@ from random import Random
 import pytest
 
 import zraft
-from tests.objects import Hosted
+from tests.support.objects import Hosted
 from zraft.machine.objects import rows
 
 GROW = ["d.setdefault({a}, []).append({b})", "l.insert({a}, [{b}])", "l.append([])", "s.add({a})"]

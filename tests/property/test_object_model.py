@@ -15,7 +15,7 @@ import msgspec
 import pytest
 
 import zraft
-from tests.objects import Logged, class_from
+from tests.support.objects import Logged, class_from
 from zraft.errors import ConfigError
 
 

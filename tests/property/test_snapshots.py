@@ -15,7 +15,7 @@ from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
-from tests.snapshot_files import (
+from tests.support.snapshot_files import (
     SNAPSHOTS,
     clean_up,
     goes_on,
@@ -25,7 +25,7 @@ from tests.snapshot_files import (
     take,
     transfer,
 )
-from tests.wal_logs import CONFIGURATION, DIRECTORY, IDENTITY, new_disk
+from tests.support.wal_logs import CONFIGURATION, DIRECTORY, IDENTITY, new_disk
 from zraft.core.model import Entries, HardState, Recovered, SnapshotMeta
 from zraft.storage.recovery import recover
 from zraft.storage.snapshots.format import snapshot_name

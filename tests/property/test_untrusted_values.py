@@ -13,7 +13,7 @@ from typing import Any
 import msgpack
 import pytest
 
-from tests.server_bench import ServerBench
+from tests.support.server_bench import ServerBench
 from zraft.core.messages import (
     AppendEntries,
     AppendEntriesResponse,

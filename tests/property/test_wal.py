@@ -13,7 +13,7 @@ from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
-from tests.wal_logs import CONFIGURATION, new_disk, open_log
+from tests.support.wal_logs import CONFIGURATION, new_disk, open_log
 from zraft.core.model import Entries, EntryId, HardState, Recovered, SnapshotMeta
 from zraft.storage.wal import Wal
 from zraft.testing.sim.env.disk import Stopped

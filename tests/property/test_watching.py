@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from tests.server_bench import ServerBench
+from tests.support.server_bench import ServerBench
 from zraft.client.watches import WatchPosition
 from zraft.core.model import Settings
 from zraft.machine.kv.commands import Delete, Put, Txn, encode_txn

@@ -17,7 +17,9 @@ pytestmark = pytest.mark.slow
 SEED, TIME_S = 2, 2.0
 
 
-@pytest.mark.parametrize("machine", ["tests.wrong_machines:ManyTypes", "examples.bank:Bank"])
+@pytest.mark.parametrize(
+    "machine", ["tests.support.wrong_machines:ManyTypes", "examples.bank:Bank"]
+)
 def test_a_sound_class_passes(machine: str) -> None:
     outcome = run_seed(SEED, time_s=TIME_S, nodes=3, machine=machine)
     assert outcome.violations == []
@@ -38,12 +40,12 @@ def test_a_sound_class_passes(machine: str) -> None:
     ],
 )
 def test_a_mistake_is_found_and_named(kind: str, said: str) -> None:
-    outcome = run_seed(SEED, time_s=TIME_S, nodes=3, machine=f"tests.wrong_machines:{kind}")
+    outcome = run_seed(SEED, time_s=TIME_S, nodes=3, machine=f"tests.support.wrong_machines:{kind}")
     assert re.search(said, "".join(outcome.violations))
 
 
 def test_the_printed_command_replays_the_failure(capsys: pytest.CaptureFixture[str]) -> None:
-    machine = "tests.wrong_machines:DividesByZero"
+    machine = "tests.support.wrong_machines:DividesByZero"
     assert main(["sim", "run", "--state-machine", machine, "--json"]) == 8
     first = json.loads(capsys.readouterr().out)
     assert main([*shlex.split(first["replay"], comments=True)[1:], "--json"]) == 8

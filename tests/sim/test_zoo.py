@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.server_bench import ServerBench
+from tests.support.server_bench import ServerBench
 from zraft.core.model import Command, EntryType, Settings
 from zraft.errors import DivergedError
 from zraft.machine.kv.commands import encode_put

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import zmq
 
-from tests.cluster_files import tcp_cluster_file
+from tests.support.cluster_files import tcp_cluster_file
 from zraft.cluster.provision import join_listener
 from zraft.cluster.provision.join_listener import Doorstep
 from zraft.errors import ControlError

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.cluster_files import tcp_cluster_file
+from tests.support.cluster_files import tcp_cluster_file
 from zraft import clock
 from zraft.cluster.supervisors.remote import SILENT, UNKNOWN, Host, ask_hosts, host_of, other_hosts
 from zraft.protocol.node import ControlFailure

@@ -8,8 +8,8 @@ from typing import cast
 
 import pytest
 
-from tests.cluster_files import tcp_cluster_file
-from tests.server_bench import ServerBench
+from tests.support.cluster_files import tcp_cluster_file
+from tests.support.server_bench import ServerBench
 from zraft.core.model import ChangeKind, Configuration, MemberChange, MemberId, MemberInfo
 from zraft.errors import ControlError
 from zraft.node.admin.members import MemberVerbs

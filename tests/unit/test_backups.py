@@ -8,7 +8,7 @@ from pathlib import Path
 import msgpack
 import pytest
 
-from tests.data_directories import DiskCluster, append, make_cluster, noop, put
+from tests.support.data_directories import DiskCluster, append, make_cluster, noop, put
 from zraft.cluster.backups import save_backup, verify_backup
 from zraft.cluster.refusals import check_same
 from zraft.core.model import EntryId, SnapshotMeta

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.store_histories import heard, made, put
+from tests.support.store_histories import heard, made, put
 from zraft.cli.main import main
 from zraft.testing.checker.history import Operation, write_history
 from zraft.testing.checker.store_history import Line, write_store_history

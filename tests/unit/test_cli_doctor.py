@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from tests.data_directories import DiskCluster, append, make_cluster, noop, put
+from tests.support.data_directories import DiskCluster, append, make_cluster, noop, put
 from zraft.cli.main import main
 from zraft.cluster.environment import Check, check_clusters, check_environment, measure_syncs
 from zraft.storage.directory import lock

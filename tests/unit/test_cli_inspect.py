@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from tests.data_directories import DiskCluster, append, make_cluster, noop, payload, put
-from tests.snapshot_files import take
+from tests.support.data_directories import DiskCluster, append, make_cluster, noop, payload, put
+from tests.support.snapshot_files import take
 from zraft.cli.commands.node.inspect import parse_range
 from zraft.cli.main import main
 from zraft.cli.render.entries import describe_command, describe_entry, show

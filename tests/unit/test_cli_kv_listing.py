@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.kv_store import Store
+from tests.support.kv_store import Store
 from zraft.cli.commands.kv.listing import HELD_PAGES, Listing
 from zraft.cli.commands.kv.options import ReadOptions
 from zraft.client.outcomes import Case, refused

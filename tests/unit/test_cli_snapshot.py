@@ -9,7 +9,7 @@ from typing import Any
 import msgpack
 import pytest
 
-from tests.data_directories import DiskCluster, make_cluster
+from tests.support.data_directories import DiskCluster, make_cluster
 from zraft.cli.main import main
 from zraft.core.model import SnapshotMeta
 from zraft.storage.snapshots.format import MAGIC, RecordType, encode_record

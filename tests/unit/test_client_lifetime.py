@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.client_shell import CLUSTER, READ, Shell
+from tests.support.client_shell import CLUSTER, READ, Shell
 from zraft.client.nodes import Member
 from zraft.client.sessions import ClientSession
 from zraft.errors import OutcomeUnknown, SessionExpired, Unavailable

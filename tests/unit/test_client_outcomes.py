@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from tests.client_shell import CLUSTER, READ, STALE, WRITE, Shell
+from tests.support.client_shell import CLUSTER, READ, STALE, WRITE, Shell
 from zraft.client.nodes import SILENCE_MS
 from zraft.errors import (
     Busy,

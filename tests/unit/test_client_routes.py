@@ -7,7 +7,7 @@ from itertools import pairwise
 
 import pytest
 
-from tests.client_shell import CLUSTER, READ, STALE, WRITE, Shell
+from tests.support.client_shell import CLUSTER, READ, STALE, WRITE, Shell
 from zraft.client.core import (
     ANY_CLUSTER,
     ClientCore,

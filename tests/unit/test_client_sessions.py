@@ -7,7 +7,7 @@ from typing import cast
 
 import pytest
 
-from tests.client_shell import CLUSTER, READ, WRITE, Shell
+from tests.support.client_shell import CLUSTER, READ, WRITE, Shell
 from zraft.client.core import ClientCore
 from zraft.client.nodes import Member
 from zraft.client.sessions import MAX_UNKNOWN, ClientSession

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.client_shell import CLUSTER, READ, Shell
+from tests.support.client_shell import CLUSTER, READ, Shell
 from zraft.client.nodes import SILENCE_MS, WATCH_MS
 from zraft.client.pending import Subscription
 from zraft.client.watches import WatchPosition

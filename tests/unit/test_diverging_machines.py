@@ -6,7 +6,7 @@ import itertools
 
 import pytest
 
-from tests.server_bench import ServerBench
+from tests.support.server_bench import ServerBench
 from zraft import clock
 from zraft.errors import DivergedError
 from zraft.machine.base import Ctx

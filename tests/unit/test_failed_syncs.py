@@ -9,8 +9,15 @@ from random import Random
 
 import pytest
 
-from tests.snapshot_files import SNAPSHOTS, meta_at, new_snapshot_disk, open_store, take, write_all
-from tests.wal_logs import (
+from tests.support.snapshot_files import (
+    SNAPSHOTS,
+    meta_at,
+    new_snapshot_disk,
+    open_store,
+    take,
+    write_all,
+)
+from tests.support.wal_logs import (
     CONFIGURATION,
     DIRECTORY,
     IDENTITY,

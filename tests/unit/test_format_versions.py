@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 
 from tests.cluster.first_version import LENGTHS, REQUEST_LENGTH
-from tests.data_directories import DiskCluster, make_cluster
-from tests.server_bench import CLUSTER, FakePeers, FakePort, ServerBench
+from tests.support.data_directories import DiskCluster, make_cluster
+from tests.support.server_bench import CLUSTER, FakePeers, FakePort, ServerBench
 from zraft.cli.main import main
 from zraft.core.messages import (
     AppendEntries,
@@ -101,8 +101,8 @@ class OldPort(FakePort):
 
 def mixed_bench(monkeypatch: pytest.MonkeyPatch, old: MemberId) -> ServerBench:
     """Return three servers with a leader, one of them of the first version."""
-    monkeypatch.setattr("tests.server_bench.FakePeers", OldPeers)
-    monkeypatch.setattr("tests.server_bench.FakePort", OldPort)
+    monkeypatch.setattr("tests.support.server_bench.FakePeers", OldPeers)
+    monkeypatch.setattr("tests.support.server_bench.FakePort", OldPort)
     monkeypatch.setattr(OldPeers, "old", old)
     bench = ServerBench(3, Limits(digest_interval=8))
     bench.run_for(1_000)

@@ -6,7 +6,7 @@ from typing import Any, cast
 
 import pytest
 
-from tests.server_bench import ServerBench
+from tests.support.server_bench import ServerBench
 from zraft.core.model import ChangeKind, MemberChange, MemberId, MemberInfo, Settings
 from zraft.errors import ControlError, MembershipRefused, NotLeader
 from zraft.machine.levels import WITH_KEYS

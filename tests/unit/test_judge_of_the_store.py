@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.store_histories import delete, get, gone, heard, lease, made, put, txn
+from tests.support.store_histories import delete, get, gone, heard, lease, made, put, txn
 from zraft.testing.checker.history import HistoryError
 from zraft.testing.checker.store import check_store
 from zraft.testing.checker.store_history import (

@@ -8,7 +8,7 @@ import sys
 import msgpack
 import pytest
 
-from tests.kv_store import Store
+from tests.support.kv_store import Store
 from zraft.machine.base import CommandError, Ctx
 from zraft.machine.kv.commands import (
     MAX_GETS_BYTES,

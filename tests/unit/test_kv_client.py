@@ -6,7 +6,7 @@ from decimal import Decimal
 
 import pytest
 
-from tests.kv_store import Store
+from tests.support.kv_store import Store
 from zraft.client.arguments import to_ttl_ms
 from zraft.client.outcomes import Case, refused
 from zraft.client.results import CallResult

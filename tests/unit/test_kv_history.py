@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.kv_store import Store
-from tests.server_bench import ServerBench
+from tests.support.kv_store import Store
+from tests.support.server_bench import ServerBench
 from zraft import clock
 from zraft.client.outcomes import Case, refused
 from zraft.core.model import Command, EntryType, Settings

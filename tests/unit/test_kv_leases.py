@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.kv_store import Store
-from tests.server_bench import ServerBench
+from tests.support.kv_store import Store
+from tests.support.server_bench import ServerBench
 from zraft.cli.render.entries import describe_command
 from zraft.core.model import EntryType, Settings
 from zraft.machine.base import CommandError, Ctx

@@ -4,8 +4,8 @@ import random
 
 import pytest
 
-from tests.kv_commands import draw, fingerprint
-from tests.kv_store import Store
+from tests.support.kv_commands import draw, fingerprint
+from tests.support.kv_store import Store
 from zraft.machine.base import CommandError
 from zraft.machine.kv.commands import Range, Watch, encode_range, encode_watch
 from zraft.machine.kv.leases import LeaseKind

@@ -5,7 +5,7 @@ from itertools import count
 
 import pytest
 
-from tests.kv_store import Store
+from tests.support.kv_store import Store
 from zraft.machine.base import CommandError
 from zraft.machine.kv.commands import (
     Delete,

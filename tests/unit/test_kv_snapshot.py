@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgpack
 import pytest
 
-from tests.kv_store import Store
+from tests.support.kv_store import Store
 from zraft.errors import DecodeError, VersionError
 from zraft.machine.kv.commands import Range
 from zraft.machine.kv.snapshot import CHUNK_BYTES, KEYS_AT_ONCE, FrozenView

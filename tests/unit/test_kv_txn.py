@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.kv_store import Store
+from tests.support.kv_store import Store
 from zraft.cli.commands.kv.txn_text import parse_txn
 from zraft.client.transactions import Conditions
 from zraft.errors import ControlError, InvalidCommand

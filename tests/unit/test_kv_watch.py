@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from tests.kv_store import Store
+from tests.support.kv_store import Store
 from zraft.client.watches import WatchPosition
 from zraft.machine.base import CommandError
 from zraft.machine.kv import history

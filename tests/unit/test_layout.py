@@ -10,7 +10,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from tests.ports import own_address
+from tests.support.ports import own_address
 from zraft.cluster.provision.ports import free_block, parse_host, parse_listen
 from zraft.cluster.refusals import check_place, check_platform, check_same
 from zraft.cluster.supervisors.ownership import runs_node

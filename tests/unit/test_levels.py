@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.server_bench import ServerBench
+from tests.support.server_bench import ServerBench
 from zraft.core.model import ChangeKind, Command, EntryType, MemberChange, MemberInfo, Settings
 from zraft.errors import EXIT_CONFIG, DecodeError, LevelError
 from zraft.machine.base import Ctx

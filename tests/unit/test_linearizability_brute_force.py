@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from tests.small_histories import KINDS, is_linearizable, random_history
+from tests.support.small_histories import KINDS, is_linearizable, random_history
 from zraft.testing.checker.counterexample import Counterexample, weaken
 from zraft.testing.checker.history import Operation
 from zraft.testing.checker.linearizability import check_history

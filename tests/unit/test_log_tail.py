@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.wal_logs import DIRECTORY, new_disk, open_log, put, start_term
+from tests.support.wal_logs import DIRECTORY, new_disk, open_log, put, start_term
 from zraft.core.model import Entries
 from zraft.storage.segment import segment_name
 from zraft.storage.tail import READ_BYTES, LogTail

@@ -7,7 +7,7 @@ from typing import cast
 
 import pytest
 
-from tests.unit.loop_fakes import (
+from tests.support.loop_fakes import (
     BULK,
     CHUNK,
     CLIENT,

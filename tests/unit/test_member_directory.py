@@ -15,7 +15,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from tests.wal_logs import LOSE_ALL
+from tests.support.wal_logs import LOSE_ALL
 from zraft.core.model import Configuration, Entries, HardState, Recovered
 from zraft.errors import (
     CorruptLogError,

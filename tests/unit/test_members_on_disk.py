@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.data_directories import make_cluster
+from tests.support.data_directories import make_cluster
 from zraft.errors import Conflict, ControlError
 from zraft.protocol.supervisor import AddMember, DropMember, ReplaceMember
 from zraft.storage.directory import MEMBER_FILE, open_member

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.server_bench import ServerBench
+from tests.support.server_bench import ServerBench
 from zraft.core.model import Configuration, MemberId, MemberInfo, Settings
 from zraft.errors import DecodeError
 from zraft.machine.levels import WITH_KEYS

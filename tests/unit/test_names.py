@@ -12,8 +12,8 @@ import msgspec
 import pytest
 
 from tests.cluster.harness import wait_until
-from tests.cluster_files import tcp_cluster_file
-from tests.server_bench import ServerBench
+from tests.support.cluster_files import tcp_cluster_file
+from tests.support.server_bench import ServerBench
 from zraft import clock
 from zraft.client.discovery import Discovery, Found
 from zraft.client.nodes import Member

@@ -5,8 +5,8 @@ from functools import partial
 
 import pytest
 
-from tests.objects import Logged, class_from
-from tests.server_bench import ServerBench
+from tests.support.objects import Logged, class_from
+from tests.support.server_bench import ServerBench
 from tests.unit.test_object_versions import Item, New, Old, call, install
 from zraft.core.model import Settings
 from zraft.errors import LevelError

@@ -5,7 +5,7 @@ import sys
 import pytest
 
 import zraft
-from tests.objects import Logged, class_from
+from tests.support.objects import Logged, class_from
 
 SHOP = """
 import attrs, functools, logging, pathlib, random, re, threading

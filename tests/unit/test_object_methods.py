@@ -3,7 +3,7 @@
 import pytest
 
 import zraft
-from tests.objects import Logged, class_from
+from tests.support.objects import Logged, class_from
 from zraft.errors import LevelError
 
 BASE = """

@@ -7,9 +7,9 @@ from decimal import Decimal
 import msgspec
 import pytest
 
-from tests import old_object
-from tests.objects import Logged
 from tests.releases.programs import RELEASES, python, unpack
+from tests.support import old_object
+from tests.support.objects import Logged
 from zraft.protocol.entries import pack
 
 pytestmark = pytest.mark.needs("history")

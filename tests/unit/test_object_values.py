@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 import zraft
-from tests.objects import Logged, class_from
+from tests.support.objects import Logged, class_from
 from zraft.core.model import Command
 from zraft.machine.objects.calls import describe_call, encode_call
 from zraft.machine.objects.tags import tag

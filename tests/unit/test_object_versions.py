@@ -8,7 +8,7 @@ from functools import partial
 import pytest
 
 import zraft
-from tests.server_bench import ServerBench
+from tests.support.server_bench import ServerBench
 from zraft.errors import LevelError
 from zraft.machine.objects.calls import decode_result, encode_call
 from zraft.machine.objects.machine import ObjectMachine

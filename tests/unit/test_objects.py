@@ -16,7 +16,7 @@ import pytest
 
 import zraft
 from examples.inventory import Inventory, OutOfStock, Reservation
-from tests.objects import Hosted
+from tests.support.objects import Hosted
 from zraft.errors import ConfigError, DecodeError
 from zraft.machine.load import make_machine
 from zraft.machine.objects.calls import describe_call, encode_call

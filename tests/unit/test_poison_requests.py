@@ -10,8 +10,8 @@ from functools import partial
 import pytest
 
 import zraft
-from tests.objects import Logged
-from tests.server_bench import ServerBench
+from tests.support.objects import Logged
+from tests.support.server_bench import ServerBench
 from zraft.core.model import Command, Settings
 from zraft.machine import apply
 from zraft.machine.apply import describe_error

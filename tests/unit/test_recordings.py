@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from tests.store_histories import heard, put
+from tests.support.store_histories import heard, put
 from zraft.cli.main import main
 from zraft.testing.checker.store_history import Line, write_store_history
 from zraft.web.export import packed_in

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.snapshot_files import JOINT, SNAPSHOTS, meta_at, open_store, take
-from tests.wal_logs import (
+from tests.support.snapshot_files import JOINT, SNAPSHOTS, meta_at, open_store, take
+from tests.support.wal_logs import (
     CONFIGURATION,
     IDENTITY,
     fill,

@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec.json
 
-from tests.server_bench import ServerBench
+from tests.support.server_bench import ServerBench
 from zraft.core.model import MemberId
 from zraft.events.writer import Telemetry
 from zraft.machine.kv.commands import encode_put

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import cast
 
-from tests.server_bench import ServerBench
+from tests.support.server_bench import ServerBench
 from zraft.core.model import Role
 from zraft.machine.kv.commands import encode_get, encode_put
 from zraft.node.server.ports import Limits

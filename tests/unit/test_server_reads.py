@@ -7,7 +7,7 @@ from typing import cast
 
 import pytest
 
-from tests.server_bench import ServerBench
+from tests.support.server_bench import ServerBench
 from zraft.core.messages import AppendEntries, ReadIndexResponse, RequestVote
 from zraft.core.model import Role
 from zraft.core.raft import Raft

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.server_bench import ServerBench
+from tests.support.server_bench import ServerBench
 from zraft.core.model import MemberId
 from zraft.machine.kv.commands import encode_get, encode_put
 from zraft.machine.kv.store import KV

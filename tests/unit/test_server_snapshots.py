@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.server_bench import ServerBench
+from tests.support.server_bench import ServerBench
 from zraft.core.model import MemberId, Settings
 from zraft.machine.kv.commands import encode_get, encode_put
 from zraft.machine.kv.store import KV

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.server_bench import ServerBench
+from tests.support.server_bench import ServerBench
 from zraft.core.model import MemberId, Settings
 from zraft.machine.kv.commands import Watch, encode_get, encode_put, encode_watch, prefix_end
 from zraft.machine.kv.results import decode_changes_result

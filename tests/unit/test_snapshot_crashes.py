@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.snapshot_files import (
+from tests.support.snapshot_files import (
     SECTIONS,
     SNAPSHOTS,
     clean_up,
@@ -28,7 +28,7 @@ from tests.snapshot_files import (
     transfer,
     write_all,
 )
-from tests.wal_logs import DIRECTORY, IDENTITY, fill, grow, new_disk
+from tests.support.wal_logs import DIRECTORY, IDENTITY, fill, grow, new_disk
 from zraft.core.model import Entries, HardState, Recovered, SnapshotMeta
 from zraft.errors import StorageError
 from zraft.storage.recovery import recover

@@ -10,7 +10,7 @@ from pathlib import Path
 import msgpack
 import pytest
 
-from tests.snapshot_files import (
+from tests.support.snapshot_files import (
     JOINT,
     SECTIONS,
     SNAPSHOTS,
@@ -23,7 +23,7 @@ from tests.snapshot_files import (
     transfer,
     write_all,
 )
-from tests.wal_logs import IDENTITY
+from tests.support.wal_logs import IDENTITY
 from zraft.errors import CorruptLogError, DecodeError, ForeignDataError, StorageError, VersionError
 from zraft.storage.base import Identity
 from zraft.storage.files import OS_FILES

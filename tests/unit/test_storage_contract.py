@@ -8,8 +8,8 @@ from typing import Protocol
 
 import pytest
 
-from tests.memory_storage import MemoryStorage
-from tests.wal_logs import CONFIGURATION, IDENTITY
+from tests.support.memory_storage import MemoryStorage
+from tests.support.wal_logs import CONFIGURATION, IDENTITY
 from zraft.core.model import Entries, EntryId, HardState, Recovered, SnapshotMeta
 from zraft.storage.base import Storage
 from zraft.storage.wal import Wal

@@ -6,7 +6,7 @@ import itertools
 import random
 from pathlib import Path
 
-from tests.data_directories import payload
+from tests.support.data_directories import payload
 from zraft.core.model import (
     Configuration,
     Entries,

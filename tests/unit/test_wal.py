@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.wal_logs import (
+from tests.support.wal_logs import (
     CONFIGURATION,
     DIRECTORY,
     IDENTITY,

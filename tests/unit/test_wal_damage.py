@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 import pytest
 
-from tests.wal_logs import (
+from tests.support.wal_logs import (
     DIRECTORY,
     IDENTITY,
     batch_offsets,

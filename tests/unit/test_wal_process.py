@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.wal_logs import CONFIGURATION, IDENTITY
+from tests.support.wal_logs import CONFIGURATION, IDENTITY
 from zraft.storage.wal import Wal
 
 WRITER = """

@@ -10,7 +10,7 @@ from pathlib import Path
 import msgpack
 import pytest
 
-from tests.wal_logs import (
+from tests.support.wal_logs import (
     CONFIGURATION,
     DIRECTORY,
     IDENTITY,

@@ -16,7 +16,7 @@ from tests.bench.compare.contenders import NODES, STEP_MS, Measure, Sample, free
 from tests.bench.cpu import children_cpu_s
 from tests.bench.place import Place, cpu_seconds
 from tests.cluster.harness import wait_until
-from tests.etcd_server import Answer, Etcd, Refused
+from tests.support.etcd_server import Answer, Etcd, Refused
 from zraft.bench.generator import Histogram, Load
 from zraft.errors import Unavailable
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from pathlib import Path
 
-from tests.wal_logs import CONFIGURATION, IDENTITY
+from tests.support.wal_logs import CONFIGURATION, IDENTITY
 from zraft.core.model import Configuration, MemberInfo, SnapshotMeta
 from zraft.storage.base import Identity
 from zraft.storage.snapshots.store import Incoming, SnapshotStore, SnapshotWriter

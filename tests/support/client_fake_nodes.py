@@ -12,10 +12,10 @@ import sys
 from pathlib import Path
 from typing import IO
 
-from tests.client_fake_node import CLUSTER
+from tests.support.client_fake_node import CLUSTER
 
 SCRIPT = Path(__file__).with_name("client_fake_node.py")
-ROOT = Path(__file__).parents[1]
+ROOT = Path(__file__).parents[2]
 
 
 class FakeNodes:

@@ -11,7 +11,7 @@ from collections import defaultdict
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from tests.memory_storage import MemoryStorage
+from tests.support.memory_storage import MemoryStorage
 from zraft.core.messages import InstallSnapshot, Message
 from zraft.core.model import Configuration, MemberId, Role, Settings
 from zraft.core.notices import Notice
