@@ -3,7 +3,7 @@
 An event is named `noun.verb_past`. Facts are fields, never text. Decisions go to the stream `log`,
 which is always written. Single messages, entries and state steps go to the stream `trace`, which is
 limited or off (see `zraft.events.writer`). To add an event, add one entry here and run
-`python -m zraft.events > docs/EVENTS.md`. tests/unit/test_events.py compares this list with the
+`python -m zraft.events > docs/EVENTS.md`. tests/unit/events/test_catalog.py compares this list with the
 code that emits events and with that page.
 
 This module imports nothing heavy, so that the command line can explain events quickly.

@@ -9,7 +9,7 @@ This module buffers lines (at most 64, for at most 100 ms, and not at all from w
 rotates the files by size. It is their only writer, so there are no races. It never blocks on
 another process: it uses no pipe, no socket and no lock. It never stops the process either: if the
 disk refuses a diagnostic line, the line is counted (`dropped_lines`) and lost. A wrong event name
-or field is a bug and fails an assert; tests/unit/test_events.py finds it first.
+or field is a bug and fails an assert; tests/unit/events/test_catalog.py finds it first.
 
 structlog binds and processes the events of the log (with one cached logger, because a lazy proxy
 costs twice as much). Traces may be a thousand times as many, and structlog was a quarter of what

@@ -7,8 +7,8 @@ from contextlib import closing
 
 import pytest
 
-from tests.unit.test_cli_logs import cluster, record, tail, write
-from tests.unit.test_cli_remote_logs import Host
+from tests.unit.cli.test_logs import cluster, record, tail, write
+from tests.unit.cluster.logs.test_remote import Host
 from zraft.cli.commands import logs, recordings
 from zraft.cli.main import main
 from zraft.cluster.logs import blocks as logblocks

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.test_credentials import ACCESS
+from tests.unit.cluster.provision.test_credentials import ACCESS
 from zraft.cli.main import main
 from zraft.cluster.provision.credentials import JoinCode, render_access_file
 

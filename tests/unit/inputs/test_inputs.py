@@ -206,7 +206,7 @@ def test_a_shell_reads_a_quoted_word_back():
 
 
 def test_install_hints_name_the_packages_of_the_extras():
-    project = tomllib.loads((Path(__file__).parents[2] / "pyproject.toml").read_text())
+    project = tomllib.loads((Path(__file__).parents[3] / "pyproject.toml").read_text())
     extras = project["project"]["optional-dependencies"]
     del extras["dev"]
     assert {name: list(packages) for name, packages in EXTRAS.items()} == extras

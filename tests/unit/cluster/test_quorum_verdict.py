@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.unit.test_cli_status import NAMES, answer, document, shown
-from tests.unit.test_web import host, samples
+from tests.unit.cli.test_status import NAMES, answer, document, shown
+from tests.unit.web.test_web import host, samples
 from zraft.cluster.conditions import leadership, unmet
 from zraft.protocol.node import FaultRule, FaultStatus, PeerStatus
 from zraft.web import health

@@ -11,7 +11,7 @@ import pytest
 
 from zraft.system.procfs import open_pidfd, signal_pidfd
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 
 
 @pytest.fixture(params=["as built", "without the calls"])

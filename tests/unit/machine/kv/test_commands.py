@@ -121,7 +121,7 @@ def test_the_example_in_the_protocol_is_what_is_sent() -> None:
     put, get = encode_put(b"x", b"1"), encode_get(b"x")
     lines = [put, kv.apply(ctx, put), get, kv.query(ctx, get)]
     text = "".join(f"    {line.hex(' ')}\n" for line in lines)
-    assert text in (Path(__file__).parents[2] / "docs" / "PROTOCOL.md").read_text()
+    assert text in (Path(__file__).parents[4] / "docs" / "PROTOCOL.md").read_text()
 
 
 LONG = bytes(MAX_KEY_BYTES + 1)

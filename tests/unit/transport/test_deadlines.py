@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from tests.unit.test_conditions import view
+from tests.unit.cluster.test_conditions import view
 from zraft import clock
 from zraft.protocol.node import PeerStatus
 from zraft.protocol.supervisor import NodeRow

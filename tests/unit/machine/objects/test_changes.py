@@ -7,7 +7,7 @@ import pytest
 
 from tests.support.objects import Logged, class_from
 from tests.support.server_bench import ServerBench
-from tests.unit.test_object_versions import Item, New, Old, call, install
+from tests.unit.machine.objects.test_versions import Item, New, Old, call, install
 from zraft.core.model import Settings
 from zraft.errors import LevelError
 from zraft.machine.objects.machine import ObjectMachine

@@ -14,7 +14,7 @@ import typer
 from zraft.cli.main import make_program
 from zraft.errors import ControlError
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 PAGES = sorted(
     path
     for path in (*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("examples/*.md"))

@@ -11,7 +11,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from tests.unit.test_quoted_commands import Quote, check
+from tests.unit.cli.test_quoted_commands import Quote, check
 from zraft.cli.commands.explain import all_topics
 from zraft.cli.commands.lab import wrap
 from zraft.cli.main import main
@@ -24,7 +24,7 @@ from zraft.lab.runner import Play
 from zraft.lab.steps import Stage
 from zraft.lab.world import Setup
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 SHORT = """
 lesson short
 title  A short one

@@ -13,7 +13,7 @@ import pytest
 
 from zraft.faults import crashpoints
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 PASSAGE = re.compile(r'crashpoints\.reach\(f?"([^"]+)"\)')
 FREE_NS = 500  # a call that compares takes about 50; anything that looks something up takes more
 

@@ -68,7 +68,7 @@ def client() -> Iterator[Client]:
 @pytest.mark.parametrize("program", [FORGETFUL, FORGETFUL_ASYNC], ids=["client", "async"])
 def test_a_client_that_was_never_closed_can_be_collected(tmp_path: Path, program: str) -> None:
     """ZeroMQ waits for sockets that are still open; in a garbage collection, that was for good."""
-    root = Path(__file__).parents[2]
+    root = Path(__file__).parents[3]
     command = [sys.executable, "-c", program, f"ipc://{tmp_path}/s"]
     done = subprocess.run(command, cwd=root, capture_output=True, timeout=60, check=False)
     assert done.stdout == b"still here\n", done.stderr

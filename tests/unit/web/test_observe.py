@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 from prometheus_client import CollectorRegistry, generate_latest
 
-from tests.unit.test_web import host
+from tests.unit.web.test_web import host
 from zraft.web.metrics import Sight
 
-ROOT = Path(__file__).parent.parent.parent
+ROOT = Path(__file__).parents[3]
 ALERTS = ROOT / "configs/observe/alerts.yaml"
 GUIDE = ROOT / "docs/guide/metrics.md"
 DASHBOARD = ROOT / "configs/observe/dashboard.json"

@@ -15,7 +15,7 @@ import pytest
 from zraft.events.catalog import EVENTS, render_events_markdown
 from zraft.events.spec import CONTEXT_FIELDS, RESERVED_FIELDS
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 SOURCES = sorted(p for top in ("zraft", "supervisor") for p in (ROOT / top).rglob("*.py"))
 EMITTERS = {"emit", "trace", "_emit", "_trace", "_report"}
 OWN_FILES = {ROOT / "zraft" / "telemetry.py", ROOT / "zraft" / "events.py"}

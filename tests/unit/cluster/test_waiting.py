@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from tests.unit.test_conditions import view
+from tests.unit.cluster.test_conditions import view
 from zraft.cluster import membership
 from zraft.cluster.conditions import Statuses
 from zraft.cluster.control import Cluster
