@@ -1,8 +1,8 @@
 """`python -m zraft_supervisor --dir STATE/<cluster>`: start the supervisor of one cluster.
 
-`zraft.cluster.supervisors.launch` starts it and waits for one JSON line on `--ready-fd`: {pid, endpoint} when
-it serves, {busy: pid} when another supervisor holds the lock, {error} when it cannot start. Once it
-holds the lock, it writes stdout and stderr to `supervisor/err`.
+`zraft.cluster.supervisors.launch` starts it and waits for one JSON line on `--ready-fd`: {pid,
+endpoint} when it serves, {busy: pid} when another supervisor holds the lock, {error} when it cannot
+start. Once it holds the lock, it writes stdout and stderr to `supervisor/err`.
 """
 
 from __future__ import annotations

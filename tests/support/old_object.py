@@ -5,6 +5,7 @@ Run by zraft 0.4.3, this writes the log, the digests and a snapshot to stdout.
 
 import re
 import sys
+import warnings
 from collections import Counter
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta, timezone
@@ -20,7 +21,9 @@ from zraft.core.model import Command, EntryType
 from zraft.machine.objects.calls import encode_call
 from zraft.machine.objects.machine import ObjectMachine
 from zraft.machine.replica import Replica
-from zraft.protocol.entries import EntryCodec, pack
+
+with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
+    from zraft.wire_entry import EntryCodec, pack  # releases run this file too
 
 
 class Mode(StrEnum):

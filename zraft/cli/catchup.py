@@ -38,7 +38,8 @@ def wait_caught_up(
     stops waiting for a node that the supervisor has given up.
     """
     from zraft.cluster.conditions import who_leads
-    from zraft.cluster.view import Deadline, NotYet
+    from zraft.cluster.view import NotYet
+    from zraft.transport.deadlines import Deadline
 
     if not results:
         return []

@@ -12,7 +12,7 @@ import msgspec
 
 from zraft import clock
 from zraft.cluster.conditions import Statuses, unmet, who_leads
-from zraft.cluster.view import ClusterView, Deadline, NotYet
+from zraft.cluster.view import ClusterView, NotYet
 from zraft.errors import Unavailable
 from zraft.protocol.node import (
     Campaign,
@@ -23,6 +23,7 @@ from zraft.protocol.node import (
     TransferLeadership,
 )
 from zraft.transport.control import error_of
+from zraft.transport.deadlines import Deadline
 
 NOT_LEADER = "not_leader"
 

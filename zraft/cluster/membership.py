@@ -27,7 +27,7 @@ from zraft.cluster.conditions import (
 )
 from zraft.cluster.leadership import NOT_LEADER
 from zraft.cluster.supervisors.remote import Host, host_of
-from zraft.cluster.view import ClusterView, Deadline, NotYet
+from zraft.cluster.view import ClusterView, NotYet
 from zraft.errors import ControlError, MembershipRefused, OutcomeUnknown, Unavailable
 from zraft.protocol.node import ChangeMembers, ChangeSpec, ControlFailure, NodeStatus, PeerStatus
 from zraft.protocol.supervisor import (
@@ -39,6 +39,7 @@ from zraft.protocol.supervisor import (
 )
 from zraft.storage.directory import new_id
 from zraft.transport.control import error_of
+from zraft.transport.deadlines import Deadline
 
 REFUSED = "membership_refused"
 REFUSED_MS = 1_000  # how long a leader has to refuse before it is believed: it may know more

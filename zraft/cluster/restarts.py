@@ -19,10 +19,11 @@ import msgspec
 from zraft.cluster.conditions import Statuses, leadership, majority, unmet, who_leads
 from zraft.cluster.leadership import transfer
 from zraft.cluster.refusals import check_restartable
-from zraft.cluster.view import ClusterView, Deadline, NotYet
+from zraft.cluster.view import ClusterView, NotYet
 from zraft.errors import ZraftError
 from zraft.protocol.node import NodeStatus
 from zraft.protocol.supervisor import Action, ActionResult
+from zraft.transport.deadlines import Deadline
 
 TRANSFER_MS = 5_000
 KILLED_FOR_MS = 1  # the supervisor undoes a timed kill, even if this process is gone by then

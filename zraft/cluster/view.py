@@ -62,11 +62,7 @@ from zraft.protocol.supervisor import (
 )
 from zraft.topology.paths import ClusterFile, cluster_dir, read_cluster
 from zraft.transport.control import ControlSockets, Question, SupervisorGone, error_of
-from zraft.transport.deadlines import (
-    Deadline,  # noqa: PLC0414  # its first home
-    IdleTimeout,
-    ProgressMeter,
-)
+from zraft.transport.deadlines import Deadline, IdleTimeout, ProgressMeter
 
 DEFAULT_TIMEOUT_MS = IdleTimeout(30_000)
 TABLE_TIMEOUT_MS = 2_000

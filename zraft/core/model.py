@@ -137,8 +137,8 @@ class HardState(NamedTuple):
 class MemberInfo(NamedTuple):
     """A member's name for people, and what the transport needs; the core only stores them.
 
-    With tcp, `address` says where the member listens (`zraft.topology.addresses`) and `key` is the public
-    key of its host. Both are empty with ipc, where the name decides.
+    With tcp, `address` says where the member listens (`zraft.topology.addresses`) and `key` is the
+    public key of its host. Both are empty with ipc, where the name decides.
     """
 
     member_id: MemberId

@@ -1,7 +1,8 @@
 """Typed facts that the core reports instead of logging.
 
-Each class is one event of the closed list in `zraft.events.catalog`. `event` is its name, and the fields
-are the event's fields, in order. The core decides what happened; the node decides what to write.
+Each class is one event of the closed list in `zraft.events.catalog`. `event` is its name, and the
+fields are the event's fields, in order. The core decides what happened; the node decides what to
+write.
 """
 
 from __future__ import annotations

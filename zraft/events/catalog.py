@@ -3,8 +3,8 @@
 An event is named `noun.verb_past`. Facts are fields, never text. Decisions go to the stream `log`,
 which is always written. Single messages, entries and state steps go to the stream `trace`, which is
 limited or off (see `zraft.events.writer`). To add an event, add one entry here and run
-`python -m zraft.events > docs/EVENTS.md`. tests/unit/events/test_catalog.py compares this list with the
-code that emits events and with that page.
+`python -m zraft.events > docs/EVENTS.md`. tests/unit/events/test_catalog.py compares this list with
+the code that emits events and with that page.
 
 This module imports nothing heavy, so that the command line can explain events quickly.
 """
@@ -475,7 +475,7 @@ def render_events_markdown() -> str:
         "# Events",
         "",
         "Every event that a node or a supervisor writes. This page is generated from",
-        "`zraft/events/catalog.py` by `python -m zraft.events > docs/EVENTS.md`; a test compares the two.",
+        "`zraft/events/` by `python -m zraft.events > docs/EVENTS.md`; a test compares the two.",
         "",
         "Each line of a log file is one JSON object. Every line has these fields:",
         "",

@@ -1,4 +1,4 @@
-"""Events of Raft itself: roles and elections, the log, membership, snapshots (`zraft.events.catalog`)."""
+"""Events of Raft itself: roles and elections, the log, membership, snapshots (see `catalog`)."""
 
 from __future__ import annotations
 

@@ -3,7 +3,7 @@
     emit(event, **fields)   decisions   → log.jsonl     always written
     trace(event, **fields)  messages    → trace.jsonl   off | auto (limited per second) | full
     repeat(key, event, …)   heartbeats  → trace.jsonl   with auto, one line for a run of equal ones
-    notice(fact)            the core's typed facts      → the stream that `zraft.events.catalog` names
+    notice(fact)            the core's typed facts      → the stream that `catalog` names
 
 This module buffers lines (at most 64, for at most 100 ms, and not at all from warning on) and
 rotates the files by size. It is their only writer, so there are no races. It never blocks on

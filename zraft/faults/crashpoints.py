@@ -3,8 +3,8 @@
     crashpoints.reach("wal.batch.written")
 
 Each point is before or after a persist, a send or an apply. An unused one costs a call that
-compares two strings (about 50 ns, checked by tests/unit/faults/test_crashpoints.py). Code that handles
-single entries or messages tests `if crashpoints.armed:` first, which avoids most of that.
+compares two strings (about 50 ns, checked by tests/unit/faults/test_crashpoints.py). Code that
+handles single entries or messages tests `if crashpoints.armed:` first, which avoids most of that.
 
 An armed point kills the process with SIGKILL, so that it cannot flush, close or send anything. It
 only leaves one line in the process's err file, as an explanation.

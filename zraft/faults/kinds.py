@@ -8,8 +8,8 @@ Damaged frames are damaged so that the receiver can tell: a flip that decodes to
 be a member that lies, which Raft is not made for, and which the checksum of tcp and the kernel's
 own sockets rule out. So a damaged copy that would still be read is cut off at its end, too.
 
-To add a kind, add a class here, in `KINDS`, and its name to `zraft.protocol.node.FaultKind`: the node, the
-supervisor, `Cluster.faults` and the command line take it from there.
+To add a kind, add a class here, in `KINDS`, and its name to `zraft.protocol.node.FaultKind`: the
+node, the supervisor, `Cluster.faults` and the command line take it from there.
 """
 
 from __future__ import annotations

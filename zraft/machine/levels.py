@@ -13,8 +13,8 @@ level N: a command of level N+1 is refused as if this version did not know it ei
     5       0.5.0           stricter rules for replicated objects; leases that free what they held
 
 Each node announces the highest level that it can run. Once every member has, the leader appends a
-LEVEL entry (`zraft.node.server.levels`), and from the entry after it the new level is in force. It never
-falls. A node that meets a level above its own stops before it applies anything at it.
+LEVEL entry (`zraft.node.server.levels`), and from the entry after it the new level is in force. It
+never falls. A node that meets a level above its own stops before it applies anything at it.
 
 To add something replicated: give it the next level here if the newest one has been released, and
 branch on the level in force where it is applied.

@@ -1,10 +1,10 @@
 """What a cluster's supervisor and its users say to each other: values, no bytes, no sockets.
 
 One request is one frame of JSON, sent by a DEALER that asks one thing at a time; so is an answer.
-Nodes' control sockets (`zraft.protocol.node`) work the same way. A request to a node has one answer. A
-request to the supervisor has any number of `Progress` answers, followed by exactly one other
-answer. A request that takes long (start, stop, kill) is answered when it is done, not when it was
-accepted.
+Nodes' control sockets (`zraft.protocol.node`) work the same way. A request to a node has one
+answer. A request to the supervisor has any number of `Progress` answers, followed by exactly one
+other answer. A request that takes long (start, stop, kill) is answered when it is done, not when it
+was accepted.
 
 The supervisor writes `StateFile` to `supervisor/state.json` *before* it acts. The next supervisor
 continues from there, and `table` reads it when no supervisor runs.

@@ -1,8 +1,8 @@
 """The few operating system calls that durable code makes, behind one small protocol.
 
 `OsFiles` makes the real calls; during a sync, its methods *are* the functions of `os`. A simulated
-disk (`zraft.testing.sim.env.disk`) has the same methods, loses what was not synced, and can stop at any
-step.
+disk (`zraft.testing.sim.env.disk`) has the same methods, loses what was not synced, and can stop at
+any step.
 
 Nothing here retries. A second sync may report success for pages that the kernel dropped after the
 first one failed. So every OSError goes up to the caller, which stops.

@@ -7,8 +7,8 @@ A host gives each of its clusters a block of ports: the first one is the supervi
 one for every socket of a node, and the last one serves HTTP. All of them are below the ephemeral
 range, because a connection from an ephemeral port can reach itself.
 
-The host in them is a number, or a name (`zraft.topology.hostnames`). Only endpoints with a number can be
-connected to.
+The host in them is a number, or a name (`zraft.topology.hostnames`). Only endpoints with a number
+can be connected to.
 
 The log holds the address and the key of every member. `known.json` is this host's copy of that,
 with the keys of clients: nodes write it, to find the others at their next start, and so that

@@ -8,8 +8,8 @@ thread that serves all connections of a process, and they stand still while a na
 
 A helper of the supervisor looks every name up every five seconds and writes this file
 (`zraft_supervisor.naming`); nodes read it twice a second. Where no helper runs, as on a laptop,
-commands and clients do it themselves (`zraft.topology.resolver`). It is a cache: a name that nobody answers
-for keeps its last number, and so do all names if the helper is gone.
+commands and clients do it themselves (`zraft.topology.resolver`). It is a cache: a name that nobody
+answers for keeps its last number, and so do all names if the helper is gone.
 """
 
 from __future__ import annotations

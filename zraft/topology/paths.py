@@ -1,7 +1,7 @@
 """Where a cluster is on disk and in the run directory, and the file that describes it.
 
     STATE/<cluster>/cluster.toml                        this file's `ClusterFile`
-    STATE/<cluster>/{host.key,known.json}               with tcp: `zraft.topology.keys`, `zraft.topology.addresses`
+    STATE/<cluster>/{host.key,known.json}               with tcp: see `keys` and `addresses`
     STATE/<cluster>/names.json                          where names lead: `zraft.topology.hostnames`
     STATE/<cluster>/supervisor/{lock,state.json,log.jsonl,err}
     STATE/<cluster>/n1/{member.json,boot.json,lock,node.json,exit.json,wal/,

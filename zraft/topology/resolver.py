@@ -1,4 +1,4 @@
-"""Looking up the names of hosts: see `zraft.topology.hostnames`. It takes as long as a name server likes."""
+"""Resolving host names (see `hostnames`). A name server may take any time to answer."""
 
 from __future__ import annotations
 

@@ -2,7 +2,8 @@
 
 There is no tcp without CURVE, on loopback neither. Whoever binds proves the key of its host and
 learns that of the other side, which libzmq asks a `Gate` about. Whoever connects demands the key in
-the endpoint (see `zraft.topology.addresses`). Sockets on ipc have none of this: their files are private.
+the endpoint (see `zraft.topology.addresses`). Sockets on ipc have none of this: their files are
+private.
 """
 
 from __future__ import annotations

@@ -13,11 +13,12 @@ from zraft.cluster import membership
 from zraft.cluster.conditions import Statuses
 from zraft.cluster.control import Cluster
 from zraft.cluster.membership import MemberEvent, Members
-from zraft.cluster.view import Deadline, NotYet
+from zraft.cluster.view import NotYet
 from zraft.errors import MembershipRefused, Unavailable
 from zraft.protocol.node import ControlFailure, NodeReply, NodeRequest, NodeStatus, PeerStatus
 from zraft.protocol.supervisor import MemberReply, MemberRequest, NodeRow
 from zraft.topology.paths import ClusterFile, MemberRecord
+from zraft.transport.deadlines import Deadline
 
 VOTERS = ["n1", "n2", "n3", "n4", "n5"]
 ID_OF = {name: f"{number:016x}" for number, name in enumerate(VOTERS, start=1)}

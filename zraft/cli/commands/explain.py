@@ -1,7 +1,7 @@
 """`zraft explain`: the idea behind a word, in a few lines.
 
-Nothing is written here. Ideas come from docs/concepts, events from `zraft.events.catalog`, errors from
-`zraft.errors`, and each answer names the lesson that shows it.
+Nothing is written here. Ideas come from docs/concepts, events from `zraft.events.catalog`, errors
+from `zraft.errors`, and each answer names the lesson that shows it.
 """
 
 from __future__ import annotations

@@ -33,9 +33,10 @@ from zraft.transport.deadlines import IdleTimeout
 if TYPE_CHECKING:
     from zraft.cluster.conditions import Statuses
     from zraft.cluster.control import Cluster
-    from zraft.cluster.view import ClusterView, Deadline
+    from zraft.cluster.view import ClusterView
     from zraft.core.model import SnapshotMeta
     from zraft.protocol.node import Accepted
+    from zraft.transport.deadlines import Deadline
 
 TAKE_TIMEOUT_MS = IdleTimeout(60_000)
 
@@ -67,7 +68,7 @@ def take(
 ) -> int:
     """Take a snapshot now and wait until its file is complete."""
     from zraft.cluster.control import Cluster
-    from zraft.cluster.view import Deadline
+    from zraft.transport.deadlines import Deadline
 
     deadline = Deadline(run.timeout_ms(TAKE_TIMEOUT_MS))
     cluster = Cluster.open(run.cluster, run.environ)

@@ -1,9 +1,9 @@
 # Generated from zraft/client/aio/waiter.py by scripts/unasync.py: edit that file.
 """A place in a line, for the length of a `with` block: what locks, parties and barriers share.
 
-A client puts a key with a lease (`zraft.client.wait_queue`), and waits for its turn. Each recipe only
-says when that is. It does not matter whether the put is applied once or twice, or answered at all:
-the key has a name of its own, and it ends with its lease.
+A client puts a key with a lease (`zraft.client.wait_queue`), and waits for its turn. Each recipe
+only says when that is. It does not matter whether the put is applied once or twice, or answered at
+all: the key has a name of its own, and it ends with its lease.
 """
 
 from __future__ import annotations

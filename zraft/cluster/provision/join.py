@@ -25,7 +25,7 @@ from zraft.cluster.provision.credentials import JoinCode
 from zraft.cluster.provision.join_listener import Doorstep
 from zraft.cluster.provision.keyring import let_in
 from zraft.cluster.provision.ports import address_towards, free_block
-from zraft.cluster.view import ClusterView, Deadline, NotYet
+from zraft.cluster.view import ClusterView, NotYet
 from zraft.errors import ControlError, NotRunning, SupervisorError, Unavailable
 from zraft.protocol.node import (
     ControlFailure,
@@ -54,6 +54,7 @@ from zraft.topology.paths import (
 )
 from zraft.topology.resolver import FIRST_MS, look_up
 from zraft.transport.control import ControlSockets, error_of
+from zraft.transport.deadlines import Deadline
 
 JOINING_FILE = "joining.json"
 ASK_MS = 5_000

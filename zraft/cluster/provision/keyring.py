@@ -12,7 +12,7 @@ from zraft.cluster.conditions import Statuses, unmet, who_leads
 from zraft.cluster.leadership import NOT_LEADER
 from zraft.cluster.provision.credentials import AccessFile
 from zraft.cluster.provision.pasted import QUOTES, unquoted
-from zraft.cluster.view import ClusterView, Deadline, NotYet
+from zraft.cluster.view import ClusterView, NotYet
 from zraft.errors import ControlError, NotFound
 from zraft.inputs.text import printable
 from zraft.protocol.node import (
@@ -28,6 +28,7 @@ from zraft.protocol.node import (
 from zraft.topology.addresses import Known, KnownKey
 from zraft.topology.keys import KeyPair, Role, new_key_pair
 from zraft.transport.control import error_of
+from zraft.transport.deadlines import Deadline
 
 MAX_LABEL = 64  # bytes, as the replicated table has it
 SHORTEST_KEY = 8  # hex digits that select one

@@ -24,7 +24,7 @@ from zraft.cluster.control import Cluster
 from zraft.cluster.leadership import NOT_LEADER
 from zraft.cluster.provision.keyring import change_keys
 from zraft.cluster.up import UpSpec
-from zraft.cluster.view import LOOK_MS, Deadline
+from zraft.cluster.view import LOOK_MS
 from zraft.errors import ControlError, Unavailable
 from zraft.protocol.node import (
     ChangeHostKey,
@@ -39,6 +39,7 @@ from zraft.topology.addresses import Known
 from zraft.topology.keys import KEY_FILE, KeyPair, new_key_pair, read_key_pair, write_key_pair
 from zraft.topology.paths import read_cluster_file, render_cluster_file
 from zraft.transport.control import ControlSockets, error_of
+from zraft.transport.deadlines import Deadline
 
 ASIDE = "rekey"
 OLD_FILE = "old"

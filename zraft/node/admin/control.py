@@ -2,9 +2,9 @@
 
 It owns a ROUTER on ipc, in a directory that others cannot enter. In a cluster over tcp there is a
 second one for other hosts, which obeys hosts and administrators, and tells clients how the node is.
-Request and answer are one JSON body each (the structs of `zraft.protocol.node`). In each turn the loop first
-handles a limited number of them, so you can still inspect and stop a node that is flooded with
-requests.
+Request and answer are one JSON body each (the structs of `zraft.protocol.node`). In each turn the
+loop first handles a limited number of them, so you can still inspect and stop a node that is
+flooded with requests.
 
 A request that does not decode is counted and answered with a ControlFailure; nothing that arrives
 raises.

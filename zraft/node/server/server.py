@@ -2,8 +2,8 @@
 
 It connects the core, the storage, the transport, the state machine and the clients' requests. The
 same object runs in a node's poll loop and in the simulator. `flush` persists, sends, applies and
-replies, and `send_news` follows it; everything else only records what to do. `zraft.node.server.routing`
-decides where a request goes and what its client is told.
+replies, and `send_news` follows it; everything else only records what to do.
+`zraft.node.server.routing` decides where a request goes and what its client is told.
 """
 
 from __future__ import annotations

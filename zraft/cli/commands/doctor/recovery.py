@@ -8,8 +8,8 @@ The command refuses if there is nothing to recover (the survivors can elect a le
 a survivor still runs, and, without `--accept-loss`, if the missing members may hold acknowledged
 writes that no survivor has.
 
-With `--skip-entry`, it leaves out commands that stop every node (`cli.commands.doctor.replay`). All nodes of the
-new cluster start from one state, so they cannot disagree about what was skipped.
+With `--skip-entry`, it leaves out commands that stop every node (`cli.commands.doctor.replay`). All
+nodes of the new cluster start from one state, so they cannot disagree about what was skipped.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """`zraft node`: kill, stop, start and pause the processes of nodes, and measure what it costs.
 
-Membership is in `zraft.cli.commands.node.membership`, leadership in `zraft.cli.commands.node.leadership`. `--wait` measures the
-time from the signal to the new leader's first pre-vote, to its leadership, and to the next accepted
-write, all on CLOCK_MONOTONIC.
+Membership is in `zraft.cli.commands.node.membership`, leadership in
+`zraft.cli.commands.node.leadership`. `--wait` measures the time from the signal to the new leader's
+first pre-vote, to its leadership, and to the next accepted write, all on CLOCK_MONOTONIC.
 """
 
 from __future__ import annotations

@@ -2,8 +2,8 @@
 
 Two judges look at the same history. This one knows the log. Every acknowledged operation names the
 index at which it happened, so this judge checks real time, values and "at most once" in linear
-time, as soon as an answer arrives. The other one (`zraft.testing.checker.linearizability`) knows only
-the history, and looks at it at the end.
+time, as soon as an answer arrives. The other one (`zraft.testing.checker.linearizability`) knows
+only the history, and looks at it at the end.
 
 A write of a session may be in the log more than once. Its first entry takes effect
 (`SessionModel`), so an answer that names another entry reveals a second execution.

@@ -1,7 +1,8 @@
 """A simulated client whose processes compete for one lock, in the steps that `client.lock` takes.
 
 A holder makes one write that checks its token. Then it renews the lock, releases it, or dies and
-lets it expire. In the end `zraft.testing.checker.recipes` checks exclusion, tokens and those writes.
+lets it expire. In the end `zraft.testing.checker.recipes` checks exclusion, tokens and those
+writes.
 """
 
 from __future__ import annotations

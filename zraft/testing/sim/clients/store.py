@@ -1,9 +1,9 @@
 """A simulated client that uses the store: transactions, the past, leases, compactions and watches.
 
 It writes keys of its own, beside the other clients. Writers run one request at a time, and watchers
-always have a subscription, as `client.kv.changes` has. In the end `zraft.testing.checker.store` gets
-everything that they saw. It also gets what the log says, from a replica that is never cut off, so
-that it knows what became of every transaction.
+always have a subscription, as `client.kv.changes` has. In the end `zraft.testing.checker.store`
+gets everything that they saw. It also gets what the log says, from a replica that is never cut off,
+so that it knows what became of every transaction.
 """
 
 from __future__ import annotations
