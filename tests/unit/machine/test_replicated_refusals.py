@@ -8,14 +8,13 @@ it. A text that has to change needs a new level (`zraft.machine.levels`).
 from __future__ import annotations
 
 import ast
-import re
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import pytest
 
-import zraft.machine
 from zraft.core.model import Command, EntryType
+from zraft.machine.kv import refusals
 from zraft.machine.kv.store import KV
 from zraft.machine.levels import encode_level
 from zraft.machine.replica import Replica
@@ -24,13 +23,13 @@ from zraft.protocol.client import Code
 from zraft.protocol.entries import EntryCodec, pack
 
 K, V = b"k", b"v"
-MACHINE = Path(zraft.machine.__file__).parent
-OTHERS = {
-    "a query that this version does not know": "no command",
-    "nothing can be watched before every node runs zraft 0.4.0": "no command",
-    "only a question about changes can wait for one": "no command",
-    "revision {} {} {}": "no command",
-    "{} {}": "no command",
+OF_QUERIES = {
+    refusals.UNKNOWN_QUERY,
+    refusals.NO_HISTORY,
+    refusals.NOT_A_WATCH,
+    refusals.COMPACTED,
+    refusals.IN_THE_FUTURE,
+    refusals.NOT_KEPT,
 }
 """Refusals of queries: they are one node's answer, and no result of an entry."""
 
@@ -384,24 +383,26 @@ def test_a_refusal_is_the_same_in_every_version(name: str) -> None:
 
 
 def test_every_refusal_of_the_store_is_pinned() -> None:
-    """The texts of each `CommandError` in the source stand in the table above."""
+    """Each constant of `refusals` starts a text of the table above."""
     texts = [pinned.text for _, pinned in REFUSALS.values()]
-    missing = [
-        shown
-        for path in MACHINE.glob("kv*.py")
+    listed = {text for name, text in vars(refusals).items() if name.isupper()} - OF_QUERIES
+    assert len(listed) > 30
+    assert {start for start in listed if not any(t.startswith(start) for t in texts)} == set()
+
+
+def test_the_store_spells_no_refusal_outside_the_list() -> None:
+    """Each `CommandError` takes its text from `refusals`."""
+    raised = [
+        ast.unparse(node.args[0])
+        for path in Path(refusals.__file__).parent.glob("*.py")
         for node in ast.walk(ast.parse(path.read_text()))
-        if isinstance(node, ast.Call)
-        and isinstance(node.func, ast.Name)
-        and node.func.id == "CommandError"
-        and (shown := spell(node.args[0])) not in OTHERS
-        and not any(re.fullmatch(re.escape(shown).replace(r"\{\}", ".+"), text) for text in texts)
+        if isinstance(node, ast.Call) and ast.unparse(node.func) in {"CommandError", "NoHistory"}
     ]
-    assert missing == []
+    assert len(raised) > 30
+    assert [text for text in raised if not text.startswith("refusals.")] == []
 
 
-def spell(text: ast.expr) -> str:
-    """Return a text of the source, `{}` for each value in it."""
-    if isinstance(text, ast.Constant):
-        return str(text.value)
-    assert isinstance(text, ast.JoinedStr)
-    return "".join(spell(part) if isinstance(part, ast.Constant) else "{}" for part in text.values)
+def test_the_oldest_revision_is_read_from_its_refusal() -> None:
+    assert refusals.oldest_revision(refusals.compacted(17)) == 17
+    assert refusals.oldest_revision(refusals.future_revision(9, 3)) is None
+    assert refusals.oldest_revision("17") is None

@@ -8,6 +8,7 @@ keyspace   The keys of the store: what they are, what they were, and what a snap
            to write.
 leases     Leases of the key-value store: keys that end together, unless somebody renews them.
 quota      What the key-value store does when it reaches `max_bytes`, from level 5 on.
+refusals   Every text with which the store refuses a command or a query.
 results    The key-value store's results: made by the store, read by the client.
 snapshot   Snapshots of the key-value store: a frozen view that the store writes past, and how
            to read one.

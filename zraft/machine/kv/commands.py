@@ -41,6 +41,7 @@ import msgspec
 
 from zraft.errors import InvalidCommand, TooLargeError
 from zraft.machine.base import CommandError
+from zraft.machine.kv import refusals
 from zraft.machine.kv.history import Bounds
 from zraft.machine.levels import NEWEST, WITH_HISTORY, WITH_KEY_TTL
 from zraft.protocol.client import Natural
@@ -553,48 +554,48 @@ def in_range(key: bytes, start: bytes, end: bytes | None) -> bool:
 
 def _unpack_command(data: bytes) -> list[Any]:
     if len(data) > MAX_REQUEST_BYTES:
-        raise CommandError(f"a command has at most {MAX_REQUEST_BYTES} bytes")
+        raise CommandError(refusals.too_large(MAX_REQUEST_BYTES))
     try:
         fields = msgpack.unpackb(data, max_str_len=0, max_map_len=0, max_ext_len=0)
     except (ValueError, TypeError, msgpack.exceptions.UnpackException, RecursionError):
-        raise CommandError("not a command of the key-value store") from None
+        raise CommandError(refusals.NOT_A_COMMAND) from None
     if type(fields) is not list or not fields or type(fields[0]) is not int:
-        raise CommandError("not a command of the key-value store")
+        raise CommandError(refusals.NOT_A_COMMAND)
     return fields
 
 
 def _need(fields: list[Any], count: int) -> None:
     if len(fields) < count:
-        raise CommandError("a command of the key-value store is too short")
+        raise CommandError(refusals.TOO_SHORT)
 
 
 def _key(value: object) -> bytes:
     if type(value) is not bytes or not 0 < len(value) <= MAX_KEY_BYTES:
-        raise CommandError(f"a key is 1 to {MAX_KEY_BYTES} bytes")
+        raise CommandError(refusals.bad_key(MAX_KEY_BYTES))
     return value
 
 
 def _value(value: object) -> bytes:
     if type(value) is not bytes:
-        raise CommandError("a value is bytes")
+        raise CommandError(refusals.BAD_VALUE)
     return value
 
 
 def _bound(value: object) -> bytes:
     if type(value) is not bytes or len(value) > MAX_KEY_BYTES:
-        raise CommandError(f"an end of a range is at most {MAX_KEY_BYTES} bytes")
+        raise CommandError(refusals.bad_range_end(MAX_KEY_BYTES))
     return value
 
 
 def _number(value: object) -> int:
     if type(value) is not int or not 0 <= value <= MAX_U64:
-        raise CommandError("a number is out of range")
+        raise CommandError(refusals.BAD_NUMBER)
     return value
 
 
 def _array(value: object, most: int) -> list[Any]:
     if type(value) is not list or len(value) > most:
-        raise CommandError(f"a list of at most {most} parts is expected")
+        raise CommandError(refusals.bad_list(most))
     return value
 
 
@@ -603,7 +604,7 @@ def _range(fields: list[Any]) -> Range:
     end = None if fields[2] is None else _bound(fields[2])
     flags = _number(fields[4])
     if flags > 3:  # an unknown flag would change the meaning of the answer
-        raise CommandError("a range has a flag that this version does not know")
+        raise CommandError(refusals.UNKNOWN_RANGE_FLAG)
     return Range(_bound(fields[1]), end, _number(fields[3]), RangeFlag(flags))
 
 
@@ -615,7 +616,7 @@ def _compare(fields: object, level: int) -> Compare:
     is_ranged = level >= WITH_HISTORY and target > _RANGED
     target -= _RANGED if is_ranged else 0
     if not (1 <= target <= newest and 1 <= relation <= 4):
-        raise CommandError("a compare that this version does not know")
+        raise CommandError(refusals.UNKNOWN_COMPARE)
     operand = _value(parts[3]) if target == Target.VALUE else _number(parts[3])
     if not is_ranged:
         return Compare(Target(target), Relation(relation), _key(parts[2]), operand)
@@ -644,16 +645,16 @@ def _operation(fields: object, level: int, depth: int) -> Operation:
         if kind == SET:
             found = _set(parts)
             if found.ttl_ms:
-                raise CommandError("a key gets a lease of its own only outside of transactions")
+                raise CommandError(refusals.TTL_IN_TXN)
             return found
         if kind == TAKE:
             _need(parts, 3)
             return Take(_bound(parts[1]), None if parts[2] is None else _bound(parts[2]))
         if kind == TXN:
             if depth >= MAX_DEPTH:
-                raise CommandError(f"transactions are nested at most {MAX_DEPTH} deep")
+                raise CommandError(refusals.too_deep(MAX_DEPTH))
             return _txn(parts, level, depth + 1)
-    raise CommandError("an operation that this version does not know")
+    raise CommandError(refusals.UNKNOWN_OPERATION)
 
 
 def _txn(fields: list[Any], level: int, depth: int = 1) -> Txn:
@@ -664,9 +665,9 @@ def _txn(fields: list[Any], level: int, depth: int = 1) -> Txn:
     txn = Txn(compares, then, otherwise)
     if depth == 1:
         if _count(txn) > MAX_ALL_OPERATIONS:
-            raise CommandError(f"a transaction has at most {MAX_ALL_OPERATIONS} operations in all")
+            raise CommandError(refusals.too_many_operations(MAX_ALL_OPERATIONS))
         if not (changes_once(then) and changes_once(otherwise)):
-            raise CommandError("a transaction changes a key twice")
+            raise CommandError(refusals.DUPLICATE_KEY)
     return txn
 
 
@@ -680,14 +681,14 @@ def _set(fields: list[Any]) -> Set:
     value = None if fields[2] is None else _value(fields[2])
     lease = None if fields[3] is None else _number(fields[3])
     if type(fields[4]) is not bool:
-        raise CommandError("a command of the key-value store lacks a yes or no")
+        raise CommandError(refusals.BAD_BOOLEAN)
     return Set(_key(fields[1]), value, lease, fields[4], _ttl_ms(fields[5]) if fields[5] else 0)
 
 
 def _ttl_ms(value: object) -> int:
     ttl_ms = _number(value)
     if not 0 < ttl_ms <= MAX_TTL_MS:
-        raise CommandError("a lease lasts for at least 1 ms and at most 285 years")
+        raise CommandError(refusals.BAD_TTL)
     return ttl_ms
 
 
@@ -702,7 +703,7 @@ def is_number(value: object) -> bool:
 
 def _by(value: object) -> int:
     if not is_number(value):
-        raise CommandError("a key is incremented by an integer of 64 bits")
+        raise CommandError(refusals.BAD_INCREMENT)
     assert isinstance(value, int)
     return value
 
@@ -776,7 +777,7 @@ def decode_checked(data: bytes, level: int) -> Command:
         return Advance(_number(fields[1]))
     if level >= WITH_HISTORY and (command := _newer(kind, fields)) is not None:
         return command
-    raise CommandError("a command that this version does not know")
+    raise CommandError(refusals.UNKNOWN_COMMAND)
 
 
 def _newer(kind: int, fields: list[Any]) -> Command | None:
@@ -827,4 +828,4 @@ def decode_query(data: bytes) -> tuple[Query, int]:
         _need(fields, 5)
         end = None if fields[2] is None else _bound(fields[2])
         return Watch(_bound(fields[1]), end, _number(fields[3]), _number(fields[4])), 0
-    raise CommandError("a query that this version does not know")
+    raise CommandError(refusals.UNKNOWN_QUERY)

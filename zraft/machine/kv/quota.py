@@ -18,6 +18,7 @@ from collections.abc import Sequence
 from itertools import islice
 
 from zraft.machine.base import CommandError
+from zraft.machine.kv import refusals
 from zraft.machine.kv.commands import Delete, Grant, Incr, Put, Set, Step
 from zraft.machine.kv.history import History
 from zraft.machine.kv.keyspace import KEY_BYTES, Keys
@@ -49,10 +50,7 @@ def make_room(keys: Keys, history: History, writes: Sequence[Write]) -> None:
         # Without any history, each such write would end all watches with Compacted.
         room_bytes = max(room_bytes, history.max_bytes // HISTORY_SHARE)
     elif room_bytes <= 0:
-        raise CommandError(
-            f"the store is full: keys take {keys.size_bytes} and leases {lease_bytes(keys)}"
-            f" of {history.max_bytes} bytes"
-        )
+        raise CommandError(refusals.full(keys.size_bytes, lease_bytes(keys), history.max_bytes))
     if history.size_bytes >= room_bytes:
         history.trim(room_bytes * 7 // 8)  # more than needed: a trim copies up to a chapter
 

@@ -30,6 +30,7 @@ from typing import Any, Literal, NamedTuple
 import msgpack
 
 from zraft.errors import DecodeError
+from zraft.machine.kv import refusals
 from zraft.machine.kv.commands import (
     DELETE,
     DELETE_RANGE,
@@ -45,17 +46,8 @@ from zraft.machine.tuples import EntryResult, TupleResult
 from zraft.protocol.client import Answer
 from zraft.protocol.entries import MAX_U64
 
-COMPACTED = "the revision was compacted; the oldest is"
-"""How the refusal of a question about the past starts. The number of a revision follows."""
-
-NOT_KEPT = "is not kept; the newest is"
-"""Part of the refusal of a query for another revision below level 4."""
-
-IN_THE_FUTURE = "is in the future, after"
-"""Part of the refusal of a query for a revision that this replica has not reached."""
-
-FULL = "the store is full"
-"""How the refusal of a write that the store has no room for starts."""
+COMPACTED, FULL = refusals.COMPACTED, refusals.FULL
+NOT_KEPT, IN_THE_FUTURE = refusals.NOT_KEPT, refusals.IN_THE_FUTURE
 
 _packer = msgpack.Packer(use_bin_type=True, autoreset=True)
 _pack = _packer.pack

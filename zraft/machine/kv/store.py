@@ -21,7 +21,7 @@ from itertools import islice
 from zraft.errors import DecodeError
 from zraft.machine.base import CommandError, Ctx, Steps, at_once
 from zraft.machine.kv import commands as kv_codec
-from zraft.machine.kv import quota
+from zraft.machine.kv import quota, refusals
 from zraft.machine.kv import watch as kv_watch
 from zraft.machine.kv.commands import (
     ITEM_OVERHEAD_BYTES,
@@ -60,7 +60,7 @@ from zraft.machine.kv.commands import (
 from zraft.machine.kv.history import Bounds, History, Moment
 from zraft.machine.kv.keyspace import Keys, item_hash
 from zraft.machine.kv.leases import Lease, LeaseKind
-from zraft.machine.kv.results import COMPACTED, IN_THE_FUTURE, NOT_KEPT, encode_result
+from zraft.machine.kv.results import encode_result
 from zraft.machine.kv.snapshot import FORMAT, WITHOUT_HISTORY, WITHOUT_KINDS, Header, SnapshotReader
 from zraft.machine.kv.txn import (
     Fields,
@@ -270,7 +270,7 @@ class KV:
         """Return what a question about changes is about."""
         watch, _ = decode_query(query)
         if not isinstance(watch, Watch):
-            raise CommandError("only a question about changes can wait for one")
+            raise CommandError(refusals.NOT_A_WATCH)
         return watch
 
     def news(self, watch: Watch) -> bytes | None:
@@ -326,7 +326,7 @@ class KV:
                 self._make_room(command)
                 value = self._number(command.key) + command.by
                 if not is_number(value):
-                    raise CommandError("the sum does not fit into 64 bits")
+                    raise CommandError(refusals.OVERFLOW)
                 old = keys.items.get(command.key)
                 lease = old[4] if old is not None and self._level >= WITH_KEY_TTL else 0
                 keys.put(command.key, b"%d" % value, following, lease)
@@ -358,7 +358,7 @@ class KV:
         keys = self._keys
         if keys.history is not None and keys.total_bytes >= keys.history.max_bytes:
             if self._level < WITH_KEY_TTL:
-                raise CommandError("the store is full: delete keys, then compact it")
+                raise CommandError(refusals.FULL_UNTIL_COMPACTED)
             quota.make_room(keys, keys.history, writes)
 
     def _advance(self, by: int) -> None:
@@ -374,7 +374,7 @@ class KV:
         text = b"0" if item is None else item[0]
         digits = text.removeprefix(b"-")
         if not (digits.isdigit() and len(digits) <= 19 and is_number(int(text))):
-            raise CommandError("the value is not an integer of 64 bits")
+            raise CommandError(refusals.NOT_AN_INTEGER)
         return int(text)
 
     # Leases
@@ -402,7 +402,7 @@ class KV:
 
     def _grant(self, lease: int, ttl_ms: int, kind: LeaseKind, ctx: Ctx) -> None:
         if lease in self._keys.leases:
-            raise CommandError("the lease exists already")
+            raise CommandError(refusals.LEASE_EXISTS)
         recorded = kind if self._level >= WITH_KEY_TTL else LeaseKind.UNKNOWN
         self._keys.leases.add(lease, ttl_ms, ctx.log_time_ms + ttl_ms, recorded)
 
@@ -444,24 +444,24 @@ class KV:
         history = self._keys.history
         assert history is not None, "it came with this command"
         if revision > self._revision:
-            raise CommandError("the revision to compact to is not there yet")
+            raise CommandError(refusals.COMPACT_FUTURE)
         if revision <= history.compacted and not (
             self._level >= WITH_KEY_TTL
             and revision == history.compacted
             and history.holds_compacted_values()
         ):
-            raise CommandError("the revision to compact to was compacted already")
+            raise CommandError(refusals.COMPACT_COMPACTED)
         history.compact(revision)
 
     def _query_past(self, query: Get | Range, revision: int) -> bytes:
         """Answer a question about an older revision."""
         history = self._keys.history
         if history is None:
-            raise CommandError(f"revision {revision} {NOT_KEPT} {self._revision}")
+            raise CommandError(refusals.not_kept(revision, self._revision))
         if revision > self._revision:
-            raise CommandError(f"revision {revision} {IN_THE_FUTURE} {self._revision}")
+            raise CommandError(refusals.future_revision(revision, self._revision))
         if revision < history.compacted:
-            raise CommandError(f"{COMPACTED} {history.compacted}")
+            raise CommandError(refusals.compacted(history.compacted))
         moment = Moment(history, revision)
         if isinstance(query, Get):
             item = moment.item(query.key, self._keys.now(query.key))

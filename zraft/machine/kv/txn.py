@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
 from zraft.machine.base import CommandError
+from zraft.machine.kv import refusals
 from zraft.machine.kv.commands import (
     DELETE,
     DELETE_RANGE,
@@ -85,7 +86,7 @@ def check_compares(keys: Keys, txn: Txn) -> None:
     """Refuse compares of too many keys."""
     found = sum(keys.count(part.key, part.end) for part in _compares(txn) if part.end is not None)
     if found > MAX_COMPARED_KEYS:
-        raise CommandError(f"the ranges to compare have more than {MAX_COMPARED_KEYS} keys")
+        raise CommandError(refusals.too_many_compared(MAX_COMPARED_KEYS))
 
 
 def _compares(txn: Txn) -> Iterator[Compare]:
@@ -130,20 +131,20 @@ def check_steps(keys: Keys, path: Path) -> None:
             item = keys.items.get(part.key)
             total_bytes += max(puts.get(part.key, 0), 0 if item is None else len(item[0]))
     if total_bytes > MAX_GETS_BYTES:
-        raise CommandError(f"the gets of a transaction have more than {MAX_GETS_BYTES} bytes")
+        raise CommandError(refusals.gets_too_large(MAX_GETS_BYTES))
 
 
 def check_set(keys: Keys, part: Set) -> None:
     """Refuse a put that keeps what is not there, or that names a lease that does not exist."""
     if (part.value is None or part.lease is None) and part.key not in keys.items:
-        raise CommandError("a put keeps the value or lease of a key that does not exist")
+        raise CommandError(refusals.KEY_NOT_FOUND)
     if part.lease and part.lease not in keys.leases:
         raise no_lease()
 
 
 def no_lease() -> CommandError:
-    """Return the refusal of what needs a lease."""
-    return CommandError("the lease does not exist, or it has ended")
+    """Return the error for a lease that does not exist."""
+    return CommandError(refusals.LEASE_NOT_FOUND)
 
 
 def do_set(keys: Keys, part: Set, revision: int) -> Fields | None:

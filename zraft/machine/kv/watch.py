@@ -16,6 +16,7 @@ from typing import NamedTuple, Protocol, runtime_checkable
 import msgspec
 
 from zraft.machine.base import CommandError
+from zraft.machine.kv import refusals
 from zraft.machine.kv.commands import (
     ITEM_OVERHEAD_BYTES,
     MAX_PAGE_BYTES,
@@ -26,7 +27,6 @@ from zraft.machine.kv.commands import (
 )
 from zraft.machine.kv.history import VERSION, Chapter, History, Item, Moment
 from zraft.machine.kv.keyspace import Keys
-from zraft.machine.kv.results import COMPACTED
 
 Event = tuple[bytes, bytes, int, int, int, int]
 """An item as `kv_results` has it; with version 0, the key was deleted at `mod_revision`."""
@@ -80,12 +80,12 @@ def news(keys: Keys, watch: Watch, revision: int) -> News:
     """
     history = keys.history
     if history is None:
-        raise NoHistory("nothing can be watched before every node runs zraft 0.4.0")
+        raise NoHistory(refusals.NO_HISTORY)
     if watch.after == 0 or watch.after >= revision:
         return News([], revision)
     first = watch.after + 1
     if first < history.first(0):
-        raise CommandError(f"{COMPACTED} {history.first(0)}")
+        raise CommandError(refusals.compacted(history.first(0)))
     place, seen = history.place(first), 0
     begin = bisect_left(history.chapters[place].revisions, first) + watch.extra
     while True:
