@@ -29,7 +29,7 @@ import msgspec
 from zraft.errors import DecodeError, LevelError
 from zraft.machine.apply import OnError
 from zraft.machine.base import Ctx
-from zraft.machine.kv.history import Bounds
+from zraft.machine.kv.leases import LeaseStore
 from zraft.protocol.entries import naturals, pack, read, unpack
 
 
@@ -61,6 +61,8 @@ WITH_GUARDED_COMMANDS = 5
 
 WITH_KEY_TTL = 5
 """The level at which `incr` keeps a key's lease, and the lease of a `ttl` ends with its key."""
+
+Tended = LeaseStore
 
 LEAP = 10**12
 """A new cluster goes on at the next multiple of this, which no cluster reaches by writing."""
@@ -116,27 +118,6 @@ class Moving(Protocol):
 
     def on_new_cluster(self, log_time_ms: int) -> None:
         """Take note of that, before the first entry: the other cluster may have gone on."""
-        ...
-
-
-@runtime_checkable
-class Tended(Protocol):
-    """A state machine for which the leader has to write something into the log."""
-
-    def duty(self, log_time_ms: int, bounds: Bounds) -> bytes | None:
-        """Return the command to propose now, or None; `bounds`: what the configuration says."""
-        ...
-
-    def next_end_ms(self) -> int:
-        """Return the log time at which something is over; NEVER_MS if nothing waits for that."""
-        ...
-
-    def is_shared(self, command: bytes) -> bool:
-        """Return whether a command may wait a little for others of its kind, and `join` them."""
-        ...
-
-    def join(self, commands: list[bytes]) -> bytes:
-        """Return one command that does the same, and whose result answers all."""
         ...
 
 

@@ -15,7 +15,9 @@ from dataclasses import dataclass, field
 from enum import IntEnum
 from itertools import islice
 from struct import Struct
+from typing import Protocol, runtime_checkable
 
+from zraft.machine.kv.history import Bounds
 from zraft.machine.kv.key_order import KeyOrder
 
 LEASE_BYTES = 400  # roughly what a lease costs
@@ -25,6 +27,52 @@ NEVER_MS = 1 << 62
 _MASK = (1 << 64) - 1
 _ODD = 0x9E3779B97F4A7C15  # 2^64 / golden ratio: spreads small numbers over 64 bits
 _DEADLINE = Struct(">QQ")  # ends_ms and id, as bytes that sort by time
+
+
+@runtime_checkable
+class LeaseStore(Protocol):
+    """What the leader needs from the store to expire leases and to batch their renewals."""
+
+    @property
+    def awaits_advance(self) -> bool:
+        """Whether the store was just restored, and the leader must propose `Advance` first."""
+        ...
+
+    def maintenance_command(self, log_time_ms: int, bounds: Bounds) -> bytes | None:
+        """Return the command that sets the configured `bounds` or expires leases, if one is due."""
+        ...
+
+    def further_expiries(self, log_time_ms: int, most: int) -> list[bytes]:
+        """Return commands for up to `most` due leases that `maintenance_command` left out."""
+        ...
+
+    def next_expiry_ms(self) -> int:
+        """Return the log time at which the next lease expires; NEVER_MS if there is none."""
+        ...
+
+    def is_renewal(self, command: bytes) -> bool:
+        """Return whether a command is a valid renewal of one lease."""
+        ...
+
+    def merge_renewals(self, commands: list[bytes]) -> bytes:
+        """Return one command that renews the leases of all these, and whose result answers all."""
+        ...
+
+    def duty(self, log_time_ms: int, bounds: Bounds) -> bytes | None:
+        """Call `maintenance_command`."""
+        ...
+
+    def next_end_ms(self) -> int:
+        """Call `next_expiry_ms`."""
+        ...
+
+    def is_shared(self, command: bytes) -> bool:
+        """Call `is_renewal`."""
+        ...
+
+    def join(self, commands: list[bytes]) -> bytes:
+        """Call `merge_renewals`."""
+        ...
 
 
 class LeaseKind(IntEnum):

@@ -177,9 +177,9 @@ class KV:
         is_at_leap = self._revision >= LEAP and self._revision % LEAP < JUST_RESTORED
         return is_at_leap and self._level >= WITH_KEY_TTL
 
-    # What the leader does for the store: see `zraft.machine.levels.Tended`
+    # `LeaseStore`
 
-    def duty(self, log_time_ms: int, bounds: Bounds) -> bytes | None:
+    def maintenance_command(self, log_time_ms: int, bounds: Bounds) -> bytes | None:
         """Return what the leader has to propose now."""
         history, leases = self._keys.history, self._keys.leases
         if history is not None and history.bounds != bounds:
@@ -189,22 +189,25 @@ class KV:
         return None
 
     def further_expiries(self, log_time_ms: int, most: int) -> list[bytes]:
-        """Return commands that end at most so many of the due leases that `duty` leaves out."""
+        """Return commands for up to `most` due leases that `maintenance_command` left out."""
         due = self._keys.leases.over(log_time_ms, MAX_EXPIRED + most)
         starts = range(MAX_EXPIRED, len(due), MAX_EXPIRED)
         return [encode_expire(due[start : start + MAX_EXPIRED]) for start in starts]
 
-    def next_end_ms(self) -> int:
+    def next_expiry_ms(self) -> int:
         """Return when the next lease is over."""
         return self._keys.leases.next_end_ms()
 
-    def is_shared(self, command: bytes) -> bool:
+    def is_renewal(self, command: bytes) -> bool:
         """Return whether a command renews one lease; what only begins like that fails alone."""
         return command[:2] == RENEW_ONE and bool(self._renewed(command))
 
-    def join(self, commands: list[bytes]) -> bytes:
+    def merge_renewals(self, commands: list[bytes]) -> bytes:
         """Return a command that renews the leases of all these."""
         return encode_renew([lease for one in commands for lease in self._renewed(one)])
+
+    duty, next_end_ms = maintenance_command, next_expiry_ms
+    is_shared, join = is_renewal, merge_renewals
 
     def _renewed(self, command: bytes) -> Sequence[int]:
         try:

@@ -218,9 +218,9 @@ def test_leases_are_due_in_the_order_of_their_last_renewal(store):
         store.apply(encode_grant(ttl_ms, lease))
     store.now_ms = 250
     store.apply(encode_renew([1]))
-    assert store.kv.duty(1199, Bounds()) is None
-    assert store.kv.duty(1200, Bounds()) == encode_expire([2])
-    assert store.kv.duty(8999, Bounds()) == encode_expire([2, 1, 3])
+    assert store.kv.maintenance_command(1199, Bounds()) is None
+    assert store.kv.maintenance_command(1200, Bounds()) == encode_expire([2])
+    assert store.kv.maintenance_command(8999, Bounds()) == encode_expire([2, 1, 3])
 
 
 def test_node_inspect_spells_out_the_commands() -> None:
