@@ -1,28 +1,28 @@
-"""`Ready`: the whole contract between the core and the process that runs it.
+"""`Ready`: the contract between the core and the process that runs it.
 
-The process calls `raft.ready()` until it returns None. For each Ready, it takes these steps, in
-this order:
+The process calls `raft.ready()` until it returns None. For each Ready it takes these steps, in this
+order (`Server.flush` is the implementation):
 
-1. Send `messages`. They may leave before the disk write, because they promise nothing that is not
-   durable: the term that they carry is. (Followers' disks start while ours works, thesis §10.2.1.)
+1. Send `messages`. They may leave before the disk write because they promise nothing that is not
+   durable yet: the term that they carry already is. The followers' disks then work in parallel with
+   the leader's (thesis §10.2.1).
 2. If `must_persist`: write `hard_state`, `snapshot` and `entries`, then sync **once**. If that
-   fails, the process stops. It does not retry, and it sends nothing. The file of `snapshot` was
-   received completely and is durable; from here on the log starts after it.
-3. Send `messages_after_persist`: vote requests and every reply. Sync first, then send.
-4. Load `restore` into the state machine before you apply anything else. It includes what was still
-   to be applied of an earlier run, so drop that. Apply `committed` in order, at any time. Report
-   both with `raft.on_applied(index)`. The next run of committed entries comes only after that, so a
-   node with much to restore or apply still answers votes and heartbeats in between.
-5. Answer `reads` once `applied_index` has reached their index. Try `aborted_reads` again, or give
-   them up. Proposals of term `aborted_term` are undecided until an entry with their index is
-   committed: the same term means yes, another term means no.
-6. Store `chunks` of snapshots that peers send, and start sending one to each of `send_snapshots`.
-7. Report `notices`.
-8. Call `raft.advance(ready)`. **Only now do the node's own vote and its own match index count.**
-   Otherwise a single voter could lead a term that it may forget.
-9. Send `news` once the clients of what was applied have their replies: no client waits for it.
-
-Do not call anything else on the core between `ready()` and `advance()`; the core asserts it.
+   fails, the process stops without retrying or sending anything more. The file of `snapshot` is
+   already complete and durable; from here on the log starts after it.
+3. Send `messages_after_persist`: vote requests and all responses.
+4. Report `notices`.
+5. Call `raft.advance(ready)`. **Only now do the node's own vote and match index count.** Otherwise
+   a single voter could lead a term that it has not persisted. Call nothing else on the core between
+   `ready()` and `advance()`; the core asserts this. The next steps call the core, so they follow.
+6. Load `restore` into the state machine before applying anything else, and drop the unapplied rest
+   of an earlier batch, which the snapshot covers. Apply `committed` in order, now or in later
+   turns. Report both with `raft.on_applied(index)`. The core hands out the next batch only after
+   that, so a node with much to restore or apply still answers votes and heartbeats in between.
+7. Store the `chunks` that peers sent, and start sending a snapshot to each of `send_snapshots`.
+8. Answer `reads` once the applied index has reached theirs. Retry or fail `aborted_reads`.
+   Proposals of term `aborted_term` are undecided until an entry with their index is committed: with
+   the same term they succeeded, with another term they failed.
+9. Send `news`, the commit notifications, after the replies to clients: no client waits for them.
 """
 
 from __future__ import annotations
