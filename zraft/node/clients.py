@@ -37,9 +37,9 @@ from __future__ import annotations
 import contextlib
 import struct
 import sys
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import TypeVar
 
 import zmq
 
@@ -63,7 +63,7 @@ from zraft.topology.keys import Role
 from zraft.transport.bind import HANDSHAKE_MS, make_router
 from zraft.transport.gate import Trust
 from zraft.transport.listeners import REFUSED_MS, Listener, Listeners
-from zraft.transport.poller import Poller, has_message
+from zraft.transport.poller import Polled, Poller, has_message
 from zraft.transport.reports import Garbage
 from zraft.transport.tcp import connect, receive
 
@@ -80,9 +80,6 @@ _FRAME_HEAD_BYTES = 64
 _MORE_FOLLOWS = int(zmq.NOBLOCK | zmq.SNDMORE)  # `send_multipart` would compute it each time
 
 _Item = TypeVar("_Item", Request, Reply)
-
-Polled = Mapping[Any, int]
-"""What the poller returned: socket or descriptor → events."""
 
 
 @dataclass(slots=True)

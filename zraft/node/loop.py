@@ -27,7 +27,7 @@ from zraft.core.model import NOBODY, Role
 from zraft.events.histogram import Lengths
 from zraft.events.writer import Telemetry
 from zraft.node.admin.control import Control
-from zraft.node.clients import ClientSockets, Polled
+from zraft.node.clients import ClientSockets
 from zraft.node.housekeeping import Housekeeping
 from zraft.node.server.server import Server
 from zraft.node.server.turn import Turn
@@ -36,7 +36,7 @@ from zraft.transport.bulk import BulkSockets
 from zraft.transport.gate import Gate
 from zraft.transport.listeners import Listeners
 from zraft.transport.peers import PeerSockets
-from zraft.transport.poller import Poller
+from zraft.transport.poller import Polled, Poller
 
 GATHER_MS = 1
 LINES_SLACK_MS = 100  # diagnostics wait this long for a turn that runs anyway

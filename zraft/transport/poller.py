@@ -16,14 +16,16 @@ These sockets are asked even without a signal:
 from __future__ import annotations
 
 import select
-from collections.abc import Iterable
-from typing import TypeAlias
+from collections.abc import Iterable, Mapping
+from typing import Any, TypeAlias
 
 import zmq
 
 from zraft import clock
 
 Pollable: TypeAlias = "zmq.Socket[bytes] | int"
+Polled: TypeAlias = Mapping[Any, int]
+"""The result of a poll: socket or descriptor → events."""
 
 _EVENTS = int(zmq.EVENTS)  # plain numbers: every operation on a flag creates an object
 _POLLIN = int(zmq.POLLIN)

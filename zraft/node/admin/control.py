@@ -27,7 +27,6 @@ from zraft.node.admin.faults import LinkFaults
 from zraft.node.admin.join import OWNER, Asker, Joining
 from zraft.node.admin.keys import KeyVerbs
 from zraft.node.admin.members import MemberVerbs
-from zraft.node.clients import Polled
 from zraft.node.server.server import Server
 from zraft.protocol.node import (
     Accepted,
@@ -64,7 +63,7 @@ from zraft.topology.keys import Role
 from zraft.transport.bind import make_router
 from zraft.transport.gate import Trust
 from zraft.transport.listeners import Listeners
-from zraft.transport.poller import Poller
+from zraft.transport.poller import Polled, Poller
 from zraft.transport.reports import Garbage
 from zraft.transport.tcp import is_tcp, receive
 
