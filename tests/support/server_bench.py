@@ -12,6 +12,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from tests.support.memory_storage import MemoryStorage
+from zraft import clock
 from zraft.core.messages import InstallSnapshot, Message
 from zraft.core.model import Configuration, MemberId, Role, Settings
 from zraft.core.notices import Notice
@@ -182,6 +183,7 @@ class ServerBench:
             report=ignore,
             on_notice=lambda notice: self.notices.append((me, notice)),
             clock_ns=self._clock_ns,
+            wall_time_ns=clock.wall_time_ns,
             limits=limits,
         )
 

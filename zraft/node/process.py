@@ -429,6 +429,7 @@ class NodeProcess:
             report=telemetry.report,
             on_notice=telemetry.notice,
             clock_ns=clock.now_ns,
+            wall_time_ns=clock.wall_time_ns,
             limits=server_limits(self.plan.config),
         )
         server.routing.trace = RequestTrace(telemetry, self.plan.name_of, clock.now_ms)

@@ -1,22 +1,25 @@
-"""What a leader writes into the log by itself, because the state machine asks for it.
+"""Lease expiry and renewal on the leader, and the store's other maintenance entries.
 
-Everything that changes the state has to be an entry, also what no client wants:
+Every state change must be a log entry, including those that no client requests. `Lessor` proposes:
 
-    bounds   how much past the store keeps, as this node's configuration says
-    ends     leases that are over by the leader's log time
-    ticks    log time itself, at least once a second while a lease waits for it: a new leader counts
-             on from the last entry, so that no lease lasts more than that second and an election
-             longer than it should. A new leader ticks sooner, or time would stand still while
-             leaders change more than once a second
-    advance  after a restore, how many revisions to skip: the wall clock, in steps of 10 µs. So a
-             later restore of the same backup begins above all that an earlier one has given out
+    retention  how much history the store keeps, from this node's configuration
+    expiry     of the leases that have expired by the leader's log time
+    ticks      empty entries that advance log time, at least once a second while a lease exists. A
+               new leader resumes from the time of the last entry, so a lease outlives its TTL by at
+               most that second plus an election. A new leader ticks sooner at first; otherwise log
+               time would stand still while leaders change more than once a second
+    advance    how many revisions to skip after a restore: the wall clock in units of 10 µs. A later
+               restore of the same backup thus starts above every revision of an earlier one
 
-The machine names the command, and checks it again when it is applied.
+The state machine builds each command, and validates it again when it is applied.
+
+`RenewalBatcher` merges clients' renewals, so that all that arrive within 100 ms share an entry.
 """
 
 from __future__ import annotations
 
-from zraft import clock
+from collections.abc import Callable
+
 from zraft.core.model import Command, EntryId, EntryType
 from zraft.core.raft import Raft
 from zraft.core.state import FAR_MS, Leadership
@@ -26,26 +29,35 @@ from zraft.machine.kv.leases import NEVER_MS
 from zraft.machine.kv.store import KV
 from zraft.machine.levels import Tended
 from zraft.machine.replica import Replica
+from zraft.node.server.tickets import DONE, Place, Ticket
+from zraft.protocol.client import Flag, Request
 
 TICK_MS = 1000
 FIRST_TICK_MS = 50
-MAX_FURTHER_EXPIRIES = 10_000  # leases; as many as requests may wait
+MAX_FURTHER_EXPIRIES = 10_000  # leases per round; equals the default limit of waiting requests
 REVISION_NS = 10_000  # no cluster sustains 100,000 revisions a second
+GATHER_MS = 100  # the minimum interval between two renewal entries
+MAX_GATHERED = 4_000  # renewals per entry
+
+_NOT_A_COMMAND = int(Flag.BARRIER | Flag.SESSION)  # an int: each operation on a Flag allocates
 
 
 class Upkeep:
-    """Proposes the entries that the state machine needs from its leader. One per `Server`."""
+    """Proposes lease expiries and other maintenance entries while this node is the leader."""
 
-    def __init__(self, raft: Raft, replica: Replica, bounds: Bounds) -> None:
+    def __init__(
+        self, raft: Raft, replica: Replica, bounds: Bounds, wall_time_ns: Callable[[], int]
+    ) -> None:
         self._raft = raft
         self._replica = replica
         self._machine = replica.machine if isinstance(replica.machine, Tended) else None
+        self._wall_time_ns = wall_time_ns
         self.bounds = bounds
-        """What this node's configuration says about the size of the store."""
-        self._proposed = EntryId(0, 0)  # its last entry
+        """The store's retention and size limits, from this node's configuration."""
+        self._proposed = EntryId(0, 0)  # the last entry proposed here
 
     def _can_propose(self) -> bool:
-        """Return whether this node leads, and its state is that of its whole log."""
+        """Return whether this node is a leader whose applied state is current enough to act on."""
         raft, applied = self._raft, self._replica.applied
         return (
             raft.state.leadership is not None
@@ -56,7 +68,7 @@ class Upkeep:
         )
 
     def _awaits_own_entry(self) -> bool:
-        """Return whether its last entry is on its way. One of an earlier term may be lost."""
+        """Return whether the last proposal is pending. One from an earlier term may be lost."""
         proposed = self._proposed
         return proposed.term == self._raft.term and proposed.index > self._replica.applied.index
 
@@ -67,23 +79,23 @@ class Upkeep:
         return last_ms + min(TICK_MS, max(FIRST_TICK_MS, led_ms))
 
     def next_deadline_ms(self) -> int:
-        """Return when a lease is over, or the next tick is due."""
+        """Return when the next lease expires or the next tick is due."""
         leadership = self._raft.state.leadership
         if self._machine is None or leadership is None or not self._can_propose():
             return FAR_MS
-        ends_ms = self._machine.next_end_ms()
-        if ends_ms == NEVER_MS:
+        expiry_ms = self._machine.next_end_ms()
+        if expiry_ms == NEVER_MS:
             return FAR_MS
-        log_time_ms = min(ends_ms, self._next_tick_ms(leadership))
+        log_time_ms = min(expiry_ms, self._next_tick_ms(leadership))
         return leadership.started_ms + max(0, log_time_ms - leadership.log_time_base_ms)
 
     def on_flush(self, now_ms: int) -> None:
-        """Propose what the machine needs now, if this node leads."""
+        """Propose the maintenance commands that are due, if this node is the leader."""
         machine, leadership = self._machine, self._raft.state.leadership
         if machine is None or leadership is None or not self._can_propose():
             return
         log_time_ms = self._raft.log_time_ms(now_ms)
-        commands = [Command(body) for body in self._duties(machine, log_time_ms)]
+        commands = [Command(body) for body in self._due_commands(machine, log_time_ms)]
         has_leases = machine.next_end_ms() != NEVER_MS
         if not commands and has_leases and log_time_ms >= self._next_tick_ms(leadership):
             commands = [Command(b"", EntryType.BARRIER)]
@@ -92,17 +104,72 @@ class Upkeep:
             assert first is not None, "it takes proposals"
             self._proposed = first._replace(index=first.index + len(commands) - 1)
 
-    def _duties(self, machine: Tended, log_time_ms: int) -> list[bytes]:
-        """Return the commands that the machine needs now."""
+    def _due_commands(self, machine: Tended, log_time_ms: int) -> list[bytes]:
+        """Return the maintenance commands that are due at this log time."""
         if isinstance(machine, KV) and machine.awaits_advance:
-            return [encode_advance(clock.wall_time_ns() // REVISION_NS)]
+            return [encode_advance(self._wall_time_ns() // REVISION_NS)]
         body = machine.duty(log_time_ms, self.bounds)
         if body is None:
             return []
         if not isinstance(machine, KV):
             return [body]
-        # Each entry since the last round may have begun a lease. Expiry has to keep pace with
-        # that, but on a quiet cluster a backlog should not delay the few writes that there are.
+        # Each entry since the last round may have granted a lease. Expiry has to keep pace with
+        # that, but on a quiet cluster a backlog should not delay the few client writes.
         appended = self._raft.last_id.index - self._proposed.index
         most = min(max(0, appended), MAX_FURTHER_EXPIRIES)
         return [body, *machine.further_expiries(log_time_ms, most)]
+
+
+class RenewalBatcher:
+    """Holds lease renewals for up to `GATHER_MS` and merges them into one command.
+
+    `RequestRouter` owns their tickets: it proposes the command and sends the replies.
+    """
+
+    def __init__(self, replica: Replica) -> None:
+        self._machine = replica.machine if isinstance(replica.machine, Tended) else None
+        self._held: list[Ticket] = []
+        self._merged_ms = 0  # when the last batch was merged
+
+    def waiting(self) -> list[Ticket]:
+        """Return the held tickets, including any that have timed out since."""
+        return self._held
+
+    def next_deadline_ms(self) -> int:
+        """Return when the next batch is due."""
+        return self._merged_ms + GATHER_MS if self._held else FAR_MS
+
+    def hold(self, writes: list[Ticket]) -> list[Ticket]:
+        """Hold the renewals among `writes` for the next batch; return the other writes."""
+        machine = self._machine
+        if machine is None or machine.next_end_ms() == NEVER_MS:
+            return writes
+        others: list[Ticket] = []
+        for ticket in writes:
+            if _is_renewal(ticket.request, machine):
+                ticket.place, ticket.key = Place.PARKED, 0
+                self._held.append(ticket)
+            else:
+                others.append(ticket)
+        return others
+
+    def take_batch(self, now_ms: int) -> list[Ticket] | None:
+        """Remove and return the next batch, without timed-out tickets; None if none is due."""
+        if not self._held or now_ms < self._merged_ms + GATHER_MS:
+            return None
+        tickets = [ticket for ticket in self._held if ticket.place is not DONE]
+        self._held = tickets[MAX_GATHERED:]
+        return tickets[:MAX_GATHERED]
+
+    def merge(self, batch: list[Ticket], now_ms: int) -> Command:
+        """Return the one command for a batch, and start the interval until the next batch."""
+        assert self._machine is not None, "only a lease store has renewals"
+        self._merged_ms = now_ms
+        return Command(self._machine.join([ticket.request.body for ticket in batch]))
+
+
+def _is_renewal(request: Request, machine: Tended) -> bool:
+    """Return whether a write can be merged. One in a session needs an entry of its own."""
+    if request.session or request.flags & _NOT_A_COMMAND:
+        return False
+    return machine.is_shared(request.body)

@@ -20,16 +20,15 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from zraft.core.model import NOBODY, Command, MemberId
+from zraft.core.model import NOBODY, MemberId
 from zraft.core.raft import Raft
 from zraft.core.ready import Ready
 from zraft.core.state import FAR_MS
 from zraft.events.spec import Report
 from zraft.machine.base import CommandError
-from zraft.machine.kv.leases import NEVER_MS
-from zraft.machine.levels import Tended
 from zraft.machine.replica import Outcome, Replica
 from zraft.node.server.admission import MAX_DELAY_MS, Admission
+from zraft.node.server.lessor import RenewalBatcher
 from zraft.node.server.levels import Levels
 from zraft.node.server.ports import ForwardPort, Limits, ReplyPort
 from zraft.node.server.proposals import Proposals, chain_of, command_of
@@ -42,8 +41,6 @@ from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
 ROUTE_RETRY_MS = 5
 """How often to retry parked requests while a leader is known but cannot be reached."""
 MAX_DEADLINE_MS = 600_000
-GATHER_MS = 100  # between two entries that renew leases
-MAX_GATHERED = 4_000  # renewals in one of them
 
 _BARRIER = int(Flag.BARRIER)  # plain numbers: every operation on a flag creates an object
 _SESSION = int(Flag.SESSION)
@@ -61,6 +58,7 @@ class Routing:
         raft: Raft,
         replica: Replica,
         levels: Levels,
+        renewals: RenewalBatcher,
         replies: ReplyPort,
         forwards: ForwardPort,
         report: Report,
@@ -73,6 +71,7 @@ class Routing:
         self._me = raft.state.me
         self._replica = replica
         self._levels = levels
+        self._renewals = renewals
         self._replies = replies
         self._forwards = forwards
         self._report = report
@@ -85,9 +84,6 @@ class Routing:
         self._next_key = 1  # for forwarded and parked requests
         self._failed_writes = 0
         self._retry_ms = FAR_MS  # when to try again to reach a known leader
-        self._tended = replica.machine if isinstance(replica.machine, Tended) else None
-        self._gathered: list[Ticket] = []  # renewals, which share an entry
-        self._gathered_ms = 0  # when the last one was proposed
 
     # State
 
@@ -116,8 +112,6 @@ class Routing:
     def next_deadline_ms(self) -> int:
         """Return when `on_timer` or `retry` has something to do."""
         deadline_ms = min(self._deadlines.next_ms, self._retry_ms, self.watching.next_deadline_ms())
-        if self._gathered:
-            deadline_ms = min(deadline_ms, self._gathered_ms + GATHER_MS)
         return min(deadline_ms, self._park_ends_ms()) if self._parked else deadline_ms
 
     def _park_ends_ms(self) -> int:
@@ -253,8 +247,7 @@ class Routing:
             writes = [ticket for ticket in writes if self._is_known_to_all(ticket, now_ms)]
         self._proposals.begin(self._raft.term)
         new = [ticket for ticket in writes if not self._proposals.join(ticket)]
-        if self._tended is not None and self._tended.next_end_ms() != NEVER_MS:
-            new = [ticket for ticket in new if not self._gathers(ticket, self._tended)]
+        new = self._renewals.hold(new)
         if not new:
             return
         commands = [command_of(ticket.request, self._limits.session_terms) for ticket in new]
@@ -263,32 +256,16 @@ class Routing:
         for older in self._proposals.add(first.index, new):
             self._expire(older, "this node led again before it was decided")
 
-    def _gathers(self, ticket: Ticket, machine: Tended) -> bool:
-        """Let a renewal wait for others: all that come within a while share one entry."""
-        request = ticket.request
-        if request.session or request.flags & (_BARRIER | _SESSION):
-            return False
-        if not machine.is_shared(request.body):
-            return False
-        ticket.place, ticket.key = Place.PARKED, 0
-        self._gathered.append(ticket)
-        return True
-
-    def propose_gathered(self, now_ms: int) -> None:
-        """Propose the renewals that have gathered, in one entry, unless the last one is recent."""
-        machine = self._tended
-        if machine is None or not self._gathered or now_ms < self._gathered_ms + GATHER_MS:
+    def propose_batch(self, now_ms: int) -> None:
+        """Propose the batch of lease renewals that is due, if any, as one entry."""
+        tickets = self._renewals.take_batch(now_ms)
+        if tickets is None:
             return
-        tickets = [ticket for ticket in self._gathered if ticket.place is not DONE]
-        self._gathered = tickets[MAX_GATHERED:]
-        del tickets[MAX_GATHERED:]
         if self._raft.leader_id != self._me or not self._raft.takes_proposals:
             self._route(tickets, now_ms)
         elif tickets:
-            self._gathered_ms = now_ms
             self._proposals.begin(self._raft.term)
-            body = machine.join([ticket.request.body for ticket in tickets])
-            first = self._raft.propose([Command(body)], now_ms=now_ms)
+            first = self._raft.propose([self._renewals.merge(tickets, now_ms)], now_ms=now_ms)
             assert first is not None, "it takes proposals"
             for older in self._proposals.add_shared(first.index, tickets):
                 self._expire(older, "this node led again before it was decided")
@@ -430,7 +407,7 @@ class Routing:
     def end(self) -> None:
         """Tell every waiting client what is known."""
         undecided = [*self._proposals, *self._forwarded.values()]
-        waiting = *self.reading.waiting(), *self._parked.values(), *self._gathered
+        waiting = *self.reading.waiting(), *self._parked.values(), *self._renewals.waiting()
         for ticket in [*undecided, *waiting, *self.watching.waiting()]:
             if ticket.place is not DONE:
                 self._expire(ticket, "the node stopped")

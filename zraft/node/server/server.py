@@ -26,7 +26,7 @@ from zraft.machine.apply import describe_error
 from zraft.machine.base import Ctx, StateMachine
 from zraft.machine.replica import Applying, Replica
 from zraft.node.server.digests import DigestWatch, compare_states
-from zraft.node.server.lessor import Upkeep
+from zraft.node.server.lessor import RenewalBatcher, Upkeep
 from zraft.node.server.levels import Levels
 from zraft.node.server.persist import persist
 from zraft.node.server.ports import ForwardPort, Limits, ReplyPort
@@ -55,9 +55,14 @@ class Server:
         report: Report,
         on_notice: Callable[[Notice], None],
         clock_ns: Callable[[], int],
+        wall_time_ns: Callable[[], int],
         limits: Limits,
     ) -> None:
-        """Connect the parts. `clock_ns` only measures how long syncs and applying took."""
+        """Connect the parts.
+
+        `clock_ns` only measures durations, such as syncs and time slices. `wall_time_ns` only
+        chooses the store's first revision after a restore from a backup.
+        """
         self.raft = raft
         self.storage = storage
         self.peers = peers
@@ -72,7 +77,8 @@ class Server:
             raft.state.me, self.replica.history, report, interval=limits.digest_interval
         )
         self.levels = Levels(raft, self.replica, report)
-        self.upkeep = Upkeep(raft, self.replica, limits.store_bounds)
+        self.upkeep = Upkeep(raft, self.replica, limits.store_bounds, wall_time_ns)
+        self._renewals = RenewalBatcher(self.replica)
         self.snapshots = Snapshots(
             raft=raft,
             replica=self.replica,
@@ -88,6 +94,7 @@ class Server:
             raft=raft,
             replica=self.replica,
             levels=self.levels,
+            renewals=self._renewals,
             replies=replies,
             forwards=forwards,
             report=report,
@@ -119,6 +126,7 @@ class Server:
             self.snapshots.next_deadline_ms(),
             self.digests.next_deadline_ms(),
             self.upkeep.next_deadline_ms(),
+            self._renewals.next_deadline_ms(),
         )
 
     # Input
@@ -204,7 +212,7 @@ class Server:
         if not self.levels.settled:
             self.levels.maybe_raise(now_ms=now_ms)
         self.upkeep.on_flush(now_ms)
-        self.routing.propose_gathered(now_ms)
+        self.routing.propose_batch(now_ms)
         while (ready := self.raft.ready()) is not None:
             crashpoints.reach("flush.before-send")
             if ready.messages:

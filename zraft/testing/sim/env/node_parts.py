@@ -59,6 +59,7 @@ def make_server(
         report=node.report,
         on_notice=node.on_notice,
         clock_ns=node.clock_ns,
+        wall_time_ns=node.clock_ns,  # simulated, like every other clock
         limits=node.plan.limits,
     )
 
