@@ -386,7 +386,7 @@ def test_every_refusal_of_the_store_is_pinned() -> None:
     """Each constant of `refusals` starts a text of the table above."""
     texts = [pinned.text for _, pinned in REFUSALS.values()]
     listed = {text for name, text in vars(refusals).items() if name.isupper()} - OF_QUERIES
-    assert len(listed) > 30
+    assert refusals.FULL in listed
     assert {start for start in listed if not any(t.startswith(start) for t in texts)} == set()
 
 
