@@ -14,12 +14,12 @@ import warnings
 from collections.abc import Mapping
 from typing import Any
 
-from zraft.cli.commands.logs import Story, short_name
 from zraft.cli.output import Output
+from zraft.cli.render.logs import Story, name_width
 from zraft.cli.render.verdict import write_verdict
 from zraft.client.aio.client import AsyncClient
 from zraft.client.sync.client import Client
-from zraft.cluster.logs.files import SUPERVISOR, LogFiles
+from zraft.cluster.logs.files import LogFiles
 from zraft.cluster.logs.search import Filters
 from zraft.cluster.up import UpSpec
 from zraft.config import BUILT_IN_MACHINE
@@ -129,7 +129,7 @@ class CheckedCluster(LocalCluster):
         text = io.StringIO()
         cluster = self.up()
         cluster.statuses()  # which makes the nodes write the lines that they have buffered
-        width = max(len(short_name(name)) for name in (*cluster.file.names, SUPERVISOR))
+        width = name_width(cluster.file.names)
         story = Story(_plain(text), Filters("info"), heartbeats=False, width=width)
         files = LogFiles(cluster.directory, None)
         try:

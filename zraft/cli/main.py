@@ -56,7 +56,7 @@ NOUNS = (
 VERBS = ("lock", "elect", "trace", "explain", "doctor", "version")
 """Commands without a noun."""
 MODULES = {
-    "cluster": ("cluster.lifecycle", "cluster.restart", "cluster.join"),
+    "cluster": ("cluster.up", "cluster.lifecycle", "cluster.restart", "cluster.join"),
     "node": ("node.lifecycle", "node.membership", "node.leadership"),
     "kv": ("kv.verbs",),
     "lock": ("lock.lock",),
@@ -65,7 +65,7 @@ MODULES = {
 }
 """Where a command is in `zraft.cli.commands`, if not in the module of its name.
 
-The first module has the `app`, and the others add verbs to it.
+Each module adds its verbs to the same `app`, and the help lists them in this order.
 """
 EXIT_INTERRUPTED = 130
 YOUNG_OBJECTS = 50_000  # before a collection: about as many as the imports of a command create

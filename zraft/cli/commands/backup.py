@@ -174,8 +174,8 @@ def new_cluster(
 
     It gets the settings of the cluster `like`, unless a file or variables give others.
     """
-    from zraft.cli.commands.cluster.lifecycle import show_progress
     from zraft.cli.commands.config import cluster_settings
+    from zraft.cli.render.up import show_progress
     from zraft.cluster.control import Cluster, UpSpec
     from zraft.cluster.supervisors.record import recorded_config
     from zraft.config import Config, to_jsonable

@@ -314,8 +314,8 @@ def failover(
 
 def _fail_over(cluster: Cluster, timeout_ms: int) -> int:
     """Kill the leader and start it again; return for how many nanoseconds writes had to wait."""
-    from zraft.cli.probe import WriteProbe
     from zraft.cluster.conditions import who_leads
+    from zraft.cluster.failover import WriteProbe
 
     names = cluster.file.names
     agreed = cluster.wait_for(["leader", "converged", f"up={len(names)}"], timeout_ms=timeout_ms)

@@ -38,6 +38,55 @@ app = noun(
 
 DEFAULT_TIMEOUT_MS = 60_000
 
+Nemesis = Annotated[
+    str,
+    typer.Option(
+        "--nemesis",
+        metavar="KINDS",
+        help="Faults to inject: kill, pause, partition, one-way, drop, delay, duplicate, "
+        "reorder, corrupt, membership, transfer, snapshot; or none.",
+    ),
+]
+Time = Annotated[str, typer.Option("--time", metavar="TIME", help="How long to inject faults.")]
+Clients = Annotated[
+    int,
+    typer.Option(
+        "--clients",
+        min=1,
+        max=100,
+        metavar="N",
+        help="Number of clients; each runs one operation at a time.",
+    ),
+]
+Seed = Annotated[
+    int | None,
+    typer.Option(
+        "--seed",
+        metavar="N",
+        help="Choose the same faults and operations again (default: random).",
+    ),
+]
+Keys = Annotated[
+    int,
+    typer.Option("--keys", min=1, max=1000, metavar="N", help="Number of keys to write to."),
+]
+Nodes = Annotated[
+    int, typer.Option("--nodes", "-n", metavar="N", min=1, max=9, help="Number of nodes.")
+]
+Workload = Annotated[
+    str,
+    typer.Option(
+        "--workload",
+        metavar="KIND",
+        help="Client workload. register: get, put, cas, delete and incr of one key each; "
+        "txn: transactions over several keys; watch: most clients watch the others write; "
+        "lock: take locks; queue: put and take jobs; mixed: the last four together.",
+    ),
+]
+OutDirectory = Annotated[
+    Path, typer.Option("--out", metavar="DIR", help="Save the run below this directory.")
+]
+
 
 class OutOfMemory(ZraftError):
     """A history does not fit into the memory that this process may use."""
@@ -191,56 +240,14 @@ def _write_file(out: Output, result: CheckResult | StoreResult, history: History
 )
 def run(
     run: Run,
-    nemesis: Annotated[
-        str,
-        typer.Option(
-            "--nemesis",
-            metavar="KINDS",
-            help="Faults to inject: kill, pause, partition, one-way, drop, delay, duplicate, "
-            "reorder, corrupt, membership, transfer, snapshot; or none.",
-        ),
-    ] = "kill,pause,partition",
-    time: Annotated[
-        str, typer.Option("--time", metavar="TIME", help="How long to inject faults.")
-    ] = "20s",
-    clients: Annotated[
-        int,
-        typer.Option(
-            "--clients",
-            min=1,
-            max=100,
-            metavar="N",
-            help="Number of clients; each runs one operation at a time.",
-        ),
-    ] = 8,
-    seed: Annotated[
-        int | None,
-        typer.Option(
-            "--seed",
-            metavar="N",
-            help="Choose the same faults and operations again (default: random).",
-        ),
-    ] = None,
-    keys: Annotated[
-        int,
-        typer.Option("--keys", min=1, max=1000, metavar="N", help="Number of keys to write to."),
-    ] = 12,
-    nodes: Annotated[
-        int, typer.Option("--nodes", "-n", metavar="N", min=1, max=9, help="Number of nodes.")
-    ] = 5,
-    workload: Annotated[
-        str,
-        typer.Option(
-            "--workload",
-            metavar="KIND",
-            help="What clients do. register: get, put, cas, delete and incr of one key each; "
-            "txn: transactions over several keys; watch: most clients watch the others write; "
-            "lock: take locks; queue: put and take jobs; mixed: the last four together.",
-        ),
-    ] = "register",
-    out: Annotated[
-        Path, typer.Option("--out", metavar="DIR", help="Save the run below this directory.")
-    ] = Path("runs"),
+    nemesis: Nemesis = "kill,pause,partition",
+    time: Time = "20s",
+    clients: Clients = 8,
+    seed: Seed = None,
+    keys: Keys = 12,
+    nodes: Nodes = 5,
+    workload: Workload = "register",
+    out: OutDirectory = Path("runs"),
 ) -> int:
     """Inject faults into a temporary cluster, and check what its clients saw.
 

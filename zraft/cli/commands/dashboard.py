@@ -179,8 +179,6 @@ def export(
 
     --time, --nodes and --break are for seeds, as in `zraft sim run`.
     """
-    from zraft.web.export import one_file
-
     last_ms = None if since is None else parse_duration_ms(since, "--since")
     if from_ is not None and re.fullmatch("[0-9]{1,100}", from_):
         recording = _record_seed(run, int(from_), time, nodes, broken, last_ms)
@@ -194,13 +192,21 @@ def export(
         )
     if no_values:
         recording.drop_values()
+    _write_page(run, file, recording)
+    return EXIT_OK
+
+
+def _write_page(run: Run, file: str, recording: Recording) -> None:
+    """Write the recording as one HTML file, and print a summary."""
+    from zraft.web.export import one_file
+
     page = one_file(recording).encode()
     if _is_stdout(file):
         sys.stdout.buffer.write(page)
         sys.stdout.buffer.flush()
         for note in _notes(recording):
             run.out.message(note)
-        return EXIT_OK
+        return
     try:
         Path(file).write_bytes(page)
     except (FileNotFoundError, IsADirectoryError, NotADirectoryError, PermissionError) as error:
@@ -230,7 +236,6 @@ def export(
         run.out.lines(_notes(recording))
 
     run.out.result(document, human)
-    return EXIT_OK
 
 
 def _is_stdout(file: str) -> bool:

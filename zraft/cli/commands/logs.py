@@ -9,11 +9,8 @@ from __future__ import annotations
 import fnmatch
 import random
 import select
-from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, suppress
-from datetime import datetime
-from itertools import islice
 from typing import Annotated
 
 import typer
@@ -22,12 +19,11 @@ from zraft import clock
 from zraft.cli.durations import parse_duration_ms
 from zraft.cli.errors import EXIT_OK, usage_error
 from zraft.cli.options import Run, command, noun
-from zraft.cli.output import Output
-from zraft.cluster.logs.blocks import HELD_LINES, read_new
+from zraft.cli.render.logs import Story, local_time, name_width
+from zraft.cluster.logs.blocks import read_new
 from zraft.cluster.logs.files import SUPERVISOR, LogFiles
-from zraft.cluster.logs.heartbeats import Heartbeats
 from zraft.cluster.logs.merge import WINDOW_ELSEWHERE_NS, WINDOW_NS, Line, Merger
-from zraft.cluster.logs.search import Filters, Matches, search
+from zraft.cluster.logs.search import Filters, search
 from zraft.cluster.logs.where import LEVELS, LOG_FIELDS, parse_where
 from zraft.errors import ControlError, ZraftError, did_you_mean
 from zraft.events.catalog import EVENTS
@@ -44,13 +40,56 @@ POLL_MS = 100
 DISCOVER_EVERY = 10  # polls
 PLAIN_TRACE_BYTES = 32 << 20
 """How much of the traces `logs tail` searches if no option asks for particular lines."""
-FOLD_EVERY_NS = 5_000_000_000
-
 WAIT_TIMEOUT_MS = 30_000
 
-_ROLES = {"follower": "FOLL", "pre-candidate": "PREC", "candidate": "CAND", "leader": "LEAD"}
-_ROLE_STYLES = {"leader": "bold green", "candidate": "bold yellow", "pre-candidate": "yellow"}
-_LEVEL_STYLES = {"warning": "yellow", "error": "red", "debug": "dim"}
+Processes = Annotated[
+    list[str] | None,
+    typer.Argument(
+        metavar="[TARGET]...", help="Nodes by name or role, or supervisor (default: all)."
+    ),
+]
+Follow = Annotated[
+    bool,
+    typer.Option(
+        "--follow", "-f", help="Keep printing new lines, also of restarted and new nodes."
+    ),
+]
+Lines = Annotated[
+    int | None,
+    typer.Option("--lines", "-n", metavar="N", min=0, help="Show the last N lines (default: 40)."),
+]
+Level = Annotated[
+    str,
+    typer.Option(
+        "--level",
+        "-l",
+        metavar="LEVEL",
+        help="Lowest level: trace, debug, info, warning, error.",
+    ),
+]
+Events = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--event", "-e", metavar="GLOBS", help="Show only these events, e.g. 'election.*'."
+    ),
+]
+NotEvents = Annotated[
+    list[str] | None, typer.Option("--not-event", metavar="GLOBS", help="Hide these events.")
+]
+Term = Annotated[
+    int | None, typer.Option("--term", metavar="N", min=0, help="Show only lines of this term.")
+]
+Since = Annotated[
+    str | None,
+    typer.Option("--since", metavar="TIME", help="Show only lines from the last 30s, 5m …"),
+]
+Where = Annotated[
+    str | None,
+    typer.Option("--where", metavar="EXPR", help='Condition on the fields, e.g. role == "leader".'),
+]
+ShowHeartbeats = Annotated[
+    bool, typer.Option("--heartbeats", help="Show heartbeats, too; with -f, every one.")
+]
 
 
 class NotSeen(ZraftError):
@@ -58,125 +97,6 @@ class NotSeen(ZraftError):
 
     code = "not_seen"
     exit_code = 6
-
-
-class Story:
-    """Prints lines in order, counts what it hides."""
-
-    def __init__(self, out: Output, filters: Filters, *, heartbeats: bool, width: int) -> None:
-        self._out = out
-        self._filters = filters
-        self._heartbeats = heartbeats
-        self._width = width
-        self._beats = Heartbeats()
-        self._hidden = 0
-        self._folded_ns = 0
-
-    def select(self, lines: Iterable[Line]) -> Iterator[Line]:
-        """Yield the lines to show, and count the heartbeats among the others."""
-        for line in lines:
-            beat = self._beats.is_one(line)
-            if not self._filters.wants(line):
-                continue
-            if beat and not self._heartbeats:
-                self._hidden += 1
-            else:
-                yield line
-
-    def show_last(
-        self,
-        files: LogFiles,
-        count: int | None,
-        *,
-        merger: Merger | None = None,
-        trace_limit_bytes: int | None = None,
-    ) -> Matches:
-        """Print the last `count` lines that the files hold; with None, all.
-
-        With a `merger`, lines that newer ones may still precede stay in it.
-        """
-        matches = search(
-            files.streams(),
-            self._filters,
-            count=count,
-            heartbeats=self._heartbeats,
-            trace_limit_bytes=trace_limit_bytes,
-        )
-        surplus = 0
-        if count is not None and count > HELD_LINES:  # too many to hold: count them first
-            surplus = max(0, sum(1 for _ in self.select(matches.blocks.lines())) - count)
-        self._beats, self._hidden = Heartbeats(), matches.hidden
-        lines = matches.blocks.lines() if merger is None else _until_now(matches, merger)
-        wanted = islice(self.select(lines), surplus, None)
-        is_few = count is not None and count <= HELD_LINES
-        self.show(deque(wanted, count) if is_few else wanted, fold=False)
-        return matches
-
-    def show(self, lines: Iterable[Line], *, fold: bool) -> None:
-        """Print lines; with `fold`, say how many heartbeats were hidden, now and then."""
-        for line in lines:
-            if fold and clock.monotonic_ns() - self._folded_ns > FOLD_EVERY_NS:
-                self.fold()
-                self._folded_ns = clock.monotonic_ns()
-            self._show_line(line)
-        self._out.stdout.flush()
-
-    def fold(self) -> None:
-        """Print the count of hidden heartbeats, to people."""
-        if self._hidden and not self._out.machine and self._out.mode != "plain":
-            text = f"── {self._hidden} heartbeats hidden (show: --heartbeats) ──"
-            self._out.line(" " * 13 + self._out.paint(text, "dim"))
-            self._out.stdout.flush()
-        self._hidden = 0
-
-    def _show_line(self, line: Line) -> None:
-        if self._out.field is not None:
-            value = line.fields.get(self._out.field)
-            self._out.line("" if value is None else str(value))
-        elif self._out.mode == "json":
-            self._out.line(line.raw.decode("utf-8", "replace"))
-        else:
-            self._out.line(self._sentence(line))
-
-    def _sentence(self, line: Line) -> str:
-        fields, out = line.fields, self._out
-        role = str(fields.get("role") or "")
-        level = str(fields.get("level"))
-        event = str(fields.get("event"))
-        term = fields.get("term")
-        style = _LEVEL_STYLES.get(level, "")
-        message = printable(str(fields.get("msg", "")))
-        if "skipped" in fields:
-            message += f" (and {printable(str(fields['skipped']))} like it)"
-        return " ".join(
-            (
-                out.paint(local_time(str(fields.get("ts", ""))), "dim"),
-                f"{short_name(line.node):<{self._width}}",
-                out.paint(f"{_ROLES.get(role, role[:4].upper()):<4}", _ROLE_STYLES.get(role, "")),
-                f"{'' if term is None else f't{term}':<4}",
-                out.paint(f"{event:<20}", "red" if level == "error" else "cyan"),
-                out.paint(message, style),
-            )
-        ).rstrip()
-
-
-def _until_now(matches: Matches, merger: Merger) -> Iterator[Line]:
-    yield from matches.blocks.lines_through(merger)
-    yield from merger.ready(clock.monotonic_ns())
-
-
-def local_time(ts: str) -> str:
-    """Return the local time of day of a timestamp, in milliseconds."""
-    try:
-        moment = datetime.fromisoformat(ts.replace("Z", "+00:00")).astimezone()
-    except (ValueError, OverflowError):
-        return f"{ts[:12]:<12}"
-    return f"{moment:%H:%M:%S}.{moment.microsecond // 1000:03d}"
-
-
-def short_name(node: str) -> str:
-    """Return a name that keeps the columns narrow."""
-    return "sup" if node == SUPERVISOR else node
 
 
 class HeartbeatTraces:
@@ -222,58 +142,16 @@ class HeartbeatTraces:
 )
 def tail(
     run: Run,
-    targets: Annotated[
-        list[str] | None,
-        typer.Argument(
-            metavar="[TARGET]...", help="Nodes by name or role, or supervisor (default: all)."
-        ),
-    ] = None,
-    follow: Annotated[
-        bool,
-        typer.Option(
-            "--follow", "-f", help="Keep printing new lines, also of restarted and new nodes."
-        ),
-    ] = False,
-    lines: Annotated[
-        int | None,
-        typer.Option(
-            "--lines", "-n", metavar="N", min=0, help="Show the last N lines (default: 40)."
-        ),
-    ] = None,
-    level: Annotated[
-        str,
-        typer.Option(
-            "--level",
-            "-l",
-            metavar="LEVEL",
-            help="Lowest level: trace, debug, info, warning, error.",
-        ),
-    ] = "trace",
-    event: Annotated[
-        list[str] | None,
-        typer.Option(
-            "--event", "-e", metavar="GLOBS", help="Show only these events, e.g. 'election.*'."
-        ),
-    ] = None,
-    not_event: Annotated[
-        list[str] | None, typer.Option("--not-event", metavar="GLOBS", help="Hide these events.")
-    ] = None,
-    term: Annotated[
-        int | None, typer.Option("--term", metavar="N", min=0, help="Show only lines of this term.")
-    ] = None,
-    since: Annotated[
-        str | None,
-        typer.Option("--since", metavar="TIME", help="Show only lines from the last 30s, 5m …"),
-    ] = None,
-    where: Annotated[
-        str | None,
-        typer.Option(
-            "--where", metavar="EXPR", help='Condition on the fields, e.g. role == "leader".'
-        ),
-    ] = None,
-    heartbeats: Annotated[
-        bool, typer.Option("--heartbeats", help="Show heartbeats, too; with -f, every one.")
-    ] = False,
+    targets: Processes = None,
+    follow: Follow = False,
+    lines: Lines = None,
+    level: Level = "trace",
+    event: Events = None,
+    not_event: NotEvents = None,
+    term: Term = None,
+    since: Since = None,
+    where: Where = None,
+    heartbeats: ShowHeartbeats = False,
 ) -> int:
     """Print the last lines of all logs, in order.
 
@@ -294,8 +172,7 @@ def tail(
     names = run.cluster_file().names
     nodes = _chosen(run, targets or [], names)
     files = open_files(run, nodes)
-    width = max(len(short_name(name)) for name in (*names, SUPERVISOR))
-    story = Story(run.out, filters, heartbeats=heartbeats, width=width)
+    printer = Story(run.out, filters, heartbeats=heartbeats, width=name_width(names))
     count = DEFAULT_LINES if lines is None and since is None else lines
     is_plain = lines is None and filters == Filters(level)
     window_ns = WINDOW_ELSEWHERE_NS if files.elsewhere else WINDOW_NS
@@ -305,23 +182,27 @@ def tail(
         if traces.renew() and not follow:
             clock.pause(traces.WRITTEN_MS)
         limit_bytes = PLAIN_TRACE_BYTES if is_plain else None
-        matches = story.show_last(files, count, merger=merger, trace_limit_bytes=limit_bytes)
+        matches = printer.show_last(files, count, merger=merger, trace_limit_bytes=limit_bytes)
         if merger is None:
-            story.fold()
+            printer.fold()
         if matches.searched_from is not None:
-            since = local_time(str(matches.searched_from.fields.get("ts", "")))
-            run.out.warning(
-                f"traces before {since} were not searched and may hold more lines; "
-                f"to search them all, add -n {DEFAULT_LINES}"
-            )
+            _warn_of_search_limit(run, matches.searched_from)
         report_gaps(run, files)
         if merger is not None:
             for _ in _polls(files, discover=nodes is None):
                 traces.renew()
-                story.show(story.select(read_new(files, merger)), fold=True)
-                story.show(story.select(merger.ready(clock.monotonic_ns())), fold=True)
+                printer.show(printer.select(read_new(files, merger)), fold=True)
+                printer.show(printer.select(merger.ready(clock.monotonic_ns())), fold=True)
                 report_gaps(run, files)
     return EXIT_OK
+
+
+def _warn_of_search_limit(run: Run, oldest: Line) -> None:
+    since = local_time(str(oldest.fields.get("ts", "")))
+    run.out.warning(
+        f"traces before {since} were not searched and may hold more lines; "
+        f"to search them all, add -n {DEFAULT_LINES}"
+    )
 
 
 def report_gaps(run: Run, files: LogFiles) -> None:
@@ -376,18 +257,8 @@ def wait(
             metavar="EVENT", help="The event, e.g. election.won, or patterns: 'election.*,vote.*'."
         ),
     ],
-    targets: Annotated[
-        list[str] | None,
-        typer.Argument(
-            metavar="[TARGET]...", help="Nodes by name or role, or supervisor (default: all)."
-        ),
-    ] = None,
-    where: Annotated[
-        str | None,
-        typer.Option(
-            "--where", metavar="EXPR", help='Condition on the fields, e.g. role == "leader".'
-        ),
-    ] = None,
+    targets: Processes = None,
+    where: Where = None,
     term: Annotated[
         int | None,
         typer.Option("--term", metavar="N", min=0, help="Accept the event only in this term."),
@@ -429,8 +300,7 @@ def wait(
             why=f"no line of {', '.join(targets or ['any process'])} matches since {_start(since)}",
             try_="zraft logs tail -n 20, or --since 1m if the event was earlier",
         )
-    width = max(len(short_name(name)) for name in (*names, SUPERVISOR))
-    Story(run.out, filters, heartbeats=True, width=width).show([line], fold=False)
+    Story(run.out, filters, heartbeats=True, width=name_width(names)).show([line], fold=False)
     return EXIT_OK
 
 

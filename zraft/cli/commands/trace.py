@@ -15,10 +15,11 @@ import msgspec
 import typer
 
 from zraft import clock
-from zraft.cli.commands.logs import local_time, open_files, report_gaps
+from zraft.cli.commands.logs import open_files, report_gaps
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import Run, command
 from zraft.cli.output import join_and, to_json
+from zraft.cli.render.logs import local_time
 from zraft.cluster.logs.blocks import HELD_LINES, Block, Selection, Walk
 from zraft.cluster.logs.files import LogFiles
 from zraft.cluster.logs.merge import WINDOW_ELSEWHERE_NS, WINDOW_NS, Line, Merger

@@ -1,18 +1,19 @@
-"""What `cluster status` shows: the answers of all nodes side by side, and where they disagree.
+"""The output of `cluster status`: the status of all nodes side by side, and where they disagree.
 
-This module is pure. It turns the answers of the nodes and the rows of the supervisor into one
-document (the contract of `--json`), and that document into text. What a node did not say is null,
-never a guess.
+`observe` queries the cluster; the rest is pure. It turns the nodes' replies and the supervisor's
+process table into one document (the contract of `--json`), and that document into text. A value
+that a node did not report is null, never a guess.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from itertools import takewhile
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from zraft import clock
 from zraft.cli.durations import format_ms
 from zraft.cli.output import Cell, Output, join_and, plural, printable
 from zraft.cli.render.faults import cut_off, fault_document, one_line
@@ -24,6 +25,9 @@ from zraft.cluster.supervisors.remote import NOWHERE
 from zraft.inputs.units import format_size
 from zraft.protocol.node import NodeStatus
 from zraft.protocol.supervisor import LastExit, NodeRow
+
+if TYPE_CHECKING:
+    from zraft.cluster.control import Cluster
 
 SCHEMA = "zraft.cluster.status/1"
 NOTHING = "–"
@@ -54,6 +58,29 @@ ROLE_STYLES = {
     "paused": "yellow",
 }
 VERDICT_STYLES = {"ok": "green", "unconfirmed": "bold yellow", "lost": "bold red"}
+
+
+def observe(cluster: Cluster, timeout_ms: int = 1_000) -> dict[str, Any]:
+    """Query every node of a cluster and return the status document."""
+    from zraft.cluster.control import leadership
+
+    statuses, rows = cluster.overview(timeout_ms=timeout_ms)
+    voters = {name for status in statuses.values() if status for name in status.voters}
+    if voters - {*statuses} and not cluster.file.members:  # members have just joined
+        cluster.refresh(now=True)
+        statuses, rows = cluster.overview(timeout_ms=timeout_ms)
+    if cluster.file.elsewhere:  # the same order on every host
+        statuses = {name: statuses[name] for name in sorted(statuses, key=lambda n: (len(n), n))}
+    found = leadership(statuses)
+    return status_document(
+        cluster.name,
+        statuses,
+        rows,
+        followed=(found.leader, found.term) if found else None,
+        mono_ns=clock.monotonic_ns(),
+        wall_ms=clock.wall_time_ns() // 1_000_000,
+        hosts=cluster.file.hosts,
+    )
 
 
 def status_document(

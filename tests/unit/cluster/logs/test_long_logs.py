@@ -76,7 +76,7 @@ def rotate(path):
 
 @pytest.mark.parametrize("seed", range(4))
 def test_a_search_finds_what_reading_everything_finds(cluster, capsys, monkeypatch, seed):
-    monkeypatch.setattr(logs, "HELD_LINES", 30)
+    monkeypatch.setattr("zraft.cli.render.logs.HELD_LINES", 30)
     rng, traffic = random.Random(seed), Traffic(cluster)
     for _ in range(25):
         traffic.rounds(rng.choice([0, 1, 3, 20]))

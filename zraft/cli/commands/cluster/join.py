@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from zraft.cli.commands.cluster.lifecycle import Listen, app
+from zraft.cli.commands.cluster.group import Listen, app, parse_host_flags
 from zraft.cli.durations import format_ms, parse_duration_ms
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import Run, command
@@ -117,11 +117,8 @@ def join(
     """
     from zraft.cluster.provision.credentials import JoinCode
     from zraft.cluster.provision.join import Joining, JoinSpec
-    from zraft.cluster.provision.ports import parse_address
 
-    if listen is not None and host is None:
-        raise ControlError("--listen needs --host", why="others have to know where to connect")
-    address, port, bound = ("", 0, None) if host is None else parse_address(host, listen)
+    address, port, bound = parse_host_flags(host, listen)
     spec = JoinSpec(
         name=run.cluster,
         code=JoinCode.parse(_read(STDIN, "the join code") if code == [STDIN] else " ".join(code)),

@@ -1,78 +1,38 @@
-"""`zraft cluster`: start, inspect, wait for and stop whole clusters.
+"""`zraft cluster status | list | wait | down`: inspect, wait for and stop clusters.
 
-`zraft.cluster.control` does the work. This module reads flags, asks before it deletes anything, and
-says what happened and what to do next.
+`zraft.cluster.control` does the work. This module reads flags, asks for confirmation before it
+deletes anything, and prints the result.
 """
 
 from __future__ import annotations
 
 import sys
 from collections.abc import Mapping
-from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
 from zraft import clock
+from zraft.cli.commands.cluster.group import UP_TIMEOUT_MS, app
 from zraft.cli.confirm import confirm
 from zraft.cli.durations import format_ms
 from zraft.cli.errors import EXIT_DEGRADED, EXIT_NO_QUORUM, EXIT_OK
-from zraft.cli.options import Run, command, noun
-from zraft.cli.output import Cell, Output, join_and, plural
-from zraft.errors import ControlError, NotRunning
-from zraft.inputs.text import quoted
-from zraft.transport.deadlines import IdleTimeout
+from zraft.cli.options import Run, command
+from zraft.cli.output import Cell, Output, join_and
+from zraft.cli.render.up import home_short
+from zraft.errors import NotRunning
 
 if TYPE_CHECKING:
-    from zraft.cluster.control import Cluster, UpEvent, UpResult
-    from zraft.topology.paths import ClusterFile
+    from zraft.cluster.control import Cluster
 
-app = noun(
-    "cluster",
-    "Start, inspect and stop clusters. Each node is a process of its own.",
-    [
-        "zraft cluster up -n 5",
-        "zraft cluster status",
-        "zraft cluster wait --for leader --timeout 5s && echo ok",
-    ],
-)
-
-Listen = Annotated[
-    str | None,
-    typer.Option(
-        "--listen",
-        metavar="ADDR",
-        help="Listen there, if NAT passes on what comes to --host (0.0.0.0: everywhere).",
-    ),
-]
-
-UP_TIMEOUT_MS = IdleTimeout(30_000)
-INVITE_TIMEOUT_MS = 10_000
 WATCH_MS = 1_000
 
 
 def observe(cluster: Cluster, timeout_ms: int = 1_000) -> dict[str, Any]:
-    """Ask every node of a cluster and return the status document."""
-    from zraft.cli.render.status import status_document
-    from zraft.cluster.control import leadership
+    """Query every node of a cluster and return the status document."""
+    from zraft.cli.render import status
 
-    statuses, rows = cluster.overview(timeout_ms=timeout_ms)
-    voters = {name for status in statuses.values() if status for name in status.voters}
-    if voters - {*statuses} and not cluster.file.members:  # some joined a moment ago
-        cluster.refresh(now=True)
-        statuses, rows = cluster.overview(timeout_ms=timeout_ms)
-    if cluster.file.elsewhere:  # the same order on every host
-        statuses = {name: statuses[name] for name in sorted(statuses, key=lambda n: (len(n), n))}
-    found = leadership(statuses)
-    return status_document(
-        cluster.name,
-        statuses,
-        rows,
-        followed=(found.leader, found.term) if found else None,
-        mono_ns=clock.monotonic_ns(),
-        wall_ms=clock.wall_time_ns() // 1_000_000,
-        hosts=cluster.file.hosts,
-    )
+    return status.observe(cluster, timeout_ms)
 
 
 def short_status(name: str, environ: Mapping[str, str]) -> str:
@@ -92,339 +52,6 @@ def short_status(name: str, environ: Mapping[str, str]) -> str:
         f"{node['name']} {node['role'] or node['state']}" for node in document["nodes"]
     )
     return f"{headline(document, out)}\n{nodes}\n\n"
-
-
-# ------------------------------------------------------------------------------------------ up
-
-
-@command(
-    app,
-    "cluster up",
-    examples=[
-        "zraft cluster up -n 5",
-        "zraft cluster up -C exp1 -n 3 --ephemeral",
-        "zraft cluster up -n 5 --dashboard",
-        "zraft cluster up --config configs/classroom.toml",
-        "zraft cluster up --host 10.0.0.1",
-        "zraft cluster up -C bank -n 3 --state-machine examples.bank:Bank",
-    ],
-)
-def up(
-    run: Run,
-    nodes: Annotated[
-        int | None, typer.Option("--nodes", "-n", metavar="N", help="Number of nodes (default: 5).")
-    ] = None,
-    directory: Annotated[
-        str | None,
-        typer.Option("--dir", metavar="DIR", help="Keep the cluster's data in this directory."),
-    ] = None,
-    file: Annotated[
-        Path | None,
-        typer.Option("--config", metavar="FILE", help="Read settings from this TOML file."),
-    ] = None,
-    machine: Annotated[
-        str | None,
-        typer.Option(
-            "--state-machine",
-            metavar="MODULE:CLASS",
-            help="Replicate this state machine instead of the key-value store.",
-        ),
-    ] = None,
-    transport: Annotated[
-        str | None,
-        typer.Option(
-            "--transport",
-            metavar="KIND",
-            help="How nodes talk to each other: ipc (default) or tcp.",
-        ),
-    ] = None,
-    host: Annotated[
-        str | None,
-        typer.Option(
-            "--host",
-            metavar="ADDR[:PORT]",
-            help="Let other machines join: they reach this one at ADDR, encrypted (default: -n 1).",
-        ),
-    ] = None,
-    listen: Listen = None,
-    http: Annotated[
-        str | None,
-        typer.Option(
-            "--http",
-            metavar="[ADDR:]PORT",
-            help="Serve /live, /ready and /metrics there, or off (default: on 127.0.0.1 with tcp).",
-        ),
-    ] = None,
-    hosts: Annotated[
-        Path | None,
-        typer.Option(
-            "--hosts",
-            metavar="FILE",
-            help="Begin a cluster of the hosts in this file, once (env: ZRAFT_HOSTS).",
-        ),
-    ] = None,
-    absent: Annotated[
-        list[str] | None,
-        typer.Option("--absent", metavar="NAME", help="A host of that file that never existed."),
-    ] = None,
-    dashboard: Annotated[
-        bool, typer.Option("--dashboard", help="Also print a link: the cluster in your browser.")
-    ] = False,
-    foreground: Annotated[
-        bool, typer.Option("--foreground", "-F", help="Keep running, and stop the nodes on Ctrl-C.")
-    ] = False,
-    no_restart: Annotated[
-        bool, typer.Option("--no-restart", help="Do not restart nodes that crash.")
-    ] = False,
-    ephemeral: Annotated[
-        bool,
-        typer.Option(
-            "--ephemeral", help="Keep the data in a temporary directory, deleted by cluster down."
-        ),
-    ] = False,
-    faults: Annotated[
-        bool | None,
-        typer.Option("--faults/--no-faults", help="Allow or forbid zraft fault (default: allow)."),
-    ] = None,
-) -> int:
-    """Start a cluster and wait until it has a leader. Create the cluster if there is none.
-
-    A cluster that is already running stays as it is.
-    """
-    from zraft.cli.commands.cluster.hosts import gather, hosts_path, place_of_birth
-    from zraft.cli.commands.config import cluster_settings
-    from zraft.cluster.control import Cluster, UpSpec
-    from zraft.cluster.provision.hosts_file import read_hosts_file
-    from zraft.cluster.provision.ports import check_own_name, parse_address, parse_http
-
-    if host is not None and transport == "ipc":
-        raise ControlError(
-            "--host and --transport ipc contradict each other", why="ipc has no host"
-        )
-    if listen is not None and host is None:
-        raise ControlError("--listen needs --host", why="others have to know where to connect")
-    address, port, bound = ("", 0, None) if host is None else parse_address(host, listen)
-    before = _recorded_host(run)
-    if address != before:
-        check_own_name(address, ours=listen is None)
-    path = hosts_path(run, hosts)
-    known_hosts = None if path is None else read_hosts_file(path)
-    if known_hosts is not None:
-        place = place_of_birth(run, known_hosts, address, absent or ())
-        if place is None:
-            return _exists_elsewhere(run)
-        address, port = place
-    if transport not in {None, "ipc", "tcp"}:
-        raise ControlError(
-            f'--transport: no transport "{transport}"', why="possible values: ipc, tcp"
-        )
-    http = parse_http(http)
-    if dashboard:
-        from zraft.cli.commands.dashboard import page_url, place_to_serve
-
-        http = place_to_serve(run, http)
-    spec = UpSpec(
-        name=run.cluster,
-        nodes=nodes,
-        directory=directory,
-        transport=None if transport is None else "tcp" if transport == "tcp" else "ipc",
-        settings=cluster_settings(run, file, faults, machine),
-        ephemeral=ephemeral,
-        foreground=foreground,
-        restart=False if no_restart else None,
-        host=address,
-        port=port,
-        listen=bound,
-        http=http,
-        timeout_ms=run.timeout_ms(UP_TIMEOUT_MS),
-    )
-    try:
-        with run.out.working("starting"):
-            result = Cluster.up(spec, run.environ, lambda event: show_progress(run.out, event))
-    except KeyboardInterrupt:
-        run.out.message(
-            f"\nnodes that have started keep running; continue: zraft cluster up{run.suffix}"
-            f"   stop: zraft cluster down{run.suffix}"
-        )
-        raise
-    made = run.cluster_file()  # `host run --host` may have said where this host is
-    moved = made.host != before and (address != "" or bool(made.hosts))
-    alone = moved and not made.elsewhere and known_hosts is None
-    invitation = _first_invitation(run) if alone else ""
-    document = _up_document(result) | {
-        "host": made.host or None,
-        "http": made.http_address or None,
-        "join": invitation or None,
-    }
-    if dashboard:
-        document["dashboard"] = page_url(run, "act")
-    run.out.result(document, lambda: _print_up(run, result, invitation))
-    if dashboard and not run.out.machine:
-        run.out.line(f"See    {document['dashboard']}")
-    run.out.stdout.flush()
-    if known_hosts is not None:
-        for line in gather(run, known_hosts, absent or ()):
-            run.out.message(line)
-    if result.foreground is None:
-        return EXIT_OK
-    run.out.message(
-        f"Running in the foreground as pid {result.foreground.pid}; press Ctrl-C to stop"
-    )
-    code = result.foreground.wait()
-    run.out.message(f"Stopped. Start it again: zraft cluster up{run.suffix}")
-    return code
-
-
-def _exists_elsewhere(run: Run) -> int:
-    """Say that there is nothing to do: this host joins by itself."""
-    document = {
-        "schema": "zraft.cluster.up/1",
-        "ok": True,
-        "cluster": run.cluster,
-        "created": False,
-        "already_running": True,
-    }
-    text = f'Cluster "{run.cluster}" exists already; this host joins it by itself (zraft host run)'
-    run.out.result(document, lambda: run.out.line(text))
-    return EXIT_OK
-
-
-def _recorded_host(run: Run) -> str:
-    """Return where an existing cluster listens for others; empty if it does not, or is new."""
-    try:
-        return run.cluster_file().host
-    except NotRunning:
-        return ""
-
-
-def _first_invitation(run: Run) -> str:
-    """Return a code with which other machines can join within the hour; empty if there is none."""
-    from zraft.cluster.control import Cluster
-    from zraft.cluster.provision.join import INVITATION_MS, invite
-    from zraft.errors import Unavailable
-
-    cluster = Cluster.open(run.cluster, run.environ)
-    try:
-        return str(invite(cluster, for_ms=INVITATION_MS, uses=0, timeout_ms=INVITE_TIMEOUT_MS))
-    except Unavailable as error:
-        run.out.message(f"no invitation yet: {error.what}; later: zraft cluster invite{run.suffix}")
-        return ""
-
-
-def show_progress(out: Output, event: UpEvent) -> None:
-    """Show a step of `up` on the terminal."""
-    match event.kind:
-        case "failed":
-            out.message(out.paint_err(f"  ✗ {event.name} {event.message}", "red"))
-        case "recovering":
-            out.progress(f"{event.name} is {event.message}")
-        case "ready":
-            out.progress("waiting for a leader")
-        case "warning":
-            pass  # in the result, with all others
-        case _:
-            out.progress("starting")
-
-
-def _up_document(result: UpResult) -> dict[str, Any]:
-    return {
-        "schema": "zraft.cluster.up/1",
-        "ok": True,
-        "cluster": result.name,
-        "dir": result.directory,
-        "transport": result.transport,
-        "created": result.created,
-        "already_running": result.already_running,
-        "started": result.started,
-        "left_paused": result.left_paused,
-        "leader": result.leader,
-        "term": result.term,
-        "elected_ms": result.elected_ms,
-        "elapsed_ms": result.elapsed_ms,
-        "nodes": [{"name": name, "pid": pid} for name, pid in result.pids.items()],
-        "warnings": result.warnings,
-    }
-
-
-def _print_up(run: Run, result: UpResult, invitation: str) -> None:
-    from zraft.topology.paths import read_cluster
-
-    out = run.out
-    file = run.cluster_file()
-    count = plural(len(result.pids), "node")
-    tick = out.paint("✓", "green")
-    if result.already_running:
-        out.line(
-            f'Cluster "{result.name}" is already running: {count}, leader {result.leader}'
-            f" (term {result.term})"
-        )
-    else:
-        settings = file.settings.get("timing", {})
-        timing = ""
-        if {"election_min_ms", "election_max_ms", "heartbeat_ms"} <= settings.keys():
-            election = f"{settings['election_min_ms']}–{settings['election_max_ms']}ms"
-            timing = f", election {election}, heartbeat {settings['heartbeat_ms']}ms"
-        place = f"{count}, {result.transport}{timing}"
-        others_may_join = bool(file.hosts or invitation)
-        hosts = sorted({*read_cluster(run.directory).hosts.values()})
-        if len(hosts) > 1:
-            place = f"{count} on {join_and(hosts)}, encrypted"
-        elif others_may_join:
-            last = max(file.address(member.name).port("bulk") for member in file.members)
-            place = f"{count} on {file.host}, encrypted, tcp {file.base_port}–{last}"
-        verb = "Created" if result.created else "Started"
-        out.line(f'{verb} cluster "{result.name}" ({place})')
-        started = [f"{tick} {name} pid {result.pids.get(name)}" for name in result.started]
-        elected = ""
-        if result.elected_ms is not None and result.elected_ms <= result.elapsed_ms:
-            elected = f" ({result.elected_ms}ms)"  # a longer one began before this command
-        leader = f"{tick} leader {result.leader} elected in term {result.term}{elected}"
-        if result.leader not in result.started:  # it was there before this command
-            leader = f"{tick} leader {result.leader} (term {result.term})"
-        if len(started) == 1 and others_may_join:
-            out.line(f"  {started[0]}   {leader}")
-        else:
-            for first in range(0, len(started), 5):
-                out.line("  " + "  ".join(started[first : first + 5]))
-            out.line(f"  {leader}   {result.elapsed_ms / 1000:.1f}s")
-    if result.left_paused:
-        paused = " ".join(result.left_paused)
-        out.line(f"  {paused} still paused; continue: zraft node resume {paused}{run.suffix}")
-    for warning in result.warnings:
-        out.message(out.paint_err(f"warning: {warning}", "yellow"))
-    if invitation:
-        _print_invitation(run, result, invitation)
-    else:
-        _print_next(run, result, file)
-
-
-def _print_invitation(run: Run, result: UpResult, invitation: str) -> None:
-    """Say how this cluster comes to survive a failure."""
-    names = [*result.pids]
-    if len(names) == 1:
-        run.out.line("One node survives no failure. On two more machines, within the hour:")
-    else:
-        spare = {2: "one", 3: "two"}.get(len(names), str(len(names) - 1))
-        run.out.line(
-            f"{' '.join(names)} now listen on {run.cluster_file().host}, encrypted"
-            f" · all on one machine: join others, then remove {spare}"
-        )
-    run.out.line(f"  zraft cluster join {quoted(invitation)}")
-
-
-def _print_next(run: Run, result: UpResult, file: ClusterFile) -> None:
-    from zraft.config import BUILT_IN_MACHINE
-
-    out, s = run.out, run.suffix
-    out.line(f"Data   {_home_short(result.directory)}      Logs   zraft logs tail -f{s}")
-    machine = file.settings.get("machine", {}).get("name", BUILT_IN_MACHINE)
-    first = f"zraft kv put hello world{s}   ·   " if machine == BUILT_IN_MACHINE else ""
-    out.line(f"Next   {first}zraft node kill leader --wait{s}   ·   zraft cluster status{s}")
-
-
-def _home_short(path: str) -> str:
-    home = str(Path.home())
-    return "~" + path[len(home) :] if path.startswith(home + "/") else path
 
 
 # -------------------------------------------------------------------------------------- status
@@ -518,7 +145,7 @@ def list_(run: Run) -> int:
                 str(entry["term"] or "–"),
                 "–" if entry["state"] == "elsewhere" else f"{entry['up']}/{entry['nodes']}",
                 entry["state"] + (f": {entry['error']}" if entry["error"] else ""),
-                _home_short(entry["dir"]),
+                home_short(entry["dir"]),
             ]
             for entry in clusters
         ]
@@ -635,11 +262,11 @@ def down(
         for name in result.foreign:
             run.out.message(f"warning: another program uses the directory of {name}; left it alone")
         if result.purged:
-            run.out.line(f"Data   deleted: {_home_short(result.directory)}")
+            run.out.line(f"Data   deleted: {home_short(result.directory)}")
         elif result.was_running or not result.failures:
             s = run.suffix
             run.out.line(
-                f"Data   kept in {_home_short(result.directory)}"
+                f"Data   kept in {home_short(result.directory)}"
                 f"      start again: zraft cluster up{s}   delete: zraft cluster down --purge{s}"
             )
 

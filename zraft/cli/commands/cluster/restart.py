@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from zraft.cli.commands.cluster.lifecycle import app
+from zraft.cli.commands.cluster.group import app
 from zraft.cli.commands.node.lifecycle import raise_failures
 from zraft.cli.durations import format_ms
 from zraft.cli.errors import EXIT_OK

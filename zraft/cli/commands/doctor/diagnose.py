@@ -108,6 +108,11 @@ def doctor(
         return replay_cluster(run, find_survivors([Path(text) for text in given]), given)
     if directories:
         return _examine(run, directories)
+    return _check_installation(run)
+
+
+def _check_installation(run: Run) -> int:
+    """Check this machine and every cluster of this user."""
     from zraft.cluster.environment import check_clusters, check_environment
 
     with run.out.working("measuring the disk"):

@@ -19,11 +19,10 @@ from zraft.cli.options import Run, command, noun
 from zraft.cli.output import printable
 from zraft.cli.targets import Aim, ExpectTerm, Seed, Targets, aim
 from zraft.errors import Unavailable, ZraftError
-from zraft.protocol.node import NodeStatus
 from zraft.transport.deadlines import IdleTimeout
 
 if TYPE_CHECKING:
-    from zraft.cli.probe import Accepted
+    from zraft.cluster.catchup import CaughtUp
     from zraft.protocol.supervisor import Action, ActionResult, Progress
 
 app = noun(
@@ -73,8 +72,7 @@ def raise_failures(results: Sequence[ActionResult]) -> None:
 @command(app, "node list", examples=["zraft node list", "zraft node list -o wide"])
 def list_(run: Run) -> int:
     """List the nodes with their state, and why one is down."""
-    from zraft.cli.commands.cluster.lifecycle import observe
-    from zraft.cli.render.status import print_nodes
+    from zraft.cli.render.status import observe, print_nodes
     from zraft.cluster.control import Cluster
 
     cluster = Cluster.open(run.cluster, run.environ)
@@ -160,7 +158,7 @@ def _break(
     signal: str | None = None,
 ) -> int:
     """Kill, stop or pause nodes; with `wait`, measure the time until a write is accepted."""
-    from zraft.cli.probe import WriteProbe
+    from zraft.cluster.failover import WriteProbe, measured
 
     for_ms = None if undo_after is None else parse_duration_ms(undo_after, "--for")
     timeout_ms = run.timeout_ms(ACTION_TIMEOUT_MS)
@@ -210,39 +208,6 @@ def _do(
     return goal.cluster.act(
         action, goal.names, for_ms=for_ms, signal=signal, timeout_ms=timeout_ms, progress=show
     )
-
-
-def measured(
-    started_ns: int,
-    accepted: Accepted,
-    after: Mapping[str, NodeStatus | None],
-) -> dict[str, Any]:
-    """Return the times of a failover in ms, counted from the signal; None if it did not happen."""
-    leaders = [
-        status for status in after.values() if status is not None and status.role == "leader"
-    ]
-    leader = max(leaders, key=lambda status: status.term, default=None)
-    unavailable_ms = max(0, round((accepted.mono_ns - started_ns) / 1e6))
-    fields: dict[str, Any] = {
-        "failover_ms": None,
-        "detected_ms": None,
-        "election_ms": None,
-        "unavailable_ms": unavailable_ms,
-        "new": {
-            "leader": leader.name if leader else None,
-            "term": leader.term if leader else accepted.term,
-        },
-    }
-    since_ns = leader.leader_since_mono_ns if leader else None
-    if leader is None or since_ns is None or since_ns < started_ns:
-        return fields  # another node led: there was no election
-    campaign_ns = leader.election_started_mono_ns or since_ns
-    fields["failover_ms"] = round((since_ns - started_ns) / 1e6)
-    fields["detected_ms"] = min(
-        fields["failover_ms"], max(0, round((campaign_ns - started_ns) / 1e6))
-    )
-    fields["election_ms"] = fields["failover_ms"] - fields["detected_ms"]
-    return fields
 
 
 def action_document(
@@ -344,7 +309,7 @@ def resume(run: Run, targets: Targets, seed: Seed = None) -> int:
 
 
 def _repair(run: Run, action: Action, goal: Aim) -> int:
-    from zraft.cli.catchup import caught_up_lines, wait_caught_up, with_late_failures
+    from zraft.cluster.catchup import wait_caught_up, with_late_failures
 
     begun_ms = clock.monotonic_ms()
     caught = []
@@ -373,6 +338,23 @@ def _repair(run: Run, action: Action, goal: Aim) -> int:
     run.out.result(document, human)
     raise_failures(results)
     return EXIT_OK
+
+
+def caught_up_lines(caught: Sequence[CaughtUp]) -> list[str]:
+    """Return one sentence per node."""
+    lines = []
+    for one in caught:
+        if not one.done:
+            lines.append(f"{one.name} is up ({one.role or 'no answer'}) but has not caught up yet")
+        elif one.role == "leader":
+            lines.append(f"{one.name} is the leader")
+        elif one.entries is None or one.elapsed_ms is None:
+            lines.append(f"{one.name} is a {one.role}, caught up")
+        else:
+            what = "entry" if one.entries == 1 else "entries"
+            took = format_ms(one.elapsed_ms)
+            lines.append(f"{one.name} is a {one.role}, caught up {one.entries} {what} in {took}")
+    return lines
 
 
 # ----------------------------------------------------------------------------------------- inspect

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
-from zraft.cli.durations import format_ms
 from zraft.cluster.failures import why_not_serving
 from zraft.errors import EXIT_DATA, EXIT_LOCKED, Unavailable
 from zraft.protocol.node import ControlFailure, NodeStatus
@@ -115,20 +114,3 @@ def _caught_up(
 
 def _majority_is_down(statuses: Statuses) -> bool:
     return 2 * sum(status is not None for status in statuses.values()) <= len(statuses)
-
-
-def caught_up_lines(caught: Sequence[CaughtUp]) -> list[str]:
-    """Return one sentence per node."""
-    lines = []
-    for one in caught:
-        if not one.done:
-            lines.append(f"{one.name} is up ({one.role or 'no answer'}) but has not caught up yet")
-        elif one.role == "leader":
-            lines.append(f"{one.name} is the leader")
-        elif one.entries is None or one.elapsed_ms is None:
-            lines.append(f"{one.name} is a {one.role}, caught up")
-        else:
-            what = "entry" if one.entries == 1 else "entries"
-            took = format_ms(one.elapsed_ms)
-            lines.append(f"{one.name} is a {one.role}, caught up {one.entries} {what} in {took}")
-    return lines

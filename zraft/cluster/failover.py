@@ -11,8 +11,9 @@ from __future__ import annotations
 
 import secrets
 from collections import deque
+from collections.abc import Mapping
 from types import TracebackType
-from typing import NamedTuple, Self
+from typing import Any, NamedTuple, Self
 
 import zmq
 
@@ -20,6 +21,7 @@ from zraft import clock
 from zraft.cluster.view import ClusterView
 from zraft.errors import ProtocolError
 from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
+from zraft.protocol.node import NodeStatus
 from zraft.protocol.wire import decode_replies, encode_requests
 from zraft.topology.paths import read_keys
 from zraft.transport.tcp import connect
@@ -133,3 +135,36 @@ class WriteProbe:
                 if reply.request_id == node.waits_for:
                     node.waits_for = 0
                     node.next_ms = clock.monotonic_ms() + RETRY_MS
+
+
+def measured(
+    started_ns: int,
+    accepted: Accepted,
+    after: Mapping[str, NodeStatus | None],
+) -> dict[str, Any]:
+    """Return the timings of a failover in ms since the signal; None for phases that did not run."""
+    leaders = [
+        status for status in after.values() if status is not None and status.role == "leader"
+    ]
+    leader = max(leaders, key=lambda status: status.term, default=None)
+    unavailable_ms = max(0, round((accepted.mono_ns - started_ns) / 1e6))
+    fields: dict[str, Any] = {
+        "failover_ms": None,
+        "detected_ms": None,
+        "election_ms": None,
+        "unavailable_ms": unavailable_ms,
+        "new": {
+            "leader": leader.name if leader else None,
+            "term": leader.term if leader else accepted.term,
+        },
+    }
+    since_ns = leader.leader_since_mono_ns if leader else None
+    if leader is None or since_ns is None or since_ns < started_ns:
+        return fields  # the leader is unchanged, so there was no election
+    campaign_ns = leader.election_started_mono_ns or since_ns
+    fields["failover_ms"] = round((since_ns - started_ns) / 1e6)
+    fields["detected_ms"] = min(
+        fields["failover_ms"], max(0, round((campaign_ns - started_ns) / 1e6))
+    )
+    fields["election_ms"] = fields["failover_ms"] - fields["detected_ms"]
+    return fields

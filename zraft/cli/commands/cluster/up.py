@@ -1,0 +1,329 @@
+"""`zraft cluster up`: create or start a cluster.
+
+The command turns its flags into an `UpSpec`, passes that to `Cluster.up`, and reports the result
+with `zraft.cli.render.up`. To add a flag, declare it below, add a field to `UpFlags` and a
+parameter to `up`, and use the field in `_make_spec`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Literal, NamedTuple
+
+import typer
+
+from zraft.cli.commands.cluster.group import UP_TIMEOUT_MS, Listen, app, parse_host_flags
+from zraft.cli.commands.cluster.hosts import gather, hosts_path, place_of_birth
+from zraft.cli.errors import EXIT_OK
+from zraft.cli.options import Run, command
+from zraft.cli.render.up import print_up, show_progress, up_document
+from zraft.errors import ControlError, NotRunning, Unavailable
+
+if TYPE_CHECKING:
+    from zraft.cluster.control import UpResult, UpSpec
+
+INVITE_TIMEOUT_MS = 10_000
+
+Nodes = Annotated[
+    int | None, typer.Option("--nodes", "-n", metavar="N", help="Number of nodes (default: 5).")
+]
+Directory = Annotated[
+    str | None,
+    typer.Option("--dir", metavar="DIR", help="Keep the cluster's data in this directory."),
+]
+ConfigFile = Annotated[
+    Path | None, typer.Option("--config", metavar="FILE", help="Read settings from this TOML file.")
+]
+Machine = Annotated[
+    str | None,
+    typer.Option(
+        "--state-machine",
+        metavar="MODULE:CLASS",
+        help="Replicate this state machine instead of the key-value store.",
+    ),
+]
+Transport = Annotated[
+    str | None,
+    typer.Option(
+        "--transport", metavar="KIND", help="Transport between nodes: ipc (default) or tcp."
+    ),
+]
+Host = Annotated[
+    str | None,
+    typer.Option(
+        "--host",
+        metavar="ADDR[:PORT]",
+        help="Advertise this address, so that other machines can join (encrypted; default: -n 1).",
+    ),
+]
+Http = Annotated[
+    str | None,
+    typer.Option(
+        "--http",
+        metavar="[ADDR:]PORT",
+        help="Address for /live, /ready and /metrics, or off (default: 127.0.0.1 with tcp).",
+    ),
+]
+Hosts = Annotated[
+    Path | None,
+    typer.Option(
+        "--hosts",
+        metavar="FILE",
+        help="Bootstrap a cluster of the hosts in this file, unless it exists (env: ZRAFT_HOSTS).",
+    ),
+]
+Absent = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--absent", metavar="NAME", help="Bootstrap without this host, which never existed."
+    ),
+]
+Dashboard = Annotated[
+    bool, typer.Option("--dashboard", help="Also print a link to the web dashboard.")
+]
+Foreground = Annotated[
+    bool, typer.Option("--foreground", "-F", help="Keep running, and stop the nodes on Ctrl-C.")
+]
+NoRestart = Annotated[bool, typer.Option("--no-restart", help="Do not restart nodes that crash.")]
+Ephemeral = Annotated[
+    bool,
+    typer.Option(
+        "--ephemeral", help="Keep the data in a temporary directory, deleted by cluster down."
+    ),
+]
+Faults = Annotated[
+    bool | None,
+    typer.Option("--faults/--no-faults", help="Allow or forbid zraft fault (default: allow)."),
+]
+
+
+class UpFlags(NamedTuple):
+    """The flags of `cluster up`, as the user gave them."""
+
+    nodes: int | None
+    directory: str | None
+    file: Path | None
+    machine: str | None
+    transport: str | None
+    host: str | None
+    listen: str | None
+    http: str | None
+    hosts: Path | None
+    absent: Sequence[str]
+    dashboard: bool
+    foreground: bool
+    no_restart: bool
+    ephemeral: bool
+    faults: bool | None
+
+
+@command(
+    app,
+    "cluster up",
+    examples=[
+        "zraft cluster up -n 5",
+        "zraft cluster up -C exp1 -n 3 --ephemeral",
+        "zraft cluster up -n 5 --dashboard",
+        "zraft cluster up --config configs/classroom.toml",
+        "zraft cluster up --host 10.0.0.1",
+        "zraft cluster up -C bank -n 3 --state-machine examples.bank:Bank",
+    ],
+)
+def up(
+    run: Run,
+    nodes: Nodes = None,
+    directory: Directory = None,
+    file: ConfigFile = None,
+    machine: Machine = None,
+    transport: Transport = None,
+    host: Host = None,
+    listen: Listen = None,
+    http: Http = None,
+    hosts: Hosts = None,
+    absent: Absent = None,
+    dashboard: Dashboard = False,
+    foreground: Foreground = False,
+    no_restart: NoRestart = False,
+    ephemeral: Ephemeral = False,
+    faults: Faults = None,
+) -> int:
+    """Start a cluster and wait until it has a leader. Create the cluster if there is none.
+
+    A cluster that is already running stays as it is.
+    """
+    flags = UpFlags(
+        nodes=nodes,
+        directory=directory,
+        file=file,
+        machine=machine,
+        transport=transport,
+        host=host,
+        listen=listen,
+        http=http,
+        hosts=hosts,
+        absent=absent or (),
+        dashboard=dashboard,
+        foreground=foreground,
+        no_restart=no_restart,
+        ephemeral=ephemeral,
+        faults=faults,
+    )
+    return _up(run, flags)
+
+
+def _up(run: Run, flags: UpFlags) -> int:
+    from zraft.cluster.provision.hosts_file import read_hosts_file
+
+    previous_host = _recorded_host(run)
+    address, port, bound = _parse_host(flags, previous_host)
+    path = hosts_path(run, flags.hosts)
+    hosts = None if path is None else read_hosts_file(path)
+    if hosts is not None:
+        bootstrap = place_of_birth(run, hosts, address, flags.absent)
+        if bootstrap is None:
+            return _exists_elsewhere(run)
+        address, port = bootstrap
+    result = _start(run, _make_spec(run, flags, address, port, bound))
+    invites = hosts is None and _became_joinable(run, address, previous_host)
+    _report(run, flags, result, _first_invitation(run) if invites else "")
+    if hosts is not None:
+        for line in gather(run, hosts, flags.absent):
+            run.out.message(line)
+    return _wait_in_foreground(run, result)
+
+
+def _recorded_host(run: Run) -> str:
+    """Return the advertised address of an existing cluster; empty if it has none, or is new."""
+    try:
+        return run.cluster_file().host
+    except NotRunning:
+        return ""
+
+
+def _parse_host(flags: UpFlags, previous_host: str) -> tuple[str, int, str | None]:
+    """Return the advertised address, its port and the bind address. Check a new address."""
+    from zraft.cluster.provision.ports import check_own_name
+
+    if flags.host is not None and flags.transport == "ipc":
+        raise ControlError(
+            "--host and --transport ipc contradict each other", why="ipc has no host"
+        )
+    address, port, bound = parse_host_flags(flags.host, flags.listen)
+    if address != previous_host:
+        check_own_name(address, ours=flags.listen is None)
+    return address, port, bound
+
+
+def _parse_transport(text: str | None) -> Literal["ipc", "tcp"] | None:
+    match text:
+        case None | "ipc" | "tcp":
+            return text
+        case _:
+            raise ControlError(
+                f'--transport: no transport "{text}"', why="possible values: ipc, tcp"
+            )
+
+
+def _http_address(run: Run, flags: UpFlags) -> str | None:
+    from zraft.cluster.provision.ports import parse_http
+
+    http = parse_http(flags.http)
+    if not flags.dashboard:
+        return http
+    from zraft.cli.commands.dashboard import place_to_serve
+
+    return place_to_serve(run, http)
+
+
+def _make_spec(run: Run, flags: UpFlags, host: str, port: int, listen: str | None) -> UpSpec:
+    from zraft.cli.commands.config import cluster_settings
+    from zraft.cluster.control import UpSpec
+
+    return UpSpec(
+        name=run.cluster,
+        nodes=flags.nodes,
+        directory=flags.directory,
+        transport=_parse_transport(flags.transport),
+        http=_http_address(run, flags),
+        settings=cluster_settings(run, flags.file, flags.faults, flags.machine),
+        ephemeral=flags.ephemeral,
+        foreground=flags.foreground,
+        restart=False if flags.no_restart else None,
+        host=host,
+        port=port,
+        listen=listen,
+        timeout_ms=run.timeout_ms(UP_TIMEOUT_MS),
+    )
+
+
+def _start(run: Run, spec: UpSpec) -> UpResult:
+    from zraft.cluster.control import Cluster
+
+    try:
+        with run.out.working("starting"):
+            return Cluster.up(spec, run.environ, lambda event: show_progress(run.out, event))
+    except KeyboardInterrupt:
+        run.out.message(
+            f"\nnodes that have started keep running; continue: zraft cluster up{run.suffix}"
+            f"   stop: zraft cluster down{run.suffix}"
+        )
+        raise
+
+
+def _became_joinable(run: Run, address: str, previous_host: str) -> bool:
+    """Return whether the cluster has a new advertised address and no other host yet."""
+    file = run.cluster_file()  # `host run --host` may have set the address
+    is_new = file.host != previous_host and (address != "" or bool(file.hosts))
+    return is_new and not file.elsewhere
+
+
+def _first_invitation(run: Run) -> str:
+    """Return a join code that is valid for an hour; empty if the cluster cannot issue one yet."""
+    from zraft.cluster.control import Cluster
+    from zraft.cluster.provision.join import INVITATION_MS, invite
+
+    cluster = Cluster.open(run.cluster, run.environ)
+    try:
+        return str(invite(cluster, for_ms=INVITATION_MS, uses=0, timeout_ms=INVITE_TIMEOUT_MS))
+    except Unavailable as error:
+        run.out.message(f"no invitation yet: {error.what}; later: zraft cluster invite{run.suffix}")
+        return ""
+
+
+def _report(run: Run, flags: UpFlags, result: UpResult, invitation: str) -> None:
+    document = up_document(result, run.cluster_file(), invitation)
+    if flags.dashboard:
+        from zraft.cli.commands.dashboard import page_url
+
+        document["dashboard"] = page_url(run, "act")
+    run.out.result(document, lambda: print_up(run, result, invitation))
+    if flags.dashboard and not run.out.machine:
+        run.out.line(f"See    {document['dashboard']}")
+    run.out.stdout.flush()
+
+
+def _exists_elsewhere(run: Run) -> int:
+    """Report that another host has bootstrapped the cluster, which this host joins on its own."""
+    document = {
+        "schema": "zraft.cluster.up/1",
+        "ok": True,
+        "cluster": run.cluster,
+        "created": False,
+        "already_running": True,
+    }
+    text = f'Cluster "{run.cluster}" exists already; this host joins it by itself (zraft host run)'
+    run.out.result(document, lambda: run.out.line(text))
+    return EXIT_OK
+
+
+def _wait_in_foreground(run: Run, result: UpResult) -> int:
+    """With `--foreground`, wait until the supervisor exits and return its exit code."""
+    if result.foreground is None:
+        return EXIT_OK
+    run.out.message(
+        f"Running in the foreground as pid {result.foreground.pid}; press Ctrl-C to stop"
+    )
+    code = result.foreground.wait()
+    run.out.message(f"Stopped. Start it again: zraft cluster up{run.suffix}")
+    return code

@@ -1,0 +1,144 @@
+"""The output of `cluster up`: progress, the JSON document, the summary and the next steps."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from zraft.cli.options import Run
+from zraft.cli.output import Output, join_and, plural
+from zraft.inputs.text import quoted
+from zraft.topology.paths import ClusterFile
+
+if TYPE_CHECKING:
+    from zraft.cluster.control import UpEvent, UpResult
+
+NODES_PER_LINE = 5
+
+
+def show_progress(out: Output, event: UpEvent) -> None:
+    """Show a step of `up` on the terminal."""
+    match event.kind:
+        case "failed":
+            out.message(out.paint_err(f"  ✗ {event.name} {event.message}", "red"))
+        case "recovering":
+            out.progress(f"{event.name} is {event.message}")
+        case "ready":
+            out.progress("waiting for a leader")
+        case "warning":
+            pass  # the result lists all warnings
+        case _:
+            out.progress("starting")
+
+
+def up_document(result: UpResult, file: ClusterFile, invitation: str) -> dict[str, Any]:
+    """Return the JSON document of `cluster up`."""
+    return {
+        "schema": "zraft.cluster.up/1",
+        "ok": True,
+        "cluster": result.name,
+        "dir": result.directory,
+        "transport": result.transport,
+        "created": result.created,
+        "already_running": result.already_running,
+        "started": result.started,
+        "left_paused": result.left_paused,
+        "leader": result.leader,
+        "term": result.term,
+        "elected_ms": result.elected_ms,
+        "elapsed_ms": result.elapsed_ms,
+        "nodes": [{"name": name, "pid": pid} for name, pid in result.pids.items()],
+        "warnings": result.warnings,
+        "host": file.host or None,
+        "http": file.http_address or None,
+        "join": invitation or None,
+    }
+
+
+def print_up(run: Run, result: UpResult, invitation: str) -> None:
+    """Print what was started, the warnings, and what to do next."""
+    out, file = run.out, run.cluster_file()
+    count = plural(len(result.pids), "node")
+    if result.already_running:
+        out.line(
+            f'Cluster "{result.name}" is already running: {count}, leader {result.leader}'
+            f" (term {result.term})"
+        )
+    else:
+        is_joinable = bool(file.hosts or invitation)
+        verb = "Created" if result.created else "Started"
+        layout = _layout(result, file, is_joinable=is_joinable)
+        out.line(f'{verb} cluster "{result.name}" ({count}{layout})')
+        _print_started(out, result, is_joinable=is_joinable)
+    if result.left_paused:
+        paused = " ".join(result.left_paused)
+        out.line(f"  {paused} still paused; continue: zraft node resume {paused}{run.suffix}")
+    for warning in result.warnings:
+        out.message(out.paint_err(f"warning: {warning}", "yellow"))
+    if invitation:
+        _print_invitation(run, result, invitation)
+    else:
+        _print_next(run, result, file)
+
+
+def _layout(result: UpResult, file: ClusterFile, *, is_joinable: bool) -> str:
+    """Return what follows the number of nodes: their hosts, or their transport and timing."""
+    hosts = sorted({*file.hosts.values()})
+    if len(hosts) > 1:
+        return f" on {join_and(hosts)}, encrypted"
+    if is_joinable:
+        last = max(file.address(member.name).port("bulk") for member in file.members)
+        return f" on {file.host}, encrypted, tcp {file.base_port}–{last}"
+    timing = file.settings.get("timing", {})
+    if not {"election_min_ms", "election_max_ms", "heartbeat_ms"} <= timing.keys():
+        return f", {result.transport}"
+    election = f"{timing['election_min_ms']}–{timing['election_max_ms']}ms"
+    return f", {result.transport}, election {election}, heartbeat {timing['heartbeat_ms']}ms"
+
+
+def _print_started(out: Output, result: UpResult, *, is_joinable: bool) -> None:
+    """Print the nodes that were started, and the leader."""
+    tick = out.paint("✓", "green")
+    started = [f"{tick} {name} pid {result.pids.get(name)}" for name in result.started]
+    elected = ""
+    if result.elected_ms is not None and result.elected_ms <= result.elapsed_ms:
+        elected = f" ({result.elected_ms}ms)"  # a longer election began before this command
+    leader = f"{tick} leader {result.leader} elected in term {result.term}{elected}"
+    if result.leader not in result.started:  # it was running before this command
+        leader = f"{tick} leader {result.leader} (term {result.term})"
+    if len(started) == 1 and is_joinable:
+        out.line(f"  {started[0]}   {leader}")
+    else:
+        for first in range(0, len(started), NODES_PER_LINE):
+            out.line("  " + "  ".join(started[first : first + NODES_PER_LINE]))
+        out.line(f"  {leader}   {result.elapsed_ms / 1000:.1f}s")
+
+
+def _print_invitation(run: Run, result: UpResult, invitation: str) -> None:
+    """Print the join command, and how many hosts the cluster needs to tolerate a failure."""
+    names = [*result.pids]
+    if len(names) == 1:
+        run.out.line("One node survives no failure. On two more machines, within the hour:")
+    else:
+        spare = {2: "one", 3: "two"}.get(len(names), str(len(names) - 1))
+        run.out.line(
+            f"{' '.join(names)} now listen on {run.cluster_file().host}, encrypted"
+            f" · all on one machine: join others, then remove {spare}"
+        )
+    run.out.line(f"  zraft cluster join {quoted(invitation)}")
+
+
+def _print_next(run: Run, result: UpResult, file: ClusterFile) -> None:
+    from zraft.config import BUILT_IN_MACHINE
+
+    out, s = run.out, run.suffix
+    out.line(f"Data   {home_short(result.directory)}      Logs   zraft logs tail -f{s}")
+    machine = file.settings.get("machine", {}).get("name", BUILT_IN_MACHINE)
+    first = f"zraft kv put hello world{s}   ·   " if machine == BUILT_IN_MACHINE else ""
+    out.line(f"Next   {first}zraft node kill leader --wait{s}   ·   zraft cluster status{s}")
+
+
+def home_short(path: str) -> str:
+    """Return a path with the home directory abbreviated to `~`."""
+    home = str(Path.home())
+    return "~" + path[len(home) :] if path.startswith(home + "/") else path
