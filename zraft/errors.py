@@ -1,8 +1,8 @@
-"""Every named failure of zraft, in one tree.
+"""The exception hierarchy of zraft, with the exit code of each error.
 
     ZraftError
     ├─ ConfigError                          exit 78
-    ├─ ProtocolError                        bytes from outside break the protocol
+    ├─ ProtocolError                        malformed or oversized data
     │  ├─ DecodeError   ├─ VersionError   └─ TooLargeError
     ├─ ControlError                         unknown node, fault, argument
     │  └─ NotLeader                         only a leader can do that: exit 6
@@ -11,16 +11,16 @@
     ├─ StorageError                         the disk refused: exit 74
     │  ├─ CorruptLogError                   data on disk is damaged: exit 65
     │  ├─ ForeignDataError                  the directory belongs to another member: exit 65
-    │  │  └─ OutdatedDataError              it lacks what the member has said: exit 65
+    │  │  └─ OutdatedDataError              it lacks votes or acknowledged entries: exit 65
     │  │     └─ CopiedDataError             because it is a copy: exit 75
     │  └─ LockedError                       another process uses the directory: exit 75
     ├─ LevelError                           the log needs a newer version of zraft: exit 78
     ├─ DivergedError                        this replica's state differs from the others: exit 70
     ├─ MachineError                         the state machine broke its contract: exit 70
-    ├─ LockLost                             a lock or a leadership ended before its work: exit 7
-    │  └─ NotHeld                           you do not hold it; also a ControlError
-    ├─ TimedOut                             no job came, or a barrier stayed closed: exit 6
-    └─ RequestError                         a client's request did not get "ok"
+    ├─ LockLost                             a lock or a leadership was lost while in use: exit 7
+    │  └─ NotHeld                           the lock is not held; also a ControlError
+    ├─ TimedOut                             no job arrived, or a barrier stayed closed: exit 6
+    └─ RequestError                         a client request failed
        ├─ Unavailable        not applied, safe to retry
        ├─ Unsupported        not applied: unknown to this cluster, or not allowed
        ├─ OutcomeUnknown     may be applied; retry only with the same request id
@@ -28,8 +28,8 @@
        ├─ SessionExpired     not run now; whether it ran before is no longer known
        ├─ Withdrawn          not applied, and never will be
        ├─ Full               not applied: the store has no room for it
-       ├─ Compacted          the store has forgotten what it was then
-       ├─ LockBusy           somebody else holds the lock
+       ├─ Compacted          the requested revision was compacted
+       ├─ LockBusy           another client holds the lock
        ├─ Conflict  ├─ NotFound  ├─ MembershipRefused  └─ InvalidCommand
 
 A message says what happened, why, and what to try. These three parts are separate, so that the
@@ -55,10 +55,11 @@ HOPELESS_EXITS = frozenset({EXIT_DATA, EXIT_SOFTWARE, EXIT_LOCKED, EXIT_CONFIG})
 
 
 class ZraftError(Exception):
-    """The root: `what` happened, `why`, what to `try_` next; `exit_code` for a command line.
+    """Base class of all errors: `what` happened, `why`, and what to `try_` next.
 
-    `code` is a stable, machine-readable name; it never changes once published. `passes`: what
-    forbids it ends by itself, so the same request may succeed a moment later.
+    `exit_code` is what the command line exits with. `code` is a stable, machine-readable name; it
+    never changes once published. `passes` marks a transient error: the same request may succeed a
+    moment later.
     """
 
     code: ClassVar[str] = "error"
@@ -99,7 +100,7 @@ class DecodeError(ProtocolError):
 
 
 class VersionError(ProtocolError):
-    """Only a newer program can read these bytes."""
+    """The data has a format version that requires a newer zraft."""
 
     code = "protocol.version"
 
@@ -119,7 +120,7 @@ class ControlError(ZraftError):
 
 
 class NotLeader(ControlError):
-    """Only a leader can do this, and this node does not lead; nothing was done."""
+    """The operation requires the leader, and this node is not the leader; nothing was done."""
 
     code = "not_leader"
     exit_code = 6
@@ -151,7 +152,7 @@ class NotRunning(SupervisorError):
 
 
 class StorageError(ZraftError):
-    """The disk refused to write, sync or read. The node stops and does not retry."""
+    """A write, sync or read of the disk failed. The node stops and does not retry."""
 
     code = "storage"
     exit_code = EXIT_IO
@@ -185,13 +186,13 @@ class ForeignDataError(StorageError):
 
 
 class OutdatedDataError(ForeignDataError):
-    """The data directory was put back to an older state: its member must not vote again."""
+    """The data directory was rolled back to an older state: its member must not vote again."""
 
     code = "storage.outdated"
 
 
 class CopiedDataError(OutdatedDataError):
-    """The data directory is a copy, and another process was this member before."""
+    """The data directory is a copy, and another process has already run as this member."""
 
     code = "storage.copied"
     exit_code = EXIT_LOCKED
@@ -205,14 +206,14 @@ class LockedError(StorageError):
 
 
 class LevelError(ZraftError):
-    """The replicated state has a level that this version does not know: see `machine.levels`."""
+    """The replicated state has a level that this version does not support; see `machine.levels`."""
 
     code = "level"
     exit_code = EXIT_CONFIG
 
 
 class DivergedError(ZraftError):
-    """This replica's state differs from the others. It stops, because its answers are wrong.
+    """This replica's state differs from the others. It stops, because its replies would be wrong.
 
     `index` is the first entry after which it differs; if `exact` is False, it may have differed
     before.
@@ -246,20 +247,20 @@ class MachineError(ZraftError):
 
 
 class LockLost(ZraftError):
-    """A lock ended before the work did: somebody else may hold it, and have held it for a while."""
+    """A lock was lost while in use. Another client may already have held it for some time."""
 
     code = "lock_lost"
     exit_code = 7
 
 
 class NotHeld(LockLost, ControlError):
-    """You do not hold this lock: you still wait for it, released it, or never asked for it."""
+    """This client does not hold the lock: it is waiting, released it, or never requested it."""
 
     code = "not_held"
 
 
 class TimedOut(ZraftError):
-    """The cluster answered, but what you waited for did not happen in time: a job, a barrier."""
+    """The cluster is available, but a wait for a job or a barrier timed out."""
 
     code = "timed_out"
     exit_code = 6
@@ -300,14 +301,14 @@ class Unavailable(RequestError):
 
 
 class Unsupported(RequestError):
-    """The node does not support this, or may not do it; nothing was done."""
+    """The node does not support or does not allow the request; nothing was done."""
 
     code = "unsupported"
     exit_code = 2
 
 
 class OutcomeUnknown(RequestError):
-    """Sent, but it is unknown whether it was or will be applied."""
+    """The write was sent, but it is unknown whether it was or will be applied."""
 
     code = "unknown_outcome"
     exit_code = 7
@@ -315,7 +316,7 @@ class OutcomeUnknown(RequestError):
 
 
 class Busy(RequestError):
-    """The node holds as many waiting requests as it may: not applied, retry later."""
+    """The node has reached its limit of pending requests: not applied, retry later."""
 
     code = "busy"
     exit_code = 6
@@ -330,7 +331,7 @@ class Full(RequestError):
 
 
 class Compacted(RequestError):
-    """The store has forgotten what it was then; `oldest` is the oldest revision that it knows."""
+    """The requested revision was compacted. `oldest` is the oldest revision still available."""
 
     code = "compacted"
     exit_code = 4
@@ -345,7 +346,7 @@ class Conflict(RequestError):
 
 
 class LockBusy(Conflict):
-    """Somebody else holds the lock, and said who it is: `owner`."""
+    """Another client holds the lock. `owner` is the name that the holder gave."""
 
     code = "lock_busy"
     owner: str = ""
@@ -367,7 +368,7 @@ class SessionExpired(RequestError):
 
 
 class Withdrawn(RequestError):
-    """Not applied, and never will be: someone asked what became of it, which withdrew it."""
+    """The write was withdrawn by a `resolve` of its request id. It will never be applied."""
 
     code = "withdrawn"
     exit_code = 5
@@ -396,7 +397,7 @@ def did_you_mean(word: str, known: Sequence[str]) -> str | None:
 
 
 def say_last_words(text: str) -> None:
-    """Write why this process ends to its stderr, which may be a file on a full disk.
+    """Write this process's exit reason to stderr, which may be a file on a full disk.
 
     This is unbuffered and ignores failures. The exit code must give the reason, not say that the
     reason could not be written (Python exits with 120 if it cannot flush stderr).

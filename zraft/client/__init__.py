@@ -1,1 +1,26 @@
-"""The client library: `zraft.Client` and `zraft.AsyncClient`."""
+"""The client library: `zraft.Client` and `zraft.AsyncClient`.
+
+Both are thin shells around `ClientCore`, which has no sockets or clock, so the simulator runs it
+too. Locks, elections and the other recipes are built on the key-value store, in the client alone.
+
+    aio/          the asyncio client, its key-value API and the recipes
+    sync/         the blocking client, mostly generated from aio/
+    core          request routing, retries and timeouts, without I/O
+    pending       records of pending requests and of nodes
+    nodes         connection states and node selection
+    sessions      request ids, and the results that are still needed
+    outcomes      the errors for failed requests
+    results       result types of client calls
+    arguments     validation of arguments
+    sockets       the ZeroMQ sockets that both clients use
+    discovery     finding the nodes in the cluster directory
+    tracking      polling the membership from other hosts
+    polling       the blocking client's poller
+    threads       real threads and events, also under gevent and eventlet
+    transactions  the transaction builder
+    watches       the resume position of a watch
+    cache         a local mapping that a watch keeps up to date
+    keepalive     lease renewal and loss detection
+    wait_queue    the key layout of the recipes
+    deprecated    deprecated parts of the 0.1.0 API
+"""

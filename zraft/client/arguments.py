@@ -1,4 +1,4 @@
-"""What callers pass to a client, checked and turned into what requests carry."""
+"""Validation of client arguments, and their conversion to request fields."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def as_natural(value: int, name: str) -> int:
     if not 0 <= number <= MAX_U64:
         raise InvalidCommand(
             f"{name} cannot be {number}; nothing was sent",
-            why="it is not negative, and has at most 64 bits",
+            why="it must be an unsigned 64-bit integer",
         )
     return number
 
@@ -57,7 +57,7 @@ def _check_seconds(value: object, name: str) -> None:
 
 
 class ProxyOptions(TypedDict, total=False):
-    """How a proxy calls: see `KvClient.get`. The first two apply only to queries."""
+    """Options for a proxy's calls; see `KvClient.get`. The first two apply only to queries."""
 
     consistency: ReadConsistency
     max_staleness: float | None
@@ -66,14 +66,14 @@ class ProxyOptions(TypedDict, total=False):
 
 
 class ReadLevel(NamedTuple):
-    """What a read may see: see `KvClient.get`."""
+    """The consistency level and staleness bound of a read; see `KvClient.get`."""
 
     consistency: Consistency
     max_staleness_ms: int = 0
 
 
 def read_level(name: str, max_staleness: float | None = None) -> ReadLevel:
-    """Return what a read may see; ControlError for an unknown name or an impossible bound."""
+    """Return a read's level; ControlError for an unknown consistency or an invalid bound."""
     if name not in _LEVELS:
         raise ControlError(
             f'no consistency "{name}"',
@@ -93,7 +93,7 @@ def read_level(name: str, max_staleness: float | None = None) -> ReadLevel:
 
 
 def to_timeout_ms(timeout: float) -> int:
-    """Return a timeout in milliseconds; ControlError for an impossible one."""
+    """Return a timeout in milliseconds; ControlError for an invalid one."""
     _check_seconds(timeout, "a timeout")
     if not 0 <= timeout <= MAX_TIMEOUT_S:
         raise ControlError(
@@ -105,7 +105,7 @@ def to_timeout_ms(timeout: float) -> int:
 
 
 def to_ttl_ms(ttl: float) -> int:
-    """Return a ttl in milliseconds, rounded up; ControlError for 0 and other impossible ones."""
+    """Return a ttl in milliseconds, rounded up; ControlError for 0 and other invalid ones."""
     _check_seconds(ttl, "ttl")
     if not 0 < ttl <= MAX_TTL_S:
         raise ControlError(

@@ -1,6 +1,6 @@
-"""`client.cache`: the keys with a prefix, as a mapping in your process that follows the store.
+"""`client.cache`: a local mapping of the keys with a prefix, kept up to date by a watch.
 
-Background work reads the keys once, then watches them. It never changes a copy that readers may
+A background job reads the keys once, then watches them. It never mutates a copy that readers may
 hold, but replaces it. So readers in any thread need no lock, and never see half a transaction.
 """
 
@@ -27,13 +27,13 @@ if TYPE_CHECKING:
 
     AnyClient = AsyncRequests | Requests
 
-RETRY_S = 0.25  # some refusals come at once, such as that of a revoked key
+RETRY_S = 0.25  # some errors are returned immediately, such as that for a revoked access key
 
 
 class _Copy(NamedTuple):
     values: dict[str, bytes]
     revision: int
-    heard_ms: int
+    replied_ms: int
 
 
 class Cache(Mapping[str, bytes]):
@@ -42,15 +42,16 @@ class Cache(Mapping[str, bytes]):
         config = client.cache("config/")
         config["db/url"]
 
-    Reading it sends nothing. It always shows what the store was at `revision`, and never goes back.
-    It lags behind the store, usually by milliseconds, so your own write may not be there yet.
+    Reads send no requests. The mapping always shows the store as of `revision`, which never
+    decreases. It lags behind the store, usually by milliseconds, so your own write may not be
+    visible yet.
 
     If this process is paused or cut off, the mapping keeps its content, `age` grows, and it catches
-    up afterwards by itself. A clock that jumps changes nothing. Since it may be outdated, do not
-    base a write on it unless a transaction checks the value again.
+    up afterwards automatically. Clock jumps have no effect. Since the content may be outdated, do
+    not base a write on it unless a transaction checks the value again.
 
-    It keeps its client alive. In a fork, or after the client's event loop has ended, the first read
-    catches up with the store, and from then on a thread follows it.
+    The cache keeps its client alive. In a fork, or after the client's event loop has ended, the
+    first read catches up with the store, and from then on a thread follows it.
 
     Each batch of changes copies the table: this is for thousands of keys, not for millions.
     """
@@ -58,7 +59,7 @@ class Cache(Mapping[str, bytes]):
     def __init__(
         self, prefix: bytes, revision: int, items: Iterable[KeyValue], client: AnyClient
     ) -> None:
-        """Begin with the keys as they were at a revision, and follow the store from there."""
+        """Start from the keys at a revision, and watch the store from there."""
         self._prefix = prefix
         self._client = client
         self._closed = False
@@ -72,17 +73,17 @@ class Cache(Mapping[str, bytes]):
 
     @property
     def age(self) -> float:
-        """Seconds since a node last answered: about two at most, while the cluster is in reach."""
-        heard_ms = self._copy().heard_ms
-        return (clock.now_ms() - heard_ms) / 1000
+        """Seconds since a node last replied: at most about two while the cluster is reachable."""
+        replied_ms = self._copy().replied_ms
+        return (clock.now_ms() - replied_ms) / 1000
 
     @property
     def closed(self) -> bool:
-        """Whether it or its client was closed. It keeps its last content then."""
+        """Whether the cache or its client was closed. A closed cache keeps its last content."""
         return self._closed or self._client._closed
 
     def snapshot(self) -> Mapping[str, bytes]:
-        """Return a mapping that no longer changes, to read several keys at one revision."""
+        """Return an immutable mapping, to read several keys at one revision."""
         return MappingProxyType(self._copy().values)
 
     def close(self) -> None:
@@ -156,8 +157,8 @@ class _Follower:
         self._loop = asyncio.get_running_loop()
         try:
             while self._is_needed():
-                with suppress(RequestError):  # `age` tells the program
-                    await self._listen(client.kv)
+                with suppress(RequestError):  # the program sees the outage in `age`
+                    await self._watch(client.kv)
                 await asyncio.sleep(RETRY_S)
         finally:
             self._process = None
@@ -166,7 +167,7 @@ class _Follower:
         cache = self._cache()
         return cache is not None and not cache.closed
 
-    async def _listen(self, kv: AsyncKvClient) -> None:
+    async def _watch(self, kv: AsyncKvClient) -> None:
         try:
             async for changes in kv.changes(self._prefix, from_revision=self.copy.revision + 1):
                 if not self._is_needed():

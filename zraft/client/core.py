@@ -1,38 +1,37 @@
-"""The client without its sockets: where each request goes, when it is sent again, and how it ends.
+"""The client's protocol logic, without I/O: request routing, retries and timeouts.
 
-It owns the request table. It has no socket, no clock (`now_ms` comes in) and no randomness of its
-own (`rng` comes in), so that the blocking client and the asyncio one are thin shells around it:
+`ClientCore` owns the request table. It has no socket, clock or randomness of its own (`now_ms` and
+`rng` are passed in), so the blocking client and the asyncio client are thin shells around it:
 
     submit()  ──▶ queued ──outgoing()──▶ in flight ──on_replies()──▶ results()
                     ▲                        │
                     └── later ◀── refused, or a read whose node was lost or fell silent
 
-A shell makes the connections that `take_connects` names, reports what becomes of them, sends what
-`outgoing` returns and hands in what arrives. Every submitted request ends exactly once in
+A shell opens the connections that `take_connects` lists, reports their events, sends what
+`outgoing` returns and passes in the replies. Every submitted request appears exactly once in
 `results`, unless it is cancelled.
 
-The client sends a read, an idempotent write or a write of a session (thesis §6.3) again at any
-time. It sends another write again only if that was certainly not applied: it was refused as
-UNAVAILABLE, NOT_LEADER or BUSY, or could not be sent. Every attempt has an id of its own, so that a
-late or duplicate answer to an earlier attempt is not taken for the answer to the current one. If
-such another write was sent and its connection ends, it is OutcomeUnknown at once; the others only
-when they run out of time. The first write that needs a session opens it, and waits until it is
-open.
+Reads, idempotent writes and writes in a session (thesis §6.3) can be retried at any time. Any other
+write is retried only if it was certainly not applied: it was refused as UNAVAILABLE, NOT_LEADER or
+BUSY, or could not be sent. If its connection is lost after it was sent, it fails with
+OutcomeUnknown immediately; retryable writes do so only at their deadline. Every attempt has its own
+id, so a late or duplicate reply to an earlier attempt is not mistaken for the current one. The
+first write that needs a session opens it, and waits until it is open.
 
-The client follows a hint at the leader at most three times in a row; then it asks the next node in
-the ring, after a pause of 20 to 500 ms (full jitter). It tells a node a little less time than there
-is (a tenth, at most 100 ms), so that the node's own "no leader in time" still arrives: that is an
-answer, and silence is not.
+The client follows at most three leader hints in a row; then it tries the next node in the ring,
+after a backoff of 20 to 500 ms (full jitter). The timeout that it sends to a node is a little
+shorter than its own (by a tenth, at most 100 ms), so that the node's "no leader in time" arrives
+before the deadline: that reply is a definite outcome, and a timeout is not.
 
-A question that waits for a change is a read that a node answers after `wait_ms` if nothing has
-changed. It has that much more time, and until then the node's silence proves nothing.
+A watch request is a read that the node answers after `wait_ms` if nothing has changed. Its deadline
+is that much later, and until then a missing reply does not count against the node.
 
-A subscription is such a question with many replies. Once it has had one, the question is out of
-date: where another read would be sent again, it just ends, and its owner subscribes anew.
+A subscription is a watch request with many replies. After the first reply its start revision is
+outdated, so where another read would be retried, it ends, and the caller subscribes again.
 
-A pause of this process (SIGSTOP, a sleeping machine, a blocked event loop) says nothing about the
-cluster. When the shell wakes much later than it was told to, requests that would now run out of
-time get back what they had left.
+A pause of this process (SIGSTOP, a suspended machine, a blocked event loop) is no failure of the
+cluster. When the shell wakes much later than scheduled, requests that would now time out get back
+the time that they had left.
 """
 
 from __future__ import annotations
@@ -53,14 +52,14 @@ from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
 from zraft.protocol.request_ids import UNNAMED, WITHOUT_SESSION, Name
 from zraft.protocol.wire import MAX_CLIENT_FRAME_BYTES, decode_part
 
-ANY_CLUSTER = bytes(8)  # in a request's frame: a node of any cluster may answer
+ANY_CLUSTER = bytes(8)  # in a request frame: a node of any cluster may reply
 MAX_HINTS = 3  # followed in a row
 BACKOFF_MIN_MS = 20
 BACKOFF_MAX_MS = 500
 MAX_FRAME_REQUESTS = 1000
-MARGIN_MAX_MS = 100  # a node is told that much less time, or a tenth if that is shorter
-STALL_MS = 50  # waking that much too late means that this process did not run
-OVERDUE_MS = 500  # after the end of a wait, until a client in a hurry asks another node
+MARGIN_MAX_MS = 100  # a node's timeout is shorter by this, or by a tenth if that is less
+STALL_MS = 50  # waking this late means that this process was paused
+OVERDUE_MS = 500  # grace after `wait_ms` before a watch near its deadline tries another node
 NEVER_MS = 1 << 62
 REQUEST_OVERHEAD_BYTES = 80  # at most, around a body in a frame
 
@@ -75,14 +74,14 @@ _REFUSED = frozenset(
 
 @dataclass(slots=True, eq=False)
 class _Opening:
-    """A session on its way to being open, and the writes that wait for it."""
+    """A pending request to open a session, and the writes that wait for it."""
 
     request: Pending
     writes: list[Pending] = field(default_factory=list)
 
 
 class ClientCore:
-    """The request table. `cluster` is the cluster's id, zeros until an answer tells it."""
+    """The request table. `cluster` is the cluster id; zeros until the first reply supplies it."""
 
     def __init__(
         self, members: Sequence[Member], *, rng: Random, cluster: bytes = ANY_CLUSTER
@@ -101,7 +100,7 @@ class ClientCore:
         self._later: list[tuple[int, int, Pending]] = []  # (when, request id, …)
         self._deadlines: list[tuple[int, int, Pending]] = []
         self._overdue: list[tuple[int, int, Pending]] = []  # (when, wire id, …)
-        self._wake_ms = NEVER_MS  # what `next_deadline_ms` said last
+        self._wake_ms = NEVER_MS  # the last result of `next_deadline_ms`
         self._finished: list[Finished] = []
         self._openings: dict[ClientSession, _Opening] = {}
         self._sessions: WeakValueDictionary[int, ClientSession] = WeakValueDictionary()  # open ones
@@ -126,19 +125,19 @@ class ClientCore:
         session: ClientSession | None = None,
         name: Name = UNNAMED,
     ) -> int:
-        """Take a request and return its id; `results` tells how it ended.
+        """Accept a request and return its id; its outcome will appear in `results`.
 
         Args:
-            target: the name of the only node to ask; it may still pass the request on.
+            target: the name of the only node to ask; it may still forward the request.
             max_staleness_ms: of a stale read; 0: no bound.
             wait_ms: how long a read may wait for a change; no longer than WATCH_MS.
-            idempotent: a write that may be applied twice, so it is sent again like a read.
-            session: the session in which a write gets its name.
-            name: the name that a write has already, or that is asked about; instead of `session`.
+            idempotent: a write that may be applied twice, so it is retried like a read.
+            session: the session that assigns the write's request id.
+            name: an existing request id to repeat or resolve; instead of `session`.
 
         Raises:
             ControlError: there is no node `target`.
-            TypeError: the body is not bytes, which no node would take.
+            TypeError: the body is not bytes.
         """
         if type(body) is not bytes:
             raise TypeError(f"the body of a request is bytes, not {type(body).__name__}")
@@ -162,7 +161,7 @@ class ClientCore:
         return request_id
 
     def _begin(self, pending: Pending, now_ms: int) -> None:
-        """Queue a request; a write of a session once it has its name."""
+        """Queue a request; a write in a session is queued once it has its request id."""
         session = pending.session
         if session is None or not pending.is_write:
             self._queue.append(pending)
@@ -182,9 +181,9 @@ class ClientCore:
         target: str | None = None,
         on_news: Callable[[], object] = lambda: None,
     ) -> Subscription:
-        """Take a question that is answered with each change, for up to `wait_ms`; see `submit`.
+        """Accept a watch request that gets a reply for each change, up to `wait_ms`; see `submit`.
 
-        Its replies and its end are in what this returns, not in `results`.
+        Its replies and its end are reported in the returned object, not in `results`.
         """
         request_id = self.submit(
             body,
@@ -203,7 +202,7 @@ class ClientCore:
         if node is None:
             names = ", ".join(node.name for node in self.nodes.ring)
             raise ControlError(
-                f'no node "{target}"', why=f"known are {names}", try_="zraft node list"
+                f'no node "{target}"', why=f"known nodes: {names}", try_="zraft node list"
             )
         return node
 
@@ -212,7 +211,7 @@ class ClientCore:
         heappush(self._deadlines, (pending.deadline_ms, pending.request_id, pending))
 
     def _wait_for_session(self, session: ClientSession, write: Pending) -> None:
-        """Have a session opened within the time that a write has, or within that of a later one."""
+        """Queue a write until its session is open. The open request gets the latest deadline."""
         opening = self._openings.get(session)
         if opening is None:
             request_id = self._new_id()
@@ -235,7 +234,7 @@ class ClientCore:
         opening.writes.append(write)
 
     def cancel(self, request_id: int) -> None:
-        """Forget a request that nobody waits for any more. It may have been sent."""
+        """Drop a request whose caller has stopped waiting. It may have been sent."""
         pending = self._table.get(request_id)
         if pending is not None:
             self._close(pending)
@@ -248,10 +247,10 @@ class ClientCore:
             self._nonce, self._count = self._rng.getrandbits(32) | WITHOUT_SESSION, 1
         return self._nonce << 32 | self._count
 
-    # Time, and what leaves
+    # Timers and sending
 
     def outgoing(self, now_ms: int) -> list[tuple[int, list[Request]]]:
-        """Let time pass, and return what to send now: one frame per item, in order."""
+        """Process the timers, and return what to send now: one frame per item, in order."""
         self._now_ms = now_ms
         while self._overdue and self._overdue[0][0] <= now_ms:
             _, wire_id, pending = heappop(self._overdue)
@@ -262,7 +261,7 @@ class ClientCore:
         self._expire(now_ms)
         while self._later and self._later[0][0] <= now_ms:
             pending = heappop(self._later)[2]
-            if now_ms < self._last_call_ms(pending):
+            if now_ms < self._retry_cutoff_ms(pending):
                 self._queue.append(pending)
             elif not pending.done:  # it ends as refused, unless its deadline is postponed
                 heappush(self._later, (pending.deadline_ms, pending.request_id, pending))
@@ -295,7 +294,7 @@ class ClientCore:
         frames: list[tuple[int, list[Request]]] = []
         open_frames: dict[int, tuple[list[Request], int]] = {}
         for pending in queue:
-            if pending.done or (pending.attempts and self._ends_quietly(pending)):
+            if pending.done or (pending.attempts and self._end_started_subscription(pending)):
                 continue
             node = pending.target
             if node is None:
@@ -323,7 +322,7 @@ class ClientCore:
         return frames
 
     def _attempt(self, pending: Pending, node: Node, now_ms: int) -> Request:
-        """Note that a request is in flight and return it as it goes over the wire."""
+        """Mark a request as in flight, and return its wire form."""
         if pending.attempts:
             pending.wire_id = self._new_id()
             self.counters["retries"] += 1
@@ -331,18 +330,20 @@ class ClientCore:
         pending.node, pending.sent_ms = node, now_ms
         node.give(pending, now_ms)
         left_ms = pending.deadline_ms - now_ms
-        told_ms = max(1, left_ms - min(left_ms // 10, MARGIN_MAX_MS))
+        node_timeout_ms = max(1, left_ms - min(left_ms // 10, MARGIN_MAX_MS))
         if pending.wait_ms:
-            told_ms = max(1, min(told_ms, pending.wait_ends_ms - now_ms))
+            node_timeout_ms = max(1, min(node_timeout_ms, pending.wait_ends_ms - now_ms))
             if left_ms < WATCH_MS + 2 * SILENCE_MS:  # silence would be noticed too late
-                heappush(self._overdue, (now_ms + told_ms + OVERDUE_MS, pending.wire_id, pending))
+                heappush(
+                    self._overdue, (now_ms + node_timeout_ms + OVERDUE_MS, pending.wire_id, pending)
+                )
         session_id, sequence = pending.name
         fields = (
             pending.wire_id,
             session_id,
             sequence,
             _ack_below(pending) if session_id else 0,
-            told_ms,
+            node_timeout_ms,
             pending.consistency,
             pending.flags,
             pending.body,
@@ -355,7 +356,7 @@ class ClientCore:
         return self.nodes.take_connects()
 
     def next_deadline_ms(self) -> int | None:
-        """Return the latest time to call `outgoing`; None: nothing is under way."""
+        """Return the latest time to call `outgoing`; None: no request is pending."""
         times = []
         for heap in (self._deadlines, self._later, self._overdue):
             while heap and heap[0][2].done:
@@ -374,14 +375,14 @@ class ClientCore:
         self._wake_ms = min(times)
         return self._wake_ms
 
-    # What the shell learns
+    # Events from the shell
 
     def on_connected(self, key: int, now_ms: int) -> None:
         """The handshake with a node is done: requests can be sent there."""
         self.nodes.on_connected(self.nodes[key], now_ms)
 
     def on_members(self, members: Sequence[Member]) -> list[int]:
-        """Take the present members; return the nodes whose connections the shell is to close."""
+        """Update the members; return the nodes whose connections the shell must close."""
         former = self.nodes.update(members)
         for pending in list(self._table.values()) if former else ():
             node = pending.target
@@ -392,10 +393,10 @@ class ClientCore:
         return [node.key for node in former]
 
     def on_disconnected(self, key: int, now_ms: int, problem: str = "") -> None:
-        """A connection was lost, or refused; the shell has handed in all that had arrived on it.
+        """Handle a lost or refused connection, after the shell has passed in all its replies.
 
-        Writes that were in flight there are OutcomeUnknown; requests that may be repeated go to
-        another node at once. `problem` tells people why, unless the node just refused.
+        Retryable requests that were in flight move to another node immediately; other writes fail
+        with OutcomeUnknown. `problem` is the reason for error messages; empty if simply refused.
         """
         node = self.nodes[key]
         was, node.problem = node.state, problem
@@ -418,7 +419,7 @@ class ClientCore:
                 self._lose_target(pending, node, node.condition)
 
     def on_send_failed(self, key: int, wire_ids: Sequence[int], now_ms: int) -> None:
-        """These could not be sent, so they were not applied. Try them again after a moment."""
+        """Retry requests that could not be sent, and so were not applied, after a backoff."""
         node = self.nodes[key]
         for wire_id in wire_ids:
             pending = node.take(wire_id)
@@ -427,7 +428,7 @@ class ClientCore:
                 self._delay(pending, now_ms)
 
     def on_replies(self, key: int, cluster: bytes, replies: Sequence[Reply], now_ms: int) -> None:
-        """Take a node's answers. Count those of another cluster, and those nobody waits for."""
+        """Handle a node's replies. Late ones and those of another cluster are only counted."""
         if cluster != self.cluster:
             if self.cluster != ANY_CLUSTER:
                 self.counters["replies_foreign"] += len(replies)
@@ -441,7 +442,7 @@ class ClientCore:
                 self.counters["replies_late"] += 1
                 continue
             pending.node = None
-            if pending.consistency == _STALE:  # nobody passes these on
+            if pending.consistency == _STALE:  # stale reads are never forwarded
                 self.nodes.learn_member(node, reply.member_id)
             self.nodes.learn_leader(reply.leader, reply.term)
             if reply.code == _OK:
@@ -457,7 +458,7 @@ class ClientCore:
         return finished
 
     def restart(self, now_ms: int) -> None:
-        """Go on after the shell has closed all connections, whatever state this object is in.
+        """Recover after the shell has closed all connections, from any state of this object.
 
         An exception from a signal handler, such as KeyboardInterrupt, can strike between any two
         statements. Only the table is trusted then; everything else is built from it again.
@@ -494,12 +495,12 @@ class ClientCore:
                 self._finish(pending, outcomes.client_closed(self._case(pending)), "")
         self._openings.clear()
 
-    # How requests go on, and end
+    # Retries and completion
 
     def _on_part(
         self, pending: Pending, subscription: Subscription, node: Node, reply: Reply, now_ms: int
     ) -> None:
-        """Take one of the replies to a subscription."""
+        """Handle one reply of a subscription."""
         try:
             part = decode_part(reply.body)
         except DecodeError as malformed:
@@ -518,21 +519,21 @@ class ClientCore:
             node.give(pending, now_ms)
             subscription.on_news()
 
-    def _ends_quietly(self, pending: Pending) -> bool:
+    def _end_started_subscription(self, pending: Pending) -> bool:
         """End a subscription that has had replies; return False for any other request."""
         if pending.subscription is not None and pending.subscription.received:
             self._close(pending)
         return pending.done
 
     def _settle(self, pending: Pending, node: Node, reply: Reply, now_ms: int) -> None:
-        """Take an answer that is not "ok": try again, or end the request with an error."""
-        name = self._speaker(node, reply)
+        """Handle a reply that is not OK: retry, or fail the request."""
+        name = self._responder(node, reply)
         is_full = reply.code == Code.UNAVAILABLE and reply.delay_ms > 0
         if is_full:
             self.nodes.on_full(node, reply.delay_ms, now_ms)
         certain = reply.code in _RETRIED or not pending.is_write
-        is_last = pending.target is not None or now_ms >= self._last_call_ms(pending)
-        if is_last and reply.code in _RETRIED and self._ends_quietly(pending):
+        is_last = pending.target is not None or now_ms >= self._retry_cutoff_ms(pending)
+        if is_last and reply.code in _RETRIED and self._end_started_subscription(pending):
             return
         if reply.code == Code.SESSION_EXPIRED and pending.session is not None:
             pending.session.expire(pending.name[0])
@@ -564,8 +565,8 @@ class ClientCore:
             self.nodes.leave(node)
         self._delay(pending, now_ms, 0 if is_full else reply.delay_ms)  # another may have room
 
-    def _speaker(self, node: Node, reply: Reply) -> str:
-        """Return which node wrote a reply: this one, or one that it passed the request to."""
+    def _responder(self, node: Node, reply: Reply) -> str:
+        """Return the node that produced a reply: this one, or the one that it forwarded to."""
         member = self.nodes.of_member(reply.member_id)
         return member.name if member is not None else node.name
 
@@ -575,11 +576,11 @@ class ClientCore:
         due_ms = now_ms + 1 + least_ms + int(self._rng.random() * ceiling_ms)
         heappush(self._later, (due_ms, pending.request_id, pending))
 
-    def _last_call_ms(self, pending: Pending) -> int:
-        """Return from when on a refused request is not sent again.
+    def _retry_cutoff_ms(self, pending: Pending) -> int:
+        """Return the time after which a refused request is no longer retried.
 
         A node would have too little time to refuse it before the deadline, and a write that was
-        certainly not applied would end as unknown. Reads have nothing to lose.
+        certainly not applied would end as unknown. Reads have no such risk.
         """
         if not pending.is_write:
             return pending.deadline_ms
@@ -602,16 +603,16 @@ class ClientCore:
         while self._deadlines and self._deadlines[0][0] <= now_ms:
             pending = heappop(self._deadlines)[2]
             if not pending.done and pending.deadline_ms <= now_ms:
-                if self._ends_quietly(pending):
+                if self._end_started_subscription(pending):
                     continue
                 node = pending.node
-                error = self._too_late(pending, now_ms)
+                error = self._timeout_error(pending, now_ms)
                 if node is not None:
                     self.nodes.on_unanswered(node, pending.sent_ms, now_ms)
                 self._finish(pending, error, "" if node is None else node.name)
 
-    def _too_late(self, pending: Pending, now_ms: int) -> ZraftError:
-        """Return how a request ends that ran out of time."""
+    def _timeout_error(self, pending: Pending, now_ms: int) -> ZraftError:
+        """Return the error for a request that has timed out."""
         case, node = self._case(pending), pending.node
         waited_ms = now_ms - pending.submitted_ms
         if node is not None:
@@ -622,10 +623,10 @@ class ClientCore:
         if pending.refusal is not None:
             return outcomes.refused(case, *pending.refusal)
         if pending.attempts:  # its nodes were lost, one after the other
-            return outcomes.not_read(case, "nobody", waited_ms)
+            return outcomes.not_read(case, None, waited_ms)
         opening = None if pending.session is None else self._openings.get(pending.session)
         if opening is not None and opening.request.attempts:
-            return outcomes.no_session(case, str(self._too_late(opening.request, now_ms).why))
+            return outcomes.no_session(case, str(self._timeout_error(opening.request, now_ms).why))
         nodes = self.nodes.ring if pending.target is None else [pending.target]
         states = ", ".join(f"{node.name} {node.condition}" for node in nodes)
         return outcomes.not_reached(case, waited_ms, states)
@@ -696,10 +697,10 @@ class ClientCore:
 
 
 def _ack_below(pending: Pending) -> int:
-    """Return the first sequence whose result is still wanted, as far as this request may say so."""
+    """Return the request's `ack_below`: the first sequence whose result is still needed."""
     if not pending.is_write:
         return 0
     session = pending.session
     if session is None or session.session_id != pending.name[0]:
-        return 1  # what the session's own client still wants is not known here
+        return 1  # only the session's own client knows which results it still needs
     return session.ack_below()

@@ -1,4 +1,4 @@
-"""What remains of the client of 0.1.0, so that its programs keep working."""
+"""Deprecated parts of the 0.1.0 client API, kept for compatibility."""
 
 from __future__ import annotations
 

@@ -1,8 +1,9 @@
-"""Which nodes a client may ask: at first, and after the members have changed.
+"""Discovery of a cluster's nodes, at start and after membership changes.
 
-The cluster's directory is the source. The supervisor and the nodes of this host keep it up to date,
-so a client only has to notice that a file has changed. Of nodes on other hosts, `Tracker` may know
-more. A client never follows the name to another cluster: its leases mean nothing there.
+The source is the cluster directory. The supervisor and the nodes of this host keep it up to date,
+so a client only has to notice that a file has changed. For nodes on other hosts, `Tracker` may have
+newer data. A client never switches to another cluster that has taken over the name: its leases
+would be invalid there.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ _FILES = ("cluster.toml", KNOWN_FILE, NAMES_FILE)
 
 
 class Found(NamedTuple):
-    """The nodes that a client is to ask. `keys`: with which it does, over tcp."""
+    """The members that a client may contact, and the CURVE `keys` that it needs over tcp."""
 
     members: list[Member]
     cluster_id: bytes
@@ -46,7 +47,7 @@ class Found(NamedTuple):
 
 
 class Discovery:
-    """Keeps a `Found` up to date. Nothing here waits for the network."""
+    """Keeps a `Found` up to date, without blocking on the network."""
 
     def __init__(self, found: Found) -> None:
         self.found = found
@@ -82,12 +83,12 @@ class Discovery:
             self._track()
 
     def renew_addresses(self) -> None:
-        """Have the names of hosts looked up, for a later `refresh`."""
+        """Start resolving the host names, for a later `refresh`."""
         if self.found.directory is not None and self.found.file is not None:
             renew_numbers(self.found.directory, self.found.file)
 
     def close(self) -> None:
-        """Stop asking other hosts."""
+        """Stop polling other hosts."""
         self._tracker = None
 
 
@@ -115,10 +116,10 @@ def _reachable(file: ClusterFile, before: Sequence[Member] = ()) -> list[Member]
 def find_nodes(
     cluster: str | None, endpoints: str | Sequence[str] | None, environ: Mapping[str, str] | None
 ) -> Found:
-    """Return the nodes that a new client is to ask.
+    """Return the nodes for a new client.
 
     Args:
-        cluster: a name, or a text with `://` in it, which is taken for `endpoints`.
+        cluster: a cluster name; a string that contains `://` is treated as `endpoints`.
         endpoints: instead of the name.
         environ: the variables to use; None: those of the process.
 
@@ -140,8 +141,8 @@ def find_nodes(
         hosts = ", ".join({*file.hosts.values()})
         raise Unavailable(
             f'no node of cluster "{name}" can be found',
-            why=f"no name server says where {hosts} are" if hosts else f"{directory} lists none",
-            try_="check the network, then the same again",
+            why=f"cannot resolve {hosts}" if hosts else f"{directory} lists none",
+            try_="check the network, then try again",
         )
     return Found(members, file.cluster_bytes, read_keys(directory, file), directory, file)
 
@@ -160,7 +161,7 @@ def _members_at(endpoints: str | Sequence[str]) -> list[Member]:
     if any(is_tcp(endpoint) for endpoint in found):
         raise ConfigError(
             "a client needs keys to reach a cluster over tcp",
-            why="since 0.3.0 there is no tcp without keys, and an endpoint alone has none",
+            why="tcp connections are authenticated, and an endpoint alone provides no keys",
             try_=(
                 'where the nodes run: zraft.Client("NAME"), zraft kv get KEY -C NAME',
                 "elsewhere, get access first: zraft key add, on a host of the cluster",

@@ -1,22 +1,22 @@
-"""What a client knows about the nodes it may ask, and which one it asks next. No socket, no clock.
+"""The client's node table: connection states and node selection, without sockets or a clock.
 
-A request goes to the leader if the client knows it, else to the node that served last, else round
-the ring: any node takes any request and passes it on. Questions that wait for a change ignore who
-leads, so that all nodes share those of many clients. The client only sends to nodes with a
-finished handshake, so it knows for certain when a request could not be sent. A node is
+A request goes to the leader if it is known, else to the node that served last, else to the next in
+the ring: any node accepts any request and forwards it. Watch requests ignore the leader, which
+spreads the watches of many clients over all nodes. The client sends only after a finished
+handshake, so it knows for certain when a request could not be sent. A node is
 
-    IDLE        not asked yet, or its connection is of no use any more
+    IDLE        not contacted yet, or its connection was discarded
     CONNECTING  a connection is being made; after a moment the client tries others too
     UP          requests may be sent
     DOWN        refused, or lost; tried again after a pause that doubles from 50 to 500 ms
 
-A node that is UP but says nothing for a second, with requests waiting there, is `silent`: it hangs,
-is paused, or has no leader to pass the requests to. From then on the client asks others first, and
-reconnects once nothing waits there.
+A node that is UP but sends no reply for a second while it has requests in flight is `silent`: it
+hangs, is paused, or has no leader to forward to. From then on the client prefers other nodes, and
+reconnects once nothing is in flight there.
 
-A client that was given bare endpoints does not know which members live there: its nodes have
-made-up negative keys, and it learns a member id only from the answer to a stale read, which no node
-passes on. Hints at a leader are looked up in this table only, so no answer can send a client to an
+A client that was given bare endpoints does not know their member ids: its nodes have synthetic
+negative keys, and it learns a member id only from the reply to a stale read, which is never
+forwarded. Leader hints are looked up in this table only, so no reply can redirect a client to an
 address that it was not given.
 """
 
@@ -28,9 +28,9 @@ from typing import NamedTuple, Protocol
 from zraft.client.pending import Node, State
 
 PATIENCE_MS = 150  # to wait for a connection before trying others
-SILENCE_MS = 1000  # without any answer while requests wait, before asking others first
-WATCH_MS = 2000  # how long a node lets a question wait for a change, and so may say nothing
-RECREATE_MS = 2000  # to wait for a connection before making it anew
+SILENCE_MS = 1000  # without a reply to requests in flight, before preferring other nodes
+WATCH_MS = 2000  # the longest that a node holds a watch request without replying
+RECREATE_MS = 2000  # to wait for a connection before recreating its socket
 FULL_MS = 30_000  # to prefer others to a node with too many clients, even if it leads
 RETRY_MIN_MS = 50
 RETRY_MAX_MS = 500
@@ -60,7 +60,7 @@ class NodeTable:
     """The nodes in a ring, the one in use, and the leader if known."""
 
     def __init__(self, members: Sequence[Member], rng: Random) -> None:
-        assert members, "a client needs somebody to ask"
+        assert members, "a client needs at least one node"
         self._rng = rng
         self.ring = [Node(member.key, member.name) for member in members]
         self._by_key = {node.key: node for node in self.ring}
@@ -108,24 +108,24 @@ class NodeTable:
         return former
 
     def reset(self) -> None:
-        """Forget all connections, and what was in flight on them."""
+        """Discard all connections, and the requests in flight on them."""
         self.ring, self._current, self._connects = list(self._by_key.values()), 0, []
         for node in self.ring:
             node.take_all()
             node.state, node.slow, node.silent = State.IDLE, False, False
 
     def learn_member(self, node: Node, member_id: int) -> None:
-        """Note the member id that a node said it has."""
+        """Record the member id that a node reported."""
         self._by_member[member_id] = node
 
     def learn_leader(self, member_id: int, term: int) -> None:
-        """Take a hint at the leader: newer terms win; a member not in the table means none."""
+        """Record a leader hint. Newer terms win; a member that is not in the table means none."""
         if term >= self._leader_term:
             self._leader_term = term
             self.leader = self._by_member.get(member_id)
 
     def leave(self, node: Node) -> None:
-        """Prefer others from now on."""
+        """Prefer other nodes to this one from now on."""
         if self.leader is node:
             self.leader = None
         if self.ring[self._current] is node:
@@ -137,7 +137,7 @@ class NodeTable:
         return connects
 
     def route(self, now_ms: int, *, spread: bool = False) -> Node | None:
-        """Return the node for the next requests; with `spread`, the leader is one like the others.
+        """Return the node for the next requests; with `spread`, the leader is not preferred.
 
         If it is not UP, its connection is under way and worth waiting for. None: no node can be
         reached at the moment.
@@ -165,7 +165,7 @@ class NodeTable:
         yield from (node for node in self.ring if node.full_until_ms > now_ms)
 
     def want(self, node: Node, now_ms: int) -> bool:
-        """Have a connection made if there is none; return whether it is worth waiting for."""
+        """Request a connection if there is none; return whether it is worth waiting for."""
         if node.state is State.UP and node.silent and not node.in_flight:
             node.state = State.IDLE  # this connection carries no answers
         if node.state is State.IDLE or (node.state is State.DOWN and now_ms >= node.retry_ms):
@@ -181,12 +181,12 @@ class NodeTable:
         return not node.slow
 
     def on_connected(self, node: Node, now_ms: int) -> None:
-        """Requests may be sent from now on."""
+        """Mark a node as UP."""
         node.state, node.since_ms = State.UP, now_ms
         node.slow = node.silent = False
 
     def on_disconnected(self, node: Node, now_ms: int) -> None:
-        """Nothing can be sent for a while; others are preferred."""
+        """Mark a node as DOWN for a backoff period, and prefer other nodes."""
         node.state, node.since_ms = State.DOWN, now_ms
         node.slow = node.silent = False
         pause_ms = min(RETRY_MAX_MS, RETRY_MIN_MS << min(node.failures, 10))
@@ -195,7 +195,7 @@ class NodeTable:
         self.leave(node)
 
     def on_full(self, node: Node, delay_ms: int, now_ms: int) -> None:
-        """A node has too many clients, and is about to close the connection: send nothing more."""
+        """Mark a node as DOWN because it has too many clients and will close the connection."""
         node.state, node.since_ms, node.problem = State.DOWN, now_ms, "has too many clients"
         node.retry_ms, node.full_until_ms = now_ms + delay_ms, now_ms + FULL_MS
 
@@ -212,7 +212,7 @@ class NodeTable:
         return found
 
     def on_unanswered(self, node: Node, sent_ms: int, now_ms: int) -> None:
-        """A request ran out of time there; leave a node that said nothing since it was sent."""
+        """Handle a request timeout: avoid the node if it has sent no reply since `sent_ms`."""
         if node.waiting_since_ms <= sent_ms:
             self.leave(node)
             node.silent = node.silent or now_ms - sent_ms >= PATIENCE_MS
@@ -223,7 +223,7 @@ class NodeTable:
         return min(waiting, default=None)
 
     def next_connect_ms(self, routed_ms: int) -> int | None:
-        """Return when `route` may find more than it did at `routed_ms`, without any news."""
+        """Return when a timer next changes what `route` returned at `routed_ms`."""
         times = []
         for node in self.ring:
             if node.state is State.CONNECTING:

@@ -1,8 +1,8 @@
-"""How a request that got no "ok" is reported: what happened, why, and what to try.
+"""The errors for failed requests, each with what happened, why, and what to try.
 
-There are three outcomes, not two: `Unavailable` and `Busy` mean certainly not applied;
-`OutcomeUnknown` means sent, and nobody can say whether it was applied. The command line prints
-these texts as they are.
+There are three outcomes, not two: besides success, `Unavailable` and `Busy` mean certainly not
+applied, and `OutcomeUnknown` means sent and possibly applied. The command line prints these
+messages unchanged.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ _READ_STALE = "zraft kv get KEY --consistency stale    # what one node has, whic
 
 
 class Case(NamedTuple):
-    """What every report says of a request."""
+    """The facts about a request that its error message needs."""
 
     is_write: bool
     request_id: str
@@ -58,7 +58,7 @@ def _tries(case: Case) -> tuple[str, ...]:
 
 
 def refused(case: Case, node: str, reply: Reply) -> ZraftError:
-    """Return the error for a reply that says "not applied" and was the last word."""
+    """Return the error for a final reply that says "not applied"."""
     what = _NOTHING_CHANGED if case.is_write else _NOT_READ
     why = f"{node} says: {_text(reply)}"
     rest = {"leader_hint": case.leader_hint, "request_id": case.request_id}
@@ -114,11 +114,11 @@ def _full(text: str, rest: dict[str, str | None]) -> Full:
 
 
 def _compacted(text: str, rest: dict[str, str | None]) -> Compacted:
-    """Return the error for a question about a past that the store has forgotten."""
+    """Return the error for a read of a compacted revision."""
     oldest = text.removeprefix(COMPACTED).strip()
     error = Compacted(
-        f"the store has forgotten that revision; the oldest that it knows is {oldest}",
-        why="it keeps the past for a while, or until somebody compacts it",
+        f"that revision was compacted; the oldest available revision is {oldest}",
+        why="history is kept for a limited time, or until it is compacted manually",
         try_=f"zraft kv get KEY --revision {oldest}",
         **rest,
     )
@@ -127,8 +127,8 @@ def _compacted(text: str, rest: dict[str, str | None]) -> Compacted:
 
 
 def unknown_by_reply(case: Case, node: str, reply: Reply) -> OutcomeUnknown:
-    """Return the error for a node that passed the write on and cannot say what became of it."""
-    what = f"sent to {node} (term {reply.term}), which cannot tell what became of it"
+    """Return the error for a write that a node forwarded without learning its outcome."""
+    what = f"sent to {node} (term {reply.term}), which cannot determine its outcome"
     return _unknown(case, what, f"{node} says: {_text(reply)}")
 
 
@@ -151,7 +151,7 @@ def no_session(case: Case, why: str) -> Unavailable:
 
 
 def _unknown(case: Case, what: str, why: str) -> OutcomeUnknown:
-    resolve = f"zraft kv resolve {case.request_id}    # ask what became of it"
+    resolve = f"zraft kv resolve {case.request_id}    # find out whether it was applied"
     return OutcomeUnknown(
         f"{what}. {_MAYBE}",
         why=f"{why} (request {case.request_id})",
@@ -161,14 +161,12 @@ def _unknown(case: Case, what: str, why: str) -> OutcomeUnknown:
     )
 
 
-def not_read(case: Case, node: str, sent_ms_ago: int) -> RequestError:
-    """Return the error for a request that may be repeated and was never answered in time."""
+def not_read(case: Case, node: str | None, sent_ms_ago: int) -> RequestError:
+    """Return the error for a retryable request that timed out; `node` had it in flight."""
     if case.unsure:
         lost = f"no node answered within {sent_ms_ago / 1000:.1f}s"
         return _unknown(case, "sent more than once, without a definite answer", lost)
-    why = f"{node} answered within {sent_ms_ago / 1000:.1f}s"
-    if node != "nobody":
-        why = f"no answer from {node} in {sent_ms_ago / 1000:.1f}s"
+    why = f"no answer from {node or 'any node'} in {sent_ms_ago / 1000:.1f}s"
     return _unavailable(case, _NOT_READ, why)
 
 
@@ -187,7 +185,7 @@ def target_lost(case: Case, node: str, state: str) -> RequestError:
 
 
 def client_closed(case: Case) -> RequestError:
-    """Return the error for a request that was under way when its client was closed."""
+    """Return the error for a request that was pending when its client was closed."""
     if case.unsure:
         return _unknown(case, "sent, but not answered", _CLOSED)
     what = "nothing was sent, nothing changed" if case.is_write else _NOT_READ

@@ -1,4 +1,4 @@
-"""What a client has under way: its requests, and the nodes that have them."""
+"""The records of a client's pending requests, and of the nodes that they were sent to."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _SESSION = int(Flag.SESSION)  # operations on a flag make objects
 
 
 class State(Enum):
-    """What is known of the connection to a node."""
+    """The state of the connection to a node."""
 
     IDLE = "not tried"
     CONNECTING = "does not answer"
@@ -37,16 +37,16 @@ class Node:
     retry_ms: int = 0  # when DOWN: not before this
     full_until_ms: int = 0  # it had too many clients: others are asked first until then
     failures: int = 0  # in a row
-    slow: bool = False  # CONNECTING for longer than patience
+    slow: bool = False  # CONNECTING for longer than `PATIENCE_MS`
     silent: bool = False
     problem: str = ""  # when DOWN: why, if it did not simply refuse the connection
     waiting_since_ms: int = 0  # no answer since this, while something is in flight
     in_flight: dict[int, Pending] = field(default_factory=dict)
-    urgent: int = 0  # of those in flight, the ones that do not wait for a change
+    urgent: int = 0  # how many of those in flight are not watch requests
 
     @property
     def condition(self) -> str:
-        """The state, for people."""
+        """The state, worded for error messages."""
         return (self.state is State.DOWN and self.problem) or self.state.value
 
     def give(self, pending: Pending, now_ms: int) -> None:
@@ -58,21 +58,21 @@ class Node:
         self.urgent += urgent
 
     def take(self, wire_id: int) -> Pending | None:
-        """Return a request that is no longer in flight here; None if it never was."""
+        """Remove and return a request in flight; None if there is none with this id."""
         pending = self.in_flight.pop(wire_id, None)
         if pending is not None:
             self.urgent -= not pending.wait_ms
         return pending
 
     def take_all(self) -> list[Pending]:
-        """Return everything that was in flight here."""
+        """Remove and return all requests in flight."""
         lost, self.in_flight, self.urgent = list(self.in_flight.values()), {}, 0
         return lost
 
 
 @dataclass(slots=True, eq=False)
 class Pending:
-    """One request until it ends. `node` is where it is in flight; `wire_id` is that attempt's."""
+    """A pending request. `node` is where it is in flight; `wire_id` identifies that attempt."""
 
     request_id: int
     body: bytes
@@ -83,11 +83,11 @@ class Pending:
     wire_id: int
     target: Node | None = None  # the only node to ask
     max_staleness_ms: int = 0
-    wait_ms: int = 0  # for a change: so long a healthy node may say nothing
+    wait_ms: int = 0  # of a watch request: how long a healthy node may take to reply
     wait_ends_ms: int = 0  # a later attempt waits only for the rest
     stalls: int = 0  # how often a pause of this process postponed the deadline
     idempotent: bool = False  # a write that may be applied twice
-    session: ClientSession | None = None  # names the request, and hears how it ended
+    session: ClientSession | None = None  # assigns the request id, and records the outcome
     name: Name = UNNAMED
     opens: ClientSession | None = None
     subscription: Subscription | None = None
@@ -96,13 +96,13 @@ class Pending:
     attempts: int = 0
     hints: int = 0  # followed in a row
     refusals: int = 0
-    refusal: tuple[str, Reply] | None = None  # the last one, and the node that said so
+    refusal: tuple[str, Reply] | None = None  # the last one, and the node that sent it
     unsure: bool = False  # an attempt of this write may have been applied
     done: bool = False
 
     @property
     def is_write(self) -> bool:
-        """Whether it is a command or a barrier: requests about a session change nothing else."""
+        """Whether it is a command or a barrier, and not a session operation."""
         return self.consistency == _WRITE and not self.flags & _SESSION
 
     @property
@@ -112,12 +112,12 @@ class Pending:
 
     @property
     def shown_id(self) -> str:
-        """The request id for people."""
+        """The request id as it is printed."""
         return shown_id(self.name, self.wire_id)
 
 
 class Finished(NamedTuple):
-    """How a request ended. `via` is the node that it was sent to, "" if it was never sent."""
+    """The outcome of a request. `via` is the node that it was sent to, "" if it was never sent."""
 
     request_id: int
     outcome: Reply | ZraftError

@@ -1,8 +1,8 @@
-"""Where the blocking client waits: for its descriptors, or until another caller wakes it.
+"""The blocking client's poller: waits for its descriptors, or until another caller wakes it.
 
-One call is not always alone in a client. A signal handler may call it or close it, another thread
-may close it, and under gevent or eventlet many greenlets share it. Any of them may take in the
-answer that another one waits for, so each calls `wake` when it has changed something.
+A client can have several callers at a time. A signal handler may call it or close it, another
+thread may close it, and under gevent or eventlet many greenlets share it. Any of them may receive
+the reply that another one waits for, so each calls `wake` when it has changed something.
 
 Of several greenlets, the first lets the hub watch the epoll descriptor, and the others wait for the
 first: eventlet allows only one reader of a descriptor.
@@ -81,7 +81,7 @@ class Poller:
             returned.set()
 
     def wake(self) -> None:
-        """End the waits that are under way, or else the next one."""
+        """End the waits in progress, or else the next one."""
         if self._close_wakeup.alive:
             os.eventfd_write(self._wakeup, 1)
 

@@ -1,4 +1,4 @@
-"""What the calls of a client return: a value, and where it came from.
+"""Result types of client calls: a value, and the node that returned it.
 
 The results of the key-value store are in `zraft.machine.kv.results`, beside their encoding.
 """
@@ -45,10 +45,10 @@ class CallResult(TupleResult, frozen=True):
 
 
 class ResolveResult(TupleResult, frozen=True):
-    """What became of a write.
+    """The outcome of a write, as returned by `resolve`.
 
-    Of one that was applied, `applied_index` is the index of its log entry, `result` what the state
-    machine answered, and `code` OK, or INVALID if the machine refused it.
+    For a write that was applied, `applied_index` is the index of its log entry, `result` is the
+    state machine's result, and `code` is OK, or INVALID if the machine refused it.
     """
 
     _tuple_fields = ("fate", "applied_index", "code", "result")
@@ -82,13 +82,13 @@ def call_result(core: ClientCore, finished: Finished) -> CallResult:
 
 
 def resolve_result(answer: CallResult) -> ResolveResult:
-    """Return what became of a write; DecodeError when the answer does not say."""
+    """Decode the outcome of a write; DecodeError if the reply is malformed."""
     fate, index, code, result = decode_resolution(answer.body)
     return _with_origin(ResolveResult(fate, index, code, result), answer)
 
 
 def store_result(decode: Callable[[bytes], Result], answer: CallResult) -> Result:
-    """Return what the key-value store said; DecodeError with a hint if it was another machine."""
+    """Decode a result of the key-value store; DecodeError with a hint for another state machine."""
     try:
         result = decode(answer.body)
     except DecodeError as error:

@@ -1,19 +1,19 @@
-"""One session as its client sees it: the names of its writes, and which results are still wanted.
+"""The client's side of a session: request ids, and the results that are still needed.
 
-The session itself is in the cluster (`zraft.machine.sessions`); its first write opens it. A write
-keeps its name through all attempts, so the client may send it again whatever became of the last
-attempt: it is applied once.
+The session itself is replicated (`zraft.machine.sessions`); its first write opens it. A write keeps
+its request id across all attempts, so the client can always retry it: it is applied once.
 
 `ack_below` tells the cluster which results it may drop: everything below the first sequence that
-has not ended, or whose outcome is unknown. As long as the session lives, you can repeat such a
-write or ask about it by its request id. Once this client has learned the outcome that way, it does
-not need the result any more.
+has not ended, or whose outcome is unknown. Until the session expires, you can repeat or resolve
+such a write by its request id. Once this client has learned the outcome that way, it does not need
+the result any more.
 
 A session that was idle for half its time to live is not used again: the next write opens a new one.
-Only the log decides whether a session has expired; this clock just keeps away from the edge.
+Only the log decides whether a session has expired; the client's clock only provides a safety
+margin.
 
 A *managed* session is one that the library opens, for proxies and recipes. The program never sees
-it, so its end must not fail a write: the client replaces it and sends the write again, unless an
+it, so its expiry must not fail a write: the client replaces it and sends the write again, unless an
 earlier attempt may have been applied. It is also replaced after an unknown outcome, because from
 then on it would keep every result.
 """
@@ -26,7 +26,7 @@ from dataclasses import dataclass, field
 from zraft.protocol.request_ids import Name
 
 MAX_UNKNOWN = 1000
-"""How many unknown outcomes you can still ask about; the results of older ones are given up."""
+"""How many unknown outcomes can still be resolved; the results of older ones are released."""
 
 
 @dataclass(slots=True, eq=False, weakref_slot=True)
@@ -42,7 +42,7 @@ class ClientSession:
     is_managed: bool = False
 
     def is_open(self, now_ms: int) -> bool:
-        """Return whether a new write may be named in this session."""
+        """Return whether a new write may use this session."""
         if not self.session_id:
             return False
         idle_ms = now_ms - self.used_ms
@@ -51,21 +51,21 @@ class ClientSession:
         return self.session_id != 0
 
     def open(self, session_id: int, ttl_ms: int, now_ms: int) -> None:
-        """The cluster opened it."""
+        """Record that the cluster has opened the session."""
         self.close()
         self.ttl_ms, self.used_ms, self.session_id = ttl_ms, now_ms, session_id
 
     def close(self) -> None:
-        """Forget it: the next write opens a new one."""
+        """Reset the local state: the next write opens a new session."""
         self.session_id, self.next_sequence = 0, 1
         self.wanted.clear()
         self.unknown.clear()
 
     def end(self) -> Name | None:
-        """Forget it; return the name under which to close it, None if it should not be closed.
+        """Reset the local state; return the id for a close request, None if none should be sent.
 
-        A session that is not open needs no closing. One with writes under way or unknown outcomes
-        stays as it is, so that you can ask about them until it expires.
+        A session that is not open needs no closing. One with pending writes or unknown outcomes
+        stays open, so that they can be resolved until it expires.
         """
         if not self.session_id or self.wanted:
             return None
@@ -74,12 +74,12 @@ class ClientSession:
         return name
 
     def expire(self, session_id: int) -> None:
-        """The cluster says that a session has ended."""
+        """Record that the cluster reported a session as expired."""
         if session_id == self.session_id:
             self.close()
 
     def next_name(self) -> Name:
-        """Return the name of a new write."""
+        """Return the request id for a new write."""
         sequence = self.next_sequence
         self.next_sequence += 1
         self.wanted[sequence] = None
@@ -90,7 +90,7 @@ class ClientSession:
         return next(iter(self.wanted), self.next_sequence)
 
     def settle(self, name: Name, now_ms: int, *, known: bool) -> None:
-        """A write ended; you may still ask about one with an unknown outcome."""
+        """Record the end of a write. One with an unknown outcome can still be resolved."""
         session_id, sequence = name
         if session_id != self.session_id or sequence not in self.wanted:
             return
@@ -104,18 +104,18 @@ class ClientSession:
             del self.unknown[oldest], self.wanted[oldest]
 
     def abandon(self, name: Name) -> None:
-        """A write was cancelled. Once that is acknowledged, a late copy of it is refused."""
+        """Release a cancelled write. Once that is acknowledged, a late copy of it is refused."""
         if name[0] == self.session_id:
             self.wanted.pop(name[1], None)
 
     def abandon_all_but(self, names: Collection[Name]) -> None:
-        """Give up the results of writes that are neither under way nor unknown."""
+        """Release the results of writes that are neither pending nor of unknown outcome."""
         for sequence in [*self.wanted]:
             if sequence not in self.unknown and (self.session_id, sequence) not in names:
                 del self.wanted[sequence]
 
     def learn(self, name: Name, now_ms: int) -> None:
-        """The outcome of a write became known: by asking, or by repeating the write."""
+        """Record that a write's outcome became known, by resolving or repeating the write."""
         session_id, sequence = name
         if session_id == self.session_id and sequence in self.unknown:
             self.used_ms = now_ms

@@ -1,15 +1,16 @@
-"""The sockets of a client, and what happens on them, told to `ClientCore`.
+"""The client's ZeroMQ sockets, which pass replies and connection events to `ClientCore`.
 
-There is a DEALER for each node that was asked so far, and a monitor for each DEALER. Both shells
-use this: the blocking client polls the sockets, the asyncio one has the loop watch their
+There is a DEALER for each node that was contacted so far, and a monitor for each DEALER. Both
+shells use this: the blocking client polls the sockets, the asyncio one has the loop watch their
 descriptors.
 
-The loss of a connection is seen at once: whatever had arrived is read first, then the socket is
-closed and the core is told; a new socket is made when it is needed. So a dead node costs nothing
-while nobody asks it, and no socket can stay dead forever. That is also why IMMEDIATE is off, unlike
-on the sockets between nodes: with it, libzmq drops what has arrived but was not read yet when a
-connection ends (measured), and acknowledged writes would look unknown. What it guards against
-cannot happen here, since nothing is sent before the handshake and nothing is kept after a loss.
+The loss of a connection is detected immediately: whatever had arrived is read first, then the
+socket is closed and the core is notified; a new socket is made when it is needed. So a dead node
+costs nothing while it gets no requests, and no socket can stay dead forever. That is also why
+IMMEDIATE is off, unlike on the sockets between nodes: with it, libzmq drops what has arrived but
+was not read yet when a connection ends (measured), and acknowledged writes would look unknown. What
+it guards against cannot happen here, since nothing is sent before the handshake and nothing is kept
+after a loss.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ from zraft.transport.tcp import connect
 __all__ = ["FRAMES_PER_TURN", "Connection", "Process", "Sockets", "check_descriptors"]
 
 CONNECTION_DESCRIPTORS = 8  # for the first one of a context, which starts two threads
-MEMBERS_MS = 1000  # between two checks of who the members are, while all connections last
+MEMBERS_MS = 1000  # between two membership checks, while no connection is lost
 FRAMES_PER_TURN = 64  # of one node
 _FAILURES = (
     zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL
@@ -133,7 +134,7 @@ class Connection:
 class Sockets:
     """The core of one client, and its connections.
 
-    `watch` hears of each new connection, `unwatch` before one closes.
+    `watch` is called with each new connection, and `unwatch` before one closes.
     """
 
     def __init__(
@@ -153,10 +154,10 @@ class Sockets:
         self._context: zmq.Context[zmq.Socket[bytes]] = zmq.Context(io_threads=1)
         # A context that is collected before its sockets waits for them forever. What `finalize`
         # holds is not collected before it has run, whatever order the collector picks.
-        self._forgotten = weakref.finalize(
-            self, _end_forgotten, Process.current, self._context, self.connections
+        self._finalizer = weakref.finalize(
+            self, _close_dropped, Process.current, self._context, self.connections
         )
-        self._forgotten.atexit = False  # pyzmq lets go of everything then
+        self._finalizer.atexit = False  # pyzmq releases everything at exit
 
     @property
     def is_connected(self) -> bool:
@@ -164,7 +165,7 @@ class Sockets:
         return any(node.state is State.UP and not node.silent for node in self.core.nodes.ring)
 
     def send(self, now_ms: int) -> list[Connection]:
-        """Let time pass for the core, send what it has to send, and connect where it wants to.
+        """Run the core's timers, send its requests, and open the connections that it needs.
 
         Returns the connections on which it sent.
         """
@@ -185,7 +186,7 @@ class Sockets:
         return used
 
     def look_for(self, name: str) -> None:
-        """Check who the members are, unless a node of this name is known."""
+        """Refresh the members, unless a node of this name is known."""
         if self.core.nodes.named(name) is None:
             self._update_members()
 
@@ -222,7 +223,7 @@ class Sockets:
         return False
 
     def take_events(self, connection: Connection) -> None:
-        """Take in what became of a connection."""
+        """Pass a connection's monitor events to the core."""
         while self.is_open(connection):
             try:
                 parts = connection.monitor.recv_multipart(zmq.NOBLOCK)
@@ -234,11 +235,11 @@ class Sockets:
             elif event != zmq.EVENT_MONITOR_STOPPED:
                 self.receive(connection, None)  # it had arrived before the connection ended
                 self._close_connection(connection.key)
-                self._members_due_ms = 0  # perhaps it has left, and others have come
+                self._members_due_ms = 0  # the membership may have changed
                 self.core.on_disconnected(connection.key, clock.now_ms(), _PROBLEMS.get(event, ""))
 
     def repair(self) -> None:
-        """Begin again with new connections, after an exception has interrupted a step."""
+        """Restart with new connections, after an exception has interrupted a step."""
         for key in list(self.connections):
             self._close_connection(key)
         self._members_due_ms = 0
@@ -246,12 +247,12 @@ class Sockets:
 
     def close(self) -> None:
         """End all requests, close all connections and end ZeroMQ's thread."""
-        self._forgotten.detach()
+        self._finalizer.detach()
         self.core.end_all()
         self.discovery.close()
         for key in list(self.connections):
             self._close_connection(key)
-        self._context.destroy(linger=0)  # also a socket that an interrupt kept from us
+        self._context.destroy(linger=0)  # also closes a socket that an interrupt left untracked
 
     def _open(self, key: int, now_ms: int) -> None:
         self._close_connection(key)
@@ -265,7 +266,7 @@ class Sockets:
             with interrupt_later():
                 check_descriptors()
                 self.connections[key] = Connection(self._context, key, endpoint, found.keys)
-        except (OSError, zmq.ZMQError) as error:  # this process has no descriptor left, above all
+        except (OSError, zmq.ZMQError) as error:  # usually: this process is out of descriptors
             self.core.on_disconnected(key, now_ms, f"was not tried ({error.strerror})")
         else:
             self._watch(self.connections[key])
@@ -278,7 +279,7 @@ class Sockets:
             del self.connections[key]
 
 
-def _end_forgotten(
+def _close_dropped(
     process: object, context: zmq.Context[zmq.Socket[bytes]], connections: dict[int, Connection]
 ) -> None:
     """Do what `close` does, for a client that was dropped; not in a fork of its process."""

@@ -33,7 +33,7 @@ _PATCHED = ("socket", "select", "time")  # any of these, or the threads, means g
 
 
 class Process:
-    """Tells this process from its forks: after a fork, `current` is another object.
+    """Identifies the current process: after a fork, `current` is another object.
 
     Clients compare it on every call, which `os.getpid` is too slow for.
     """
@@ -76,25 +76,25 @@ class Gevent:
 
 
 class Eventlet:
-    """The same of eventlet."""
+    """The parts of eventlet that a client needs; the methods are those of `Gevent`."""
 
     def original(self, module: str, name: str) -> Any:
-        """See `Gevent`."""
+        """Return an attribute of a module as it was before the patching."""
         return getattr(sys.modules["eventlet.patcher"].original(module), name)
 
     def can_switch(self) -> bool:
-        """See `Gevent`."""
+        """Return whether the caller may yield."""
         hub = import_module("eventlet.hubs").get_hub()
         return import_module("greenlet").getcurrent() is not hub.greenlet
 
     def wait_readable(self, descriptor: int, timeout_s: float | None) -> None:
-        """See `Gevent`."""
+        """Let other greenlets run until a descriptor is readable or the time is up."""
         with suppress(_Elapsed):
             trampoline = import_module("eventlet.hubs").trampoline
             trampoline(descriptor, read=True, timeout=timeout_s, timeout_exc=_Elapsed)
 
     def make_event(self) -> Event:
-        """See `Gevent`."""
+        """Return an event for the greenlets of this thread."""
         event: Event = import_module("eventlet.green.threading").Event()
         return event
 
@@ -117,7 +117,7 @@ def original(module: str, name: str) -> Any:
 
 
 def start_thread(name: str, run: Callable[[], None]) -> Callable[[], None]:
-    """Start a daemon thread that takes no signals; return what waits for its end.
+    """Start a daemon thread with all signals blocked; return a function that joins it.
 
     Raises:
         ControlError: no thread can be started.

@@ -1,9 +1,9 @@
-"""Asks the nodes of other hosts who the members are, also while the client is idle.
+"""Background polling of the membership from nodes on other hosts, also while a client is idle.
 
-A machine with only an access file has no node that hears of changes. If all the members that it
-knows were replaced while it did not look, it could never find the cluster again. So one thread for
-each process and cluster asks one node, once a second, for as long as a client needs it. The
-processes of a machine share the answer through `known.json`, so that only one of them has to ask.
+A machine with only an access file has no local node that learns of membership changes. If all its
+known members were replaced unnoticed, it could never find the cluster again. So one thread per
+process and cluster polls one node once a second, for as long as a client needs it. The processes of
+a machine share the reply through `known.json`, so only one of them has to poll.
 """
 
 from __future__ import annotations
@@ -32,10 +32,10 @@ from zraft.topology.paths import ClusterFile, read_cluster, read_keys
 from zraft.transport.tcp import connect, leads_nowhere
 
 INTERVAL_MS = 1000
-HOST_INTERVAL_MS = 10_000  # with a node on this host, which hears of changes unless it is down
+HOST_INTERVAL_MS = 10_000  # with a node on this host, which tracks the members unless it is down
 FIRST_ANSWER_MS = 250
 ANSWER_MS = 1000
-OLD_MS = 60_000  # an older file is checked immediately, so that short programs learn too
+OLD_MS = 60_000  # an older file is checked immediately, so that short-lived programs update it too
 
 _trackers: weakref.WeakValueDictionary[object, Tracker] = weakref.WeakValueDictionary()
 
@@ -57,7 +57,7 @@ class Tracker:
         needed = original("_thread", "allocate_lock")()
         needed.acquire()
         weakref.finalize(self, needed.release).atexit = False
-        with suppress(ControlError):  # no thread at exit: the files have to do
+        with suppress(ControlError):  # no thread can start at exit: use the files alone
             start_thread("zraft-members", partial(_track, self._members, needed))
 
     @property
@@ -71,7 +71,7 @@ class Tracker:
 
 
 class _Members:
-    """The directory, and an answer that may be newer: the directory can be read-only."""
+    """The member list in the directory, and a reply that may be newer if that is read-only."""
 
     def __init__(self, directory: Path, file: ClusterFile) -> None:
         self.directory = directory
@@ -125,7 +125,7 @@ class _Members:
 
 
 def _track(members: _Members, needed: Any) -> None:
-    """Ask now and then, until the lock `needed` is released."""
+    """Poll periodically, until the lock `needed` is released."""
     rng = random.Random(os.urandom(16))
     pause_ms = 0 if members.age_ms() > OLD_MS else members.interval_ms
     while not needed.acquire(timeout=pause_ms / 1000):
@@ -138,9 +138,9 @@ def _track(members: _Members, needed: Any) -> None:
 
 
 def _ask(members: _Members, rng: random.Random) -> bool:
-    """Ask one node, and the others if it is slow; return whether all is well.
+    """Query one node, and the others if it is slow; return whether the addresses are usable.
 
-    That is so if one answered, and all have an IP address. Nodes allow few connections to their
+    They are if one node replied, and all have an IP address. Nodes allow few connections to their
     control sockets, so none is kept.
     """
     file = members.read()

@@ -1,4 +1,4 @@
-"""How a program writes down a transaction: conditions that read like Python, then two branches.
+"""The transaction builder: conditions written as Python comparisons, then two branches.
 
 t.check(t.value("a") == "1", t.version("b") == 0)
 t.then.put("b", "2")
@@ -40,7 +40,7 @@ NO_TOKEN: int = _NoToken.NONE
 
 @dataclass(frozen=True, eq=False)
 class Side:
-    """Something of a key, or of every key with a prefix. Compare it to get a condition."""
+    """An attribute of a key, or of every key with a prefix. Compare it to get a condition."""
 
     target: Target
     key: bytes
@@ -77,14 +77,14 @@ class Side:
 
 
 class Branch:
-    """What happens if the conditions are true, or if they are not; in this order."""
+    """The operations, in order, of a transaction's `then` or `otherwise` branch."""
 
     def __init__(self) -> None:
-        """Start with nothing to do."""
+        """Create an empty branch."""
         self.operations: list[Operation] = []
 
     def put(self, key: Text, value: Text, *, lease: int = 0) -> None:
-        """Set a key; with a lease, it ends with that. The response is None."""
+        """Set a key, attached to `lease` if given. The response is None."""
         found, data = as_bytes(key), as_bytes(value)
         lease = as_natural(lease or 0, "lease")
         self.operations.append(Set(found, data, lease) if lease else Put(found, data))
@@ -127,22 +127,22 @@ def _as_condition(value: object) -> Compare:
 
 
 class Conditions:
-    """A transaction that is being written down."""
+    """A transaction under construction: its conditions and its two branches."""
 
     def __init__(self) -> None:
-        """Start without conditions: then they are true."""
+        """Create an empty transaction. Without conditions, the `then` branch runs."""
         self.then = Branch()
         self.otherwise = Branch()
         self._compares: list[Compare] = []
         self.txn = Txn(self._compares, self.then.operations, self.otherwise.operations)
-        """What is written down so far."""
+        """The transaction as built so far."""
 
     def check(self, *conditions: Compare) -> None:
         """Add conditions, all of which have to be true."""
         self._compares += map(_as_condition, conditions)
 
     def value(self, key: Text) -> Side:
-        """Return the value of a key. If there is none, no condition of it is true."""
+        """Return the value of a key. Every condition on the value of a missing key is false."""
         return Side(Target.VALUE, as_bytes(key), None)
 
     def version(self, key: Text) -> Side:
@@ -162,5 +162,5 @@ class Conditions:
         return Side(Target.LEASE, as_bytes(key), None)
 
     def every(self, side: Side) -> Side:
-        """Return the same of every key that starts with this one."""
+        """Return the same attribute for every key that has this key as its prefix."""
         return replace(side, end=prefix_end(side.key))

@@ -1,10 +1,10 @@
-"""Where those who want the same thing get in line: one key for each, below a common prefix.
+"""The key layout of a wait queue: one key per waiter, under a common prefix.
 
     zraft/lock/build/00000000000000a1 = pid 4101 on atlas      create_revision 12: it has the lock
     zraft/lock/build/00000000000000a4 = pid 4177 on hermes     create_revision 15: it is next
 
-The number is the lease with which the key ends, so nobody stays in line after it is gone. The
-revision that created the key is the place in the line: the store gives each revision once.
+The number is the id of the key's lease, so a dead client's key expires. The key's create revision
+determines its position in the queue; revisions are unique.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from zraft.machine.kv.results import KeyValue
 
 
 class Place(NamedTuple):
-    """Somebody in a line. `token` is larger than that of everybody who came before."""
+    """A client in a wait queue. `token` is larger than that of every earlier client."""
 
     key: bytes
     owner: str
@@ -28,7 +28,7 @@ class Place(NamedTuple):
 
 
 def line_prefix(kind: str, name: str) -> bytes:
-    """Return how the keys of a line start. No such text is the start of another one."""
+    """Return the key prefix of a recipe. No such prefix is a prefix of another one."""
     if not isinstance(name, str):
         raise TypeError(f"the name of a {kind} is a str, not {type(name).__name__}")
     escaped = encoded(name, f"the name of a {kind}").replace(b"%", b"%25").replace(b"/", b"%2F")
@@ -49,13 +49,13 @@ def encoded(text: Text, what: str) -> bytes:
 
 
 def in_order(items: Iterable[KeyValue]) -> list[Place]:
-    """Return who is in a line, the first one first."""
-    places = (
+    """Return the entries of a wait queue, oldest first."""
+    waiters = (
         Place(item.key, item.value.decode(errors="replace"), item.create_revision) for item in items
     )
-    return sorted(places, key=lambda place: place.token)
+    return sorted(waiters, key=lambda waiter: waiter.token)
 
 
 def this_process() -> str:
-    """Return what this process is called if nobody gave it a better name."""
+    """Return the default owner name: this process and its host."""
     return f"pid {os.getpid()} on {os.uname().nodename}"

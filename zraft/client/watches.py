@@ -1,4 +1,4 @@
-"""Where a client that watches the store goes on: the same at every node."""
+"""The resume position of a watch, which is valid at every node."""
 
 from __future__ import annotations
 
@@ -11,39 +11,40 @@ from zraft.machine.kv.results import ChangesResult, Event
 
 
 class WatchPosition:
-    """What was heard of the keys with a prefix, up to where.
+    """The revision up to which a watch on a prefix has received all events.
 
-    The changes of one revision may need several answers. They are kept here until all have come.
+    The events of one revision may span several replies. They are buffered until all have arrived.
     """
 
     def __init__(self, prefix: Text, from_revision: int | None) -> None:
-        """Begin with a revision; None: with the one after the first answer."""
+        """Start at a revision; None: at the one after the first reply."""
         if from_revision is not None and from_revision < 1:
-            raise ControlError(f"there is no revision {from_revision}", why="they count from 1")
+            raise ControlError(f"there is no revision {from_revision}", why="revisions start at 1")
         start = as_bytes(prefix)
         after = 0 if from_revision is None else max(1, from_revision - 1)  # 1: the empty store
         self._next = Watch(start, prefix_end(start), after)
-        self._begun: list[Event] = []
+        self._partial: list[Event] = []
 
     @property
     def waits(self) -> bool:
-        """Whether the next question waits for a change: all but one that asks where to begin."""
+        """Whether the next request waits for a change. One that fetches the start does not."""
         return self._next.after > 0
 
     def question(self) -> bytes:
-        """Return the next question."""
+        """Return the next watch request, encoded."""
         return encode_watch(self._next)
 
     def take(self, answer: ChangesResult) -> ChangesResult:
         """Return an answer with all events of the revisions that are complete now, and no others.
 
-        While the first revision is still to come, nodes say "nothing until now", which is less far.
+        While the start revision is in the future, nodes report progress up to their current
+        revision, which must not move the position back.
         """
-        heard, through, extra = self._next, answer.through, answer.extra
-        if (through, extra) <= (heard.after, heard.extra):
+        current, through, extra = self._next, answer.through, answer.extra
+        if (through, extra) <= (current.after, current.extra):
             return replace(answer, events=[], extra=0)
-        events = self._begun + answer.events
+        events = self._partial + answer.events
         complete = [event for event in events if event.revision <= through]
-        self._begun = events[len(complete) :]
-        self._next = heard._replace(after=through, extra=extra)
+        self._partial = events[len(complete) :]
+        self._next = current._replace(after=through, extra=extra)
         return replace(answer, events=complete, extra=0)

@@ -1,4 +1,25 @@
-"""The asyncio client. Everything but `client` is also the source of the blocking one."""
+"""The asyncio client and its recipes.
+
+Every module but `client` is also the source of its blocking twin: run `scripts/unasync.py` after a
+change.
+
+    client        `AsyncClient`: the client core on an event loop
+    requests      the API that both clients share: commands, queries, sessions, recipe factories
+    caller        the interface through which `kv` sends requests
+    kv            the key-value API
+    watching      the loop behind `kv.watch` and `kv.changes`
+    proxies       proxies of replicated classes
+    leases        leases that are kept alive in the background
+    prefixes      the wait loop of the recipes
+    waiter        the base class of the recipes that use a wait queue
+    locks         the lock
+    shared_locks  the semaphore and the read-write lock
+    elections     leader election among clients
+    parties       group membership
+    barriers      the barrier and the double barrier
+    counters      the shared counter
+    queues        the work queue
+"""
 
 from importlib import import_module
 

@@ -1,13 +1,13 @@
-"""The asyncio client: the second thin shell over `ClientCore`.
+"""The asyncio client: a thin shell that connects `ClientCore` to an event loop.
 
 The loop watches the descriptors of the sockets; requests need no task and no thread:
 
-    call() ─ submit ─▶ core ◀─ _pump(): once per turn of the loop that has news, and at deadlines
+    call() ─ submit ─▶ core ◀─ _pump(): once per loop iteration with activity, and at deadlines
       ▲                 ▲
-      └── its future ◀──┴── _read(), _see(): what a node says, what becomes of its connection
+      └── its future ◀──┴── _read(), _read_monitor(): replies and connection events
 
-So the end of a request has nothing to cancel: a cancelled call leaves the core's table, and its
-late answer is counted and dropped. Requests of one turn of the loop share a frame.
+So a finished request leaves no task to cancel: a cancelled call is removed from the core's table,
+and its late reply is counted and dropped. Requests of one loop iteration share a frame.
 
 ZeroMQ's descriptor is edge-triggered: it reports a change, not a state, and any call on its socket
 may consume the change. Hence the rule: after every call on a socket, either nothing is left to
@@ -43,8 +43,8 @@ class AsyncClient(AsyncRequests):
         async with zraft.AsyncClient() as client:
             await client.kv.put("x", "1")
 
-    Any number of tasks may use it at once. Arguments and errors are those of `Client`. A write that
-    you cancel after it was sent may have been applied.
+    Any number of tasks may use it concurrently. Arguments and errors are those of `Client`. A write
+    that you cancel after it was sent may have been applied.
     """
 
     def __init__(
@@ -91,19 +91,19 @@ class AsyncClient(AsyncRequests):
         """
         if self._closed or self._process is not Process.current:
             return
-        is_at_home = self._loop is asyncio.get_running_loop()
+        in_own_loop = self._loop is asyncio.get_running_loop()
         try:
-            if is_at_home and self._own_session.session_id and self._sockets.is_connected:
+            if in_own_loop and self._own_session.session_id and self._sockets.is_connected:
                 await self._own_session.close()
-            if is_at_home and self._jobs:
+            if in_own_loop and self._jobs:
                 await asyncio.sleep(0)  # a task that never began would skip its `finally`
         finally:
             self._abort()
-        if is_at_home and self._jobs:
+        if in_own_loop and self._jobs:
             await asyncio.wait(self._jobs)
 
     def _abort(self) -> None:
-        """Do what `close` does, without waiting for anything. The session expires by itself."""
+        """Do what `close` does, without waiting for anything. The session is left to expire."""
         if self._closed or self._process is not Process.current:
             return
         self._closed = True
@@ -172,7 +172,7 @@ class AsyncClient(AsyncRequests):
             finished = await future
         finally:
             del self._waiting[request_id]
-            self.core.cancel(request_id)  # when the caller was cancelled, nobody waits for it
+            self.core.cancel(request_id)  # in case the caller was cancelled
         result = call_result(self.core, finished)
         self._last, self._revision = result, 0
         return result
@@ -185,7 +185,7 @@ class AsyncClient(AsyncRequests):
         timeout: float | None = None,
         at: str | None = None,
     ) -> AsyncIterator[CallResult]:
-        """Yield the answers to a question about changes; see `AsyncRequests.subscribe`."""
+        """Yield the replies to a watch request; see `AsyncRequests.subscribe`."""
         self._running_loop()
         if at is not None:
             self._sockets.look_for(at)
@@ -213,21 +213,21 @@ class AsyncClient(AsyncRequests):
             self.core.cancel(subscription.request_id)
 
     async def run_until(self, lost: asyncio.Event, work: Callable[[], Awaitable[Result]]) -> Result:
-        """Run work, and cancel it when a lock is lost; then LockLost."""
-        doing, losing = asyncio.ensure_future(work()), asyncio.ensure_future(lost.wait())
+        """Run `work`; if `lost` is set first, cancel it and raise LockLost."""
+        work_task, lost_task = asyncio.ensure_future(work()), asyncio.ensure_future(lost.wait())
         try:
-            await asyncio.wait({doing, losing}, return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait({work_task, lost_task}, return_when=asyncio.FIRST_COMPLETED)
         finally:
-            losing.cancel()
-            if not doing.done():
-                doing.cancel()
-                await asyncio.wait({doing})
-        if doing.cancelled() and lost.is_set():
+            lost_task.cancel()
+            if not work_task.done():
+                work_task.cancel()
+                await asyncio.wait({work_task})
+        if work_task.cancelled() and lost.is_set():
             raise LockLost("the work was cancelled, because its lock is lost")
-        return doing.result()
+        return work_task.result()
 
     def run_in_background(self, work: Work) -> Job:
-        """Begin what goes on between the calls of this client, in a task."""
+        """Start background work, in a task."""
         job = self._running_loop().create_task(work(self))
         self._jobs.add(job)
         job.add_done_callback(self._jobs.discard)
@@ -266,7 +266,7 @@ class AsyncClient(AsyncRequests):
             self._next_pump = self._loop.call_soon(self._pump)
 
     def _pump(self) -> None:
-        """Let the core have its turn: time passes, what can be sent is sent, requests end."""
+        """Run the core: process its timers, send queued requests, and resolve finished ones."""
         assert self._loop is not None
         self._next_pump = None
         if self._alarm is not None:
@@ -275,7 +275,7 @@ class AsyncClient(AsyncRequests):
         try:
             now_ms = clock.now_ms()
             for connection in self._sockets.send(now_ms):
-                if connection.has_frames():  # the sending may have taken in the change
+                if connection.has_frames():  # the send may have consumed the edge
                     self._loop.call_soon(self._read, connection)
             self._collect()
             deadline_ms = self.core.next_deadline_ms()
@@ -293,7 +293,7 @@ class AsyncClient(AsyncRequests):
                 future.set_result(finished)
 
     def _read(self, connection: Connection, *, of_monitor: bool = False) -> None:
-        """Take in what a node said, or what became of its connection; a flood in several turns."""
+        """Read a node's replies or connection events. A large backlog takes several iterations."""
         if not self._sockets.is_open(connection):
             return
         assert self._loop is not None
@@ -308,11 +308,11 @@ class AsyncClient(AsyncRequests):
             self._repair()
             raise
 
-    def _see(self, connection: Connection) -> None:
+    def _read_monitor(self, connection: Connection) -> None:
         self._read(connection, of_monitor=True)
 
     def _repair(self) -> None:
-        """Go on after Ctrl-C has interrupted a callback: the program may run the loop again."""
+        """Recover after Ctrl-C has interrupted a callback: the program may run the loop again."""
         self._sockets.repair()
         self._pump_soon()
 
@@ -320,9 +320,9 @@ class AsyncClient(AsyncRequests):
         loop = self._loop
         assert loop is not None
         loop.add_reader(connection.socket_descriptor, self._read, connection)
-        loop.add_reader(connection.monitor_descriptor, self._see, connection)
+        loop.add_reader(connection.monitor_descriptor, self._read_monitor, connection)
         loop.call_soon(self._read, connection)  # for what changed before the loop watched
-        loop.call_soon(self._see, connection)
+        loop.call_soon(self._read_monitor, connection)
 
     def _unwatch(self, connection: Connection) -> None:
         assert self._loop is not None

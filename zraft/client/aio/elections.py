@@ -1,6 +1,6 @@
-"""`client.election`: one client leads, and everybody can know which one.
+"""`client.election`: leader election among clients.
 
-An election is a lock. Its holder is called the leader, and whoever waits for it is a candidate.
+An election is a lock. Its holder is the leader, and its waiters are the candidates.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ Result = TypeVar("Result")
 
 
 class AsyncElection(AsyncLock):
-    """An election among clients of the cluster; not that of Raft, which is among its nodes.
+    """A leader election among clients, independent of Raft's election among the nodes.
 
         await client.election("primary", owner="10.0.0.1:80").run(serve)
 
-    `serve` gets this object, and runs while this client leads: `token`, `lost`, `check` and all
-    promises are those of `AsyncLock`. So is what only the token can protect: a leader that was
-    paused does not know yet that there is another one. `async with` works as well.
+    `serve` receives this object, and runs while this client is the leader. `token`, `lost`, `check`
+    and all guarantees are those of `AsyncLock`. So is the need for a fencing token: a leader that
+    was paused does not know yet that it has been replaced. `async with` works as well.
     """
 
     kind = "election"
@@ -34,14 +34,14 @@ class AsyncElection(AsyncLock):
     async def run(self, work: Callable[[AsyncElection], Awaitable[Result]]) -> Result:
         """Wait until this client leads, then run `work`; return what it returns, and resign.
 
-        If the leadership is lost before that, it has to end: with asyncio it is cancelled, without
-        it has to look at `lost`. Then this client is a candidate again, and `work` runs again when
-        it is elected. This outlasts any outage, also one that makes a call of `work` fail. Other
-        errors of `work` end the run, also the LockLost of another lock. An ExceptionGroup ends it
-        if any of its errors would.
+        If the leadership is lost first, `work` must stop: the asyncio client cancels it, and with
+        the blocking client it must check `lost`. This client then becomes a candidate again, and
+        `work` runs again when it is elected. The run survives any outage, even one that makes a
+        request of `work` fail. Other errors of `work` end the run, including the LockLost of
+        another lock. An ExceptionGroup ends it if any of its errors would.
 
         Raises:
-            LockBusy: others led for `timeout` seconds.
+            LockBusy: this client was not elected within `timeout` seconds.
             Unavailable, OutcomeUnknown: `timeout` ended during an outage.
         """
         while True:
@@ -58,13 +58,13 @@ class AsyncElection(AsyncLock):
                     raise
             finally:
                 await self._exit()
-            await self._client.sleep(RETRY_S)  # the work may fail in the same way at once
+            await self._client.sleep(RETRY_S)  # the work may fail again immediately
 
     async def _has_ended_term(self, error: Exception, saw_outage: bool) -> bool:
-        """Return whether an error of the work stands for a lost leadership, or for an outage.
+        """Return whether an error of the work was caused by a lost leadership or an outage.
 
-        The work may notice either before this object does, so ask the store. A short outage is
-        over by then: only `saw_outage`, that a request of this client failed, tells its error from
+        The work may notice either before this object does, so ask the store. A short outage is over
+        by then: only `saw_outage` (a request of this client failed) distinguishes its error from
         one of another cluster.
         """
         if not _consists_of(error, (LockLost, *OUTAGES)):
@@ -73,29 +73,29 @@ class AsyncElection(AsyncLock):
         if not self.left or (is_outage and saw_outage):
             return True
         try:
-            _, line = await self._line(PROBE_TIMEOUT_S)
+            _, waiters = await self._read_waiters(PROBE_TIMEOUT_S)
         except OUTAGES:
             return is_outage
-        if all(place.token != self.token for place in line):
+        if all(waiter.token != self.token for waiter in waiters):
             self.lost.set()
         return self.lost.is_set()
 
     async def observe(self) -> AsyncIterator[Place | None]:
-        """Yield who leads, now and after each change; None while nobody does.
+        """Yield the leader, now and after each change; None while there is none.
 
-        A leader who resigns at once may be left out.
+        A leader that resigns immediately may be skipped.
         """
-        told: Place | None = None
+        previous: Place | None = None
         is_first = True
-        async for line in self._lines():
-            leader = line[0] if line else None
-            if is_first or leader != told:
+        async for waiters in self._observe_waiters():
+            leader = waiters[0] if waiters else None
+            if is_first or leader != previous:
                 yield leader
-            told, is_first = leader, False
+            previous, is_first = leader, False
 
 
 def _consists_of(error: Exception, kinds: tuple[type[Exception], ...]) -> bool:
-    """Return whether an error is of one of these kinds; for a group, whether all of its are."""
+    """Return whether an error is of one of these kinds; for a group, whether all its errors are."""
     if isinstance(error, ExceptionGroup):
         return all(_consists_of(one, kinds) for one in error.exceptions)
     return isinstance(error, kinds)

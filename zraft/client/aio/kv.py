@@ -1,10 +1,10 @@
 """`client.kv`: the key-value store.
 
-Keys and values are bytes, or str, which is sent as UTF-8; answers are bytes. `timeout` is in
+Keys and values are bytes, or str, which is sent as UTF-8; results are bytes. `timeout` is in
 seconds and covers all retries; None takes the client's. `at` names the only node to ask.
 
 `get`, `cas` and `delete` return a plain value. `entry`, `compare_and_set` and `delete_entry` do the
-same work and return everything the store said, its revision, and which node answered.
+same work and return the full result, with the store's revision, and the node that replied.
 """
 
 from __future__ import annotations
@@ -118,9 +118,9 @@ class AsyncKvClient:
         Without `lease` or `ttl`, the key stays permanently, even if it had one of them before.
 
         Args:
-            lease: the key ends with this lease, see `grant`.
-            ttl: the key ends by itself after so many seconds, with a lease of its own. It must be
-                above 0, and is rounded up to a millisecond.
+            lease: attach the key to this lease; see `grant`. The key is deleted when it expires.
+            ttl: the key expires after this many seconds, with a lease of its own. It must be above
+                0, and is rounded up to a millisecond.
         """
         found, data = as_bytes(key), as_bytes(value)
         lease = as_natural(lease or 0, "lease")
@@ -145,11 +145,12 @@ class AsyncKvClient:
         timeout: float | None = None,
         at: str | None = None,
     ) -> LeaseResult:
-        """Begin a lease of `ttl` seconds. Keys that are put with it end when it does.
+        """Grant a lease of `ttl` seconds. Its keys are deleted when it expires or is revoked.
 
         Args:
-            reserve: a full store still grants the lease, and takes 16 KiB of keys with it, for up
-                to 4,096 such leases. This is for the claims and locks of programs that make room.
+            reserve: grant the lease even if the store is full, and accept 16 KiB of keys with it,
+                for up to 4,096 such leases. This is for the claims and locks of programs that free
+                space.
         """
         body = encode_grant(to_ttl_ms(ttl), reserve=reserve)
         return await self._write(body, decode_lease_result, timeout, at)
@@ -160,7 +161,7 @@ class AsyncKvClient:
         timeout: float | None = None,
         at: str | None = None,
     ) -> RenewResult:
-        """Let leases last for their whole time again. Those that are `over` have ended for good."""
+        """Reset the TTL of leases. Those listed in `over` have expired and cannot be renewed."""
         body = encode_renew([as_natural(lease, "lease") for lease in leases])
         return await self._write(body, decode_renew_result, timeout, at)
 
@@ -171,7 +172,7 @@ class AsyncKvClient:
         timeout: float | None = None,
         at: str | None = None,
     ) -> RevokeResult:
-        """End a lease and delete its keys, 1,000 at a time: again while there is `more`."""
+        """Revoke a lease and delete its keys, 1,000 at a time. Repeat while `more` is true."""
         body = encode_revoke(as_natural(lease, "lease"))
         return await self._write(body, decode_revoke_result, timeout, at)
 
@@ -183,7 +184,7 @@ class AsyncKvClient:
         timeout: float | None = None,
         at: str | None = None,
     ) -> LeaseFactsResult:
-        """Return how long a lease lasts and which keys it has, as `facts`; None if it has ended.
+        """Return a lease's remaining time and its keys as `facts`, which is None if it expired.
 
         `facts.keys` has the first `limit` keys (None: all), and `facts.total` counts all of them.
         Many or long keys take several requests, between which the lease may change.
@@ -211,7 +212,7 @@ class AsyncKvClient:
     ) -> list[LeaseSummary]:
         """Return all leases, ordered by id. `timeout` is that of each page of 1,000.
 
-        A lease that begins or ends during the call may or may not be listed.
+        A lease that is granted or expires during the call may or may not be listed.
 
         Raises:
             Unsupported: the node runs a version before 0.5.0.
@@ -245,8 +246,8 @@ class AsyncKvClient:
         """Return the value of a key, None if there is no such key.
 
         Args:
-            revision: read what the key was at this revision of the store, 0 for now. Compacted if
-                the store has forgotten it.
+            revision: read the key as of this revision; 0: the current one. Raises Compacted if the
+                revision was compacted.
             consistency: `linearizable` sees every write that was acknowledged before the call.
                 `lease` does too, and is faster, as long as the nodes' clocks are sound (the
                 cluster must allow it: `reads.lease`). `stale` sees what one node has now.
@@ -305,7 +306,7 @@ class AsyncKvClient:
         timeout: float | None = None,
         at: str | None = None,
     ) -> DeleteResult:
-        """Do what `delete` does; return also the revision."""
+        """Like `delete`, but return the full result, including the revision."""
         return await self._write(encode_delete(as_bytes(key)), decode_delete_result, timeout, at)
 
     async def cas(
@@ -317,9 +318,9 @@ class AsyncKvClient:
         timeout: float | None = None,
         at: str | None = None,
     ) -> bool:
-        """Set a key if its value is `expect` (None: if it does not exist); tell if it was.
+        """Set a key if its value is `expect` (None: if it is missing); return whether it was set.
 
-        Like `put`, it takes the key out of its lease or ttl.
+        Like `put`, it detaches the key from its lease or ttl.
         """
         result = await self.compare_and_set(key, expect=expect, set=set, timeout=timeout, at=at)
         return result.succeeded
@@ -333,7 +334,7 @@ class AsyncKvClient:
         timeout: float | None = None,
         at: str | None = None,
     ) -> CasResult:
-        """Do what `cas` does; return also the revision, and what stood in the way."""
+        """Like `cas`, but return the full result, with the revision and the conflicting value."""
         expected = None if expect is None else as_bytes(expect)
         body = encode_cas(as_bytes(key), expected, as_bytes(set))
         return await self._write(body, decode_cas_result, timeout, at)
@@ -368,7 +369,7 @@ class AsyncKvClient:
     ) -> list[KeyValue]:
         """Return the keys that start with `prefix`, in order, at most `limit` of them.
 
-        All of them are from one revision of the store, whatever others write meanwhile. If that
+        All of them are from one revision of the store, regardless of concurrent writes. If that
         revision is compacted between two pages, the scan starts again at the newest one.
 
         Raises:
@@ -392,8 +393,8 @@ class AsyncKvClient:
             except (Compacted, InvalidCommand) as error:
                 attempts_left -= 1
                 # A stale read may continue at a node that is behind the one of the first page.
-                is_passing = isinstance(error, Compacted) or IN_THE_FUTURE in error.why
-                if not (is_passing and attempts_left):
+                is_transient = isinstance(error, Compacted) or IN_THE_FUTURE in error.why
+                if not (is_transient and attempts_left):
                     raise
 
     async def pages(
@@ -433,7 +434,7 @@ class AsyncKvClient:
             except InvalidCommand as error:
                 if not (pinned and NOT_KEPT in error.why):
                     raise
-                pinned, revision = False, 0  # below level 4, only the present can be read
+                pinned, revision = False, 0  # below level 4, the store keeps no history
                 continue
             yield page
             if not page.more or not (page.items or page.rest):
@@ -481,23 +482,23 @@ class AsyncKvClient:
         async for event in client.kv.watch("user/", from_revision=12):
             print(event.revision, event.type, event.key, event.value)
 
-        It goes on at another node when one fails, and ends after `within` seconds, when you leave
-        the loop, or with an error. All changes of one revision arrive together: the first one is
-        yielded once the last one is here. Any node serves it, from what it has applied.
+        The watch resumes at another node when one fails. It ends after `within` seconds, when you
+        leave the loop, or with an error. All changes of one revision arrive together: the first is
+        yielded once the last has been received. Any node serves watches, from its applied state.
 
         Args:
             from_revision: begin with the changes of this revision. None: with those after the loop
                 has begun. To miss nothing after a read, take `revision + 1` of its result.
-            within: when to stop listening; None: never. An outage prolongs it by a second at most.
-            timeout: how long no node may be able to say whether something has changed.
-            keep_waiting: outlast any outage instead of raising Unavailable. It still ends after
+            within: stop after this many seconds; None: never. An outage adds at most a second.
+            timeout: how long the watch may go without confirmation from any node.
+            keep_waiting: wait through outages instead of raising Unavailable. It still ends after
                 `within`.
 
         Raises:
-            Compacted: the store has forgotten some of the changes. Read the keys again, and go on
-                from there; `oldest` is the oldest revision to begin with.
-            Unavailable: no node could answer within `timeout`, or by the end of `within`. Go on
-                with the revision after that of the last event.
+            Compacted: some of the changes were compacted. Read the keys again and watch from there;
+                `oldest` is the oldest revision to start from.
+            Unavailable: no node could answer within `timeout`, or by the end of `within`. Resume at
+                the revision after that of the last event.
         """
         async for changes in self.changes(
             prefix,
@@ -522,8 +523,9 @@ class AsyncKvClient:
     ) -> AsyncIterator[ChangesResult]:
         """Yield what `watch` yields, several whole revisions at a time.
 
-        Each result has all changes up to the revision `through`. If nothing changes, one without
-        events says so every two seconds, and at the end: a leader confirmed it in that time.
+        Each result has all changes up to the revision `through`. If nothing changes, a result
+        without events reports progress every two seconds, and at the end; a leader has confirmed it
+        within that interval.
         """
         position = WatchPosition(prefix, from_revision)
         async for changes in follow_changes(
@@ -538,7 +540,7 @@ class AsyncKvClient:
         timeout: float | None = None,
         at: str | None = None,
     ) -> CompactResult:
-        """Forget what the store was before a revision. That one can still be read."""
+        """Discard the history before a revision. That revision itself stays readable."""
         body = encode_compact(as_natural(revision, "revision"))
         return await self._write(body, decode_compact_result, timeout, at)
 
@@ -596,10 +598,10 @@ class AsyncKvClient:
 
 
 class AsyncTransaction(Conditions):
-    """See `AsyncKvClient.txn`."""
+    """A transaction that runs when its `with` block ends without an error; see `kv.txn`."""
 
     result: TxnResult
-    """What it did, once it ran."""
+    """The result, available after the block."""
 
     def __init__(self, kv: AsyncKvClient, timeout: float | None, at: str | None) -> None:
         super().__init__()

@@ -1,4 +1,4 @@
-"""`client.party`: who is there?"""
+"""`client.party`: group membership."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from zraft.client.wait_queue import Place
 
 
 class AsyncParty(AsyncInLine):
-    """A group of clients. You are a member for the length of the block; anybody can list them.
+    """A group of clients. A client is a member during its `with` block; any client can list them.
 
         async with client.party("workers", "10.0.0.1:80") as party:
             print(await party.members())
 
     A member that is killed, paused or cut off stays on the list for `ttl` seconds, and at most a
-    second and an election longer. Then its `lost` is set, and it has to join again. A clock that
-    jumps changes nothing. So the list does not prove that a member works, nor that a former one has
+    second and an election longer. Then its `lost` is set, and it has to join again. Clock jumps
+    have no effect. So the list does not prove that a member works, nor that a former one has
     stopped: only a transaction that checks its token does, as with `AsyncLock`.
     """
 
@@ -25,8 +25,8 @@ class AsyncParty(AsyncInLine):
 
     async def members(self) -> list[str]:
         """Return the members, in the order in which they joined."""
-        _, line = await self._line()
-        return [place.owner for place in line]
+        _, waiters = await self._read_waiters()
+        return [waiter.owner for waiter in waiters]
 
     async def __aiter__(self) -> AsyncIterator[str]:
         for member in await self.members():
@@ -34,11 +34,13 @@ class AsyncParty(AsyncInLine):
 
     async def observe(self) -> AsyncIterator[list[str]]:
         """Yield the members, now and after each change. Changes in quick succession come as one."""
-        async for line in self._lines():
-            yield [place.owner for place in line]
+        async for waiters in self._observe_waiters():
+            yield [waiter.owner for waiter in waiters]
 
-    async def _blocked_by(self, line: list[Place], position: int, wait: AsyncWait) -> bytes | None:
+    async def _blocked_by(
+        self, waiters: list[Place], position: int, wait: AsyncWait
+    ) -> bytes | None:
         return None
 
     async def _finish(self) -> None:
-        """Do nothing: a member that has lost its place has left already."""
+        """Do nothing: a member whose lease is lost has already left."""

@@ -1,4 +1,4 @@
-"""How recipes wait: read the keys with a prefix, wait for a change, and read them again.
+"""The wait loop of the recipes: read the keys with a prefix, watch for a change, and read again.
 
 Each recipe supplies one attempt, which returns a result or says what blocks it. `AsyncWait` repeats
 the attempt, and is the only place that decides about deadlines and outages.
@@ -18,7 +18,7 @@ from zraft.client.keepalive import OUTAGES, RETRY_S, Event
 from zraft.errors import Compacted, ZraftError
 from zraft.machine.kv.results import KeyValue
 
-MIN_WAIT_MS = 1_500  # for the requests of a wait, however short: enough to pass over a silent node
+MIN_WAIT_MS = 1_500  # least time for a wait's requests: enough to fail over from a silent node
 MIN_REQUEST_MS = 500  # for a request near the deadline, or after it
 
 Result = TypeVar("Result")
@@ -39,18 +39,18 @@ async def read_all(
 class Blocked(NamedTuple):
     """An attempt that may succeed once a key with `prefix` has changed after `revision`.
 
-    Without a prefix, the attempt's own lease expired. `error` is for when the time is up.
+    Without a prefix, the attempt's own lease expired. `error` is raised on timeout.
     """
 
     error: ZraftError
     prefix: bytes | None = None
     revision: int = 0
     lost: Event | None = None
-    """Once this is set, attempt again without a change: the waiter has fallen out of the line."""
+    """Once this is set, retry without waiting for a change: the waiter's lease is lost."""
 
 
 class AsyncWait:
-    """One wait for other clients: its deadline, and what it does during an outage."""
+    """A wait for other clients, with its deadline and its handling of outages."""
 
     def __init__(
         self,
@@ -67,7 +67,7 @@ class AsyncWait:
         self._keep_waiting = keep_waiting
         self._on_wait = on_wait
         self._reported: object = None
-        self._heard_ms = now_ms = clock.now_ms()
+        self._replied_ms = now_ms = clock.now_ms()
         self._until_ms = now_ms + to_timeout_ms(MAX_TIMEOUT_S if timeout is None else timeout)
         # Zero means "do not wait for others": its one attempt is a call like any other.
         self._limit_ms = None if timeout == 0 else max(self._until_ms, now_ms + MIN_WAIT_MS)
@@ -84,19 +84,19 @@ class AsyncWait:
 
         Raises:
             ZraftError: the time is up; the error of the last attempt.
-            Unavailable, OutcomeUnknown, Busy: an outage, unless the wait was to outlast it.
+            Unavailable, OutcomeUnknown, Busy: an outage, unless `keep_waiting` is set.
         """
         blocked: Blocked | None = None
         while True:
             try:
                 found = await attempt()
-                self.is_cut_off, self._heard_ms = False, clock.now_ms()
+                self.is_cut_off, self._replied_ms = False, clock.now_ms()
                 if not isinstance(found, Blocked):
                     return found
                 has_expired_before = blocked is not None and blocked.prefix is None
                 blocked = found
                 if found.prefix is None and not has_expired_before:
-                    continue  # a pause or an election can cost one lease; that is no answer yet
+                    continue  # a pause or an election can cost one lease, so retry once
                 if self._left_ms() == 0:
                     raise found.error
                 self._report(found.error.what, found.error)
@@ -117,8 +117,8 @@ class AsyncWait:
         return max(0, self._until_ms - clock.now_ms())
 
     def _is_recent(self) -> bool:
-        """Return whether the cluster has been silent for less than any other call would bear."""
-        return clock.now_ms() - self._heard_ms < 1000 * self._client.timeout
+        """Return whether the last reply is more recent than the client's request timeout."""
+        return clock.now_ms() - self._replied_ms < 1000 * self._client.timeout
 
     def _report(self, reason: object, error: ZraftError) -> None:
         if self._on_wait is not None and reason != self._reported:
@@ -133,6 +133,6 @@ class AsyncWait:
         kv, left_s = self._client.kv, self._left_ms() / 1000
         with suppress(Compacted):  # the next attempt reads the keys anyway
             async for changes in kv.changes(prefix, from_revision=after + 1, within=left_s):
-                self._heard_ms = clock.now_ms()
+                self._replied_ms = clock.now_ms()
                 if changes.events or (lost is not None and lost.is_set()):
                     return

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 class AsyncRemote:
-    """Has the commands and queries of a class, and nothing else."""
+    """A proxy that exposes only the commands and queries of a replicated class."""
 
     def __init__(self, sender: AsyncRepeat, kind: object, options: ProxyOptions) -> None:
         if not (isinstance(kind, type) and issubclass(kind, Replicated)):

@@ -1,7 +1,7 @@
-"""`client.queue`: jobs that stay until a worker has finished them.
+"""`client.queue`: a work queue with at-least-once delivery.
 
     zraft/queue/mail/job/7fffffff-000000000000002a-5e0c…     the job's value
-    zraft/queue/mail/claim/7fffffff-000000000000002a-5e0c…   who works on it; ends with a lease
+    zraft/queue/mail/claim/7fffffff-000000000000002a-5e0c…   its worker; attached to a lease
 
 An id is the priority, a revision and a random number, so the order of the keys is that of the
 queue. A job without a claim is visible. One transaction claims it, and another one deletes job and
@@ -41,24 +41,24 @@ _UNDECODABLE = (msgspec.DecodeError, ValueError, TypeError, OverflowError, Recur
 
 
 class AsyncDelivery:
-    """A job in the hands of one worker."""
+    """A job that one worker has claimed."""
 
     def __init__(self, job_id: str, job: KeyValue, lease: AsyncKeyLease) -> None:
         self.id = job_id
-        """What `put` returned: the same for each delivery of this job."""
+        """The id that `put` returned: the same for each delivery of this job."""
         self.data = job.value
         """The value as it is stored, in MessagePack."""
         self.attempt = job.version - 1
         """How often the job was claimed, this time included."""
         self.token = job.mod_revision
-        """Larger than that of every delivery before."""
+        """A fencing token, larger than that of every earlier delivery."""
         self.on_ack = Branch()
         """Writes that take effect together with the acknowledgement, and so exactly once."""
         self._lease = lease
 
     @cached_property
     def value(self) -> Any:
-        """What was put. DecodeError if it was stored in another way, and cannot be read."""
+        """The decoded value. DecodeError if it was not stored by `put` and cannot be decoded."""
         try:
             return msgspec.msgpack.decode(self.data)
         except _UNDECODABLE as error:
@@ -75,7 +75,7 @@ class AsyncDelivery:
 
     @property
     def left(self) -> float:
-        """For how many seconds you can count on the job, if its claim is not renewed again."""
+        """The seconds for which the claim is certain to last, if it is not renewed again."""
         return self._lease.left
 
     def check(self) -> None:
@@ -94,7 +94,7 @@ class AsyncQueue:
 
     A job that `put` confirmed is never lost, and never delivered again after its acknowledgement.
     If a worker is killed, paused or cut off, its job becomes visible again after `visibility`
-    seconds, and its late acknowledgement is refused. A clock that jumps changes nothing.
+    seconds, and its late acknowledgement is refused. Clock jumps have no effect.
 
     So the work itself may be done more than once, and for a moment by two workers, if one of them
     was paused. Make it safe to repeat (`job.id` helps), let its receiver refuse an older
@@ -136,19 +136,19 @@ class AsyncQueue:
         timeout: float | None = None,
         keep_waiting: bool = False,
     ) -> AsyncIterator[AsyncDelivery]:
-        """Wait for a job. The end of the block acknowledges it; an exception gives it back.
+        """Wait for a job. The end of the block acknowledges it; an exception releases it.
 
         After three attempts, a job goes behind those that are waiting, whatever their priority.
 
         Args:
-            visibility: how long the job stays hidden after this worker fell silent, in seconds.
-                The work may take longer: the claim is renewed in the background.
-            timeout: how long to wait for a job, in seconds; None: for as long as it takes.
+            visibility: how long the job stays hidden after the last renewal of its claim, in
+                seconds. The work may take longer: the claim is renewed in the background.
+            timeout: how long to wait for a job, in seconds; None: no limit.
             keep_waiting: wait through outages instead of raising Unavailable, until `timeout`.
 
         Raises:
-            TimedOut: no job came.
-            LockLost: the claim had ended, so the job was not acknowledged.
+            TimedOut: no job became available.
+            LockLost: the claim had expired, so the job was not acknowledged.
         """
         wait = AsyncWait(self._client, timeout, keep_waiting=keep_waiting)
         delivery = await wait.repeat(partial(self._take, visibility, wait))
@@ -168,7 +168,7 @@ class AsyncQueue:
             while delivery is None:
                 revision, candidates = await self._candidates(wait)
                 if not candidates:
-                    error = TimedOut(f"{title} has no job for you", try_="wait longer")
+                    error = TimedOut(f"{title} has no available job", try_="wait longer")
                     return Blocked(error, self._prefix, revision)
                 if not lease.id:
                     await lease.grant(timeout=wait.request_timeout())
@@ -197,7 +197,7 @@ class AsyncQueue:
             jobs = await kv.scan(self._jobs, limit=limit, keys_only=True, timeout=timeout)
             visible = [job for job in jobs if job.key not in claimed]
             if len(jobs) < limit or not all(map(_keeps_failing, visible)):
-                chosen = _in_turn(visible)[:CANDIDATES]
+                chosen = _in_claim_order(visible)[:CANDIDATES]
                 return revision, [job.key.removeprefix(self._jobs) for job in chosen]
             limit *= CANDIDATES
 
@@ -258,7 +258,7 @@ def _keeps_failing(job: KeyValue) -> bool:
     return job.version > ATTEMPTS_IN_PLACE  # the put is the first version
 
 
-def _in_turn(visible: list[KeyValue]) -> list[KeyValue]:
+def _in_claim_order(visible: list[KeyValue]) -> list[KeyValue]:
     """Return jobs, which are in the order of their keys, in the order in which to try them."""
     others = [job for job in visible if not _keeps_failing(job)]
     failing = sorted(filter(_keeps_failing, visible), key=lambda job: job.mod_revision)
@@ -271,5 +271,5 @@ def _lost(job_id: str) -> LockLost:
     return LockLost(
         f"job {printable(job_id)} is no longer yours; another worker may have it now",
         why=f"its claim has ended: {WHY_LOST}",
-        try_="go on with the next job; a longer visibility survives longer pauses",
+        try_="continue with the next job; use a longer visibility to survive longer pauses",
     )

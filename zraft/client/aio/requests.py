@@ -1,7 +1,7 @@
-"""What a client can ask of a cluster besides the key-value store, and sessions.
+"""The API that both clients share: commands, queries, sessions and the recipe factories.
 
-In a session (`AsyncSession`) each write gets a name, (session, sequence), and is applied once
-however often it is sent (thesis §6.3). `AsyncRepeat` sends a write again under the name it had.
+In a session (`AsyncSession`) each write gets a request id, (session, sequence), and is applied once
+however often it is sent (thesis §6.3). `AsyncRepeat` retries a write under the same request id.
 """
 
 from __future__ import annotations
@@ -44,10 +44,10 @@ Result = TypeVar("Result")
 
 
 class AsyncRequests(ABC):
-    """All that a client can be asked, over one `call`."""
+    """The base class of a client: the whole API, implemented on top of `call`."""
 
     timeout: float
-    """How long a request may take if a call does not say otherwise, in seconds."""
+    """The default timeout of a request, in seconds."""
 
     core: ClientCore
     _closed: bool
@@ -80,7 +80,7 @@ class AsyncRequests(ABC):
 
     @property
     def info(self) -> Info | None:
-        """Deprecated: where the last answer came from. Each result says that of itself."""
+        """Deprecated: the origin of the last reply. Use the attributes of each result instead."""
         warn("info", _INSTEAD_OF_INFO)
         return self._info()
 
@@ -111,22 +111,22 @@ class AsyncRequests(ABC):
     ) -> CallResult:
         """Send a request, wait until it ends, and return the state machine's answer.
 
-        The other calls are made of this one.
+        All other requests are built on this method.
 
         Args:
             timeout: in seconds, for all retries together; None takes the client's.
             at: the name of the only node to ask; there is no fail-over then.
             max_staleness_ms: of a stale read; 0: no bound.
-            wait_ms: how long a read that waits for a change may do so, up to two seconds.
-            idempotent: this write does no harm if it is applied twice: like a read, it is sent
-                again until it is answered.
-            session: the session in which a write gets its name.
-            name: the name that a write has already; instead of `session`.
+            wait_ms: how long a watch request may wait for a change, up to two seconds.
+            idempotent: the write is safe to apply twice, so it is retried like a read.
+            session: the session that assigns the write's request id.
+            name: the write's existing request id; instead of `session`.
             timeout_s: the deprecated name of `timeout`, here and in other calls.
 
         Raises:
             RequestError, TooLargeError: the request failed; see `zraft.errors`.
-            ControlError: there is no node `at`, or the client belongs to somebody else.
+            ControlError: there is no node `at`, or the client belongs to another thread, loop or
+                process.
         """
 
     @abstractmethod
@@ -138,10 +138,11 @@ class AsyncRequests(ABC):
         timeout: float | None = None,
         at: str | None = None,
     ) -> AsyncIterator[CallResult]:
-        """Send a question about changes, and yield its answers until the last one.
+        """Send a watch request, and yield its replies until the last one.
 
-        A subscription is short: it ends after `wait_ms`, after a few answers, or when its node
-        fails. Subscribe to what follows then. Arguments and errors are those of `call`.
+        A subscription is short: it ends after `wait_ms`, after a few replies, or when its node
+        fails. Then subscribe again from the last revision. Arguments and errors are those of
+        `call`.
         """
 
     @abstractmethod
@@ -149,12 +150,12 @@ class AsyncRequests(ABC):
         """Run work that needs a lock. With asyncio, it is cancelled when the lock is lost.
 
         Raises:
-            LockLost: it was cancelled for that.
+            LockLost: the work was cancelled because the lock was lost.
         """
 
     @abstractmethod
     def run_in_background(self, work: Work) -> Job:
-        """Begin what goes on between the calls, until it is cancelled or the client is closed."""
+        """Start background work, which runs until it is cancelled or the client is closed."""
 
     @abstractmethod
     def make_event(self) -> asyncio.Event:
@@ -176,10 +177,10 @@ class AsyncRequests(ABC):
         at: str | None = None,
         timeout_s: float | None = None,
     ) -> bytes:
-        """Have the cluster's own state machine apply a command; return what `apply` returned.
+        """Send a command to a custom state machine; return what its `apply` returned.
 
         Raises:
-            InvalidCommand: the machine refused it, with the machine's words.
+            InvalidCommand: the machine refused the command; the error has its message.
             RequestError, TooLargeError: as `call`.
         """
         if timeout_s is not None:
@@ -196,7 +197,7 @@ class AsyncRequests(ABC):
         at: str | None = None,
         timeout_s: float | None = None,
     ) -> bytes:
-        """Ask the cluster's own state machine; return what its `query` returned."""
+        """Send a query to a custom state machine; return what its `query` returned."""
         if timeout_s is not None:
             timeout = old_timeout(timeout_s)
         level = read_level(consistency, max_staleness)
@@ -210,7 +211,7 @@ class AsyncRequests(ABC):
         return answer.body
 
     async def noop(self, *, timeout: float | None = None, at: str | None = None) -> Answer:
-        """Commit and apply an entry that changes nothing; return which node led, and its index."""
+        """Commit and apply an empty entry; return the leader and the entry's index."""
         return await self.call(
             b"",
             Consistency.WRITE,
@@ -220,7 +221,7 @@ class AsyncRequests(ABC):
         )
 
     def session(self) -> AsyncSession:
-        """Return a session, whose writes are applied once and retried until that is certain.
+        """Return a session, whose writes are retried until their outcome is known, and apply once.
 
         async with client.session() as session:
             await session.kv.put("x", "1")
@@ -228,21 +229,21 @@ class AsyncRequests(ABC):
         return AsyncSession(self)
 
     def once(self) -> AsyncRepeat:
-        """Return what applies each write exactly once, in a session that this client keeps."""
+        """Return a sender that applies each write exactly once, in the client's own session."""
         return self._own_session
 
     def idempotent(self) -> AsyncRepeat:
-        """Return what sends a write again until it is answered, which may apply it twice.
+        """Return a sender that retries each write until it is answered, which may apply it twice.
 
-        For writes that do no harm then, such as one that renews a lease. They need no session.
+        Use it for idempotent writes, such as lease renewals. They need no session.
         """
         return AsyncRepeat(self, idempotent=True)
 
     def repeat(self, request_id: str) -> AsyncRepeat:
-        """Return what sends a write once more, under the id that an OutcomeUnknown carried.
+        """Return a sender that repeats a write under the request id of its OutcomeUnknown.
 
-        Send the same write: if it was applied, you get the answer of the first time, whatever you
-        send now. ControlError if this is not the request id of a write in a session.
+        Send the same write: if it was applied, you get the original result, whatever you send now.
+        ControlError if this is not the request id of a write in a session.
         """
         return AsyncRepeat(self, name=parse_name(request_id))
 
@@ -282,7 +283,7 @@ class AsyncRequests(ABC):
         owner: str | None = None,
         keep_waiting: bool = False,
     ) -> AsyncElection:
-        """Return an election, of which one client is the leader; see `AsyncElection`."""
+        """Return a leader election among clients; see `AsyncElection`."""
         from zraft.client.aio.elections import AsyncElection
 
         return AsyncElection(
@@ -295,7 +296,7 @@ class AsyncRequests(ABC):
         )
 
     async def cache(self, prefix: Text) -> Cache:
-        """Return the keys with a prefix as a mapping that follows the store; see `Cache`."""
+        """Return a local, automatically updated mapping of the keys with a prefix; see `Cache`."""
         from zraft.client.aio.prefixes import read_all
         from zraft.client.cache import Cache
 
@@ -344,7 +345,7 @@ class AsyncRequests(ABC):
         return AsyncReadWriteLock(self, name, ttl, owner)
 
     def counter(self, name: str) -> AsyncCounter:
-        """Return a number that all clients share; see `AsyncCounter`."""
+        """Return a shared counter; see `AsyncCounter`."""
         from zraft.client.aio.counters import AsyncCounter
 
         return AsyncCounter(self, name)
@@ -367,7 +368,7 @@ class AsyncRequests(ABC):
         timeout_s: float | None = None,
         at: str | None = None,
     ) -> AsyncBarrier | Awaitable[Info]:
-        """Return a gate at which clients wait until one opens it; see `AsyncBarrier`.
+        """Return a barrier at which clients wait until it is released; see `AsyncBarrier`.
 
         Without a name, this is the deprecated form of `noop`, and only that takes the options.
         """
@@ -442,16 +443,16 @@ class AsyncRequests(ABC):
         timeout: float | None = None,
         timeout_s: float | None = None,
     ) -> ResolveResult:
-        """Find out what became of a write in a session. The answer is final.
+        """Find out whether a write in a session was applied. The result is final.
 
         A write that was not applied is withdrawn: it never will be, not even by a copy that is
-        still under way. If the session is this client's, its next write lets the cluster forget the
+        still in flight. If the session is this client's, its next write lets the cluster drop the
         result.
 
         Raises:
-            SessionExpired: the session has ended, and nobody knows any more.
+            SessionExpired: the session has expired, so the outcome can no longer be determined.
             ControlError: this is not the request id of a write in a session.
-            RequestError: the cluster could not be asked.
+            RequestError: the request failed.
         """
         if timeout_s is not None:
             timeout = old_timeout(timeout_s)
@@ -466,12 +467,12 @@ class AsyncRequests(ABC):
 
 
 class AsyncRepeat:
-    """Sends writes again until their outcome is certain. Reads are sent as the client sends them.
+    """A sender that retries writes until their outcome is known. Reads pass through unchanged.
 
     Args:
-        session: names the writes, so that each one is applied once.
-        name: the name that the only write has already.
-        idempotent: they have no name, because they do no harm if they are applied twice.
+        session: assigns request ids to the writes, so that each is applied once.
+        name: the existing request id of the only write.
+        idempotent: the writes are safe to apply twice, and need no request id.
     """
 
     def __init__(
@@ -510,11 +511,11 @@ class AsyncRepeat:
         return self._client.timeout
 
     async def sleep(self, seconds: float) -> None:
-        """Do what the client's `sleep` does."""
+        """Wait, and let other tasks run meanwhile."""
         await self._client.sleep(seconds)
 
     def note_revision(self, revision: int) -> None:
-        """Do what the client's `note_revision` does."""
+        """Record the store's revision in the last answer, for `info`."""
         self._client.note_revision(revision)
 
     async def call(
@@ -529,11 +530,11 @@ class AsyncRepeat:
         flags: Flag = Flag.NONE,
         timeout_s: float | None = None,
     ) -> CallResult:
-        """Do what the client's `call` does; a write has its name.
+        """Like the client's `call`, but a write carries its request id.
 
         Raises:
             SessionExpired: the session has ended, and the write was not repeated.
-            Withdrawn: somebody resolved the write before it was applied, so it never will be.
+            Withdrawn: the write was resolved before it was applied, so it never will be.
             RequestError, TooLargeError: as the client's; OutcomeUnknown carries the request id.
         """
         if timeout_s is not None:
@@ -560,7 +561,7 @@ class AsyncRepeat:
         timeout: float | None = None,
         at: str | None = None,
     ) -> AsyncIterator[CallResult]:
-        """Do what the client's `subscribe` does."""
+        """Send a watch request through the client, and yield its replies."""
         return self._client.subscribe(body, wait_ms=wait_ms, timeout=timeout, at=at)
 
     async def command(
@@ -571,7 +572,7 @@ class AsyncRepeat:
         at: str | None = None,
         timeout_s: float | None = None,
     ) -> bytes:
-        """Have the cluster's own state machine apply a command, once."""
+        """Send a command to a custom state machine, which applies it once."""
         if timeout_s is not None:
             timeout = old_timeout(timeout_s)
         return (await self.call(body, Consistency.WRITE, timeout=timeout, at=at)).body
@@ -591,7 +592,7 @@ class AsyncSession(AsyncRepeat):
     """
 
     def __init__(self, client: AsyncRequests, *, is_managed: bool = False) -> None:
-        """`is_managed`: the library's own, which is replaced when it ends; see `ClientSession`."""
+        """`is_managed`: the client's own session, replaced when it expires; see `ClientSession`."""
         self._state = ClientSession(is_managed=is_managed)
         super().__init__(client, session=self._state)
 
@@ -618,7 +619,7 @@ class AsyncSession(AsyncRepeat):
         timeout: float = CLOSE_TIMEOUT_S,
         timeout_s: float | None = None,
     ) -> None:
-        """End the session, unless an outcome is unknown. If that fails, it expires by itself."""
+        """Close the session, unless an outcome is unknown. If that fails, it is left to expire."""
         if timeout_s is not None:
             timeout = old_timeout(timeout_s)
         name = self._state.end()

@@ -1,4 +1,4 @@
-"""`client.semaphore` and `client.rwlock`: locks that several clients can hold at once."""
+"""`client.semaphore` and `client.rwlock`: locks that several clients can hold concurrently."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from zraft.errors import ControlError
 class AsyncSemaphore(AsyncLock):
     """A lock that up to `limit` clients hold at a time. All of them must name the same limit.
 
-    A holder that is killed, paused or cut off loses its slot after `ttl`, as with `AsyncLock`; a
-    clock that jumps changes nothing. Until a paused holder notices that, one client too many may be
-    at work. Tokens never come twice, but several are valid at once, so comparing them protects
+    A holder that is killed, paused or cut off loses its slot after `ttl`, as with `AsyncLock`;
+    clock jumps have no effect. Until a paused holder notices that, one client too many may be at
+    work. Tokens are unique, but several are valid at the same time, so comparing them protects
     nothing: only a transaction that checks `t.created(slot.key) == slot.token` does.
     """
 
@@ -40,7 +40,9 @@ class AsyncSemaphore(AsyncLock):
         )
         self.limit = limit
 
-    async def _blocked_by(self, line: list[Place], position: int, wait: AsyncWait) -> bytes | None:
+    async def _blocked_by(
+        self, waiters: list[Place], position: int, wait: AsyncWait
+    ) -> bytes | None:
         return None if position < self.limit else self._prefix  # any holder may leave first
 
 
@@ -53,21 +55,23 @@ class _ReadLock(AsyncLock):
     kind = "rwlock"
     key_suffix = b"-read"
 
-    async def _blocked_by(self, line: list[Place], position: int, wait: AsyncWait) -> bytes | None:
-        ahead = (place.key for place in reversed(line[:position]))
+    async def _blocked_by(
+        self, waiters: list[Place], position: int, wait: AsyncWait
+    ) -> bytes | None:
+        ahead = (waiter.key for waiter in reversed(waiters[:position]))
         return next((key for key in ahead if key.endswith(_WriteLock.key_suffix)), None)
 
 
 @dataclass(frozen=True)
 class AsyncReadWriteLock:
-    """A lock for many readers or one writer, served in order of arrival, so nobody starves.
+    """A lock for many readers or one writer, served in order of arrival, so neither starves.
 
         async with client.rwlock("config").read(): ...
 
-    Holders that are killed, paused or cut off, or whose clocks jump, fare as with `AsyncLock`. Only
-    the token protects you from a holder that was paused: a writer's token is larger than that of
-    every holder before it, so let the receiver refuse one below that of the newest writer. A reader
-    cannot become a writer: it would wait for itself.
+    Holders that are killed, paused or cut off, or whose clocks jump, are handled as with
+    `AsyncLock`. Only the token protects you from a holder that was paused: a writer's token is
+    larger than that of every holder before it, so let the receiver refuse one below that of the
+    newest writer. A reader cannot become a writer: it would wait for itself.
     """
 
     client: AsyncRequests
@@ -76,11 +80,11 @@ class AsyncReadWriteLock:
     owner: str | None
 
     def read(self, *, timeout: float | None = None, keep_waiting: bool = False) -> AsyncLock:
-        """Return a lock that keeps writers out."""
+        """Return the shared lock, which excludes writers."""
         return self._side(_ReadLock, timeout, keep_waiting)
 
     def write(self, *, timeout: float | None = None, keep_waiting: bool = False) -> AsyncLock:
-        """Return a lock that keeps everybody else out."""
+        """Return the exclusive lock, which excludes readers and other writers."""
         return self._side(_WriteLock, timeout, keep_waiting)
 
     def _side(self, kind: type[AsyncLock], timeout: float | None, keep_waiting: bool) -> AsyncLock:

@@ -1,8 +1,8 @@
-"""A place in a line, for the length of a `with` block: what locks, parties and barriers share.
+"""The base class of locks, parties and double barriers: an entry in a wait queue.
 
 A client puts a key with a lease (`zraft.client.wait_queue`), and waits for its turn. Each recipe
-only says when that is. It does not matter whether the put is applied once or twice, or answered at
-all: the key has a name of its own, and it ends with its lease.
+only defines when that is. It does not matter whether the put is applied once or twice, or answered
+at all: the key is unique, and it expires with its lease.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from zraft.inputs.text import printable
 
 
 class AsyncInLine(ABC):
-    """One client's place in a wait queue. It is held from its turn to the end of its block."""
+    """One client's entry in a wait queue, held from its turn to the end of its `with` block."""
 
     kind: ClassVar[str]
     key_suffix: ClassVar[bytes] = b""
@@ -39,24 +39,24 @@ class AsyncInLine(ABC):
         owner: str | None,
         keep_waiting: bool = False,
     ) -> None:
-        """Describe the place; nothing is sent yet.
+        """Store the options. No request is sent before the block is entered.
 
         Args:
             name: any text.
-            ttl: how long the place outlives a holder that is gone, in seconds. The holder has that
-                long to renew it, too: take several times as long as an election and any pause.
-            timeout: how long to wait for your turn, in seconds; None: for as long as it takes;
-                0: do not wait.
-            owner: what others are told about you; None: process and host.
+            ttl: how long the entry outlives a dead holder, in seconds. The holder must renew it
+                within that time, so choose several times the length of an election and of any
+                pause.
+            timeout: how long to wait for your turn, in seconds; None: no limit; 0: do not wait.
+            owner: the name that other clients see; None: this process and its host.
             keep_waiting: wait through outages instead of raising Unavailable, until `timeout`.
         """
         self.name = name
         self.owner = this_process() if owner is None else owner
         self.ttl = ttl
         self.token = NO_TOKEN
-        """Larger than that of everybody who got in line before you; 0 until it is your turn."""
+        """The fencing token: larger than that of every earlier waiter; 0 until it is your turn."""
         self.key = b""
-        """The key that exists for as long as you hold your place."""
+        """This client's key in the wait queue."""
         self.on_wait: Callable[[ZraftError], object] | None = None
         """Called when the reason for waiting changes, with the error that giving up would raise."""
         self._client = client
@@ -70,13 +70,13 @@ class AsyncInLine(ABC):
 
     @property
     def lost(self) -> asyncio.Event:
-        """Set when you lose your place after your turn came; it stays set until the next turn."""
+        """Set when the lease or the key is lost while held; it stays set until the next turn."""
         _ = self.left  # after a pause, the background may not have run yet
         return self._lost
 
     @property
     def left(self) -> float:
-        """For how many seconds you can count on your place, if it is not renewed again.
+        """The seconds for which the entry is certain to last, if it is not renewed again.
 
         It is 0 before your turn, and after the block.
         """
@@ -85,13 +85,13 @@ class AsyncInLine(ABC):
 
     @property
     def lease(self) -> AsyncKeyLease:
-        """The lease of your place: keys that you put with its `id` end with it. Holders only."""
+        """The entry's lease, for holders only. Keys that you put with its `id` expire with it."""
         if self._lease is None or not self.token:
             raise self._not_held()
         return self._lease
 
     def check(self) -> None:
-        """Raise LockLost unless you hold your place now."""
+        """Raise LockLost unless this client is a holder now."""
         if not self.lease.left:
             raise self._lost_error()
 
@@ -112,11 +112,13 @@ class AsyncInLine(ABC):
             await self._exit()
 
     @abstractmethod
-    async def _blocked_by(self, line: list[Place], position: int, wait: AsyncWait) -> bytes | None:
+    async def _blocked_by(
+        self, waiters: list[Place], position: int, wait: AsyncWait
+    ) -> bytes | None:
         """Return None if it is our turn; otherwise the prefix of the keys that must change."""
 
     async def _finish(self) -> None:
-        """Do what is left to do when the block ends without an error."""
+        """Complete a block that ended without an error."""
         self.check()
 
     def _not_held(self) -> NotHeld:
@@ -126,17 +128,17 @@ class AsyncInLine(ABC):
 
     def _lost_error(self) -> LockLost:
         return LockLost(
-            f"your place in {self._title} is lost",
+            f"this client's entry in {self._title} is lost",
             why=WHY_LOST,
             try_="enter again, perhaps with a longer ttl",
         )
 
-    def _gave_up(self, line: list[Place]) -> ZraftError:
-        """Return the error for a wait whose time is up."""
+    def _timeout_error(self, waiters: list[Place]) -> ZraftError:
+        """Return the error for a wait that timed out."""
         waited = "" if self._timeout is None else f" for {self._timeout:g} s"
         return TimedOut(
             f"waited for {self._title}{waited}",
-            why=f"present: {printable(', '.join(place.owner for place in line))}",
+            why=f"present: {printable(', '.join(waiter.owner for waiter in waiters))}",
             try_="wait longer, or check the other clients",
         )
 
@@ -171,19 +173,19 @@ class AsyncInLine(ABC):
             await lease.abandon(is_cut_off=is_cut_off)
 
     async def _take_turn(self, wait: AsyncWait) -> bool | Blocked:
-        """Get in line unless we are, and become a holder if it is our turn."""
+        """Enqueue if necessary, and become a holder if it is our turn."""
         if self._lease is None or not self._lease.left:
             await self._enqueue(wait)
         lease = self._lease
         assert lease is not None
-        revision, line = await self._line(wait.request_timeout())
-        position = next((n for n, one in enumerate(line) if one.key == self.key), None)
-        if position is not None and (blocker := await self._blocked_by(line, position, wait)):
-            return Blocked(self._gave_up(line), blocker, revision, lease.lost)
+        revision, waiters = await self._read_waiters(wait.request_timeout())
+        position = next((n for n, one in enumerate(waiters) if one.key == self.key), None)
+        if position is not None and (blocker := await self._blocked_by(waiters, position, wait)):
+            return Blocked(self._timeout_error(waiters), blocker, revision, lease.lost)
         if position is None or not lease.left:
             await self._leave()
-            return Blocked(self._expired([one for one in line if one.key != self.key]))
-        token, lost = line[position].token, self._lost
+            return Blocked(self._expired([one for one in waiters if one.key != self.key]))
+        token, lost = waiters[position].token, self._lost
         if lost.is_set():  # by an earlier turn, whose workers must still find it set
             lost = self._client.make_event()
         lease.guard(self.key, token, revision, lost)
@@ -191,7 +193,7 @@ class AsyncInLine(ABC):
         return True
 
     async def _enqueue(self, wait: AsyncWait) -> None:
-        """Put a key with a new lease. If that lease has ended already, the key is just missing."""
+        """Put a key with a new lease. If that lease has already expired, no key is created."""
         value = encoded(self.owner, "an owner")
         await self._leave(is_cut_off=wait.is_cut_off)
         self._lease = lease = AsyncKeyLease(self._client, self.ttl)
@@ -206,40 +208,44 @@ class AsyncInLine(ABC):
 
     def _expired(self, others: list[Place]) -> ZraftError:
         """Return the error for a wait whose own lease keeps expiring."""
-        error = self._gave_up(others)  # the class that the recipe documents for its timeout
+        error = self._timeout_error(others)  # the class that the recipe documents for its timeout
         if not others:
-            error.what = f"no place in line for {self._title} could be kept"
+            error.what = f"could not stay in the wait queue of {self._title}"
             error.args = (error.what,)
         error.why = f"a ttl of {self.ttl:g} s expires before the cluster has answered"
-        error.try_ = ("take a ttl of several seconds",)
+        error.try_ = ("use a ttl of several seconds",)
         return error
 
-    async def _line(self, timeout: float | None = None) -> tuple[int, list[Place]]:
-        """Return a current revision, and who was in line then."""
+    async def _read_waiters(self, timeout: float | None = None) -> tuple[int, list[Place]]:
+        """Return a current revision, and the wait queue at that revision."""
         revision, items = await read_all(self._client.kv, self._prefix, timeout=timeout)
         return revision, in_order(item for item in items if item.lease)
 
-    async def _line_when(
+    async def _wait_for_waiters(
         self,
         holds: Callable[[list[Place]], bool],
         wait: AsyncWait,
     ) -> list[Place]:
-        """Wait until a condition holds for the line, and return the line."""
+        """Wait until a condition holds for the wait queue, and return the queue."""
 
         async def attempt() -> list[Place] | Blocked:
-            revision, line = await self._line(wait.request_timeout())
-            return line if holds(line) else Blocked(self._gave_up(line), self._prefix, revision)
+            revision, waiters = await self._read_waiters(wait.request_timeout())
+            return (
+                waiters
+                if holds(waiters)
+                else Blocked(self._timeout_error(waiters), self._prefix, revision)
+            )
 
         return await wait.repeat(attempt)
 
-    async def _lines(self) -> AsyncIterator[list[Place]]:
-        """Yield who is in line: now, and after each change."""
+    async def _observe_waiters(self) -> AsyncIterator[list[Place]]:
+        """Yield the wait queue, now and after each change."""
         wait = self._wait(None, keep_waiting=self._keep_waiting)
-        told: list[Place] | None = None
+        previous: list[Place] | None = None
 
-        def is_new(line: list[Place]) -> bool:
-            return line != told
+        def is_new(waiters: list[Place]) -> bool:
+            return waiters != previous
 
         while True:
-            told = await self._line_when(is_new, wait)
-            yield told
+            previous = await self._wait_for_waiters(is_new, wait)
+            yield previous

@@ -1,4 +1,26 @@
-"""The blocking client. Everything but `client` is generated from `zraft.client.aio`."""
+"""The blocking client and its recipes.
+
+Only `client` and `background` are edited here. `scripts/unasync.py` generates the other modules
+from `zraft.client.aio`.
+
+    client        `Client`: the client core on a poller
+    background    the thread that renews leases and updates caches between calls
+    requests      the API that both clients share: commands, queries, sessions, recipe factories
+    caller        the interface through which `kv` sends requests
+    kv            the key-value API
+    watching      the loop behind `kv.watch` and `kv.changes`
+    proxies       proxies of replicated classes
+    leases        leases that are kept alive in the background
+    prefixes      the wait loop of the recipes
+    waiter        the base class of the recipes that use a wait queue
+    locks         the lock
+    shared_locks  the semaphore and the read-write lock
+    elections     leader election among clients
+    parties       group membership
+    barriers      the barrier and the double barrier
+    counters      the shared counter
+    queues        the work queue
+"""
 
 from importlib import import_module
 

@@ -1,14 +1,14 @@
-"""The thread of a blocking client: what goes on between its calls.
+"""The background thread of a blocking client, for work that runs between its calls.
 
-A lease has to be renewed while your program computes, and a mapping that follows the store has to
-hear of changes. That is the same work as in the asyncio client, so it is the same code: the thread
-runs an event loop with an `AsyncClient` of its own. The two threads share no socket.
+A lease has to be renewed while your program computes, and a cache has to receive changes. That is
+the same work as in the asyncio client, so it is the same code: the thread runs an event loop with
+an `AsyncClient` of its own. The two threads share no socket.
 
     your thread     client.run_in_background(work) ──▶ Job.cancel()          close()
                                 │                            │                  │
     this thread     AsyncClient.run_in_background(work)      ▼                  ▼
 
-It starts with the first work, and takes no signals: those are for your thread. It ends with
+It starts with the first work, and blocks all signals, so that your thread gets them. It ends with
 `close`, or when neither the client nor a job is referenced any more. At exit it runs to the very
 end, since the program's `atexit` handlers may still hold locks. A fork has a copy of this object
 but no thread, so there it does nothing, and the client refuses to be used.
@@ -46,13 +46,13 @@ class Background:
         weakref.finalize(self, worker.stop).atexit = False  # it never waits: any thread may collect
 
     def start(self, work: Work) -> Job:
-        """Begin work."""
+        """Start work in the thread."""
         started: list[Job] = []
         self._worker.call_soon(partial(self._worker.start, work, started))
         return _Job(self, partial(self._worker.call_soon, partial(self._worker.cancel, started)))
 
     def close(self) -> None:
-        """End all work, and the thread."""
+        """Cancel all work, and stop the thread."""
         self._worker.stop()
         if self._worker.can_be_joined():
             self._join()

@@ -13,10 +13,10 @@ from zraft.inputs.text import printable
 
 
 class Barrier:
-    """A gate: between `hold` and `release`, everybody who calls `wait` waits.
+    """A barrier: between `hold` and `release`, every call of `wait` blocks.
 
-    It belongs to nobody, and has no token. It stays closed when the client that closed it is
-    killed, paused or cut off, whatever any clock says, and any client can release it.
+    It has no owner and no token. It stays closed if the client that closed it is killed, paused or
+    cut off, does not depend on any clock, and any client can release it.
     """
 
     def __init__(self, client: Requests, name: str) -> None:
@@ -29,7 +29,7 @@ class Barrier:
         self._client.once().kv.put(self._key, this_process(), timeout=timeout)
 
     def release(self, *, timeout: float | None = None) -> None:
-        """Open the barrier. Everybody who waits goes on, even if it is closed again at once."""
+        """Open the barrier. All waiters continue, even if it is closed again immediately."""
         self._client.once().kv.delete(self._key, timeout=timeout)
 
     def wait(self, *, timeout: float | None = None, keep_waiting: bool = False) -> None:
@@ -62,11 +62,10 @@ class DoubleBarrier(InLine):
         with client.double_barrier("phase", 5):
             compute()
 
-    `timeout` limits each of the two waits. A client that raises an exception leaves at once. One
-    that is killed, paused or cut off counts as having left after `ttl`, so the others never wait
-    for it in vain; if it comes back, the end of its block raises LockLost. Its late writes are
-    refused only by a transaction that checks its token, as with `Lock`. A clock that jumps
-    changes nothing.
+    `timeout` limits each of the two waits. A client that raises an exception leaves immediately.
+    One that is killed, paused or cut off counts as having left after `ttl`, so it cannot block the
+    others forever; if it resumes, the end of its block raises LockLost. Its late writes are refused
+    only by a transaction that checks its token, as with `Lock`. Clock jumps have no effect.
     """
 
     kind = "double_barrier"
@@ -88,19 +87,21 @@ class DoubleBarrier(InLine):
             client, name, ttl=ttl, timeout=timeout, owner=owner, keep_waiting=keep_waiting
         )
         self.size = size
-        # The newest token that may enter. Counting the line would not do: a fast client may have
-        # left it again before a slow one looks.
+        # The newest token that may enter. Counting the waiters is not enough: a fast client may
+        # have left again before a slow one reads the queue.
         self._gate = self._prefix + b"admitted"
         self._admitted = 0
 
-    def _blocked_by(self, line: list[Place], position: int, wait: Wait) -> bytes | None:
+    def _blocked_by(
+        self, waiters: list[Place], position: int, wait: Wait
+    ) -> bytes | None:
         kv = self._client.idempotent().kv
         while True:
             gate = kv.get(self._gate, timeout=wait.request_timeout())
             self._admitted = int(gate or 0)
-            if line[position].token <= self._admitted:
+            if waiters[position].token <= self._admitted:
                 return None
-            waiting = [place.token for place in line if place.token > self._admitted]
+            waiting = [waiter.token for waiter in waiters if waiter.token > self._admitted]
             if len(waiting) < self.size:
                 return self._prefix
             newest = str(waiting[self.size - 1])
@@ -109,12 +110,14 @@ class DoubleBarrier(InLine):
     def _lost_error(self) -> LockLost:
         return LockLost(
             f'the others may have left the barrier "{printable(self.name)}" without you',
-            why=f"your place is lost: {WHY_LOST}",
-            try_="a longer ttl survives longer pauses",
+            why=f"this client's lease is lost: {WHY_LOST}",
+            try_="use a longer ttl to survive longer pauses",
         )
 
     def _finish(self) -> None:
         self.check()
         wait = self._wait(self._timeout, keep_waiting=self._keep_waiting)
         self._leave()
-        self._line_when(lambda line: all(one.token > self._admitted for one in line), wait)
+        self._wait_for_waiters(
+            lambda waiters: all(one.token > self._admitted for one in waiters), wait
+        )

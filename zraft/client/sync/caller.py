@@ -1,5 +1,5 @@
 # Generated from zraft/client/aio/caller.py by scripts/unasync.py: edit that file.
-"""What `client.kv` needs of the client or the session that sends its requests."""
+"""The interface through which `client.kv` sends its requests."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from zraft.protocol.client import Consistency
 
 
 class Caller(Protocol):
-    """What sends requests: a client, or one of its sessions."""
+    """A sender of requests: a client, or one of its sessions."""
 
     @property
     def timeout(self) -> float:
-        """How long a request may take if a call does not say otherwise, in seconds."""
+        """The default timeout of a request, in seconds."""
 
     def call(
         self,

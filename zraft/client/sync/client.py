@@ -1,8 +1,8 @@
 """The blocking client: a thin shell that gives `ClientCore` sockets and a clock.
 
 It owns a ZeroMQ context and the sockets of `zraft.client.sockets`. A call sends what there is to
-send, waits for the first thing that happens, takes it in, and repeats that until its request has
-ended. Nothing happens between two calls, unless you hold a lease: then `background` renews it.
+send, waits for the first socket event, handles it, and repeats that until its request has ended.
+Nothing happens between two calls, unless you hold a lease: then `background` renews it.
 
 A client belongs to the thread and the process that made it. Greenlets of that thread and signal
 handlers may use it while another call waits (`zraft.client.polling`).
@@ -44,14 +44,14 @@ class Client(Requests):
 
     Args:
         cluster: the name of a cluster of this user and host; default `$ZRAFT_CLUSTER`, then
-            `default`. A text with `://` in it is taken for `endpoints`.
+            `default`. A string that contains `://` is treated as `endpoints`.
         endpoints: the client endpoints of the nodes instead (ipc://PATH), as a list or separated by
             commas. The client learns the cluster's id from the first answer; until then its
             requests carry eight zero bytes, which any cluster accepts. Nodes are then named by
             their endpoints, and the client does not follow changes of membership.
-        timeout: how long a request may take if a call does not say otherwise, in seconds.
+        timeout: the default timeout of a request, in seconds.
         environ: instead of the process's environment.
-        found: for zraft's own use: the nodes that another client knows.
+        found: internal: the nodes that another client has discovered.
         timeout_s: the deprecated name of `timeout`.
 
     Raises:
@@ -108,7 +108,7 @@ class Client(Requests):
             return
         try:
             if self._thread == self._get_ident() and self._sockets.is_connected:
-                self._own_session.close()  # otherwise it expires by itself
+                self._own_session.close()  # otherwise it expires
         finally:
             self._closed = True
             self._poller.wake()
@@ -181,7 +181,7 @@ class Client(Requests):
         timeout: float | None = None,
         at: str | None = None,
     ) -> Iterator[CallResult]:
-        """Yield the answers to a question about changes; see `Requests.subscribe`."""
+        """Yield the replies to a watch request; see `Requests.subscribe`."""
         self._check_owner()
         timeout_ms = to_timeout_ms(self.timeout if timeout is None else timeout)
         try:
@@ -222,7 +222,7 @@ class Client(Requests):
         name: Name = UNNAMED,
         timeout_s: float | None = None,
     ) -> int:
-        """Take a request without waiting, and return its id. `wait` sends it and returns its end.
+        """Queue a request and return its id. `wait` sends it and returns its outcome.
 
         Requests submitted before the next `wait` share a frame. Arguments are those of `call`.
 
@@ -279,7 +279,7 @@ class Client(Requests):
         return self.core.outstanding
 
     def run_until(self, lost: Event, work: Callable[[], Result]) -> Result:
-        """Run work. Nothing can cancel it: it has to look at `lost` itself."""
+        """Run `work`. It cannot be cancelled, so it must check `lost` itself."""
         result = work()
         if isinstance(result, Coroutine):
             result.close()
@@ -287,7 +287,7 @@ class Client(Requests):
         return result
 
     def run_in_background(self, work: Work) -> Job:
-        """Begin what goes on between the calls of this client, in a thread with its own sockets."""
+        """Start background work, in a thread with its own sockets."""
         self._check_owner()
         if self._background is None:
             from zraft.client.sync.background import Background
@@ -316,12 +316,12 @@ class Client(Requests):
     # Sockets
 
     def _run(self, is_done: Callable[[], bool], until_ms: int = NEVER_MS) -> None:
-        """Send, wait and take in, until the caller is done, time is up or nothing is under way."""
+        """Send and receive until `is_done`, until `until_ms`, or until no request is pending."""
         with self._in_use:
             try:
                 self._callers += 1
                 if not self._closed:
-                    self._take_in(0)  # what happened since the last call, above all a lost node
+                    self._receive(0)  # events since the last call, especially a lost connection
                 while not self._closed and not is_done():
                     now_ms = clock.now_ms()
                     for connection in self._sockets.send(now_ms):
@@ -330,7 +330,7 @@ class Client(Requests):
                     deadline_ms = self.core.next_deadline_ms()
                     if deadline_ms is None or is_done():
                         break
-                    self._take_in(max(0, min(deadline_ms, until_ms) - now_ms))
+                    self._receive(max(0, min(deadline_ms, until_ms) - now_ms))
                     if until_ms != NEVER_MS and clock.now_ms() >= until_ms:
                         break
                 if self._closed:
@@ -351,15 +351,15 @@ class Client(Requests):
                 raise
 
     def _repair(self, error: BaseException) -> None:
-        """Let no exception cost a later call. A signal handler may raise one at any point."""
+        """Restore a consistent state after an exception: a signal handler can raise anywhere."""
         was_waiting, self._poller.was_interrupted = self._poller.was_interrupted, False
         if not (was_waiting or self._closed or isinstance(error, ControlError | TypeError)):
             with self._in_use:
                 self._sockets.repair()
                 self._collect()
 
-    def _take_in(self, timeout_ms: int) -> None:
-        """Wait for sockets and hand in what they have: answers first, then lost connections."""
+    def _receive(self, timeout_ms: int) -> None:
+        """Wait for the sockets and process them: replies first, then lost connections."""
         unchecked, self._unchecked = self._unchecked, []
         if unchecked and self._read(unchecked):
             timeout_ms = 0

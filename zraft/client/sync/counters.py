@@ -8,9 +8,9 @@ from zraft.client.wait_queue import line_prefix
 
 
 class Counter:
-    """A signed 64-bit number that begins at 0. The nodes add to it, so clients never conflict.
+    """A shared signed 64-bit counter that starts at 0. Increments are atomic and never conflict.
 
-    Each `add` that returns was counted exactly once. Nobody holds anything, so pauses and clocks do
+    Each `add` that returns was counted exactly once. No lease is involved, so pauses and clocks do
     not matter. A client that is cut off gets OutcomeUnknown; `client.resolve` tells what happened.
     """
 

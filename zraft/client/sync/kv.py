@@ -1,11 +1,11 @@
 # Generated from zraft/client/aio/kv.py by scripts/unasync.py: edit that file.
 """`client.kv`: the key-value store.
 
-Keys and values are bytes, or str, which is sent as UTF-8; answers are bytes. `timeout` is in
+Keys and values are bytes, or str, which is sent as UTF-8; results are bytes. `timeout` is in
 seconds and covers all retries; None takes the client's. `at` names the only node to ask.
 
 `get`, `cas` and `delete` return a plain value. `entry`, `compare_and_set` and `delete_entry` do the
-same work and return everything the store said, its revision, and which node answered.
+same work and return the full result, with the store's revision, and the node that replied.
 """
 
 from __future__ import annotations
@@ -119,9 +119,9 @@ class KvClient:
         Without `lease` or `ttl`, the key stays permanently, even if it had one of them before.
 
         Args:
-            lease: the key ends with this lease, see `grant`.
-            ttl: the key ends by itself after so many seconds, with a lease of its own. It must be
-                above 0, and is rounded up to a millisecond.
+            lease: attach the key to this lease; see `grant`. The key is deleted when it expires.
+            ttl: the key expires after this many seconds, with a lease of its own. It must be above
+                0, and is rounded up to a millisecond.
         """
         found, data = as_bytes(key), as_bytes(value)
         lease = as_natural(lease or 0, "lease")
@@ -146,11 +146,12 @@ class KvClient:
         timeout: float | None = None,
         at: str | None = None,
     ) -> LeaseResult:
-        """Begin a lease of `ttl` seconds. Keys that are put with it end when it does.
+        """Grant a lease of `ttl` seconds. Its keys are deleted when it expires or is revoked.
 
         Args:
-            reserve: a full store still grants the lease, and takes 16 KiB of keys with it, for up
-                to 4,096 such leases. This is for the claims and locks of programs that make room.
+            reserve: grant the lease even if the store is full, and accept 16 KiB of keys with it,
+                for up to 4,096 such leases. This is for the claims and locks of programs that free
+                space.
         """
         body = encode_grant(to_ttl_ms(ttl), reserve=reserve)
         return self._write(body, decode_lease_result, timeout, at)
@@ -161,7 +162,7 @@ class KvClient:
         timeout: float | None = None,
         at: str | None = None,
     ) -> RenewResult:
-        """Let leases last for their whole time again. Those that are `over` have ended for good."""
+        """Reset the TTL of leases. Those listed in `over` have expired and cannot be renewed."""
         body = encode_renew([as_natural(lease, "lease") for lease in leases])
         return self._write(body, decode_renew_result, timeout, at)
 
@@ -172,7 +173,7 @@ class KvClient:
         timeout: float | None = None,
         at: str | None = None,
     ) -> RevokeResult:
-        """End a lease and delete its keys, 1,000 at a time: again while there is `more`."""
+        """Revoke a lease and delete its keys, 1,000 at a time. Repeat while `more` is true."""
         body = encode_revoke(as_natural(lease, "lease"))
         return self._write(body, decode_revoke_result, timeout, at)
 
@@ -184,7 +185,7 @@ class KvClient:
         timeout: float | None = None,
         at: str | None = None,
     ) -> LeaseFactsResult:
-        """Return how long a lease lasts and which keys it has, as `facts`; None if it has ended.
+        """Return a lease's remaining time and its keys as `facts`, which is None if it expired.
 
         `facts.keys` has the first `limit` keys (None: all), and `facts.total` counts all of them.
         Many or long keys take several requests, between which the lease may change.
@@ -212,7 +213,7 @@ class KvClient:
     ) -> list[LeaseSummary]:
         """Return all leases, ordered by id. `timeout` is that of each page of 1,000.
 
-        A lease that begins or ends during the call may or may not be listed.
+        A lease that is granted or expires during the call may or may not be listed.
 
         Raises:
             Unsupported: the node runs a version before 0.5.0.
@@ -246,8 +247,8 @@ class KvClient:
         """Return the value of a key, None if there is no such key.
 
         Args:
-            revision: read what the key was at this revision of the store, 0 for now. Compacted if
-                the store has forgotten it.
+            revision: read the key as of this revision; 0: the current one. Raises Compacted if the
+                revision was compacted.
             consistency: `linearizable` sees every write that was acknowledged before the call.
                 `lease` does too, and is faster, as long as the nodes' clocks are sound (the
                 cluster must allow it: `reads.lease`). `stale` sees what one node has now.
@@ -306,7 +307,7 @@ class KvClient:
         timeout: float | None = None,
         at: str | None = None,
     ) -> DeleteResult:
-        """Do what `delete` does; return also the revision."""
+        """Like `delete`, but return the full result, including the revision."""
         return self._write(encode_delete(as_bytes(key)), decode_delete_result, timeout, at)
 
     def cas(
@@ -318,9 +319,9 @@ class KvClient:
         timeout: float | None = None,
         at: str | None = None,
     ) -> bool:
-        """Set a key if its value is `expect` (None: if it does not exist); tell if it was.
+        """Set a key if its value is `expect` (None: if it is missing); return whether it was set.
 
-        Like `put`, it takes the key out of its lease or ttl.
+        Like `put`, it detaches the key from its lease or ttl.
         """
         result = self.compare_and_set(key, expect=expect, set=set, timeout=timeout, at=at)
         return result.succeeded
@@ -334,7 +335,7 @@ class KvClient:
         timeout: float | None = None,
         at: str | None = None,
     ) -> CasResult:
-        """Do what `cas` does; return also the revision, and what stood in the way."""
+        """Like `cas`, but return the full result, with the revision and the conflicting value."""
         expected = None if expect is None else as_bytes(expect)
         body = encode_cas(as_bytes(key), expected, as_bytes(set))
         return self._write(body, decode_cas_result, timeout, at)
@@ -369,7 +370,7 @@ class KvClient:
     ) -> list[KeyValue]:
         """Return the keys that start with `prefix`, in order, at most `limit` of them.
 
-        All of them are from one revision of the store, whatever others write meanwhile. If that
+        All of them are from one revision of the store, regardless of concurrent writes. If that
         revision is compacted between two pages, the scan starts again at the newest one.
 
         Raises:
@@ -393,8 +394,8 @@ class KvClient:
             except (Compacted, InvalidCommand) as error:
                 attempts_left -= 1
                 # A stale read may continue at a node that is behind the one of the first page.
-                is_passing = isinstance(error, Compacted) or IN_THE_FUTURE in error.why
-                if not (is_passing and attempts_left):
+                is_transient = isinstance(error, Compacted) or IN_THE_FUTURE in error.why
+                if not (is_transient and attempts_left):
                     raise
 
     def pages(
@@ -434,7 +435,7 @@ class KvClient:
             except InvalidCommand as error:
                 if not (pinned and NOT_KEPT in error.why):
                     raise
-                pinned, revision = False, 0  # below level 4, only the present can be read
+                pinned, revision = False, 0  # below level 4, the store keeps no history
                 continue
             yield page
             if not page.more or not (page.items or page.rest):
@@ -482,23 +483,23 @@ class KvClient:
         for event in client.kv.watch("user/", from_revision=12):
             print(event.revision, event.type, event.key, event.value)
 
-        It goes on at another node when one fails, and ends after `within` seconds, when you leave
-        the loop, or with an error. All changes of one revision arrive together: the first one is
-        yielded once the last one is here. Any node serves it, from what it has applied.
+        The watch resumes at another node when one fails. It ends after `within` seconds, when you
+        leave the loop, or with an error. All changes of one revision arrive together: the first is
+        yielded once the last has been received. Any node serves watches, from its applied state.
 
         Args:
             from_revision: begin with the changes of this revision. None: with those after the loop
                 has begun. To miss nothing after a read, take `revision + 1` of its result.
-            within: when to stop listening; None: never. An outage prolongs it by a second at most.
-            timeout: how long no node may be able to say whether something has changed.
-            keep_waiting: outlast any outage instead of raising Unavailable. It still ends after
+            within: stop after this many seconds; None: never. An outage adds at most a second.
+            timeout: how long the watch may go without confirmation from any node.
+            keep_waiting: wait through outages instead of raising Unavailable. It still ends after
                 `within`.
 
         Raises:
-            Compacted: the store has forgotten some of the changes. Read the keys again, and go on
-                from there; `oldest` is the oldest revision to begin with.
-            Unavailable: no node could answer within `timeout`, or by the end of `within`. Go on
-                with the revision after that of the last event.
+            Compacted: some of the changes were compacted. Read the keys again and watch from there;
+                `oldest` is the oldest revision to start from.
+            Unavailable: no node could answer within `timeout`, or by the end of `within`. Resume at
+                the revision after that of the last event.
         """
         for changes in self.changes(
             prefix,
@@ -523,8 +524,9 @@ class KvClient:
     ) -> Iterator[ChangesResult]:
         """Yield what `watch` yields, several whole revisions at a time.
 
-        Each result has all changes up to the revision `through`. If nothing changes, one without
-        events says so every two seconds, and at the end: a leader confirmed it in that time.
+        Each result has all changes up to the revision `through`. If nothing changes, a result
+        without events reports progress every two seconds, and at the end; a leader has confirmed it
+        within that interval.
         """
         position = WatchPosition(prefix, from_revision)
         for changes in follow_changes(
@@ -539,7 +541,7 @@ class KvClient:
         timeout: float | None = None,
         at: str | None = None,
     ) -> CompactResult:
-        """Forget what the store was before a revision. That one can still be read."""
+        """Discard the history before a revision. That revision itself stays readable."""
         body = encode_compact(as_natural(revision, "revision"))
         return self._write(body, decode_compact_result, timeout, at)
 
@@ -597,10 +599,10 @@ class KvClient:
 
 
 class Transaction(Conditions):
-    """See `KvClient.txn`."""
+    """A transaction that runs when its `with` block ends without an error; see `kv.txn`."""
 
     result: TxnResult
-    """What it did, once it ran."""
+    """The result, available after the block."""
 
     def __init__(self, kv: KvClient, timeout: float | None, at: str | None) -> None:
         super().__init__()

@@ -1,5 +1,5 @@
 # Generated from zraft/client/aio/leases.py by scripts/unasync.py: edit that file.
-"""`client.lease`: keys that last as long as their owner does."""
+"""`client.lease`: a lease that is kept alive in the background."""
 
 from __future__ import annotations
 
@@ -27,18 +27,18 @@ class Lease:
         with client.lease(ttl=10) as lease:
             client.kv.put("workers/w1", "10.0.0.1", lease=lease.id)
 
-    Its keys go with it: at once when the block ends, and within `ttl`, a second and an election
-    when this process is killed, paused or cut off. The lease is lost then, and `lost` is set. If
-    another client revokes it, `lost` is set within about a second.
+    Its keys are deleted with it: immediately when the block ends, and within `ttl` plus a second
+    and an election when this process is killed, paused or cut off. In those cases the lease is
+    lost, and `lost` is set. If another client revokes it, `lost` is set within about a second.
     """
 
     def __init__(self, client: Requests, ttl: float) -> None:
-        """`ttl` is in seconds. A longer one survives longer troubles, and ends later after a kill.
+        """`ttl` is in seconds. A longer one survives longer outages, but delays failover.
 
         It should be several times as long as an election and any pause of this process.
         """
         self.id = 0
-        """With this, you put keys."""
+        """The lease id, for `kv.put(..., lease=id)`."""
         self._client = client
         self._ttl = ttl
         self._lost = client.make_event()
@@ -48,19 +48,19 @@ class Lease:
 
     @property
     def lost(self) -> threading.Event:
-        """Set when the lease is over before its block is."""
+        """Set when the lease expires or is revoked before its block ends."""
         if self._hold is not None:
             self._hold.left_ms()  # after a pause, the background may not have run yet
         return self._lost
 
     @property
     def left(self) -> float:
-        """For how many seconds you can count on the lease, if it is not renewed again."""
+        """The seconds for which the lease is certain to last, if it is not renewed again."""
         return 0.0 if self._hold is None else self._hold.left_ms() / 1000
 
     @property
     def is_inherited(self) -> bool:
-        """Whether this process is a fork of the holder. It neither holds the lease nor ends it."""
+        """Whether this process is a fork of the holder. A fork neither holds nor revokes it."""
         return self._hold is not None and self._hold.is_inherited
 
     def check(self) -> None:
@@ -76,7 +76,7 @@ class Lease:
         )
 
     def begin(self) -> None:
-        """Do what the start of the block does."""
+        """Grant the lease and start renewing it, like entering the `with` block."""
         try:
             hold = self._grant(None, reserve=False)
             if self._ttl > 3 * POLL_S:  # otherwise it is renewed that often
@@ -86,7 +86,7 @@ class Lease:
             raise
 
     def end(self) -> None:
-        """Do what the end of the block does. Without a cluster, it continues in the background."""
+        """Revoke the lease, like leaving the block. In an outage, retry in the background."""
         self._release(waits=True)
 
     def __enter__(self) -> Lease:
@@ -135,7 +135,7 @@ class Lease:
                     self._client.run_in_background(hold.revoke)
 
     def _revoke(self) -> bool:
-        """Return False if it is worth another try."""
+        """Revoke the lease; return False if an outage prevented it."""
         kv = self._client.idempotent().kv
         try:
             while (kv.revoke(self.id, timeout=END_TIMEOUT_S)).more:
@@ -146,16 +146,16 @@ class Lease:
 
 
 class KeyLease(Lease):
-    """The lease of one key of a recipe: a place in a wait queue, or the claim on a job."""
+    """The lease of one key of a recipe: an entry in a wait queue, or the claim on a job."""
 
     _guarded: tuple[bytes, int, int, threading.Event]
 
     def grant(self, *, timeout: float) -> None:
-        """Begin the lease, also in a full store, and renew it from now on."""
+        """Grant the lease, even in a full store, and start renewing it."""
         self._grant(timeout, reserve=True)
 
     def is_over(self, *, timeout: float) -> bool:
-        """Return whether the lease has ended, here or in the store."""
+        """Return whether the lease has expired, by the local clock or in the store."""
         kv = self._client.kv
         return not self.left or not (kv.lease(self.id, limit=0, timeout=timeout)).facts
 
@@ -178,18 +178,18 @@ class KeyLease(Lease):
             self._guard.cancel()
 
     def hand_over(self) -> int:
-        """Leave the renewals to another process; return when the lease ends, by `clock.now_ms`."""
+        """Leave the renewals to another process; return the lease's expiry, by `clock.now_ms`."""
         assert self._hold is not None, "only a holder hands over"
         ends_ms = clock.now_ms() + self._hold.left_ms()
         self._stop(self._hold)
         return ends_ms
 
     def take_back(self, ends_ms: int) -> None:
-        """Renew the lease again. `ends_ms`: how far the other process has got."""
+        """Resume the renewals. `ends_ms` is the expiry that the other process reached."""
         ttl_ms = to_ttl_ms(self._ttl)
         self._start(Hold(self.id, ttl_ms, ends_ms - ttl_ms, self._lost))
         self.guard(*self._guarded)
 
     def abandon(self, *, is_cut_off: bool) -> None:
-        """End the lease. During an outage, do not spend the caller's time on that."""
+        """Revoke the lease. During an outage, do so in the background without blocking."""
         self._release(waits=not is_cut_off)

@@ -1,9 +1,9 @@
 # Generated from zraft/client/aio/locks.py by scripts/unasync.py: edit that file.
-"""`client.lock`: one client of the cluster at a time.
+"""`client.lock`: a distributed mutex with a fencing token.
 
-Nothing of it is in the nodes. Whoever wants the lock gets in line (`places`), and holds it as soon
-as nobody is ahead. Each client waits for the one just before it, so clients get the lock in the
-order in which they came, and only one of them wakes up each time.
+The lock is implemented entirely in the client. A client enqueues a key (`zraft.client.wait_queue`),
+and holds the lock once no key is ahead of it. Each client watches only its predecessor, so the lock
+is granted in order of arrival, and a release wakes only one waiter.
 """
 
 from __future__ import annotations
@@ -23,19 +23,20 @@ class Lock(InLine):
             upload(fencing_token=lock.token)
             lock.check()
 
-    What it promises, as long as clocks are equally fast, whatever time they show:
+    Guarantees, provided that clocks run at the same rate (they need not be synchronized):
 
-    - No other client gets the lock while `lock.check()` passes. It fails while you only wait.
-    - If the holder is killed, the next one gets it after `ttl` seconds, and at most a second and an
-      election later. The same holds if the holder is paused or cut off.
+    - No other client gets the lock while `lock.check()` passes. It fails while you are still
+      waiting.
+    - If the holder is killed, the next waiter gets the lock after `ttl` seconds, and at most a
+      second and an election later. The same holds if the holder is paused or cut off.
     - Then `lock.lost` is set, `check` raises LockLost, and so does the end of the block.
     - The same happens, within a round trip, if another client deletes its key or revokes its lease.
 
-    What it cannot promise: a process can be paused between a `check` and what it does next, and a
-    message can be late. When the holder wakes up, somebody else may have the lock. Only the `token`
-    protects you from that: each holder has a larger one than all before, also after a restore. Send
-    it along, and let the receiver refuse a smaller one than it has seen. If the receiver is the
-    store itself, let a transaction check that you still hold the lock:
+    Not guaranteed: a process can be paused between a `check` and its next action, and a message can
+    be delayed. By then, another client may hold the lock. Only the fencing `token` protects against
+    that: each holder's token is larger than all earlier ones, even after a restore. Send it with
+    each request, and have the receiver refuse a token below the largest that it has seen. If the
+    receiver is the store itself, check in a transaction that you still hold the lock:
 
         t.check(t.created(lock.key) == lock.token)
     """
@@ -43,22 +44,24 @@ class Lock(InLine):
     kind = "lock"
 
     def holder(self) -> Place | None:
-        """Return who holds the lock now; None: nobody."""
-        _, line = self._line()
-        return line[0] if line else None
+        """Return the current holder of the lock; None if it is free."""
+        _, waiters = self._read_waiters()
+        return waiters[0] if waiters else None
 
-    def _blocked_by(self, line: list[Place], position: int, wait: Wait) -> bytes | None:
-        return line[position - 1].key if position else None
+    def _blocked_by(
+        self, waiters: list[Place], position: int, wait: Wait
+    ) -> bytes | None:
+        return waiters[position - 1].key if position else None
 
     def _lost_error(self) -> LockLost:
         return LockLost(
-            f"{self._title} is lost; somebody else may have it now",
+            f"{self._title} is lost; another client may hold it now",
             why=f"it was not renewed for {self.ttl:g} s, or its key is gone: {WHY_LOST}",
-            try_="stop what it protects, then get it again, perhaps with a longer ttl",
+            try_="stop what it protects, then acquire it again, perhaps with a longer ttl",
         )
 
-    def _gave_up(self, line: list[Place]) -> LockBusy:
-        owner = line[0].owner if line else ""
+    def _timeout_error(self, waiters: list[Place]) -> LockBusy:
+        owner = waiters[0].owner if waiters else ""
         error = LockBusy(
             f"{self._title} is taken by {printable(owner)}",
             why=f"waited for it for {self._timeout:g} s" if self._timeout else "",

@@ -1,5 +1,5 @@
 # Generated from zraft/client/aio/parties.py by scripts/unasync.py: edit that file.
-"""`client.party`: who is there?"""
+"""`client.party`: group membership."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from zraft.client.wait_queue import Place
 
 
 class Party(InLine):
-    """A group of clients. You are a member for the length of the block; anybody can list them.
+    """A group of clients. A client is a member during its `with` block; any client can list them.
 
         with client.party("workers", "10.0.0.1:80") as party:
             print(party.members())
 
     A member that is killed, paused or cut off stays on the list for `ttl` seconds, and at most a
-    second and an election longer. Then its `lost` is set, and it has to join again. A clock that
-    jumps changes nothing. So the list does not prove that a member works, nor that a former one has
+    second and an election longer. Then its `lost` is set, and it has to join again. Clock jumps
+    have no effect. So the list does not prove that a member works, nor that a former one has
     stopped: only a transaction that checks its token does, as with `Lock`.
     """
 
@@ -26,8 +26,8 @@ class Party(InLine):
 
     def members(self) -> list[str]:
         """Return the members, in the order in which they joined."""
-        _, line = self._line()
-        return [place.owner for place in line]
+        _, waiters = self._read_waiters()
+        return [waiter.owner for waiter in waiters]
 
     def __iter__(self) -> Iterator[str]:
         for member in self.members():
@@ -35,11 +35,13 @@ class Party(InLine):
 
     def observe(self) -> Iterator[list[str]]:
         """Yield the members, now and after each change. Changes in quick succession come as one."""
-        for line in self._lines():
-            yield [place.owner for place in line]
+        for waiters in self._observe_waiters():
+            yield [waiter.owner for waiter in waiters]
 
-    def _blocked_by(self, line: list[Place], position: int, wait: Wait) -> bytes | None:
+    def _blocked_by(
+        self, waiters: list[Place], position: int, wait: Wait
+    ) -> bytes | None:
         return None
 
     def _finish(self) -> None:
-        """Do nothing: a member that has lost its place has left already."""
+        """Do nothing: a member whose lease is lost has already left."""
