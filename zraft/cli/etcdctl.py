@@ -1,4 +1,4 @@
-"""The commands that etcdctl's users type, and the commands of zraft that do the same."""
+"""The zraft equivalents of etcdctl's commands, for suggestions in error messages."""
 
 from __future__ import annotations
 

@@ -56,7 +56,7 @@ class LeaseGroup(StoreGroup):
 
 app = noun(
     "lease",
-    "Manage leases: keys that are put with a lease are deleted when it ends.",
+    "Manage leases: keys that are put with a lease are deleted when it expires.",
     ["zraft lease grant 30s", "zraft kv put workers/w1 up --lease 1f", "zraft lease renew 1f"],
     LeaseGroup,
 )
@@ -100,11 +100,11 @@ def renew(
     run: Run,
     lease: LeaseId,
     keep_alive: Annotated[
-        bool, typer.Option("--keep-alive", help="Renew it again and again, until you press Ctrl-C.")
+        bool, typer.Option("--keep-alive", help="Keep renewing it until you press Ctrl-C.")
     ] = False,
     at: At = None,
 ) -> int:
-    """Give a lease its whole time to live again. Exit 4 if it has ended."""
+    """Reset a lease's time to live. Exit 4 if it has expired."""
     lease_id = parse_lease(lease)
     with connected(run, at) as (client, target):
 
@@ -128,7 +128,7 @@ def renew(
 
 
 def _keep_alive(run: Run, renew_once: Callable[[], None], ttl_ms: int) -> NoReturn:
-    """Renew until the store says that the lease has ended. No lease expires during an outage."""
+    """Renew until the store reports the lease as expired. No lease expires during an outage."""
     pause_ms, is_reachable = ttl_ms // RENEWALS_PER_TTL, True
     while True:
         clock.pause(pause_ms if is_reachable else min(pause_ms, 100))
@@ -144,7 +144,7 @@ def _keep_alive(run: Run, renew_once: Callable[[], None], ttl_ms: int) -> NoRetu
 
 @command(app, "lease revoke", examples=["zraft lease revoke 1f"])
 def revoke(run: Run, lease: LeaseId, at: At = None) -> int:
-    """End a lease now, and delete its keys. Exit 4 if there is no such lease."""
+    """Revoke a lease, and delete its keys. Exit 4 if there is no such lease."""
     lease_id, deleted = parse_lease(lease), 0
 
     def progress() -> str:
@@ -203,7 +203,7 @@ def show(run: Run, lease: LeaseId, limit: Limit = None, at: At = None) -> int:
 
 @command(app, "lease list", examples=["zraft lease list"])
 def list_(run: Run, at: At = None) -> int:
-    """List all leases, also those of keys with --ttl and of locks."""
+    """List all leases, including those of locks and of keys with --ttl."""
     with connected(run, at) as (client, target):
         leases = client.kv.leases(at=target)
     document = {

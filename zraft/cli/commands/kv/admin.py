@@ -24,7 +24,7 @@ def compact(
     at: At = None,
     request_id: RequestId = None,
 ) -> int:
-    """Forget what the store was before a revision, which frees its memory."""
+    """Discard the history before a revision, which frees its memory."""
     with writing(run, at, request_id, f"zraft kv compact {revision}") as (kv, target):
         result = kv.compact(revision, at=target)
     document = {
@@ -41,7 +41,7 @@ def compact(
 FATES = {
     "applied": "applied at index {index}",
     "withdrawn": "not applied, and it never will be",
-    "forgotten": "answered earlier; the cluster no longer remembers the result",
+    "forgotten": "answered earlier; the cluster no longer stores the result",
 }
 
 

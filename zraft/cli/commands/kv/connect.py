@@ -1,4 +1,4 @@
-"""How `zraft kv` reaches a cluster: its client, the ids of writes, and what failures mean."""
+"""Connecting `zraft kv` to a cluster: the client, request ids, and diagnosis of failures."""
 
 from __future__ import annotations
 
@@ -37,9 +37,9 @@ MAX_IN_FLIGHT = 128
 def writing(
     run: Run, at: str | None, request_id: str | None, repeat: str
 ) -> Iterator[tuple[KvClient, str | None]]:
-    """Yield the store for one write, and the node that `--at` stands for.
+    """Yield the store for one write, and the node that `--at` selects.
 
-    The write gets a session of its own, or keeps the id that it had before.
+    The write gets a session of its own, or reuses `request_id`.
 
     Args:
         repeat: the command that sends the same write again, shown if its outcome is unknown.
@@ -112,7 +112,7 @@ def call_each(
 
 @contextmanager
 def repeatable(progress: Callable[[], str], again: str) -> Iterator[None]:
-    """Make the failure of a job of many writes say how far it came, and how to finish it.
+    """Add the progress, and the command that resumes it, to the error of a multi-write job.
 
     Args:
         progress: describes what is done; returns an empty text before the first write succeeded.
@@ -135,14 +135,14 @@ def repeatable(progress: Callable[[], str], again: str) -> Iterator[None]:
 def connected(
     run: Run, at: str | None, *, must_run: bool = True
 ) -> Iterator[tuple[Client, str | None]]:
-    """Yield a client, and the node that `--at` stands for. Failures describe the cluster.
+    """Yield a client, and the node that `--at` selects. Errors get the cluster's status added.
 
     Without `must_run`, a stopped cluster is no error: the caller waits for it to start.
     """
     file = run.cluster_file()
     if must_run:
         check_runs(run, file)
-    if not file.members:  # it runs elsewhere: see whether its nodes have moved
+    if not file.members:  # it runs elsewhere: check whether its nodes have moved
         from zraft.cluster.control import Cluster
 
         Cluster.open(run.cluster, run.environ)
@@ -159,7 +159,7 @@ def connected(
 
 
 def check_runs(run: Run, file: ClusterFile) -> None:
-    """Raise NotRunning (exit 3) if no node can be running. Other hosts are not looked at."""
+    """Raise NotRunning (exit 3) if no node can be running. Other hosts are not checked."""
     sockets = Path(file.socket_dir)
     if not file.elsewhere and not any((sockets / f"{name}.ctl").exists() for name in file.names):
         raise _stopped(run)
@@ -189,14 +189,14 @@ def _resolve_at(run: Run, at: str, file: ClusterFile) -> str:
 
 
 def explain(run: Run, error: Unavailable | OutcomeUnknown) -> None:
-    """Add to a failure what the nodes say right now; a stopped cluster becomes NotRunning."""
+    """Add the cluster's current status to an error; a stopped cluster becomes NotRunning."""
     from zraft.cli.commands.cluster.lifecycle import observe
     from zraft.cli.render.faults import one_line
     from zraft.cluster.control import Cluster
 
     try:
         document = observe(Cluster.open(run.cluster, run.environ), timeout_ms=300)
-    except ControlError:  # a client's key may not ask the nodes how they are
+    except ControlError:  # a client key is not allowed to request the status
         return
     if document["status"] == "stopped" and isinstance(error, Unavailable):
         raise _stopped(run) from None
@@ -212,7 +212,7 @@ def explain(run: Run, error: Unavailable | OutcomeUnknown) -> None:
     elif not quorum["ok"]:
         facts.append("no leader has a majority right now")
     if document["faults"]:
-        told = ", ".join(one_line(fault) for fault in document["faults"])
-        facts.append(f"active faults: {told}")
+        faults = ", ".join(one_line(fault) for fault in document["faults"])
+        facts.append(f"active faults: {faults}")
         error.try_ = (*error.try_, f"zraft fault heal --all{run.suffix}")
     error.why = "; ".join(facts)

@@ -1,4 +1,4 @@
-"""Reads what `zraft kv import` takes: exports of zraft, of etcdctl and of consul.
+"""Readers for the input of `zraft kv import`: exports of zraft, etcdctl and consul.
 
 The first characters select the format. Unknown fields are refused, because the formats look alike,
 and base64 that is taken for text (or the reverse) would be imported without any error.
@@ -76,12 +76,12 @@ class ConsulKey(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class Dump:
-    """A file to import. Its records are whole only once `records` has ended without an error."""
+    """A file to import. It is complete only if `records` ends without an error."""
 
     def __init__(self, stream: JsonStream, format_: str | None) -> None:
         self.format = format_ or _format_of(stream)
         self.dropped_flags = 0
-        """How many keys had consul's flags, which the store has no place for."""
+        """How many keys had consul's flags, which zraft does not store."""
         self._stream = stream
         self._is_declared = format_ is not None
 

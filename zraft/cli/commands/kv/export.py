@@ -61,7 +61,7 @@ if TYPE_CHECKING:
 
 MAX_KNOWN_LEASES = 10_000
 MAX_LEASE_CHANGES = 20
-"""How often a key may get another lease while we ask for its time, before that is unknown."""
+"""How often a key's lease may change during the lookup before its TTL counts as unknown."""
 
 verbs = more_verbs()
 
@@ -81,7 +81,7 @@ def export(
             "-f",
             metavar="FILE",
             show_default=False,
-            help="Write to this file, which is replaced only by a whole export (default: stdout).",
+            help="Write to this file, which is replaced only on success (default: stdout).",
         ),
     ] = "-",
     revision: Revision = 0,
@@ -176,25 +176,25 @@ class Exporter:
 
 
 class Expiry(NamedTuple):
-    """A key's lease, and the time that it has left: 0 if the key has ended, None if unknown."""
+    """A key's lease and its remaining time: 0 if the key has expired, None if unknown."""
 
     lease: int
     left_ms: int | None
 
 
 class Expiries:
-    """Finds out when keys expire. Leases have no history, so it asks about the present."""
+    """A lookup of the expiry of keys. Leases have no history, so it reads their current state."""
 
     def __init__(self, client: Client, options: ReadOptions, at: str | None) -> None:
         level = read_level(options.consistency, options.max_staleness)
         self._ask = partial(call_each, client, level=level, at=at)
-        self._left_ms: dict[int, int | None] = {}  # None: the lease has ended
+        self._left_ms: dict[int, int | None] = {}  # None: the lease has expired
 
     def of(self, page: list[KeyValue]) -> dict[bytes, Expiry]:
         """Return the expiry of each key that has a lease.
 
-        A put with a ttl ends the key's former lease. A key that was refreshed like this after the
-        export's revision is alive, so it gets the lease that it has now.
+        A put with a ttl revokes the key's former lease. A key that was refreshed like this after
+        the export's revision is alive, so it gets the lease that it has now.
         """
         found: dict[bytes, Expiry] = {}
         items = [item for item in page if item.lease]
@@ -241,7 +241,7 @@ def _lines(records: Iterable[dict[str, Any]]) -> bytes:
 
 @contextlib.contextmanager
 def _replacing(path: Path) -> Iterator[BinaryIO]:
-    """Yield a private file that takes the place of `path` if the block ends without an error."""
+    """Yield a temporary file that replaces `path` if the block ends without an error."""
     descriptor, partial_name = tempfile.mkstemp(prefix=".zraft-export-", dir=path.parent)
     try:
         with open(descriptor, "wb") as stream:

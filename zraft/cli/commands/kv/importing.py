@@ -127,7 +127,7 @@ def import_(
 
 
 class LeasePolicy:
-    """What `--leased-keys` makes of keys that had a lease."""
+    """The `--leased-keys` policy for keys that had a lease."""
 
     def __init__(self, choice: str | None) -> None:
         self.skipped: Counter[str] = Counter()

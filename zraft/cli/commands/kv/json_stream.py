@@ -1,4 +1,4 @@
-"""Reads JSON of any length with bounded memory: the standard decoder on a window of the text.
+"""A streaming JSON reader with bounded memory: the standard decoder on a window of the text.
 
 The caller walks through the outer arrays and objects, and takes the values in them one at a time.
 """
@@ -25,7 +25,7 @@ class JsonStream:
     """A position in a text of JSON values."""
 
     def __init__(self, pieces: Iterable[str], name: str) -> None:
-        """`name` is what errors call the text."""
+        """`name` names the input in error messages."""
         self.line = 1
         """The line on which the last value began."""
         self._pieces = iter(pieces)

@@ -1,4 +1,4 @@
-"""Reads all keys with a prefix page by page, at one revision, for scan, export and watch."""
+"""Paged reads of all keys with a prefix at one revision, for scan, export and watch."""
 
 from __future__ import annotations
 
@@ -79,8 +79,8 @@ class Listing:
                 return read()
             except (Compacted, InvalidCommand) as error:
                 # A stale read may continue at a node that is behind the one of the first page.
-                is_passing = isinstance(error, Compacted) or IN_THE_FUTURE in error.why
-                if self._options.revision or not is_passing:
+                is_transient = isinstance(error, Compacted) or IN_THE_FUTURE in error.why
+                if self._options.revision or not is_transient:
                     raise
         return read()
 

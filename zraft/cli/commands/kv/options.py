@@ -1,4 +1,4 @@
-"""The flags that the verbs of `zraft kv` and `zraft lease` share, and the class of both nouns."""
+"""The flags and the command group class that `zraft kv` and `zraft lease` share."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ Prefix = Annotated[
 ]
 At = Annotated[
     str | None,
-    typer.Option("--at", "--from", metavar="NODE", help="Ask only this node, by name or role."),
+    typer.Option("--at", "--from", metavar="NODE", help="Use only this node, by name or role."),
 ]
 RequestId = Annotated[
     str | None,
@@ -55,7 +55,7 @@ Level = Annotated[
 Revision = Annotated[
     int,
     typer.Option(
-        "--revision", "--rev", metavar="N", min=0, help="Read what the store was at this revision."
+        "--revision", "--rev", metavar="N", min=0, help="Read the store as of this revision."
     ),
 ]
 Bound = Annotated[
@@ -74,7 +74,7 @@ KeysOnly = Annotated[bool, typer.Option("--keys-only", help="Show only the keys,
 
 
 class ReadOptions(NamedTuple):
-    """What a read may see."""
+    """The revision, consistency level and staleness bound of a read."""
 
     revision: int = 0
     consistency: ReadConsistency = "linearizable"
@@ -109,7 +109,7 @@ def parse_ttl_ms(text: str, flag: str) -> int:
     try:
         ttl_ms = units.parse_duration_ms(text)
     except ValueError:
-        return parse_duration_ms(text, flag)  # refuses it in the words of all flags
+        return parse_duration_ms(text, flag)  # raises the standard error for a duration
     if ttl_ms > 1000 * MAX_TTL_S:
         raise ControlError(f'{flag}: "{text}" is too long', why="the limit is 31 years")
     if ttl_ms == 0:
@@ -118,7 +118,7 @@ def parse_ttl_ms(text: str, flag: str) -> int:
 
 
 class StoreGroup(ZraftGroup):
-    """A noun of the store. It loads large verbs on first use, and knows other tools' verbs."""
+    """A command group that loads large verbs lazily, and suggests equivalents of etcdctl's."""
 
     modules: ClassVar[Mapping[str, str]] = {}
     """For each verb that is loaded on first use, the module of `zraft.cli` whose `verbs` has it."""
@@ -148,5 +148,5 @@ class StoreGroup(ZraftGroup):
 
 
 def more_verbs() -> typer.Typer:
-    """Return what holds the verbs of a module in `StoreGroup.modules`."""
+    """Return the Typer app for the verbs of a module in `StoreGroup.modules`."""
     return typer.Typer(add_completion=False, rich_markup_mode=None)

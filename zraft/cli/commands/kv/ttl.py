@@ -1,4 +1,4 @@
-"""`zraft kv ttl`: how long a key has left."""
+"""`zraft kv ttl`: the remaining time to live of a key."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def ttl(run: Run, key: Key, at: At = None) -> int:
             lease = result.item.lease
             facts = client.kv.lease(lease, at=target).facts if lease else None
             if facts or not lease:
-                break  # otherwise the lease ended between the two reads, and the key has changed
+                break  # otherwise the lease expired between the two reads, and the key has changed
     document = {
         "schema": "zraft.kv.ttl/1",
         "ok": True,

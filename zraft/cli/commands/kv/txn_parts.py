@@ -1,4 +1,4 @@
-"""What the two transaction formats share: operands, limits, and the refusal of a line."""
+"""Operands, limits and the line error that both transaction parsers share."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ RELATIONS = {
 
 
 class BadLine(Exception):
-    """A line cannot be read. `parse_txn` adds the name of the file and the number of the line."""
+    """A syntax error in a line. `parse_txn` adds the file name and the line number."""
 
     def __init__(self, what: str, advice: str = "") -> None:
         super().__init__(what)

@@ -89,7 +89,7 @@ def parse_txn(
     Args:
         encoding: of the values.
         format_: one of `FORMATS`. Without it, only a compare of etcdctl selects that format.
-        name: what errors call the text.
+        name: the name of the input in error messages.
     """
     if text.count("\n") > MAX_LINES:
         raise ControlError(

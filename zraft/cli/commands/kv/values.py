@@ -1,4 +1,4 @@
-"""Keys, values and lease ids as text: how `zraft kv` and `zraft lease` read and show them."""
+"""Parsing and printing of keys, values and lease ids, for `zraft kv` and `zraft lease`."""
 
 from __future__ import annotations
 
@@ -130,7 +130,7 @@ def write_value(out: Output, data: bytes, encoding: str | None) -> None:
         out.line(spell(data, encoding)[0])
         return
     if out.stdout.isatty() and encoding != "raw":
-        # Another client wrote this value, so it must not steer the terminal.
+        # Another client wrote this value, so escape terminal control characters.
         text = data.decode(errors="backslashreplace")
         data = re.sub(r"[\0-\b\v\f\x0e-\x1f\x7f-\x9f]|\r(?!\n)", _escaped, text).encode()
     write_bytes(out, data if encoding == "raw" else data + b"\n")

@@ -148,7 +148,7 @@ def put(
     ] = None,
     lease: Annotated[
         str | None,
-        typer.Option("--lease", metavar="LEASE", help="Delete the key when this lease ends."),
+        typer.Option("--lease", metavar="LEASE", help="Delete the key when this lease expires."),
     ] = None,
     at: At = None,
     encoding: Encoding = None,

@@ -61,18 +61,18 @@ def watch(
             "--rev",
             metavar="N",
             min=1,
-            help="Begin with the changes of this revision.",
+            help="Start with the changes of this revision.",
         ),
     ] = None,
     initial: Annotated[
-        bool, typer.Option("--initial", help="Begin with the present values, then the changes.")
+        bool, typer.Option("--initial", help="Start with the current values, then the changes.")
     ] = False,
     once: Annotated[
         bool,
         typer.Option("--once", help="Exit after the first change; with --timeout, exit 6 if none."),
     ] = False,
     keep_waiting: Annotated[
-        bool, typer.Option("--keep-waiting", help="Outlast any outage of the cluster.")
+        bool, typer.Option("--keep-waiting", help="Wait through outages of the cluster.")
     ] = False,
     _is_prefix: Annotated[bool, typer.Option("--prefix", help="As in etcdctl; always on.")] = False,
     at: At = None,
@@ -86,7 +86,7 @@ def watch(
     check_encoding(encoding)
     if program and not initial and not shutil.which(program[0], path=run.environ.get("PATH")):
         run.out.warning(
-            f'"{excerpt(program[0])}" is no command, so the first change ends the watch'
+            f'"{excerpt(program[0])}" is not a command, so the first change ends the watch'
         )
     watcher = Watcher(run, program or [], encoding, from_revision or 0)
     within_ms = run.timeout_ms(0) if once else 0
@@ -112,7 +112,7 @@ def watch(
             flags = {"once": once, "keep_waiting": keep_waiting, "encoding": encoding, "at": at}
             if isinstance(error, Compacted):
                 again = watcher.command_line(prefix, **flags, initial=True)
-                error.try_ = (f"{again}    # begins with the present values",)
+                error.try_ = (f"{again}    # starts with the current values",)
             elif watcher.following:
                 again = watcher.command_line(prefix, **flags, from_revision=watcher.following)
                 error.try_ = (again, *error.try_)

@@ -1,9 +1,8 @@
-"""`zraft lock` and `zraft elect`: running a command on one machine at a time.
+"""`zraft lock` and `zraft elect`: run a command on one machine at a time.
 
-child    The command of `zraft lock` and `zraft elect`: started as if zraft were not there.
-elect    `zraft elect`: run a command on one machine, and on another one if that fails.
-lock     `zraft lock`: run a command while no other machine does.
-renewer  The process that renews a lock while `zraft lock` is suspended with its command
-         (Ctrl-Z).
-runner   How `zraft lock` and `zraft elect` run a command for as long as they may.
+lock     `zraft lock`, and the flags of both commands
+elect    `zraft elect`
+runner   supervision of the command: forwards signals, and stops it before the lock expires
+child    the command's process and its descendants
+renewer  the helper process that renews the lock while zraft is suspended (Ctrl-Z)
 """

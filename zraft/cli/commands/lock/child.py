@@ -1,4 +1,4 @@
-"""The command of `zraft lock` and `zraft elect`: started as if zraft were not there.
+"""The child process of `zraft lock` and `zraft elect`, started as a shell would start it.
 
 It inherits zraft's descriptors, environment, ignored signals and signal mask. When the lock is
 lost, the processes that it started have to end with it, so zraft must be able to find them:
@@ -26,7 +26,7 @@ from pathlib import Path
 from zraft.errors import ControlError
 from zraft.inputs.text import printable
 
-EXIT_NOT_RUN = 126  # as shells say it
+EXIT_NOT_RUN = 126  # the shells' exit code for a command that cannot be executed
 SHELL = "/bin/sh"
 
 _PR_SET_PDEATHSIG = 1
@@ -47,7 +47,7 @@ def find_program(name: str) -> str:
     raise ControlError(
         f'there is no command "{printable(name)}"',
         why="there is no such file" if "/" in name else "it is not in $PATH",
-        try_="a line of shell needs one:  -- sh -c 'make && make install'",
+        try_="for a shell command line, run a shell:  -- sh -c 'make && make install'",
     )
 
 
@@ -91,7 +91,7 @@ class Child:
         )
         try:
             path = find_program(program[0])
-        except ControlError as error:  # it went away during the wait
+        except ControlError as error:  # it was removed during the wait
             raise _not_started(program[0], error.why) from None
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # or the kernel discards the exit status
         try:
@@ -158,7 +158,7 @@ class Child:
 
 
 def _prepare(parent: int, mask: set[int], also_ignored: list[signal.Signals]) -> None:
-    """Between fork and exec: restore the signals, and ask to end with zraft.
+    """Between fork and exec: restore the signals, and request a signal when zraft dies.
 
     If zraft is killed with SIGKILL, it cannot stop the command any more, and the lock goes to
     another client. So the kernel signals the command, though not the processes that it started.
@@ -168,8 +168,8 @@ def _prepare(parent: int, mask: set[int], also_ignored: list[signal.Signals]) ->
             signal.signal(number, signal.SIG_DFL)
     for number in also_ignored:
         signal.signal(number, signal.SIG_IGN)
-    is_deaf = signal.SIGTERM in mask or signal.getsignal(signal.SIGTERM) is signal.SIG_IGN
-    _prctl(_PR_SET_PDEATHSIG, int(signal.SIGKILL if is_deaf else signal.SIGTERM), 0, 0, 0)
+    ignores_sigterm = signal.SIGTERM in mask or signal.getsignal(signal.SIGTERM) is signal.SIG_IGN
+    _prctl(_PR_SET_PDEATHSIG, int(signal.SIGKILL if ignores_sigterm else signal.SIGTERM), 0, 0, 0)
     if os.getppid() != parent:  # the kernel does not report a parent that died before
         os._exit(EXIT_NOT_RUN)
     signal.pthread_sigmask(signal.SIG_SETMASK, mask)

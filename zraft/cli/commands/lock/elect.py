@@ -25,7 +25,7 @@ app = typer.Typer(add_completion=False, rich_markup_mode=None)
 )
 def elect(
     run: Run,
-    name: Annotated[str, typer.Argument(metavar="NAME", help="Any name.")],
+    name: Annotated[str, typer.Argument(metavar="NAME", help="The name of the election.")],
     program: Program = None,
     ttl: Ttl = "10s",
     owner: Owner = None,
@@ -37,11 +37,11 @@ def elect(
         typer.Option("--keep-waiting", help="Also wait if the cluster is stopped at the start."),
     ] = False,
 ) -> int:
-    """Run a command while this machine leads, and exit with its exit code.
+    """Run a command while this machine is the leader, and exit with its exit code.
 
-    Start it on several machines: one leads, the others wait. If the leadership cannot be renewed,
-    the command is stopped before anybody else leads, and started again after the next election.
-    Candidates and --follow outlast any outage of the cluster.
+    Start it on several machines: one is elected, the others wait. If the leadership cannot be
+    renewed, the command is stopped before another leader is elected, and started again after this
+    machine's next election. Candidates and --follow wait through outages of the cluster.
     """
     from zraft.cli.commands.lock.child import find_program
     from zraft.cli.commands.lock.runner import report_wait, run_while_held, say_who, waiting_client
@@ -49,7 +49,7 @@ def elect(
     ttl_s = parse_ttl_s(ttl)
     wait_ms = run.timeout_ms(-1)
     if program:
-        find_program(program[0])  # better now than after a long wait
+        find_program(program[0])  # fail now, not after a long wait
     with waiting_client(run, keep_waiting=keep_waiting) as client:
         timeout = None if wait_ms < 0 else wait_ms / 1000
         election = client.election(
@@ -58,7 +58,7 @@ def elect(
         election.on_wait = partial(report_wait, run, election)
         if not program:
             for leader in election.observe():
-                say_who(run, election, leader, "nobody leads")
+                say_who(run, election, leader, "no leader")
                 run.out.stdout.flush()
                 if not follow:
                     break

@@ -15,14 +15,14 @@ app = typer.Typer(add_completion=False, rich_markup_mode=None)
 
 Program = Annotated[
     list[str] | None,
-    typer.Argument(metavar="[-- COMMAND…]", help="Run this. Without it, print who holds it."),
+    typer.Argument(metavar="[-- COMMAND…]", help="The command. Without it, print the holder."),
 ]
 Ttl = Annotated[
     str,
-    typer.Option("--ttl", metavar="TIME", help="How long it outlives a machine that is gone."),
+    typer.Option("--ttl", metavar="TIME", help="Expire this long after the last renewal."),
 ]
 Owner = Annotated[
-    str | None, typer.Option("--owner", metavar="TEXT", help="What others are told about you.")
+    str | None, typer.Option("--owner", metavar="TEXT", help="The name that other clients see.")
 ]
 
 
@@ -49,11 +49,11 @@ def parse_ttl_s(text: str) -> float:
 )
 def lock(
     run: Run,
-    name: Annotated[str, typer.Argument(metavar="NAME", help="Any name.")],
+    name: Annotated[str, typer.Argument(metavar="NAME", help="The name of the lock.")],
     program: Program = None,
     ttl: Ttl = "10s",
     no_wait: Annotated[
-        bool, typer.Option("--no-wait", help="Fail if somebody else holds it (exit code 5).")
+        bool, typer.Option("--no-wait", help="Fail if the lock is held (exit code 5).")
     ] = False,
     owner: Owner = None,
     keep_waiting: Annotated[
@@ -61,11 +61,11 @@ def lock(
         typer.Option("--keep-waiting", help="Wait while the cluster is stopped or unreachable."),
     ] = False,
 ) -> int:
-    """Run a command while nobody else holds the lock, and exit with its exit code.
+    """Run a command while holding a lock, and exit with its exit code.
 
-    Others wait in line; --timeout limits that. If the lock cannot be renewed, the command and its
-    process group are stopped before anybody else gets it (exit code 7). The command finds its
-    fencing token in $ZRAFT_LOCK_TOKEN: it is larger than all before.
+    Clients get the lock in order of arrival; --timeout limits the wait. If the lock cannot be
+    renewed, the command and its process group are stopped before another client gets it (exit code
+    7). $ZRAFT_LOCK_TOKEN holds the fencing token, which is larger than all earlier ones.
     """
     from zraft.cli.commands.lock.child import find_program
     from zraft.cli.commands.lock.runner import report_wait, run_while_held, say_who, waiting_client
@@ -73,14 +73,14 @@ def lock(
     ttl_s = parse_ttl_s(ttl)
     wait_ms = 0 if no_wait else run.timeout_ms(-1)
     if program:
-        find_program(program[0])  # better now than after a long wait
+        find_program(program[0])  # fail now, not after a long wait
     with waiting_client(run, keep_waiting=keep_waiting) as client:
         timeout = None if wait_ms < 0 else wait_ms / 1000
         wanted = client.lock(
             name, ttl=ttl_s, timeout=timeout, owner=owner, keep_waiting=keep_waiting
         )
         if not program:
-            return say_who(run, wanted, wanted.holder(), "nobody holds it")
+            return say_who(run, wanted, wanted.holder(), "the lock is free")
         wanted.on_wait = partial(report_wait, run, wanted)
         with wanted:
             ended = run_while_held(run, program, wanted)

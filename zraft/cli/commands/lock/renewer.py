@@ -3,10 +3,11 @@
 A shell returns to its prompt only when zraft itself has stopped, and a stopped process renews
 nothing. So zraft hands its lease to this process for that time, over two pipes:
 
-    zraft     the Order ──▶          ends_ms ──▶  stops … continues, closes the pipe
-    stand-in                ◀── ready            renews …                ◀── ends_ms
+    zraft     request ──▶            ends_ms ──▶  stops … continues, closes the pipe
+    renewer                 ◀── ready            renews …                ◀── ends_ms
 
-If the lock is lost meanwhile, the stand-in kills the command, which `fg` would wake up without it.
+If the lock is lost meanwhile, the renewer kills the command, because `fg` would otherwise resume it
+without the lock.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ START_TIMEOUT_S = 10
 
 
 class Order(msgspec.Struct):
-    """What a stand-in renews, and which processes it kills if that fails."""
+    """The lease that the renewer keeps alive, and the processes that it kills if that fails."""
 
     cluster: str
     key: bytes
@@ -60,9 +61,9 @@ def stand_in(cluster: str, lock: Lock, processes: Iterable[int], stop: Callable[
         assert process.stdout is not None
         process.stdin.write(msgspec.json.encode(order) + b"\n")
         process.stdin.flush()
-        # A stand-in that hangs must not keep the caller from stopping the command in time.
-        patience_s = min(START_TIMEOUT_S, lock.left)
-        if not (_is_readable(process.stdout.fileno(), patience_s) and process.stdout.readline()):
+        # A renewer that hangs must not keep the caller from stopping the command in time.
+        timeout_s = min(START_TIMEOUT_S, lock.left)
+        if not (_is_readable(process.stdout.fileno(), timeout_s) and process.stdout.readline()):
             process.kill()
             return False
         ends_ms = lease.hand_over()
@@ -83,8 +84,8 @@ def _is_readable(descriptor: int, within_s: float) -> bool:
     return bool(poll.poll(1000 * within_s))
 
 
-def _renew_until_told(client: Client, order: Order, ends_ms: int) -> int:
-    """Renew until stdin ends; return when the lease ends then, or 0 as soon as it is lost."""
+def _renew_until_eof(client: Client, order: Order, ends_ms: int) -> int:
+    """Renew until stdin is closed; return the lease's expiry, or 0 as soon as it is lost."""
     while (left_s := (ends_ms - clock.now_ms()) / 1000) > 0:
         if _is_readable(sys.stdin.fileno(), min(POLL_S, left_s / 3)):
             return ends_ms
@@ -99,7 +100,7 @@ def _renew_until_told(client: Client, order: Order, ends_ms: int) -> int:
 
 
 def main() -> None:
-    """Be the stand-in."""
+    """Run the renewer process."""
     signal.pthread_sigmask(signal.SIG_SETMASK, [])
     order = msgspec.json.decode(sys.stdin.readline(), type=Order)
     pidfds = []
@@ -109,7 +110,7 @@ def main() -> None:
     with Client(order.cluster) as client:
         sys.stdout.write("ready\n")
         sys.stdout.flush()
-        ends_ms = _renew_until_told(client, order, int(sys.stdin.readline()))
+        ends_ms = _renew_until_eof(client, order, int(sys.stdin.readline()))
         if not ends_ms:
             for pidfd in pidfds:
                 with suppress(ProcessLookupError, PermissionError):

@@ -1,13 +1,13 @@
-"""How `zraft lock` and `zraft elect` run a command for as long as they may.
+"""Supervision of the command of `zraft lock` and `zraft elect` while the lock is held.
 
-A command cannot ask whether the lock is still there, so it has to end before somebody else can get
-it. If renewals fail, a lock is lost in steps:
+A command cannot check whether the lock is still held, so it must end before another client can
+acquire the lock. If renewals fail, it is stopped in two steps:
 
     renewed ────────────────▶ a third of the ttl is left ──────▶ lost
-                              SIGTERM: end in good order         SIGKILL
+                              SIGTERM: graceful shutdown         SIGKILL
 
-While the command runs, zraft blocks signals and takes them one by one: only then does the kernel
-say whether a signal came from the terminal, and so has reached the command already.
+While the command runs, zraft blocks signals and reads them one by one: only then does the kernel
+report whether a signal came from the terminal, and so has reached the command already.
 """
 
 from __future__ import annotations
@@ -40,13 +40,13 @@ SUSPENDING = frozenset({signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU})
 FOR_THE_GROUP = ENDING | SUSPENDING | {signal.SIGCONT, signal.SIGWINCH}
 """These go to all processes of the command; the others only to the one that zraft started."""
 TAKEN = signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}
-POLL_S = 0.1  # for a lost lock; also, timers stand still while a machine sleeps
+POLL_S = 0.1  # to notice a lost lock; also, timers stop while a machine is suspended
 
 _SI_KERNEL = 0x80  # in si_code: sent by the terminal or a timer, not by a process
 
 
 class Ended(NamedTuple):
-    """How a command ended. `code` is what a shell would say: 128 + n for signal n."""
+    """The exit status of a command. As in a shell, `code` is 128 + n for signal n."""
 
     code: int
     by_ctrl_c: bool = False
@@ -62,7 +62,7 @@ class Ended(NamedTuple):
 
 @contextmanager
 def waiting_client(run: Run, *, keep_waiting: bool) -> Iterator[Client]:
-    """Yield a client. Signals end its waits in good order, so that it leaves the wait queue."""
+    """Yield a client. Signals end its waits cleanly, so that it leaves the wait queue."""
 
     def end(number: int, _frame: FrameType | None) -> NoReturn:
         raise SystemExit(128 + number)
@@ -82,15 +82,15 @@ def waiting_client(run: Run, *, keep_waiting: bool) -> Iterator[Client]:
 
 
 def report_wait(run: Run, lock: Lock, reason: ZraftError) -> None:
-    """Say why zraft waits. A candidate that waits for the leader is too usual for that."""
+    """Print why zraft is waiting, except for a candidate that simply waits to be elected."""
     if not isinstance(reason, LockBusy):
-        _say(run, f"still waiting: {printable(reason.why or reason.what)}")
+        _print_message(run, f"still waiting: {printable(reason.why or reason.what)}")
     elif lock.kind == "lock":
-        _say(run, f"waiting for {_title(lock)}, taken by {printable(reason.owner)}")
+        _print_message(run, f"waiting for {_title(lock)}, taken by {printable(reason.owner)}")
 
 
 def run_while_held(run: Run, program: Sequence[str], lock: Lock) -> Ended:
-    """Run a command, and end it before the lock does.
+    """Run a command, and stop it before the lock expires.
 
     Raises:
         LockLost: it had to be stopped.
@@ -111,14 +111,14 @@ def run_while_held(run: Run, program: Sequence[str], lock: Lock) -> Ended:
 
 
 class _Supervision:
-    """Passes signals to a command, and stops it when its lock runs out."""
+    """Forwards signals to a command, and stops it before its lock expires."""
 
     def __init__(self, run: Run, lock: Lock, child: Child) -> None:
         self._run = run
         self._lock = lock
         self._child = child
         self._is_stopping = False
-        self._is_told_to_end = False
+        self._is_terminating = False
         self._saw_ctrl_c = False
         self._suspend_with = 0  # the signal that asked for it
         self._grace_until_ms = 0
@@ -133,9 +133,9 @@ class _Supervision:
                 continue
             # Not sigtimedwait: after SIGSTOP and SIGCONT, Python's may return an unset result.
             signal.setitimer(signal.ITIMER_REAL, min(POLL_S, max(0.005, wait_s)))
-            self._pass_on(signal.sigwaitinfo(TAKEN))
+            self._forward(signal.sigwaitinfo(TAKEN))
         while late := signal.sigpending() & ENDING:  # Ctrl-C may have reached the command first
-            self._pass_on(signal.sigwaitinfo(late))
+            self._forward(signal.sigwaitinfo(late))
         if not self._is_stopping and self._lock.left:
             by_ctrl_c = self._saw_ctrl_c and code == -signal.SIGINT
             return Ended(code if code >= 0 else 128 - code, by_ctrl_c)
@@ -143,11 +143,11 @@ class _Supervision:
         self._lock.lost.set()  # some of the ttl may be left, but this turn is over
         lost = LockLost(
             f"the command was stopped, because {_title(self._lock)} could not be renewed",
-            why="no node that has a leader was reached in time, this machine slept, or another"
-            " client removed its key or lease",
-            try_=("zraft cluster status", "a longer --ttl bears longer troubles"),
+            why="no node that has a leader was reached in time, this machine was suspended, or"
+            " another client removed its key or lease",
+            try_=("zraft cluster status", "use a longer --ttl to survive longer outages"),
         )
-        if self._is_told_to_end and self._lock.kind == "election":
+        if self._is_terminating and self._lock.kind == "election":
             raise SystemExit(lost.exit_code)  # after LockLost, a candidate would run again
         raise lost
 
@@ -161,20 +161,20 @@ class _Supervision:
         if spare_s <= 0 and not self._is_stopping:
             self._is_stopping = True
             self._child.send_all(signal.SIGTERM)
-            _say(self._run, f"{_title(self._lock)} cannot be renewed: stopping")
+            _print_message(self._run, f"{_title(self._lock)} cannot be renewed: stopping")
         return left_s if self._is_stopping else spare_s
 
-    def _pass_on(self, info: signal.struct_siginfo) -> None:
+    def _forward(self, info: signal.struct_siginfo) -> None:
         number, is_from_kernel = info.si_signo, info.si_code == _SI_KERNEL
         is_own = info.si_pid == os.getpid() or (number == signal.SIGALRM and is_from_kernel)
         if is_own or number == signal.SIGCHLD:
             return
-        self._is_told_to_end |= number in {signal.SIGTERM, signal.SIGINT}
+        self._is_terminating |= number in {signal.SIGTERM, signal.SIGINT}
         self._saw_ctrl_c |= number == signal.SIGINT and is_from_kernel
         if number in SUSPENDING:
             self._suspend_with = number
         elif number == signal.SIGCONT:
-            # zraft was paused, so a renewal is overdue. That is no outage: give it a chance.
+            # zraft was paused, so a renewal is overdue. That is no outage: allow time for it.
             self._suspend_with = 0
             self._grace_until_ms = clock.now_ms() + round(1000 * self._lock.left / 2)
         # A terminal signals the whole group, except when it hangs up: then the session's leader.
@@ -192,7 +192,9 @@ class _Supervision:
 
         stop, self._suspend_with = partial(_stop_self, self._suspend_with), 0
         if not stand_in(self._run.cluster, self._lock, self._child.processes(), stop):
-            _say(self._run, f"{_title(self._lock)} would be lost in a pause: the command continues")
+            _print_message(
+                self._run, f"{_title(self._lock)} would be lost in a pause: the command continues"
+            )
         if self._lock.left:
             self._child.send_all(signal.SIGCONT)
 
@@ -212,18 +214,18 @@ def _title(lock: Lock) -> str:
     return f'the {lock.kind} "{printable(lock.name)}"'
 
 
-def _say(run: Run, text: str) -> None:
-    """Write a message, unless stderr is closed or full: neither may get in the way of the lock."""
+def _print_message(run: Run, text: str) -> None:
+    """Write a message, unless stderr is closed or full: neither may block the supervision."""
     with suppress(OSError):
         if select.select([], [run.out.stderr], [], 0)[1]:
             run.out.message(text)
 
 
 def say_who(run: Run, lock: Lock, holder: Place | None, free: str) -> int:
-    """Print who has a lock or leads; `free`: what to say if nobody does."""
-    told: dict[str, Any] | None = None
+    """Print the holder of a lock or the leader; print `free` if there is none."""
+    fields: dict[str, Any] | None = None
     if holder is not None:
-        told = {"owner": holder.owner, "token": holder.token}
-    document = {"schema": f"zraft.{lock.kind}/1", "ok": True, "name": lock.name, "holder": told}
+        fields = {"owner": holder.owner, "token": holder.token}
+    document = {"schema": f"zraft.{lock.kind}/1", "ok": True, "name": lock.name, "holder": fields}
     run.out.result(document, lambda: run.out.line(printable(holder.owner) if holder else free))
     return EXIT_OK
