@@ -265,7 +265,7 @@ def test_the_suggested_watch_continues_with_the_same_command(zraft, client, tmp_
     revision = client.kv.put("w/", "1").revision
     script = tmp_path / "on-change"
     failed = zraft("kv", "watch", "--once", "--rev", revision, "w/", "--", script, expect=2)
-    assert "is no command" in failed.stderr
+    assert "is not a command" in failed.stderr
     script.write_text('#!/bin/sh\ncat > "$0.seen"\n')
     script.chmod(0o700)
     assert not zraft(*shlex.split(failed.stderr.split("try: zraft ")[1])).stderr
@@ -350,5 +350,5 @@ def test_get_loads_none_of_the_large_verbs(live):
     shell.environ["PYTHONPROFILEIMPORTTIME"] = "1"
     imported = shell.run("kv", "get", "none", expect=4).stderr.decode()
     assert "zraft.cli.commands.kv.values" in imported
-    for module in ("kv_listing", "txn_text", "kv_dumps"):
-        assert f"zraft.cli.{module}" not in imported
+    for module in ("listing", "txn_text", "dumps"):
+        assert f"zraft.cli.commands.kv.{module}" not in imported

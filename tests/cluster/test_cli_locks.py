@@ -73,7 +73,7 @@ def is_alive(pid: int) -> bool:
 def test_command_has_the_lock_its_token_and_the_last_word(one: BareNodes) -> None:
     """Others hear who has it. Signals reach the command, which decides how it ends."""
     script = "trap 'echo bye; exit 42' TERM; echo $ZRAFT_LOCK_TOKEN; while :; do sleep 0.1; done"
-    assert run(one, "lock", "build").stdout == "nobody holds it\n"
+    assert run(one, "lock", "build").stdout == "the lock is free\n"
     with begin(one, "lock", "build", "--owner", "me", "--", "sh", "-c", script) as holder:
         token = int(line(holder))
         found = json.loads(run(one, "lock", "build", "--json").stdout)

@@ -176,7 +176,7 @@ def test_lock_of_a_cluster_that_is_gone_is_lost(one: BareNodes) -> None:
         lock.__enter__()
         one.runs["n1"].kill()
         assert lock.lost.wait(PATIENCE_S)
-        with pytest.raises(LockLost, match="somebody else may have it now"):
+        with pytest.raises(LockLost, match="another client may hold it now"):
             lock.__exit__(None, None, None)
 
 
