@@ -161,7 +161,7 @@ def _members_at(endpoints: str | Sequence[str]) -> list[Member]:
     if any(is_tcp(endpoint) for endpoint in found):
         raise ConfigError(
             "a client needs keys to reach a cluster over tcp",
-            why="tcp connections are authenticated, and an endpoint alone provides no keys",
+            why="since 0.3.0 there is no tcp without keys, and an endpoint alone has none",
             try_=(
                 'where the nodes run: zraft.Client("NAME"), zraft kv get KEY -C NAME',
                 "elsewhere, get access first: zraft key add, on a host of the cluster",

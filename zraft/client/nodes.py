@@ -139,7 +139,7 @@ class NodeTable:
     def route(self, now_ms: int, *, spread: bool = False) -> Node | None:
         """Return the node for the next requests; with `spread`, the leader is not preferred.
 
-        If it is not UP, its connection is under way and worth waiting for. None: no node can be
+        If it is not UP, it is still connecting, and worth waiting for. None: no node can be
         reached at the moment.
         """
         for node in self._preferred(spread, now_ms):

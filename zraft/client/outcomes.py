@@ -24,7 +24,7 @@ from zraft.errors import (
     ZraftError,
 )
 from zraft.machine.apply import DEFECT, UNDONE
-from zraft.machine.kv.results import COMPACTED, FULL
+from zraft.machine.kv.refusals import COMPACTED, FULL, FULL_UNTIL_COMPACTED, oldest_revision
 from zraft.protocol.client import Code, Reply
 
 _NOTHING_CHANGED = "the write was not accepted; nothing changed"
@@ -101,7 +101,7 @@ def refused(case: Case, node: str, reply: Reply) -> ZraftError:
 
 def _full(text: str, rest: dict[str, str | None]) -> Full:
     """Return the error for a full store. Below level 5, deleted values stay until a compaction."""
-    needs_compaction = text.endswith("compact it")
+    needs_compaction = text == FULL_UNTIL_COMPACTED
     tries = (
         "zraft kv delete KEY",
         "zraft kv delete --prefix PREFIX",
@@ -115,14 +115,14 @@ def _full(text: str, rest: dict[str, str | None]) -> Full:
 
 def _compacted(text: str, rest: dict[str, str | None]) -> Compacted:
     """Return the error for a read of a compacted revision."""
-    oldest = text.removeprefix(COMPACTED).strip()
+    oldest = oldest_revision(text) or 0
     error = Compacted(
         f"that revision was compacted; the oldest available revision is {oldest}",
         why="history is kept for a limited time, or until it is compacted manually",
         try_=f"zraft kv get KEY --revision {oldest}",
         **rest,
     )
-    error.oldest = int(oldest) if oldest.isdigit() else 0
+    error.oldest = oldest
     return error
 
 

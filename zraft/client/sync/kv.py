@@ -54,9 +54,8 @@ from zraft.machine.kv.commands import (
     key_after,
     prefix_end,
 )
+from zraft.machine.kv.refusals import IN_THE_FUTURE, NOT_KEPT
 from zraft.machine.kv.results import (
-    IN_THE_FUTURE,
-    NOT_KEPT,
     CasResult,
     ChangesResult,
     CompactResult,

@@ -21,6 +21,7 @@ from zraft.errors import (
     RequestError,
     Unavailable,
 )
+from zraft.machine.kv.refusals import LEASE_NOT_FOUND
 
 if TYPE_CHECKING:
     from zraft.client.arguments import ReadLevel
@@ -72,9 +73,7 @@ def needing_lease(lease: int) -> Iterator[None]:
 
 def is_missing_lease(error: InvalidCommand) -> bool:
     """Return whether the store refused a write because it does not have the lease."""
-    from zraft.machine.kv.txn import no_lease
-
-    return str(no_lease()) in error.why
+    return LEASE_NOT_FOUND in error.why
 
 
 def no_such_lease(lease: int) -> NotFound:
@@ -190,8 +189,8 @@ def _resolve_at(run: Run, at: str, file: ClusterFile) -> str:
 
 def explain(run: Run, error: Unavailable | OutcomeUnknown) -> None:
     """Add the cluster's current status to an error; a stopped cluster becomes NotRunning."""
-    from zraft.cli.commands.cluster.lifecycle import observe
     from zraft.cli.render.faults import one_line
+    from zraft.cli.render.status import observe
     from zraft.cluster.control import Cluster
 
     try:

@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, TypeVar
 
 from zraft.cli.commands.kv.options import ReadOptions
 from zraft.errors import Compacted, InvalidCommand, RequestError
-from zraft.machine.kv.results import IN_THE_FUTURE, NOT_KEPT, KeyValue, RangeResult
+from zraft.machine.kv.refusals import IN_THE_FUTURE, NOT_KEPT
+from zraft.machine.kv.results import KeyValue, RangeResult
 
 if TYPE_CHECKING:
     from zraft.client.sync.kv import KvClient
