@@ -92,7 +92,10 @@ class AsyncDoubleBarrier(AsyncInLine):
         self._admitted = 0
 
     async def _blocked_by(
-        self, waiters: list[Place], position: int, wait: AsyncWait
+        self,
+        waiters: list[Place],
+        position: int,
+        wait: AsyncWait,
     ) -> bytes | None:
         kv = self._client.idempotent().kv
         while True:

@@ -48,7 +48,10 @@ class AsyncLock(AsyncInLine):
         return waiters[0] if waiters else None
 
     async def _blocked_by(
-        self, waiters: list[Place], position: int, wait: AsyncWait
+        self,
+        waiters: list[Place],
+        position: int,
+        wait: AsyncWait,
     ) -> bytes | None:
         return waiters[position - 1].key if position else None
 

@@ -38,7 +38,10 @@ class AsyncParty(AsyncInLine):
             yield [waiter.owner for waiter in waiters]
 
     async def _blocked_by(
-        self, waiters: list[Place], position: int, wait: AsyncWait
+        self,
+        waiters: list[Place],
+        position: int,
+        wait: AsyncWait,
     ) -> bytes | None:
         return None
 

@@ -41,7 +41,10 @@ class AsyncSemaphore(AsyncLock):
         self.limit = limit
 
     async def _blocked_by(
-        self, waiters: list[Place], position: int, wait: AsyncWait
+        self,
+        waiters: list[Place],
+        position: int,
+        wait: AsyncWait,
     ) -> bytes | None:
         return None if position < self.limit else self._prefix  # any holder may leave first
 
@@ -56,7 +59,10 @@ class _ReadLock(AsyncLock):
     key_suffix = b"-read"
 
     async def _blocked_by(
-        self, waiters: list[Place], position: int, wait: AsyncWait
+        self,
+        waiters: list[Place],
+        position: int,
+        wait: AsyncWait,
     ) -> bytes | None:
         ahead = (waiter.key for waiter in reversed(waiters[:position]))
         return next((key for key in ahead if key.endswith(_WriteLock.key_suffix)), None)

@@ -113,7 +113,10 @@ class AsyncInLine(ABC):
 
     @abstractmethod
     async def _blocked_by(
-        self, waiters: list[Place], position: int, wait: AsyncWait
+        self,
+        waiters: list[Place],
+        position: int,
+        wait: AsyncWait,
     ) -> bytes | None:
         """Return None if it is our turn; otherwise the prefix of the keys that must change."""
 

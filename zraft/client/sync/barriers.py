@@ -93,7 +93,10 @@ class DoubleBarrier(InLine):
         self._admitted = 0
 
     def _blocked_by(
-        self, waiters: list[Place], position: int, wait: Wait
+        self,
+        waiters: list[Place],
+        position: int,
+        wait: Wait,
     ) -> bytes | None:
         kv = self._client.idempotent().kv
         while True:

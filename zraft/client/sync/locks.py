@@ -49,7 +49,10 @@ class Lock(InLine):
         return waiters[0] if waiters else None
 
     def _blocked_by(
-        self, waiters: list[Place], position: int, wait: Wait
+        self,
+        waiters: list[Place],
+        position: int,
+        wait: Wait,
     ) -> bytes | None:
         return waiters[position - 1].key if position else None
 

@@ -39,7 +39,10 @@ class Party(InLine):
             yield [waiter.owner for waiter in waiters]
 
     def _blocked_by(
-        self, waiters: list[Place], position: int, wait: Wait
+        self,
+        waiters: list[Place],
+        position: int,
+        wait: Wait,
     ) -> bytes | None:
         return None
 

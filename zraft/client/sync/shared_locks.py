@@ -42,7 +42,10 @@ class Semaphore(Lock):
         self.limit = limit
 
     def _blocked_by(
-        self, waiters: list[Place], position: int, wait: Wait
+        self,
+        waiters: list[Place],
+        position: int,
+        wait: Wait,
     ) -> bytes | None:
         return None if position < self.limit else self._prefix  # any holder may leave first
 
@@ -57,7 +60,10 @@ class _ReadLock(Lock):
     key_suffix = b"-read"
 
     def _blocked_by(
-        self, waiters: list[Place], position: int, wait: Wait
+        self,
+        waiters: list[Place],
+        position: int,
+        wait: Wait,
     ) -> bytes | None:
         ahead = (waiter.key for waiter in reversed(waiters[:position]))
         return next((key for key in ahead if key.endswith(_WriteLock.key_suffix)), None)

@@ -114,7 +114,10 @@ class InLine(ABC):
 
     @abstractmethod
     def _blocked_by(
-        self, waiters: list[Place], position: int, wait: Wait
+        self,
+        waiters: list[Place],
+        position: int,
+        wait: Wait,
     ) -> bytes | None:
         """Return None if it is our turn; otherwise the prefix of the keys that must change."""
 
