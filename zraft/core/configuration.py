@@ -1,12 +1,12 @@
-"""Configurations: how a change alters them, and which one is in force (Raft §6, thesis §4.3).
+"""Cluster configurations: applying changes, and tracking the one in force (Raft §6, thesis §4.3).
 
-`changed` and `final` calculate with plain values. A change of voters gives a joint configuration,
-whose `outgoing` are the old voters. Learners are added and removed in one step, because they decide
-nothing.
+`apply_changes` and `leave_joint` are pure functions. A change of voters gives a joint
+configuration, whose `outgoing` are the old voters. Learners are added and removed in one step,
+because they do not vote.
 
-`Configurations` keeps the configurations along the log. The newest one is in force at once,
-committed or not. The code that changes the log also calls this class: an append adds
-configurations, a truncation rolls them back, a compaction forgets the ones that no longer matter.
+`ConfigurationHistory` tracks the configurations in the log. The newest one takes effect
+immediately, committed or not. The code that changes the log also calls this class: an append adds
+configurations, a truncation rolls them back, a compaction drops the superseded ones.
 """
 
 from __future__ import annotations
@@ -91,7 +91,7 @@ def changed(
         learners=tuple(sorted(learners)),
         joining=tuple(sorted(joining)),
     )
-    return new._replace(members=_known(members, new))
+    return new._replace(members=_infos_of(members, new))
 
 
 def _step(
@@ -101,7 +101,7 @@ def _step(
     learners: set[MemberId],
     joining: set[MemberId],
 ) -> Refusal | None:
-    """Apply one step to the three sets, or say why that is not possible."""
+    """Apply one step to the three sets, or return why it is refused."""
     is_member = member in voters or member in learners
     if kind in (ChangeKind.ADD, ChangeKind.ADD_LEARNER):
         if is_member:
@@ -132,7 +132,7 @@ def _step(
 
 
 def _update_refusal(configuration: Configuration, member: MemberInfo) -> Refusal | None:
-    """Return why what is known of a member cannot be replaced by this, or None."""
+    """Return why an update of a member's name, address or key is refused, or None."""
     if member.member_id not in configuration.everybody:
         return Refusal.UNKNOWN_MEMBER
     return Refusal.ALREADY_SO if member in configuration.members else None
@@ -160,7 +160,7 @@ def _name_taken(members: dict[MemberId, MemberInfo], staying: set[MemberId]) -> 
     return None
 
 
-def _known(
+def _infos_of(
     members: dict[MemberId, MemberInfo], configuration: Configuration
 ) -> tuple[MemberInfo, ...]:
     return tuple(members[i] for i in configuration.everybody if i in members)
@@ -170,11 +170,11 @@ def final(joint: Configuration) -> Configuration:
     """Return the configuration after a joint one: the new voters alone, with `index` 0."""
     assert joint.is_joint
     new = joint._replace(index=0, outgoing=())
-    return new._replace(members=_known({m.member_id: m for m in joint.members}, new))
+    return new._replace(members=_infos_of({m.member_id: m for m in joint.members}, new))
 
 
 class Configurations:
-    """The configurations along the log, oldest first; never empty.
+    """The configurations in the log, oldest first; never empty.
 
     The first one is from before the first entry that is kept; each later one is in an entry.
     """
@@ -208,7 +208,7 @@ class Configurations:
         self.newest = configuration
 
     def truncate_from(self, index: int) -> list[Configuration]:
-        """Forget the configurations from `index` on; return them, newest first."""
+        """Remove the configurations from `index` on; return them, newest first."""
         removed: list[Configuration] = []
         while len(self._along) > 1 and self._along[-1].index >= index:
             removed.append(self._along.pop())
@@ -217,7 +217,7 @@ class Configurations:
         return removed
 
     def compact(self, index: int) -> None:
-        """Forget configurations that a later one at or before `index` has replaced."""
+        """Drop configurations that a later one at or before `index` has replaced."""
         while len(self._along) > 1 and self._along[1].index <= index:
             del self._along[0]
 

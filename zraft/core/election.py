@@ -1,15 +1,15 @@
-"""Leader election: who runs, who votes, who refuses (Raft §5.2, §5.4.1; thesis §4.2.3, §9.6).
+"""Leader election: pre-votes, votes and leader stickiness (Raft §5.2, §5.4.1; thesis §4.2.3, §9.6).
 
 PreVote, CheckQuorum and leader stickiness belong together, and are all on by default. PreVote keeps
 a node that was cut off from raising the term. CheckQuorum makes a leader without a quorum step
-down. With stickiness, nodes that hear from a leader ignore other nodes' elections. For each of them
-there is a cluster that it would stop for good if it were used alone; together they do not (partial
-connectivity, Cloudflare 2020).
+down. With stickiness, nodes that hear from a leader ignore other nodes' elections. Used alone, each
+of them can leave some partially connected cluster without a leader permanently; together they
+cannot (see Cloudflare 2020).
 
-"Peer down": when a process is killed, its connections close at once, and the transport finds that
-its endpoint refuses new ones. That is only a hint, but PreVote makes it safe to act on it. A node
-that takes the hint drops its own stickiness and asks the others. All nodes that still hear from the
-leader refuse.
+"Peer down": when a process is killed, its connections close immediately, and the transport finds
+that its endpoint refuses new ones. That is only a hint, but PreVote makes it safe to act on it. A
+node that takes the hint drops its own stickiness and starts a pre-vote. All nodes that still hear
+from the leader refuse.
 """
 
 from __future__ import annotations
@@ -65,10 +65,10 @@ def start_vote(st: RaftState, reason: Reason) -> None:
 
 
 def ask_for_votes(st: RaftState) -> None:
-    """Ask every voter that has not said yes, in parallel (Raft §5.1).
+    """Send a request to every voter that has not granted its vote, in parallel (Raft §5.1).
 
-    This includes voters that said no: they may have heard from the leader a moment before this node
-    missed it.
+    This includes voters that refused: their last contact with the leader may have been slightly
+    later than this node's.
     """
     attempt = st.attempt
     assert attempt is not None
@@ -132,8 +132,8 @@ def maybe_finish(st: RaftState) -> None:
 def is_leader_alive(st: RaftState) -> bool:
     """Return whether this node sticks to its leader (thesis §4.2.3).
 
-    It does if it is the leader itself, or if it heard from the leader within the *minimal* election
-    timeout and was not told that the leader's process is gone.
+    It does if it is the leader itself, or if it heard from the leader within the *minimum* election
+    timeout and has no peer-down hint for it.
     """
     if st.role is Role.LEADER:
         return True
@@ -158,14 +158,14 @@ def _refusal(st: RaftState, m: RequestVote) -> str | None:
 
 
 def _is_repeated(st: RaftState, m: RequestVote) -> bool:
-    """Return whether this asks again for the vote that this node has already given."""
+    """Return whether this is a repeated request for a vote that this node has already granted."""
     return not m.pre_vote and m.vote_term == st.term and st.voted_for == m.src
 
 
 def on_request_vote(st: RaftState, m: RequestVote) -> None:
     """Vote at most once per term, for a log that is up to date; always answer.
 
-    A node that hears from a leader, or that promised one its lease, does not vote and does not
+    A node that hears from a leader, or that is bound by a lease promise, does not vote and does not
     adopt the higher term (thesis §4.2.3), unless the leader itself asked for the election. A
     pre-vote changes nothing here, but this node may adopt the term that the sender is *in*. A
     request that arrives twice is granted twice: it is the same vote.
@@ -199,7 +199,7 @@ def on_request_vote(st: RaftState, m: RequestVote) -> None:
 
 
 def on_request_vote_response(st: RaftState, m: RequestVoteResponse) -> None:
-    """Count an answer to the current attempt, and to no other.
+    """Count a response if it belongs to the current attempt.
 
     An answer belongs to the attempt if role, kind and the term *asked about* match. The answering
     node's own term may be lower, because it pre-voted, or refused without adopting the term. A yes
@@ -225,13 +225,14 @@ def on_peer_down(
     """Act on the hint that the leader's process is gone (docs/ARCHITECTURE.md).
 
     This ends the node's stickiness for that (leader, term). Pre-votes start after rank × 5 ms +
-    U(0, 5) and are repeated while the hint is valid. So no two survivors ask in the same
-    millisecond; they would grant each other the pre-vote and split the vote. `leader_id` and term
-    do not change.
+    U(0, 5) and are repeated while the hint is valid. This keeps two survivors from starting in the
+    same millisecond, when they would grant each other the pre-vote and split the vote. `leader_id`
+    and term do not change.
 
-    Between distant hosts, 5 ms are not enough: the next survivor would ask before it hears of the
-    first. So with a `round_trip_ms` above that, the ranks are as far apart, and the repetitions
-    wait for the answers. At 25 ms one way, half of the votes of three nodes split; now none.
+    Between distant hosts 5 ms is too short: the next survivor would start before the first one's
+    request reaches it. If `round_trip_ms` is longer, it becomes the distance between ranks, and
+    repetitions wait for the responses. Without this, half of the elections among three nodes split
+    at a one-way latency of 25 ms; with it, none did.
     """
     if not st.settings.pre_vote or st.role is Role.LEADER:
         return
@@ -252,9 +253,9 @@ def _yield_to_another(st: RaftState, peer: MemberId) -> None:
     """Postpone the hint's next pre-vote, because this node has just granted one.
 
     The survivors' ranks are a few milliseconds apart, which is less than a busy machine needs to
-    deliver a message. Without this delay, nodes that said yes ask a moment later themselves, all
-    win the pre-vote, and the vote splits: 2 of 20 fail-overs took a whole election timeout. If two
-    pre-votes cross, the member with the greater id gives up its own.
+    deliver a message. Without this delay, nodes that granted a pre-vote start their own a moment
+    later, all win the pre-vote, and the vote splits: 2 of 20 fail-overs took a whole election
+    timeout. If two pre-votes cross, the member with the greater id gives up its own.
     """
     if st.hint is None:
         return
@@ -264,13 +265,13 @@ def _yield_to_another(st: RaftState, peer: MemberId) -> None:
 
 
 def _repeat_ms(st: RaftState, hint: Hint) -> int:
-    """Return after how long to ask again: not before the answers can be there."""
+    """Return the delay before the next pre-vote, long enough for responses to arrive."""
     least_ms = max(HINT_REPEAT_MIN_MS, hint.round_trip_ms * 6 // 5)
     return st.draw_ms(least_ms, max(HINT_REPEAT_MAX_MS, hint.round_trip_ms * 8 // 5))
 
 
 def cancel_hint(st: RaftState, peer: MemberId, term: int) -> None:
-    """Cancel the hint: a message of that leader's term arrived from it after all."""
+    """Cancel the hint if its leader has sent a message in the hinted term after all."""
     hint = st.hint
     if hint is not None and hint.leader == peer and hint.term == term:
         st.hint = None
@@ -288,7 +289,7 @@ def is_granted_answer(message: Message) -> bool:
 def on_hint_deadline(st: RaftState) -> None:
     """Try a pre-vote because of the hint, and again after 20 ms ± 25 %.
 
-    While it is undecided, the question is repeated to all voters that have not said yes. This is
+    While it is undecided, the request is repeated to all voters that have not granted it. This is
     the same attempt, so a cluster without a majority does not report fifty elections per second.
     """
     hint = st.hint

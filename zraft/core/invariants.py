@@ -1,4 +1,4 @@
-"""What must be true of one node after every step. A broken invariant stops the node (exit 70).
+"""Invariants of one node, checked after every step. A violation stops the node (exit 70).
 
 `check_basic` is cheap and always on. `check_delta` compares with the state before: terms, commit
 and applied indices never decrease. `check_full` looks at the whole log and every peer; tests run it
@@ -46,9 +46,9 @@ def check_basic(st: RaftState) -> None:
     assert compacted_index <= log.persisted_index <= log.saved_index <= last_index
     covered = 0 if st.snapshot is None else st.snapshot.index
     assert compacted_index <= covered <= commit_index, "a hole before the log"
-    leads, stands = st.leadership is not None, st.attempt is not None
+    leads, campaigns = st.leadership is not None, st.attempt is not None
     assert leads is (role is _LEADER)
-    assert stands is (role is _CANDIDATE or role is _PRE_CANDIDATE)
+    assert campaigns is (role is _CANDIDATE or role is _PRE_CANDIDATE)
     if leads:
         assert st.leader_id == st.me
         assert durable.term == term, "a leader's term is durable"
@@ -74,7 +74,7 @@ def check_delta(before: Seen, after: Seen) -> None:
 def check_configuration(configuration: Configuration) -> None:
     """Assert that a configuration is well-formed (see `Configuration`)."""
     voters, learners = configuration.voters, configuration.learners
-    assert voters, "nobody votes"
+    assert voters, "a configuration without voters"
     for group in (voters, configuration.outgoing, learners, configuration.joining):
         assert group == tuple(sorted(set(group))), configuration
     assert not {*voters} & {*learners}, configuration

@@ -1,10 +1,10 @@
-"""Reads without asking: a leader's lease, and the promise of the others behind it (thesis §6.4.1).
+"""Leader leases: reads without a quorum round trip, backed by followers' promises (thesis §6.4.1).
 
-Every follower that answers an append promises to vote for no one else for one minimal election
+Every follower that answers an append promises to vote for no other node for one minimal election
 timeout, by its own clock. So a leader whose round was answered by a quorum cannot have been
 replaced before
 
-    the moment the round began, *before its appends were sent*  +  election_min_ms − drift
+    the start of the round, *before its appends were sent*  +  election_min_ms − drift
 
 by its own clock. The drift, 10 % by default, is how much two clocks may differ over one timeout.
 **A lease relies on that**, and nothing else in Raft does. Never use the time of an answer: it may
@@ -14,10 +14,10 @@ Do not confuse these three times: the lease ends after the minimal timeout minus
 (`lease_drift_percent`); the promise lasts for the minimal timeout (`election_min_ms`); CheckQuorum
 makes a leader step down after the maximal one (`election_max_ms`).
 
-The promise holds even if the node learns something new: a higher term in a stray answer does not
-end it. A node that starts may have given a promise before it stopped, so it starts with one. There
-are only two exceptions: a vote that the leader asked for (`RequestVote.transfer`; it gave up its
-lease first), and the certainty that the leader's process is gone.
+A higher term in a stray response does not end the promise. A node that starts may have given a
+promise before it stopped, so it starts with one. There are only two exceptions: a vote that the
+leader asked for (`RequestVote.transfer`; it gave up its lease first), and the certainty that the
+leader's process is gone.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from zraft.core.state import RaftState
 
 
 def promise(st: RaftState) -> None:
-    """Promise to vote for no one for one minimal election timeout, if leases are on."""
+    """Promise not to vote for one minimum election timeout, if leases are on."""
     if st.settings.lease:
         st.promise_until_ms = max(st.promise_until_ms, st.now_ms + st.settings.election_min_ms)
 
@@ -63,7 +63,7 @@ def lease_until_ms(st: RaftState) -> int:
 
 
 def lease_index(st: RaftState) -> int | None:
-    """Return the index at which a read can be answered without asking, or None to ask."""
+    """Return the index at which a read can be served under the lease, or None without one."""
     leadership = st.leadership
     if leadership is None or st.commit_index < leadership.noop_index:
         return None

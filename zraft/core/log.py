@@ -7,9 +7,9 @@
 Terms never decrease along a log (Raft §5.3), so the first and last entries of a term are found by
 bisection. Fast backtracking takes time proportional to the logarithm of the log's length.
 
-Entries that a snapshot covers can be cut at the front (Raft §7). `compacted` names the entry before
-the first one that is kept. Only its index and term are known; it starts as (0, 0). An index below
-it has *no* term here, not term 0, so it matches nothing. (In etcd 76f1249 it did match, and a
+Entries that a snapshot covers can be cut at the front (Raft §7). `compacted` identifies the entry
+before the first one that is kept. Only its index and term are known; it starts as (0, 0). An index
+below it has *no* term here, not term 0, so it matches nothing. (In etcd 76f1249 it did match, and a
 leader committed entries that no node had checked.)
 """
 
@@ -24,7 +24,7 @@ from zraft.core.model import Entries, EntryId
 MAX_SLICE_ENTRIES = 4096
 """The most entries in one slice, whatever their size."""
 NOTHING = EntryId(0, 0)
-"""What comes before the very first entry."""
+"""The id that precedes the first entry of an uncompacted log."""
 
 
 def runs(terms: Sequence[int]) -> tuple[tuple[int, int], ...]:
@@ -137,7 +137,7 @@ class RaftLog:
         assert len(terms) == len(payloads)
         self._terms.extend(terms)
         self._payloads.extend(payloads)
-        self._find_end()
+        self._cache_end()
 
     def truncate_from(self, index: int) -> None:
         """Remove the entry at `index` and all later ones."""
@@ -145,12 +145,12 @@ class RaftLog:
         position = index - self.first_index
         del self._terms[position:]
         del self._payloads[position:]
-        self._find_end()
+        self._cache_end()
         self.persisted_index = min(self.persisted_index, index - 1)
         self.saved_index = min(self.saved_index, index - 1)
 
-    def _find_end(self) -> None:
-        """Store where the log ends, which is read far more often than it changes."""
+    def _cache_end(self) -> None:
+        """Cache the last index and term, which are read far more often than they change."""
         self.last_index = self.compacted.index + len(self._terms)
         self.last_term = self._terms[-1] if self._terms else self.compacted.term
 
@@ -172,7 +172,7 @@ class RaftLog:
         return Entries(first_index, self._terms[start : start + len(payloads)], payloads)
 
     def take_unsaved(self) -> Entries | None:
-        """Return what was not yet handed out to be persisted, and count it as handed out."""
+        """Return the entries that no Ready has carried yet, and mark them as handed out."""
         last_index = self.last_index
         if self.saved_index == last_index:
             return None
@@ -199,7 +199,7 @@ class RaftLog:
         self._terms, self._payloads = [], []
         self.compacted = last_included
         self.saved_index = self.persisted_index = last_included.index
-        self._find_end()
+        self._cache_end()
 
     def size_bytes(self, first_index: int, last_index: int) -> int:
         """Return the bytes of all payloads from `first_index` to `last_index`, both kept."""

@@ -1,12 +1,12 @@
-"""Who is a member, according to this node's log (Raft §6; thesis ch. 4).
+"""Cluster membership according to this node's log (Raft §6; thesis ch. 4).
 
-The newest configuration in the log is in force at once, committed or not. If its entry is
-truncated, it goes too. Every node runs the code in this module, whatever its role. What only a
-leader does to make a change is in `zraft.core.reconfiguration`.
+The newest configuration in the log takes effect immediately, committed or not. If its entry is
+truncated, it is rolled back. Every node runs the code in this module, whatever its role. The
+leader's part of a change is in `zraft.core.reconfiguration`.
 
-To run for election, a node needs a vote in the newest configuration or in one that may still come
-back. If an uncommitted entry removes a node, that node may be the only one that has the entry. So
-it may have to lead until the entry is committed, without counting itself (thesis §4.2.2).
+To run for election, a node needs a vote in the newest configuration or in one that a truncation
+could restore. If an uncommitted entry removes a node, that node may be the only one that has the
+entry. So it may have to lead until the entry is committed, without counting itself (thesis §4.2.2).
 """
 
 from __future__ import annotations
@@ -41,11 +41,11 @@ from zraft.core.progress import CatchUp, Progress
 from zraft.core.state import Leaving, RaftState
 
 FROM_ANYBODY = (AppendEntries, InstallSnapshot, RequestVote, TimeoutNow)
-"""What leaders and candidates send: they may know a newer configuration than this node."""
+"""Messages accepted from non-members: a leader or candidate may have a newer configuration."""
 
 
 def recovered_configurations(recovered: Recovered, codec: EntryCodec) -> Configurations:
-    """Return the configurations along a log read from disk: the base, and those in entries."""
+    """Return the configurations of a log read from disk: the base, and those in entries."""
     configurations = Configurations(recovered.configuration)
     first_index = recovered.entries.first_index
     for position, configuration in codec.configurations(recovered.entries.payloads):
@@ -56,7 +56,7 @@ def recovered_configurations(recovered: Recovered, codec: EntryCodec) -> Configu
 
 
 def is_heard(st: RaftState, message: Message) -> bool:
-    """Return whether to handle a message: some kinds from anyone, others from members only."""
+    """Return whether to handle a message: most kinds are accepted only from members."""
     if isinstance(message, FROM_ANYBODY):
         return True
     src, leadership = message.src, st.leadership
@@ -74,7 +74,7 @@ def is_member(configuration: Configuration, member: MemberId) -> bool:
     )
 
 
-# What the log says
+# Log changes
 
 
 def on_appended(st: RaftState, first_index: int, payloads: Sequence[bytes]) -> None:
@@ -120,7 +120,7 @@ def on_committed(st: RaftState, old: int, new: int) -> None:
 
 
 def _report_changes(st: RaftState, before: Configuration, now: Configuration) -> None:
-    """Report who joined, left, gained or lost a vote, once that cannot be undone."""
+    """Report the members that a committed change added, removed, promoted or demoted."""
     old_voters = before.outgoing or before.voters  # if the one before is compacted
     for member in now.everybody:
         if not is_member(before, member):
@@ -136,7 +136,7 @@ def _report_changes(st: RaftState, before: Configuration, now: Configuration) ->
                 st.notices.append(Removed(now.index))
 
 
-# What this means for this node
+# This node's own membership
 
 
 def committed_configuration(st: RaftState) -> Configuration:
@@ -145,7 +145,7 @@ def committed_configuration(st: RaftState) -> Configuration:
 
 
 def may_stand(st: RaftState) -> bool:
-    """Return whether this node may run for election; see the module."""
+    """Return whether this node may campaign: it votes in a configuration that can still apply."""
     newest = st.configurations.newest
     if st.me in newest.voters or st.me in newest.outgoing:
         return newest.index > st.removed_index
@@ -172,8 +172,8 @@ def is_removed(st: RaftState) -> bool:
 def on_told_removed(st: RaftState, index: int) -> None:
     """Handle a message that the committed configuration at `index` does not include this node.
 
-    Committed entries stay. So unless a later entry includes this node again, it no longer has a
-    vote.
+    Committed entries are permanent. So unless a later entry includes this node again, it no longer
+    has a vote.
     """
     newest = st.configuration
     if index <= st.removed_index or (is_member(newest, st.me) and newest.index > index):
@@ -182,14 +182,14 @@ def on_told_removed(st: RaftState, index: int) -> None:
     st.notices.append(Removed(index))
 
 
-# What this means for a leader's view of its peers
+# The leader's progress tracking
 
 
 def follow(st: RaftState, next_index: int) -> None:
     """Make the leader's progress match the newest configuration.
 
-    The leader probes a new peer, starting at `next_index`. It keeps sending to a peer that leaves
-    for a while, to tell it so, but that peer's answers no longer count.
+    The leader probes a new peer, starting at `next_index`. It keeps replicating to a removed peer
+    for a while, so that the peer learns of its removal, but that peer's responses no longer count.
     """
     leadership = st.leadership
     if leadership is None:

@@ -1,9 +1,9 @@
 """The messages between peers, with the names of the paper (Raft Fig. 2; pre-vote: thesis §9.6).
 
-Every message starts with `src`, `dst` and `term`: who sent it, to whom, and the sender's current
-term. A pre-vote asks about a term that its sender has not entered. So the term asked about is a
-separate field, which the answer repeats. Otherwise a node cut off behind a dead leader could never
-count its answers (etcd-io/raft d4471b2).
+Every message starts with `src`, `dst` and `term`: the sender, the receiver, and the sender's
+current term. A pre-vote asks about a term that its sender has not entered. So the term asked about
+is a separate field, which the answer repeats. Otherwise a node cut off behind a dead leader could
+never count its answers (etcd-io/raft d4471b2).
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class RequestVote(NamedTuple):
 
 
 class RequestVoteResponse(NamedTuple):
-    """Answer a RequestVote. `vote_term` and `pre_vote` repeat the request's."""
+    """The response to a RequestVote. `vote_term` and `pre_vote` repeat the request's."""
 
     src: MemberId
     dst: MemberId
@@ -46,11 +46,11 @@ class RequestVoteResponse(NamedTuple):
 class AppendEntries(NamedTuple):
     """Replicate entries after `prev_log_index`; without entries, a heartbeat.
 
-    `round` increases with every new confirmation that a leader wants. Answers repeat it, so any
-    append sent after a read arrived can confirm the read (thesis §6.4).
+    `round` increases with each leadership confirmation that the leader starts. Responses echo it,
+    so any append sent after a read arrived can confirm the read (thesis §6.4).
 
-    `news` says that this only tells a new commit index, so the receiver answers only to refuse it.
-    If it gets lost, the next heartbeat tells the same.
+    `news` marks a commit notification: it only carries a new commit index, and the receiver
+    responds only to reject it. If it is lost, the next heartbeat carries the same index.
     """
 
     src: MemberId
@@ -70,7 +70,7 @@ class AppendEntries(NamedTuple):
 
 
 class AppendEntriesResponse(NamedTuple):
-    """Answer an AppendEntries.
+    """The response to an AppendEntries.
 
     On success `match_index` is the last index that *this message* matched, never the receiver's own
     last index. On refusal `match_index` is 0, and `conflict_index` is the first index of the term
@@ -118,10 +118,10 @@ class InstallSnapshot(NamedTuple):
 
 
 class InstallSnapshotResponse(NamedTuple):
-    """Answer chunks: the receiver has everything before `next_offset` and wants what follows.
+    """The response to snapshot chunks: the receiver has all bytes before `next_offset`.
 
     `installed` means that everything up to `last_included_index` is durable there, from this
-    snapshot or from before. That is a promise, so it waits for the sync.
+    snapshot or from before. Such a response is therefore sent after the sync.
     """
 
     src: MemberId
@@ -134,7 +134,7 @@ class InstallSnapshotResponse(NamedTuple):
 
 
 class TimeoutNow(NamedTuple):
-    """Run for election at once: the leader transfers leadership (thesis §3.10)."""
+    """Tells the target of a leadership transfer to campaign immediately (thesis §3.10)."""
 
     src: MemberId
     dst: MemberId
@@ -151,7 +151,7 @@ class ReadIndex(NamedTuple):
 
 
 class ReadIndexResponse(NamedTuple):
-    """Answer a ReadIndex; `index` 0 refuses: ask again under another id."""
+    """The response to a ReadIndex. `index` 0 is a rejection: retry under a new id."""
 
     src: MemberId
     dst: MemberId
@@ -164,8 +164,8 @@ class DigestPurpose(IntEnum):
     """What a `StateDigest` is for. The numbers are on the wire."""
 
     REPORT = 1  # from a follower to its leader
-    ASK = 2  # from a leader that is wrong to those that are right
-    PAGE = 3  # to a node that is wrong
+    ASK = 2  # from a diverged leader to the nodes in the majority
+    PAGE = 3  # to a diverged node
 
 
 class StateDigest(NamedTuple):
@@ -201,25 +201,25 @@ Message: TypeAlias = (
 
 
 def facts(message: Message) -> dict[str, object]:
-    """Return what a trace tells of a message, by the names of `rpc.sent` in docs/EVENTS.md."""
-    told: dict[str, object] = {
+    """Return a message's trace fields, named as for `rpc.sent` in docs/EVENTS.md."""
+    fields: dict[str, object] = {
         "kind": type(message).__name__,
         "message_term": message.term,
         "heartbeat": False,
     }
     match message:
         case AppendEntries(entries=entries):
-            told["heartbeat"] = not entries.terms
-            told["first"] = message.prev_log_index + 1
-            told["count"] = len(entries.terms)
+            fields["heartbeat"] = not entries.terms
+            fields["first"] = message.prev_log_index + 1
+            fields["count"] = len(entries.terms)
         case AppendEntriesResponse():
-            told["ok"] = message.success
-            told["match_index"] = message.match_index
+            fields["ok"] = message.success
+            fields["match_index"] = message.match_index
         case RequestVote():
-            told["pre_vote"] = message.pre_vote
+            fields["pre_vote"] = message.pre_vote
         case RequestVoteResponse():
-            told["pre_vote"] = message.pre_vote
-            told["ok"] = message.granted
+            fields["pre_vote"] = message.pre_vote
+            fields["ok"] = message.granted
         case _:
             pass
-    return told
+    return fields

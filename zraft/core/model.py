@@ -1,4 +1,4 @@
-"""The values that Raft works with: ids, entries, the hard state, the configuration.
+"""Raft's value types: ids, entries, the hard state, the configuration.
 
 Batches are columns, not rows. A run of log entries is one `Entries` value with two parallel lists,
 terms and payloads, so the hot path moves slices of lists and creates no object per entry. A payload
@@ -33,9 +33,9 @@ class Role(Enum):
 
 
 class Reason(StrEnum):
-    """Why a node changes its role, starts an election or gives one up. Events show the words."""
+    """Why a node changes its role, or starts or abandons an election. Events carry these values."""
 
-    TIMEOUT = "timeout"  # no leader was heard for an election timeout
+    TIMEOUT = "timeout"  # no contact with a leader for an election timeout
     HINT = "hint"  # the leader's process is gone
     PRE_VOTE_WON = "pre_vote_won"
     CAMPAIGN = "campaign"  # an operator asked for it
@@ -46,11 +46,11 @@ class Reason(StrEnum):
     LEADER_FOUND = "leader_found"
     REFUSED = "refused"
     VOTED = "voted"  # it granted another candidate its vote
-    YIELDED = "yielded"  # it lets another node run first
+    YIELDED = "yielded"  # it lets another node campaign first
     QUORUM_LOST = "quorum_lost"
     STEP_DOWN = "step_down"  # an operator asked for it
     STOP = "stop"
-    DIVERGED = "diverged"  # its state is not the others'
+    DIVERGED = "diverged"  # its state differs from the majority's
     DEMOTED = "demoted"
     REMOVED = "removed"
 
@@ -61,10 +61,10 @@ class EntryType(IntEnum):
     COMMAND = 1  # opaque bytes for the state machine
     NOOP = 2  # the first entry of each term (thesis §6.4)
     CONFIG = 3  # a configuration (Raft §6)
-    SESSION = 4  # opens, keeps or closes a client session (thesis §6.3)
+    SESSION = 4  # opens, keeps alive or closes a client session (thesis §6.3)
     BARRIER = 5  # goes through the log and changes nothing
     LEVEL = 6  # raises the level of the replicated state (zraft.machine.levels)
-    ACCESS = 7  # adds, revokes or uses a key (zraft.machine.access)
+    ACCESS = 7  # adds, revokes or uses an access key (zraft.machine.access)
 
 
 class EntryId(NamedTuple):
@@ -92,7 +92,7 @@ class Entries(NamedTuple):
 
 
 class Command(NamedTuple):
-    """What a client wants to add to the log: header fields of the entry (thesis §6.3) and body.
+    """A proposal for the log: the entry's header fields (thesis §6.3) and its body.
 
     `session` 0 means no session; `ack_below` and `sequence` are then 0.
     """
@@ -128,17 +128,17 @@ class EntryCodec(Protocol):
 
 
 class HardState(NamedTuple):
-    """What must be durable before any answer leaves (Raft Fig. 2, "Persistent state")."""
+    """The state that must be durable before any response is sent (Raft Fig. 2)."""
 
     term: int = 0
     voted_for: MemberId = NOBODY
 
 
 class MemberInfo(NamedTuple):
-    """A member's name for people, and what the transport needs; the core only stores them.
+    """A member's name and transport details. The core only stores them.
 
-    With tcp, `address` says where the member listens (`zraft.topology.addresses`) and `key` is the
-    public key of its host. Both are empty with ipc, where the name decides.
+    With tcp, `address` is where the member listens (`zraft.topology.addresses`) and `key` is the
+    public key of its host. Both are empty with ipc, where the name determines the socket path.
     """
 
     member_id: MemberId
@@ -148,13 +148,13 @@ class MemberInfo(NamedTuple):
 
 
 class Configuration(NamedTuple):
-    """Who votes and who only receives the log (Raft §6, thesis ch. 4). All tuples are sorted.
+    """The voters and learners of a cluster (Raft §6, thesis ch. 4). All tuples are sorted.
 
     While the voters are changing, the configuration is joint: `voters` are the new ones, `outgoing`
     the old ones, and every decision needs a majority of each. A member in both `outgoing` and
     `learners` still votes as an old voter, and will then be a learner. `voters` and `learners` have
-    no member in common. `joining` lists the learners that the leader promotes by itself once they
-    have caught up. `members` has the name of each member; the core does not need it.
+    no member in common. `joining` lists the learners that the leader promotes automatically once
+    they have caught up. `members` has the name of each member; the core does not need it.
 
     `index` is the entry that holds this configuration, or 0 if it was created with the cluster.
     """
@@ -194,7 +194,7 @@ class ChangeKind(IntEnum):
     PROMOTE = 3
     DEMOTE = 4
     REMOVE = 5
-    UPDATE = 6  # another name, address or key; who votes stays as it is
+    UPDATE = 6  # a new name, address or key; the voters do not change
 
 
 class MemberChange(NamedTuple):
@@ -205,7 +205,7 @@ class MemberChange(NamedTuple):
 
 
 class SnapshotMeta(NamedTuple):
-    """What a snapshot says about itself: the state after the entry (index, term).
+    """A snapshot's metadata. The snapshot holds the state after the entry (index, term).
 
     `size_bytes` and `crc` describe the whole file. Two snapshots with equal values are equal byte
     for byte, so a transfer can continue with another sender's copy.
@@ -250,13 +250,13 @@ class Settings(NamedTuple):
     trailing_entries: int = 10_000  # kept after a snapshot, even if no follower needs it
     trailing_bytes: int = 16 << 20
     held_bytes: int = 64 << 20  # kept after it for followers that are catching up
-    steady_ms: int = 0  # how long a learner must answer without a gap before it gets a vote
-    level: int = 1  # of the replicated state: the highest this node can run; only announced here
+    steady_ms: int = 0  # how long a learner must respond without a gap before it is promoted
+    level: int = 1  # the highest level that this node can run; the core only announces it
     class_version: int = 0  # the same for a user's replicated class
 
 
 class Recovered(NamedTuple):
-    """What a node reads from its disk. The log starts at index 1 or after a snapshot.
+    """The state recovered from disk. The log starts at index 1 or after a snapshot.
 
     `configuration` is the one before the first entry: the snapshot's, or the base. With a
     `snapshot`, `entries` may start before its end (for followers that lag) but never after it, and

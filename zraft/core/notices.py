@@ -1,4 +1,4 @@
-"""Typed facts that the core reports instead of logging.
+"""Typed notices, which the core emits instead of logging.
 
 Each class is one event of the closed list in `zraft.events.catalog`. `event` is its name, and the
 fields are the event's fields, in order. The core decides what happened; the node decides what to
@@ -15,9 +15,10 @@ from zraft.core.model import MemberId
 
 @dataclass_transform(frozen_default=True)
 class Notice:
-    """The base: a fact with the name of its event. Each subclass is a dataclass.
+    """Base class of notices: a dataclass with the name of its event.
 
-    They share all methods but `__init__`: generating a set for each took a tenth of a node's start.
+    Subclasses share all methods but `__init__`: generating them per class took a tenth of a node's
+    start-up time.
     """
 
     event: ClassVar[str]
@@ -57,7 +58,7 @@ class TermAdvanced(Notice):
 
 
 class LeaderChanged(Notice):
-    """This node now follows a different leader; 0 if it knows none."""
+    """This node now follows a different leader; 0 if the leader is unknown."""
 
     event: ClassVar[str] = "leader.changed"
     leader: MemberId
@@ -97,7 +98,7 @@ class ElectionLost(Notice):
 
 
 class VoteGranted(Notice):
-    """This node voted yes for `peer`."""
+    """This node granted `peer` its vote or pre-vote."""
 
     event: ClassVar[str] = "vote.granted"
     peer: MemberId
@@ -106,7 +107,7 @@ class VoteGranted(Notice):
 
 
 class VoteDenied(Notice):
-    """This node voted no. `reason`: stale_term, already_voted, log_behind …."""
+    """This node denied a vote. `reason`: stale_term, already_voted, log_behind …."""
 
     event: ClassVar[str] = "vote.denied"
     peer: MemberId
@@ -183,7 +184,7 @@ class MemberAdded(Notice):
 
 
 class MemberCaughtUp(Notice):
-    """A learner that is to be promoted keeps up with the leader, which promotes it now."""
+    """A joining learner has caught up with the leader, which now promotes it."""
 
     event: ClassVar[str] = "member.caught_up"
     peer: MemberId
@@ -280,7 +281,7 @@ class HintCancelled(Notice):
 
 
 class QuorumLost(Notice):
-    """A leader heard no quorum for the longest election timeout (CheckQuorum, thesis §6.2)."""
+    """The leader had no contact with a quorum for the maximum election timeout (thesis §6.2)."""
 
     event: ClassVar[str] = "check_quorum.lost"
     term: int
@@ -313,7 +314,7 @@ class TransferEnded(Notice):
 
 
 class LeaseDropped(Notice):
-    """A leader's process stalled; rounds that it sent before give it no lease any more."""
+    """The leader's process stalled; rounds sent before the stall no longer extend its lease."""
 
     event: ClassVar[str] = "lease.dropped"
     term: int
@@ -321,7 +322,7 @@ class LeaseDropped(Notice):
 
 
 class ReadRetried(Notice):
-    """A request for a read index failed or got no answer; the reads ask again."""
+    """A ReadIndex request was rejected or timed out; its reads are retried."""
 
     event: ClassVar[str] = "read.retried"
     reason: str

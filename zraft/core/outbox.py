@@ -1,7 +1,7 @@
-"""Gather what a core wants done into a `Ready` (the contract: `zraft.core.ready`).
+"""Collects the core's pending output into a `Ready` (see `zraft.core.ready` for the contract).
 
-Appends, rounds and questions are created here, not when their reason arises. So everything that one
-turn of the loop causes leaves together.
+Appends, rounds and ReadIndex requests are created here, not when their cause occurs, so the output
+of one turn of the loop is sent as one batch.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from zraft.core.state import RaftState
 
 
 def take(st: RaftState) -> Ready | None:
-    """Return everything there is to do, and count it as handed out; None if there is nothing."""
+    """Return all pending output and mark it as handed out; None if there is none."""
     leadership = st.leadership
     if leadership is not None:
         reads.open_round(st, leadership)
@@ -35,7 +35,7 @@ def take(st: RaftState) -> Ready | None:
         and committed is None
         and restore is None
         and not voted
-        and _has_nothing_to_say(st)
+        and _is_outbox_empty(st)
     ):
         return None  # every second call ends here, without creating a value
     ready = Ready(
@@ -65,7 +65,7 @@ def take(st: RaftState) -> Ready | None:
     return ready
 
 
-def _has_nothing_to_say(st: RaftState) -> bool:
+def _is_outbox_empty(st: RaftState) -> bool:
     """Return whether there are no messages, answers or notices to hand out."""
     return not (
         st.messages
@@ -81,7 +81,7 @@ def _has_nothing_to_say(st: RaftState) -> bool:
 
 
 def _next_restore(st: RaftState) -> SnapshotMeta | None:
-    """Return the snapshot to restore, once. It ends all runs that were handed out before."""
+    """Return the snapshot to restore, once. It supersedes all batches handed out before."""
     restore, st.installing = st.installing, None
     if restore is not None:
         st.handed_index = restore.index
@@ -89,7 +89,7 @@ def _next_restore(st: RaftState) -> SnapshotMeta | None:
 
 
 def _next_committed(st: RaftState) -> Entries:
-    """Return the next run to apply, if the last one was applied."""
+    """Return the next batch to apply. The previous one must have been applied."""
     committed = st.log.slice(
         st.handed_index + 1,
         st.commit_index,

@@ -1,13 +1,13 @@
-"""What a leader knows about one peer, as a small state machine (thesis §10.2.1, etcd's idea).
+"""The leader's replication state for one peer (thesis §10.2.1; modelled on etcd's Progress).
 
-    PROBE      it is unknown where the logs meet: send one append, then wait for its answer
+    PROBE      the match point is unknown: send one append, then wait for its response
        │  an append is accepted            ▲  an append is refused, or the peer is down
        ▼                                   │
     REPLICATE  optimistic: `next_index` advances with every send, many appends are in flight
 
     SNAPSHOT   the peer needs entries that are compacted, so it gets a snapshot. Back to PROBE when
                it acknowledges an index that the log still has, or when the transfer fails. In the
-               meantime heartbeats name index 0, where all logs meet.
+               meantime heartbeats use index 0, where all logs match.
 
 The window is limited in messages *and* in bytes. `match_index` never decreases: a late or reordered
 answer cannot undo what is durable (raftos#25).
@@ -23,7 +23,7 @@ from zraft.core.model import MemberId
 
 
 class ProgressState(Enum):
-    """How entries travel to a peer."""
+    """How the leader replicates to a peer."""
 
     PROBE = "probe"
     REPLICATE = "replicate"
@@ -48,13 +48,13 @@ class Inflights:
         self.bytes += size_bytes
 
     def free_to(self, index: int) -> None:
-        """Forget every append whose last entry `index` acknowledges."""
+        """Drop every append that an acknowledgement of `index` covers."""
         while self._appends and self._appends[0][0] <= index:
             self.bytes -= self._appends.popleft()[1]
         assert self.bytes >= 0
 
     def clear(self) -> None:
-        """Forget all appends: they count as lost."""
+        """Drop all appends; they count as lost."""
         self._appends.clear()
         self.bytes = 0
 
@@ -87,18 +87,18 @@ class Progress:
     sent_round: int = 0
     acked_round: int = 0
     snapshot_index: int = 0  # of the snapshot that the peer receives, 0 in the other states
-    probe_round: int = 0  # answers to earlier rounds do not tell where the logs meet
+    probe_round: int = 0  # responses to earlier rounds say nothing about the match point
     inflights: Inflights = field(default_factory=Inflights)
     catch_up: CatchUp | None = None  # for a learner
 
     def on_contact(self, now_ms: int, gap_ms: int) -> None:
-        """Record that the peer answered; after more than `gap_ms` its contact begins anew."""
+        """Record a response. After a gap of more than `gap_ms`, steady contact starts over."""
         if self.catch_up is not None and now_ms - self.last_contact_ms > gap_ms:
             self.catch_up.steady_since_ms = now_ms
         self.last_contact_ms = now_ms
 
     def become_probe(self, next_index: int) -> None:
-        """Look for the place where the logs meet, from `next_index` back."""
+        """Search for the match point, backwards from `next_index`."""
         assert next_index > self.match_index, (next_index, self.match_index)
         self.state = ProgressState.PROBE
         self.snapshot_index = 0

@@ -1,4 +1,4 @@
-"""Majorities as arithmetic: which index a quorum has, and whether an election is decided.
+"""Quorum arithmetic: the index that a quorum has reached, and the result of a vote.
 
 These are pure functions over plain values. A quorum belongs to a configuration: it is a majority of
 the voters and, while the configuration is joint, also of the outgoing ones (Raft §6). Values and
@@ -29,8 +29,7 @@ def reached_by_quorum(values: Mapping[MemberId, int], configuration: Configurati
 
     `values` has a number for each member of the electorate; other members' numbers do not count.
     For match indices, the result is the index that a quorum has (Raft §5.3). For rounds, it is the
-    round that a quorum confirmed. For times, it is the last moment at which a quorum had been
-    heard.
+    round that a quorum confirmed. For times, it is the time of the last contact with a quorum.
     """
     reached = reached_by_majority([values[voter] for voter in configuration.voters])
     if not configuration.outgoing:
@@ -49,7 +48,7 @@ def vote_result(votes: Mapping[MemberId, bool], configuration: Configuration) ->
     """Return whether `votes` decides an election in `configuration`.
 
     While the configuration is joint, both majorities must say yes. The election is lost as soon as
-    one of them cannot any more.
+    one of them no longer can.
     """
     result = majority_result(votes, configuration.voters)
     if not configuration.outgoing or result is VoteResult.LOST:

@@ -1,8 +1,8 @@
-"""`Raft`: one way in, one way out (the Raft paper, extended version, and Ongaro's thesis).
+"""`Raft`: the interface of the core (see the extended Raft paper and Ongaro's thesis).
 
 The core is a state machine without clock, socket, file, thread or global randomness. Time comes in
-as `now_ms`, which never goes back. Randomness is injected. Everything that the core wants done
-comes out as a `Ready`. The same object runs in a node's poll loop and in the simulator.
+as `now_ms`, which never goes back. Randomness is injected. All output is returned as a `Ready`. The
+same object runs in a node's poll loop and in the simulator.
 
     step(message)    a peer's message          ready() -> Ready | None     what to do now
     propose(…)       a client's commands       advance(ready)              it was done
@@ -66,7 +66,7 @@ from zraft.core.transfer import TransferRefusal
 
 
 class Raft:
-    """One member's Raft. See the module; the contract of `Ready` is in `zraft.core.ready`."""
+    """The Raft state machine of one member. `zraft.core.ready` describes how to drive it."""
 
     __slots__ = ("_changed", "_outstanding", "_seen", "_thorough", "state")
 
@@ -184,7 +184,7 @@ class Raft:
         return st.leadership.log_time_ms(max(now_ms, st.now_ms))
 
     def lease_left_ms(self, now_ms: int) -> int:
-        """Return for how long this leader may still answer without asking; 0 without a lease."""
+        """Return for how long this leader may still serve reads under its lease; 0 without one."""
         return max(0, leases.lease_until_ms(self.state) - now_ms)
 
     def next_deadline_ms(self) -> int:
@@ -209,7 +209,7 @@ class Raft:
             deadline_ms = min(deadline_ms, st.attempt.resend_ms)
         return deadline_ms
 
-    # One way in
+    # Input
 
     def _enter(self, now_ms: int) -> RaftState:
         """Assert that no Ready is outstanding, and store the time, which never goes back."""
@@ -234,8 +234,8 @@ class Raft:
         """Handle one message from a peer, which the transport has checked.
 
         The core handles requests from unknown members too. The log decides who is a member, and a
-        candidate or leader may know more of it than this node (thesis §4.1). Answers from nodes
-        that are not members count for nothing.
+        candidate or leader may have a newer log than this node (thesis §4.1). Responses from
+        non-members are ignored.
         """
         st = self._enter(now_ms)
         assert message.dst == st.me, (message.dst, st.me)
@@ -285,7 +285,7 @@ class Raft:
     def change_members(
         self, changes: Sequence[MemberChange], *, now_ms: int
     ) -> EntryId | ChangeRefused:
-        """Start a change of membership, all steps at once; see `zraft.core.reconfiguration`.
+        """Start a membership change with all the given steps; see `zraft.core.reconfiguration`.
 
         If this returns an EntryId, the change has started. It is complete when a configuration that
         is not joint, at or after that index, is committed.
@@ -295,7 +295,7 @@ class Raft:
         return begun
 
     def on_told_removed(self, index: int, *, now_ms: int) -> None:
-        """Learn from a member that the committed configuration at `index` has removed this node."""
+        """Handle a member's report that the committed configuration at `index` removed this node."""
         membership.on_told_removed(self._enter(now_ms), index)
         self._check()
 
@@ -307,7 +307,7 @@ class Raft:
         return reads.read(self._enter(now_ms))
 
     def lease_read(self, *, now_ms: int) -> int | None:
-        """Return the index at which a read can be answered without asking, or None without a lease.
+        """Return the index at which a read can be served under the lease, or None without one.
 
         Read `now_ms` *after* the request arrived. With an earlier time, a lease that ended while
         the process was stalled would look valid.
@@ -317,7 +317,7 @@ class Raft:
     def transfer(self, target: MemberId = NOBODY, *, now_ms: int) -> TransferRefusal | None:
         """Start a leadership transfer, to the best voter if NOBODY. Return None, or why not.
 
-        A notice tells how it ends; see `zraft.core.transfer`.
+        A notice reports the outcome; see `zraft.core.transfer`.
         """
         st = self._enter(now_ms)
         refusal = transfer.begin(st, target)
@@ -327,7 +327,7 @@ class Raft:
     def campaign(self, *, now_ms: int) -> bool:
         """Run for election now, without a pre-vote. The voters' stickiness still applies.
 
-        Returns False if this node leads, has no vote, or has promised a leader its lease.
+        Returns False if this node leads, has no vote, or is bound by a lease promise.
         """
         st = self._enter(now_ms)
         if st.role is Role.LEADER or not membership.may_stand(st) or leases.is_promised(st):
@@ -348,9 +348,9 @@ class Raft:
     def on_peer_down(
         self, peer: MemberId, incarnation: int, *, now_ms: int, round_trip_ms: int = 0
     ) -> None:
-        """Learn that a peer's process is gone: its endpoint refused a connection.
+        """Handle the report that a peer's process is gone: its endpoint refused a connection.
 
-        `round_trip_ms`: how long a message to the farthest of the others and back takes.
+        `round_trip_ms`: the round-trip time to the most distant peer.
         """
         st = self._enter(now_ms)
         if not st.settings.disconnect_hint:
@@ -361,7 +361,7 @@ class Raft:
         self._check()
 
     def on_timer(self, *, now_ms: int, inbox_empty: bool) -> None:
-        """Do what is due. Read the inbox first, and say whether it is empty.
+        """Run the timers that are due. The caller reads the inbox first and passes `inbox_empty`.
 
         Heartbeats leave whenever they are due. The core starts an election, or steps down without a
         quorum, only if the inbox is empty or the deadline passed more than a heartbeat ago. So a
@@ -403,7 +403,7 @@ class Raft:
 
         The process did not run for `late_ms`, and has served nothing since. It must read the
         messages that arrived before it concludes that there were none; some may still be on their
-        way through the I/O thread. There are never two graces in a row.
+        way through the I/O thread. A deadline is never postponed twice in a row.
         """
         st = self._enter(now_ms)
         if leases.drop(st):
@@ -421,10 +421,10 @@ class Raft:
         st.grace_used = True
         st.notices.append(GraceGranted(late_ms, grace_ms))
 
-    # One way out
+    # Output
 
     def ready(self) -> Ready | None:
-        """Return what to do now, or None if there is nothing. See `zraft.core.ready`."""
+        """Return the pending work, or None if there is none. See `zraft.core.ready`."""
         assert self._outstanding is None, "the Ready handed out was not advanced"
         if not self._changed:
             assert not self._thorough or outbox.take(self.state) is None, "work out of nothing"
@@ -434,11 +434,11 @@ class Raft:
         return self._outstanding
 
     def advance(self, ready: Ready) -> None:
-        """Learn that `ready` was done: persisted, sent, handed on. Now the own vote counts."""
+        """Record that `ready` was persisted and sent. Only now does this node's own vote count."""
         assert ready is self._outstanding, "not the Ready that was handed out"
         self._outstanding = None
-        # Otherwise everything was handed out: work that arises during a Ready (a new probe) is in
-        # it.
+        # Without notices or a write there is no follow-up work: whatever arises while a Ready is
+        # built (a new probe) is part of that Ready.
         self._changed = bool(ready.notices) or ready.must_persist
         st = self.state
         if ready.hard_state is not None:
@@ -456,7 +456,7 @@ class Raft:
         self._check()
 
     def on_applied(self, index: int) -> None:
-        """Learn that the state machine has applied everything up to `index`."""
+        """Record that the state machine has applied everything up to `index`."""
         st = self.state
         assert st.applied_index <= index <= st.handed_index, (index, st.handed_index)
         st.applied_index = index
@@ -466,34 +466,34 @@ class Raft:
     # Snapshots
 
     def on_snapshot_saved(self, meta: SnapshotMeta, *, now_ms: int) -> int:
-        """Learn that a snapshot of this node is durable, and cut the log (see `trim_log`).
+        """Record that a local snapshot is durable, and compact the log (see `trim_log`).
 
-        Returns the first index that is still needed; the storage may forget everything before it.
+        Returns the first index that is still needed; the storage may delete everything before it.
         """
         first_index = snapshots.on_saved(self._enter(now_ms), meta)
         self._check()
         return first_index
 
     def trim_log(self) -> bool:
-        """Free a slice of what was cut; return whether there is more to free."""
+        """Free one slice of the compacted entries; return whether there is more to free."""
         self._changed = True
         return snapshots.trim(self.state, snapshots.TRIM_ENTRIES)
 
     def on_snapshot_received(self, meta: SnapshotMeta, *, now_ms: int) -> None:
-        """Learn that a peer's snapshot is durable in its file; all of the log must be persisted.
+        """Record that a peer's snapshot is durable in its file. The log must be fully persisted.
 
-        The next Ready says what follows: `snapshot` and `restore`, or just the answer if the
+        The next Ready carries `snapshot` and `restore`, or just the answer if the
         snapshot is no longer needed.
         """
         snapshots.on_received(self._enter(now_ms), meta)
         self._check()
 
     def on_snapshot_sending(self, peer: MemberId, index: int, *, now_ms: int) -> None:
-        """Learn which snapshot a peer of `Ready.send_snapshots` receives."""
+        """Record which snapshot a peer of `Ready.send_snapshots` receives."""
         snapshots.on_sending(self._enter(now_ms), peer, index)
 
     def on_snapshot_failed(self, peer: MemberId, *, now_ms: int) -> None:
-        """Learn that the transfer to a peer failed, so that it is tried again."""
+        """Record that the transfer to a peer failed, so that it is tried again."""
         snapshots.on_failed(self._enter(now_ms), peer)
         self._check()
 

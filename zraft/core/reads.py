@@ -1,17 +1,17 @@
 """Linearizable reads without writing to the log: ReadIndex (thesis §6.4).
 
 A leader may have been replaced without knowing it. So a read takes the commit index at the moment
-when the question leaves. Then it waits until a quorum has answered an append of a *round* that
+when its round is sent. Then it waits until a quorum has answered an append of a *round* that
 started after the read arrived, and until an entry of the leader's own term is committed. It is
 answered once the state machine has applied that index. One round serves all reads that arrived
 before it left, from this node and from followers. Each attempt has its own id, bound to the term.
 
-A follower asks its leader for the index (ReadIndex) and answers the read itself. The question is
+A follower asks its leader for the index (ReadIndex) and answers the read itself. The request is
 bound to leader and term. If either changes, if the leader refuses, or if no answer arrives within a
 minimal election timeout, the attempt ends (`Ready.aborted_reads`), and its id is never used again.
-Otherwise a late answer to an old attempt could answer a read that began after it (etcd #20418).
-For the same reason, each incarnation of a member has its own range of ids: leader and term may
-outlast its restart.
+Otherwise a late answer to an old attempt could answer a read that began after it (etcd #20418). For
+the same reason, each incarnation of a member has its own range of ids: leader and term may outlast
+its restart.
 """
 
 from __future__ import annotations
@@ -25,14 +25,14 @@ from zraft.core.rounds import confirmed_round, next_round
 from zraft.core.state import FAR_MS, AskedRead, Leadership, PendingRead, RaftState
 
 REFUSED = 0
-"""The index of an answer that refuses: ask again, under another id."""
+"""The index in a response that rejects a ReadIndex: retry under a new id."""
 
 
 def read(st: RaftState) -> int | None:
-    """Ask for a read index; return the id under which a Ready will answer, None without leader.
+    """Request a read index; return the id that a later Ready reports, or None without a leader.
 
-    Reads that arrive before the next Ready share the id, because the round or the question that
-    will confirm them has not left yet.
+    Reads that arrive before the next Ready share the id, because the round or ReadIndex request
+    that will confirm them has not been sent yet.
     """
     leadership = st.leadership
     if leadership is not None:
@@ -97,7 +97,7 @@ def maybe_confirm(st: RaftState, leadership: Leadership) -> None:
 
 
 def on_read_index(st: RaftState, m: ReadIndex) -> None:
-    """Handle a follower's question like a read of this node's own, or refuse it."""
+    """Handle a follower's ReadIndex like a local read, or reject it."""
     if m.term > st.term:
         election.give_up(st, m.term, leader=NOBODY, reason=Reason.HIGHER_TERM, peer=m.src)
     leadership = st.leadership
@@ -115,7 +115,7 @@ def _answer(st: RaftState, asker: int, read_id: int, index: int) -> None:
 
 
 def ask_leader(st: RaftState) -> None:
-    """Send the question for the reads that arrived since the last Ready."""
+    """Send one ReadIndex for the reads that arrived since the last Ready."""
     read_id, st.open_ask_id = st.open_ask_id, None
     if read_id is not None:
         st.asked_reads.append(AskedRead(read_id, st.now_ms))
@@ -123,13 +123,13 @@ def ask_leader(st: RaftState) -> None:
 
 
 def ask_deadline_ms(st: RaftState) -> int:
-    """Return when the oldest question counts as lost."""
+    """Return when the oldest ReadIndex request times out."""
     asked = st.asked_reads
     return asked[0].sent_ms + st.settings.election_min_ms if asked else FAR_MS
 
 
 def on_timer(st: RaftState) -> None:
-    """Give up questions that got no answer in time."""
+    """Abort the ReadIndex requests that have timed out."""
     while st.now_ms >= ask_deadline_ms(st):
         _ask_again(st, st.asked_reads.pop(0).read_id, "no_answer")
 

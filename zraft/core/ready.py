@@ -44,7 +44,7 @@ class ReadState(NamedTuple):
 
 @dataclass(slots=True)
 class Ready:
-    """What to do now. See the module for the order; empty fields mean nothing to do."""
+    """A batch of work from the core. The module docstring gives the order of its steps."""
 
     messages: list[Message] = field(default_factory=list)
     hard_state: HardState | None = None
@@ -54,18 +54,18 @@ class Ready:
     """To persist: the log starts after it; entries that follow it in this log are kept."""
     messages_after_persist: list[Message] = field(default_factory=list)
     news: list[Message] = field(default_factory=list)
-    """To send last: what was committed, and to the next leader that its time has come."""
+    """To send last: commit notifications and TimeoutNow."""
     restore: SnapshotMeta | None = None
     """To load into the state machine before `committed`: the snapshot that was received."""
     committed: Entries | None = None
-    """To apply: not empty, starts right after the last run, within the configured limits."""
+    """To apply: not empty, starts right after the previous batch, within the configured limits."""
     aborted_term: int | None = None
     reads: list[ReadState] = field(default_factory=list)
     aborted_reads: list[int] = field(default_factory=list)
     chunks: list[InstallSnapshot] = field(default_factory=list)
-    """Chunks of a snapshot that this node wants; see `Raft.on_snapshot_received`."""
+    """Chunks of a snapshot that this node needs; see `Raft.on_snapshot_received`."""
     send_snapshots: list[MemberId] = field(default_factory=list)
-    """Peers that need a snapshot, because the entries that they miss are compacted."""
+    """Peers that need a snapshot, because the entries that they lack are compacted."""
     notices: list[Notice] = field(default_factory=list)
 
     @property

@@ -1,4 +1,4 @@
-"""How a leader changes the membership, by joint consensus (Raft §6; thesis §4.2, §4.3).
+"""Membership changes on the leader, by joint consensus (Raft §6; thesis §4.2, §4.3).
 
     old ──change_members──▶ joint, both majorities decide ──committed──▶ new ──committed──▶ done
 
@@ -14,7 +14,8 @@ The leader promotes the learners in `joining`. A learner has caught up when a ro
 up to the end of the log when the round began, took less than an election timeout (thesis §4.2.1).
 It must also have an entry of the leader's own term, so that a member that replaces a wiped one has
 everything that its predecessor may have acknowledged. Between hosts it must have answered without a
-gap for a second (`steady_ms`): with a bad line it would cost the cluster more than it gives.
+gap for a second (`steady_ms`): a voter on an unreliable link would lower the cluster's
+availability.
 """
 
 from __future__ import annotations
@@ -45,13 +46,13 @@ from zraft.core.state import Leadership, RaftState
 def change_members(st: RaftState, changes: Sequence[MemberChange]) -> EntryId | ChangeRefused:
     """Start a change; return the entry that holds it, or why it was refused.
 
-    The change is in force at once. It is complete when the entry is committed, and after a joint
-    entry also the final one.
+    The change takes effect immediately. It is complete when the entry is committed, and after a
+    joint entry also the final one.
     """
     leadership = st.leadership
     if leadership is None:
         return ChangeRefused(Refusal.NOT_LEADER)
-    refusal = _not_now(st, leadership)
+    refusal = _why_blocked(st, leadership)
     if refusal is not None:
         return ChangeRefused(refusal)
     new = changed(st.configuration, changes)
@@ -63,7 +64,7 @@ def change_members(st: RaftState, changes: Sequence[MemberChange]) -> EntryId | 
     return EntryId(_append(st, new), st.term)
 
 
-def _not_now(st: RaftState, leadership: Leadership) -> Refusal | None:
+def _why_blocked(st: RaftState, leadership: Leadership) -> Refusal | None:
     """Return why no change can start now, or None."""
     if st.commit_index < leadership.noop_index:
         return Refusal.NO_OWN_COMMIT
@@ -129,7 +130,7 @@ def _has_caught_up(st: RaftState, leadership: Leadership, member: MemberId) -> b
 def maybe_promote(st: RaftState) -> None:
     """Promote all waiting learners that have caught up, in one change."""
     leadership = st.leadership
-    if leadership is None or _not_now(st, leadership) is not None:
+    if leadership is None or _why_blocked(st, leadership) is not None:
         return
     joining = st.configuration.joining
     ready = [member for member in joining if _has_caught_up(st, leadership, member)]
@@ -146,14 +147,14 @@ def maybe_promote(st: RaftState) -> None:
     _append(st, new)
 
 
-# Members that leave
+# Removed members
 
 
 def dismiss(st: RaftState, leadership: Leadership) -> None:
-    """Stop sending to former members once they know that they left, or after two election timeouts.
+    """Stop replicating to removed members once they are informed, or after two election timeouts.
 
-    They know it when they answered a round that began after they had the final entry and the leader
-    knew that it was committed.
+    A member is informed once it has responded to a round that began after it had the final entry
+    and after the leader had committed that entry.
     """
     for peer, leaving in list(leadership.leaving.items()):
         if st.commit_index < leaving.index:
@@ -173,8 +174,8 @@ def dismiss(st: RaftState, leadership: Leadership) -> None:
 def maybe_leave(st: RaftState) -> None:
     """Step down if a committed configuration leaves this leader without a vote (Raft §6).
 
-    Call this after creating the appends that tell the others about the commit. The leader asks the
-    voter with the longest log to run for election at once, so that no node has to wait for a
+    Call this after creating the appends that carry the new commit index. The leader asks the
+    voter with the longest log to campaign immediately, so that no node has to wait for a
     timeout (thesis §4.2.2).
     """
     configuration, leadership = st.configurations.newest, st.leadership

@@ -1,8 +1,8 @@
-"""Log replication: what is sent, what is accepted, when an entry is committed (Raft §5.3).
+"""Log replication: sending appends, accepting them, and committing entries (Raft §5.3).
 
 Appends are created with a Ready, not when a command is proposed. So everything that arrived during
 one turn of the loop leaves in one message per peer. A heartbeat is an append without entries. It
-still checks where the logs meet, so a lost append is found without another layer of retries.
+still checks that the logs match, so a lost append is found without another layer of retries.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from zraft.core.progress import Progress, ProgressState
 from zraft.core.quorum import reached_by_quorum
 from zraft.core.state import Leadership, RaftState
 
-# Members of enumerations as names of the module: looking them up through the class is slower.
+# Module-level aliases: looking up an enum member through its class is slower.
 _FOLLOWER = Role.FOLLOWER
 _PROBE, _REPLICATE = ProgressState.PROBE, ProgressState.REPLICATE
 _SNAPSHOT = ProgressState.SNAPSHOT
@@ -61,7 +61,7 @@ def _send_entries(st: RaftState, leadership: Leadership, progress: Progress) -> 
     """Send entries as far as state and window allow; return whether any append was sent.
 
     If the log no longer has the entries that a slow or absent peer needs, probe the peer at the
-    start of the log. Its answer tells whether it has what is missing. Heartbeats use this function
+    start of the log. Its response shows whether it needs a snapshot. Heartbeats use this function
     too, so that an idle leader with an empty log finds out as well (openraft#1828).
     """
     last_index = st.log.last_index
@@ -109,9 +109,9 @@ def _send_append(
 
 
 def _send_news(st: RaftState, progress: Progress) -> None:
-    """Tell a peer only the new commit index: last of all, and without asking for an answer.
+    """Send a peer a commit notification. It leaves last and requests no response.
 
-    So this confirms no round, and repeats the number of one that was sent.
+    It therefore confirms no round, and reuses the number of a round that was already sent.
     """
     progress.sent_commit = st.commit_index
     empty = Entries(progress.next_index, [], [])
@@ -197,7 +197,7 @@ def _append_new(st: RaftState, m: AppendEntries) -> None:
 
 
 def _refuse(st: RaftState, m: AppendEntries) -> None:
-    """Refuse, and name the place to check next (Raft §5.3, fast backtracking)."""
+    """Reject an append, with a hint at the index to try next (Raft §5.3, fast backtracking)."""
     mine = st.log.term(m.prev_log_index)
     if mine is None:
         conflict_index, conflict_term = st.log.last_index + 1, 0
@@ -243,13 +243,13 @@ def advance_commit(st: RaftState, index: int) -> None:
         reconfiguration.on_committed(st)
 
 
-# The leader's side: answers
+# The leader's side: responses
 
 
 def on_append_entries_response(st: RaftState, m: AppendEntriesResponse) -> None:
     """Update the peer's progress, and with it the commit index.
 
-    Answers of other terms count for nothing: an acknowledgement to an earlier leader says nothing
+    Responses from other terms are ignored: an acknowledgement to an earlier leader says nothing
     about this log (openraft cecb5de8).
     """
     if m.term > st.term:
@@ -278,21 +278,21 @@ def on_append_entries_response(st: RaftState, m: AppendEntriesResponse) -> None:
 
 
 def maybe_leave_snapshot(st: RaftState, leadership: Leadership, progress: Progress) -> None:
-    """Continue with entries if the log still has the place up to which a peer has everything."""
+    """Resume sending entries if the log still reaches back to the peer's match index."""
     if progress.match_index >= st.log.compacted.index:
         leave_snapshot(st, leadership, progress, "installed")
 
 
 def leave_snapshot(st: RaftState, leadership: Leadership, progress: Progress, reason: str) -> None:
-    """Probe a peer after a snapshot, from the first entry that it may miss."""
+    """Probe a peer after a snapshot, from the first entry that it may lack."""
     if progress.state is _SNAPSHOT:
         _probe(st, leadership, progress, reason)
 
 
 def _probe(st: RaftState, leadership: Leadership, progress: Progress, reason: str) -> None:
-    """Look for where the logs meet, from the first kept entry that is not acknowledged.
+    """Search for the match point, from the first retained entry that is not acknowledged.
 
-    The peer may still answer earlier messages, including heartbeats that named index 0. A new round
+    The peer may still answer earlier messages, including heartbeats for index 0. A new round
     tells the answers apart.
     """
     rounds.next_round(st, leadership)
@@ -312,7 +312,7 @@ def _progress_of(leadership: Leadership, peer: MemberId) -> Progress | None:
 def _back_up(
     st: RaftState, leadership: Leadership, progress: Progress, m: AppendEntriesResponse
 ) -> None:
-    """Go back to where the logs may meet; ignore refusals of earlier sends.
+    """Lower `next_index` after a rejection; ignore rejections of outdated appends.
 
     Everything sent from here on has a new round, and answers to earlier rounds no longer decide how
     to send to this peer. Otherwise, when messages overtake each other, each late acceptance would
@@ -320,16 +320,16 @@ def _back_up(
     hundreds.
 
     If the leader has the conflicting term too, the logs may agree up to its last entry of that
-    term. Otherwise they cannot agree before the peer's first entry of it. If that place is
-    compacted, no append can ever find where the logs meet, and the peer needs a snapshot (Raft §7).
+    term. Otherwise they cannot agree before the peer's first entry of it. If that index is
+    compacted, no append can find the match point, and the peer needs a snapshot (Raft §7).
 
     Some refusals belong to appends from before the last step back: those that report a short log or
-    another term at a place that was acknowledged since, and those that would not lower
+    another term at an index that was acknowledged since, and those that would not lower
     `next_index`. Acknowledged entries are durable, so the leader never goes back below them.
     """
     target, compacted_index = m.conflict_index, st.log.compacted.index
     if target == 0:
-        return  # it refuses the term, and says nothing about the log
+        return  # it rejects the term, which says nothing about its log
     # If the target's own term is compacted, the run that starts there must reach the compacted
     # entry, which is acknowledged and known.
     acknowledged = compacted_index <= progress.match_index and target <= progress.match_index
@@ -401,14 +401,14 @@ def maybe_commit(st: RaftState) -> None:
 
 
 def quorum_contact_ms(st: RaftState, leadership: Leadership) -> int:
-    """Return the last moment at which a quorum had been heard. This node counts as heard now."""
+    """Return the time of the last contact with a quorum. This node counts as contacted now."""
     contacts = {peer: progress.last_contact_ms for peer, progress in leadership.progress.items()}
     contacts[st.me] = st.now_ms
     return reached_by_quorum(contacts, st.configuration)
 
 
 def check_quorum(st: RaftState) -> None:
-    """Step down if no quorum was heard for the longest election timeout (thesis §6.2)."""
+    """Step down after the maximum election timeout without quorum contact (thesis §6.2)."""
     leadership = st.leadership
     assert leadership is not None
     limit_ms = st.settings.election_max_ms

@@ -1,4 +1,4 @@
-"""Every change of role. `RaftState.role` is assigned in this file and nowhere else.
+"""Role transitions. Only this module assigns `RaftState.role`.
 
    ┌──────────────── a leader of this term, or a higher term ───────────────┐
    ▼                                                                        │
@@ -35,7 +35,7 @@ def _advance_term(st: RaftState, term: int, voted_for: MemberId, peer: MemberId)
     """Enter a higher term with no vote, or with this node's own, in one step."""
     assert term > st.term, (term, st.term)
     st.notices.append(TermAdvanced(st.term, term, peer))
-    _stop_asking(st)
+    _abort_asked_reads(st)
     st.term = term
     st.voted_for = voted_for
     st.leader_contact_ms = None
@@ -50,13 +50,13 @@ def _set_role(st: RaftState, role: Role, reason: Reason) -> None:
 
 def _set_leader(st: RaftState, leader: MemberId) -> None:
     if st.leader_id != leader:
-        _stop_asking(st)
+        _abort_asked_reads(st)
         st.leader_id = leader
         st.notices.append(LeaderChanged(leader, st.term))
 
 
-def _stop_asking(st: RaftState) -> None:
-    """Forget what this node asked the leader, because leader or term changes."""
+def _abort_asked_reads(st: RaftState) -> None:
+    """Abort this node's ReadIndex requests, because the leader or the term changes."""
     if st.open_ask_id is not None:
         st.aborted_reads.append(st.open_ask_id)
         st.open_ask_id = None
@@ -65,9 +65,9 @@ def _stop_asking(st: RaftState) -> None:
 
 
 def _end_leadership(st: RaftState, new_term: int) -> None:
-    """Give up what a leader holds: its proposals become undecided, its reads stay unanswered.
+    """Drop the leader's state: its proposals become undecided and its reads are aborted.
 
-    Followers that wait for a read index are told, so that they need not wait for their timeout.
+    Followers that wait for a read index get a rejection, so they need not wait for a timeout.
     """
     leadership = st.leadership
     if leadership is None:
@@ -116,8 +116,8 @@ def become_follower(
 def become_pre_candidate(st: RaftState, reason: Reason) -> None:
     """Ask whether this node could win an election; term and vote do not change (thesis §9.6).
 
-    After a timeout this node knows no leader any more, so it holds requests instead of sending them
-    to a leader that hangs. After a hint it keeps the leader's name, because nodes that still hear
+    After a timeout this node clears its leader, so it holds requests instead of sending them
+    to a leader that hangs. After a hint it keeps the leader's id, because nodes that still hear
     from the leader may refuse the pre-vote.
     """
     assert st.role is not Role.LEADER

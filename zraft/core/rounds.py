@@ -1,6 +1,6 @@
-"""Rounds: how a leader learns that a quorum still followed it at some moment (thesis §6.4).
+"""Heartbeat rounds, which confirm that a quorum still followed the leader (thesis §6.4).
 
-Every append carries the number of its round, and answers repeat it. If a quorum answered a round,
+Every append carries the number of its round, and responses echo it. If a quorum answered a round,
 no other leader had been elected when the round *began*.
 """
 

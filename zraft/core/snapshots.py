@@ -1,7 +1,7 @@
-"""What the core decides about snapshots (Raft §7, Fig. 13; thesis ch. 5).
+"""The core's part in snapshots: log compaction and installation (Raft §7, Fig. 13; thesis ch. 5).
 
 The core never sees a snapshot's bytes. The node takes a snapshot at an applied index, stores it,
-sends it and receives it. The core learns what is durable, and decides what that means for the log:
+sends it and receives it. It reports durable snapshots to the core, which updates the log:
 
     on_saved      a snapshot of this node is durable: cut the log before it
     on_received   a leader's snapshot is durable: it replaces a log that cannot continue
@@ -26,7 +26,7 @@ TRIM_ENTRIES = 8_192
 
 
 def on_saved(st: RaftState, meta: SnapshotMeta) -> int:
-    """Learn that a snapshot of this node is durable; return the first index that stays in the log.
+    """Record that a local snapshot is durable; return the first index that stays in the log.
 
     `trim` cuts the log in memory; its first slice is done here. A snapshot older than the known one
     changes nothing.
@@ -86,7 +86,7 @@ def _needs(progress: Progress) -> int:
 
 
 def on_install_snapshot(st: RaftState, m: InstallSnapshot) -> None:
-    """Handle one chunk: hand it out to be stored, or answer that this node has all that it covers.
+    """Hand out a chunk to be stored, or respond that this node does not need the snapshot.
 
     A chunk counts as contact with the leader, like an append. An older snapshot never replaces what
     is committed here. If the log has the last included entry, it keeps everything, including later
@@ -107,13 +107,13 @@ def on_install_snapshot(st: RaftState, m: InstallSnapshot) -> None:
 
 
 def on_received(st: RaftState, meta: SnapshotMeta) -> None:
-    """Learn that a peer's snapshot is complete, checked and durable in its file.
+    """Record that a peer's snapshot is complete, verified and durable in its file.
 
     It replaces the log, unless its content arrived in another way in the meantime. Everything in it
-    is now committed. `Ready.restore` makes the state machine follow.
+    is now committed. `Ready.restore` loads it into the state machine.
     """
     log = st.log
-    assert log.saved_index == log.last_index, "persist first what is in the log"
+    assert log.saved_index == log.last_index, "the log must be persisted first"
     assert meta.term <= st.term, (meta.term, st.term)
     reason = _covered(st, meta.index, meta.term)
     if reason is None:
@@ -154,8 +154,8 @@ def _answer(st: RaftState, dst: MemberId, index: int, term: int, *, installed: b
 def on_install_snapshot_response(st: RaftState, m: InstallSnapshotResponse) -> None:
     """Count the answer as contact; continue with entries once the snapshot is installed.
 
-    Answers before that (`next_offset`) are for the node that sends the file. As with appends, those
-    of other terms count for nothing.
+    Earlier responses (`next_offset`) are for the code that sends the file. As with appends,
+    responses from other terms are ignored.
     """
     if m.term > st.term:
         election.give_up(st, m.term, leader=NOBODY, reason=Reason.HIGHER_TERM, peer=m.src)
@@ -175,12 +175,12 @@ def on_install_snapshot_response(st: RaftState, m: InstallSnapshotResponse) -> N
     if rose:
         replication.maybe_commit(st)
     if progress.state is ProgressState.SNAPSHOT:
-        # In the meantime the log has moved on, beyond what it keeps: send a newer snapshot.
+        # The log was compacted past this snapshot in the meantime: send a newer one.
         st.send_snapshots.append(progress.peer)
 
 
 def on_sending(st: RaftState, peer: MemberId, index: int) -> None:
-    """Learn which snapshot a peer receives; keep the log after it, up to the limit."""
+    """Record which snapshot a peer is receiving; retain the log after it, up to the limit."""
     leadership = st.leadership
     progress = None if leadership is None else leadership.progress.get(peer)
     if progress is not None and progress.state is ProgressState.SNAPSHOT:
@@ -188,9 +188,9 @@ def on_sending(st: RaftState, peer: MemberId, index: int) -> None:
 
 
 def on_failed(st: RaftState, peer: MemberId) -> None:
-    """Learn that a transfer to a peer ended without installing anything, and probe the peer.
+    """Record that a transfer ended without installing the snapshot, and probe the peer.
 
-    If it still misses compacted entries, it gets a snapshot again. The node decides how often it
+    If it still lacks compacted entries, it gets a snapshot again. The node decides how often it
     reports this.
     """
     leadership = st.leadership

@@ -1,4 +1,4 @@
-"""The state of one Raft node: one plain value; the functions of the topic modules work on it.
+"""The state of one Raft node: plain data, on which the other modules of the core operate.
 
 Fields are grouped as in the paper's Figure 2: persistent, volatile on all servers, on candidates,
 on leaders. Only some modules may write them: only `roles` writes `role`, `leader_id` and what
@@ -86,17 +86,17 @@ class LeadershipTransfer:
 
 @dataclass(slots=True)
 class Leaving:
-    """A peer that the newest configuration removed: it is told so, and does not count."""
+    """A peer that the newest configuration removed. It is still informed, but does not count."""
 
     progress: Progress
     index: int  # of the configuration
     until_ms: int | None = None  # once that is committed
-    round: int | None = None  # one that tells the peer, once it has the entry
+    round: int | None = None  # the round that informs the peer, once it has the entry
 
 
 @dataclass(slots=True)
 class Leadership:
-    """What only a leader has; created for each term that it leads."""
+    """Leader-only state, created for each term that this node leads."""
 
     progress: dict[MemberId, Progress]  # peers only, ordered by id
     noop_index: int  # the entry that opens the term
@@ -110,7 +110,7 @@ class Leadership:
     asked_reads: list[tuple[MemberId, int]] = field(default_factory=list)  # the same, for followers
     pending_reads: list[PendingRead] = field(default_factory=list)
     transfer: LeadershipTransfer | None = None
-    sent_timeout_now: bool = False  # no lease in this term any more
+    sent_timeout_now: bool = False  # if so, there is no lease for the rest of this term
     lease_rounds: list[tuple[int, int]] = field(default_factory=list)  # round, when it began
     lease_floor_round: int = 1  # earlier ones were sent before this process stalled
     leaving: dict[MemberId, Leaving] = field(default_factory=dict)
@@ -126,18 +126,18 @@ class Leadership:
 
 @dataclass(slots=True)
 class Hint:
-    """The leader's process is known to be gone, before its timeout has passed."""
+    """A peer-down hint: the leader's process was reported gone before the election timeout."""
 
     leader: MemberId
     term: int
     incarnation: int
     deadline_ms: int
-    round_trip_ms: int = 0  # to the farthest of the others
+    round_trip_ms: int = 0  # to the most distant peer
 
 
 @dataclass(slots=True)
 class RaftState:
-    """Everything one node knows. See the module for who writes what."""
+    """All state of one Raft node. Only `roles` changes the role, and `replication` the commit."""
 
     me: MemberId
     settings: Settings
@@ -159,12 +159,12 @@ class RaftState:
     leader_contact_ms: int | None = None
     election_deadline_ms: int = FAR_MS
     told_commit: int = 0  # the leader's commit index, as it last reported it
-    told_ms: int = 0  # and when; 0: never
+    told_ms: int = 0  # when it did; 0: never
     grace_used: bool = False
     hint: Hint | None = None
-    promise_until_ms: int = 0  # with leases: vote for no one until then
+    promise_until_ms: int = 0  # with leases: grant no vote until then
     commit_index: int = 0
-    handed_index: int = 0  # given out to be applied
+    handed_index: int = 0  # the last index handed out to be applied
     applied_index: int = 0
     keep_from: int = 1  # cut the log up to here, in slices
     next_read_id: int = 1
@@ -215,12 +215,12 @@ class RaftState:
         return quorum_size(self.configuration.voters)
 
     def say(self, message: Message) -> None:
-        """Queue a message to leave before or after the sync, or last; its content decides.
+        """Queue a message. Its type decides whether it leaves before the sync, after it, or last.
 
-        Appends, heartbeats, pre-vote requests, and questions and answers about a read index promise
-        nothing. All other replies and real vote requests do, and wait for the sync (thesis §3.8).
-        An append that only tells a new commit index leaves last, because no client waits for it; so
-        does TimeoutNow, because whoever takes over should know by then what is committed.
+        Appends, heartbeats, pre-vote requests, and ReadIndex requests and responses promise
+        nothing. All other responses and real vote requests do, and wait for the sync (thesis §3.8).
+        A commit notification leaves last, because no client waits for it. So does TimeoutNow,
+        because the successor should have the commit index by then.
         """
         if type(message) is TimeoutNow or (type(message) is AppendEntries and message.news):
             self.news.append(message)

@@ -1,14 +1,14 @@
 """Leadership transfer: the leader picks its successor (thesis §3.10).
 
-    begin ──▶ catching up ──target has the whole log───▶ TimeoutNow ──▶ the target runs at once
+    begin ──▶ catching up ──target has the whole log───▶ TimeoutNow ──▶ the target campaigns
                   │                                            │              and is elected
                   └──── election_max_ms, or the target is gone ┴──▶ aborted: this node still leads
 
 During a transfer the leader accepts no proposals; otherwise the target would never have the whole
 log. The target's vote requests say that the leader asked for them, so nodes that still hear from
 the leader do not refuse them. Once a TimeoutNow has left, an election may be in progress that no
-promise of the voters prevents. So there is no lease in this term any more, even if the transfer is
-aborted.
+promise of the voters prevents. So there is no lease for the rest of this term, even if the transfer
+is aborted.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ def begin(st: RaftState, target: MemberId) -> TransferRefusal | None:
         return TransferRefusal.NOBODY_THERE
     deadline_ms = st.now_ms + st.settings.election_max_ms
     leadership.transfer = LeadershipTransfer(chosen, st.now_ms, deadline_ms)
-    leadership.heartbeat_due = True  # finds out at once what the target lacks
+    leadership.heartbeat_due = True  # to learn immediately what the target lacks
     st.notices.append(TransferStarted(chosen, st.term))
     return None
 
@@ -68,7 +68,7 @@ def _refusal(st: RaftState, target: MemberId) -> TransferRefusal | None:
 
 
 def best_target(st: RaftState, leadership: Leadership) -> MemberId:
-    """Return the recently heard voter that has most of the log, or NOBODY."""
+    """Return the recently active voter with the highest match index, or NOBODY."""
     heard = [
         progress
         for peer, progress in leadership.progress.items()
@@ -120,7 +120,7 @@ def on_timer(st: RaftState, leadership: Leadership) -> None:
 
 
 def end(st: RaftState, leadership: Leadership, outcome: str) -> None:
-    """Report how the current transfer, if any, ended, and forget it."""
+    """Report how the current transfer, if any, ended, and clear it."""
     transfer = leadership.transfer
     if transfer is not None:
         elapsed_ms = st.now_ms - transfer.started_ms
@@ -137,7 +137,7 @@ def on_peer_down(st: RaftState, peer: MemberId) -> None:
 
 
 def on_timeout_now(st: RaftState, m: TimeoutNow) -> None:
-    """Run for election at once, without a pre-vote, if this node has a vote.
+    """Campaign immediately, without a pre-vote, if this node is a voter.
 
     A TimeoutNow of an older term is void: its sender no longer leads, and the election would
     replace a leader for no reason. A learner ignores all of them (etcd db54973).
