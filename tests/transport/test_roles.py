@@ -12,7 +12,7 @@ import zmq
 
 from zraft import clock
 from zraft.faults.links import Links
-from zraft.node.admin.control import Control
+from zraft.node.admin.control import AdminHandlers, Control
 from zraft.node.admin.faults import LinkFaults
 from zraft.node.clients import ClientSockets
 from zraft.node.server.ports import RequestBatch
@@ -73,6 +73,7 @@ class Door:
             trust=trust,
         )
         self.control = Control(
+            cast("AdminHandlers", None),
             whoami=ME,
             server=cast("Server", None),
             faults=cast("LinkFaults", None),

@@ -43,7 +43,7 @@ from zraft.faults.links import Links
 from zraft.machine.kv.store import KV
 from zraft.machine.limits import query_timer
 from zraft.node import process_files
-from zraft.node.admin.control import Control
+from zraft.node.admin.control import AdminHandlers, Control
 from zraft.node.admin.faults import LinkFaults
 from zraft.node.admin.join import Joining
 from zraft.node.admin.keys import KeyVerbs
@@ -303,7 +303,22 @@ class NodeProcess:
             names=plan.names,
             allowed=config.testing.faults,
         )
+        members = MemberVerbs(raft, server.replica, self._book)
+
+        def status(now_ms: int) -> NodeStatus:
+            telemetry.write_out()  # so the event log already explains the state that is reported
+            return node_status(sources, now_ms)  # `sources` includes the loop, so it is built last
+
+        handlers = AdminHandlers(
+            status=status,
+            members=members,
+            keys=keys,
+            join=Joining(raft, members, keys),
+            known=known_file.known,
+            move=None if self._access is None else self._book.where.move,
+        )
         control = Control(
+            handlers,
             whoami=self._whoami(),
             server=server,
             faults=faults,
@@ -378,17 +393,6 @@ class NodeProcess:
             restored_index=raft.last_id.index,
         )
         self._book.on_turn(clock.now_ms())
-        control.members = MemberVerbs(raft, server.replica, self._book)
-        control.keys = keys
-        control.joining = Joining(raft, control.members, keys)
-        control.known = known_file.known
-        control.move = None if self._access is None else self._book.where.move
-
-        def status(now_ms: int) -> NodeStatus:
-            self.telemetry.write_out()  # whoever has seen a state finds its causes in the log
-            return node_status(sources, now_ms)
-
-        control.status = status
         return loop
 
     def _follow_moves(self, server: Server, peers: PeerSockets) -> None:

@@ -13,7 +13,7 @@ raises.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import assert_never
+from typing import NamedTuple, assert_never
 
 import msgspec
 import zmq
@@ -74,11 +74,25 @@ MAX_FAULT_MS = 24 * 3600 * 1000
 MAX_TRACE_MS = 60_000
 
 
+class AdminHandlers(NamedTuple):
+    """The handlers to which `Control` delegates admin requests."""
+
+    status: Callable[[int], NodeStatus]
+    """Builds the reply to `GetStatus`, given the loop's time."""
+    members: MemberVerbs
+    keys: KeyVerbs
+    join: Joining
+    known: Callable[[], Known]
+    move: Callable[[MemberId, str], bool] | None
+    """Records a member's address and returns whether it changed; None with ipc."""
+
+
 class Control:
     """See the module. The command `stop` sets `stop_asked`, and `block` sets `block_ms`."""
 
     def __init__(
         self,
+        handlers: AdminHandlers,
         *,
         whoami: WhoamiReply,
         server: Server,
@@ -88,28 +102,21 @@ class Control:
         watch: Callable[[TraceMode, int], None],
         trust: Trust | None = None,
     ) -> None:
-        """Open nothing yet.
+        """Create the dispatcher; `bind` opens its sockets.
 
         Args:
-            whoami: the answer to that question.
-            server: does what is asked for.
-            faults: between this node and the others.
-            member_id: returns the id for a name; else ControlError.
-            garbage: counts frames that are not requests.
-            watch: traces more for a number of milliseconds.
-            trust: with tcp.
+            handlers: serve the requests for status, membership, keys and addresses.
+            whoami: the reply to `Whoami`.
+            server: serves the requests for elections, leadership and snapshots.
+            faults: the injected faults between this node and its peers.
+            member_id: returns the id for a member's name, or raises ControlError.
+            garbage: counts malformed and unauthorized frames.
+            watch: raises the trace mode for a number of milliseconds.
+            trust: the CURVE keys and their roles; None with ipc.
         """
-        self.status: Callable[[int], NodeStatus] | None = None
-        """Creates the answer to `status`, given the loop's time; set once all its sources exist."""
-        self.members: MemberVerbs | None = None
-        """Handles changes of membership; set at the same time, like the three that follow."""
-        self.keys: KeyVerbs | None = None
-        self.joining: Joining | None = None
-        self.known: Callable[[], Known] | None = None
-        self.move: Callable[[MemberId, str], bool] | None = None
-        """Learns where a member is; with tcp."""
         self.stop_asked = False
         self.block_ms = 0
+        self._handlers = handlers
         self._whoami = whoami
         self._server = server
         self._faults = faults
@@ -213,8 +220,7 @@ class Control:
             case Whoami():
                 return self._whoami
             case GetStatus():
-                assert self.status is not None, "asked before the node serves"
-                return self.status(now_ms)
+                return self._handlers.status(now_ms)
             case Stop():
                 self.stop_asked = True
                 return ControlDone("stopping")
@@ -247,20 +253,15 @@ class Control:
             case TransferLeadership(to=to):
                 return self._transfer(to, now_ms)
             case ChangeMembers():
-                assert self.members is not None, "asked before the node serves"
-                return self.members.change(request, now_ms)
+                return self._handlers.members.change(request, now_ms)
             case Join():
-                assert self.joining is not None, "asked before the node serves"
-                return self.joining.join(request, asker, now_ms)
+                return self._handlers.join.join(request, asker, now_ms)
             case ChangeHostKey():
-                assert self.joining is not None, "asked before the node serves"
-                return self.joining.change_host_key(request, asker, now_ms)
+                return self._handlers.join.change_host_key(request, asker, now_ms)
             case ChangeKeys():
-                assert self.keys is not None, "asked before the node serves"
-                return self.keys.change(request, now_ms)
+                return self._handlers.keys.change(request, now_ms)
             case GetKnown():
-                assert self.known is not None, "asked before the node serves"
-                return KnownReply(self.known())
+                return KnownReply(self._handlers.known())
             case Locate(name=name, address=address):
                 return self._locate(name, NodeAddress.parse(address))
             case TakeSnapshot():
@@ -289,9 +290,9 @@ class Control:
         return Accepted(index=raft.last_id.index, term=raft.term, message=message)
 
     def _locate(self, name: str, address: NodeAddress) -> ControlDone:
-        if self.move is None:
+        if self._handlers.move is None:
             raise ControlError("members of this cluster have no addresses", why="it uses ipc")
-        news = self.move(self._member_id(name), str(address))
+        news = self._handlers.move(self._member_id(name), str(address))
         return ControlDone(f"{name} is at {address}" if news else f"nothing new about {name}")
 
     def _take_snapshot(self) -> Accepted:
