@@ -25,9 +25,7 @@ from zraft.core.raft import Raft
 from zraft.core.state import FAR_MS, Leadership
 from zraft.machine.kv.commands import encode_advance
 from zraft.machine.kv.history import Bounds
-from zraft.machine.kv.leases import NEVER_MS
-from zraft.machine.kv.store import KV
-from zraft.machine.levels import Tended
+from zraft.machine.kv.leases import NEVER_MS, LeaseStore
 from zraft.machine.replica import Replica
 from zraft.node.server.tickets import DONE, Place, Ticket
 from zraft.protocol.client import Flag, Request
@@ -50,7 +48,7 @@ class Upkeep:
     ) -> None:
         self._raft = raft
         self._replica = replica
-        self._machine = replica.machine if isinstance(replica.machine, Tended) else None
+        self._machine = replica.machine if isinstance(replica.machine, LeaseStore) else None
         self._wall_time_ns = wall_time_ns
         self.bounds = bounds
         """The store's retention and size limits, from this node's configuration."""
@@ -83,7 +81,7 @@ class Upkeep:
         leadership = self._raft.state.leadership
         if self._machine is None or leadership is None or not self._can_propose():
             return FAR_MS
-        expiry_ms = self._machine.next_end_ms()
+        expiry_ms = self._machine.next_expiry_ms()
         if expiry_ms == NEVER_MS:
             return FAR_MS
         log_time_ms = min(expiry_ms, self._next_tick_ms(leadership))
@@ -96,7 +94,7 @@ class Upkeep:
             return
         log_time_ms = self._raft.log_time_ms(now_ms)
         commands = [Command(body) for body in self._due_commands(machine, log_time_ms)]
-        has_leases = machine.next_end_ms() != NEVER_MS
+        has_leases = machine.next_expiry_ms() != NEVER_MS
         if not commands and has_leases and log_time_ms >= self._next_tick_ms(leadership):
             commands = [Command(b"", EntryType.BARRIER)]
         if commands:
@@ -104,15 +102,13 @@ class Upkeep:
             assert first is not None, "it takes proposals"
             self._proposed = first._replace(index=first.index + len(commands) - 1)
 
-    def _due_commands(self, machine: Tended, log_time_ms: int) -> list[bytes]:
+    def _due_commands(self, machine: LeaseStore, log_time_ms: int) -> list[bytes]:
         """Return the maintenance commands that are due at this log time."""
-        if isinstance(machine, KV) and machine.awaits_advance:
+        if machine.awaits_advance:
             return [encode_advance(self._wall_time_ns() // REVISION_NS)]
-        body = machine.duty(log_time_ms, self.bounds)
+        body = machine.maintenance_command(log_time_ms, self.bounds)
         if body is None:
             return []
-        if not isinstance(machine, KV):
-            return [body]
         # Each entry since the last round may have granted a lease. Expiry has to keep pace with
         # that, but on a quiet cluster a backlog should not delay the few client writes.
         appended = self._raft.last_id.index - self._proposed.index
@@ -127,7 +123,7 @@ class RenewalBatcher:
     """
 
     def __init__(self, replica: Replica) -> None:
-        self._machine = replica.machine if isinstance(replica.machine, Tended) else None
+        self._machine = replica.machine if isinstance(replica.machine, LeaseStore) else None
         self._held: list[Ticket] = []
         self._merged_ms = 0  # when the last batch was merged
 
@@ -142,7 +138,7 @@ class RenewalBatcher:
     def hold(self, writes: list[Ticket]) -> list[Ticket]:
         """Hold the renewals among `writes` for the next batch; return the other writes."""
         machine = self._machine
-        if machine is None or machine.next_end_ms() == NEVER_MS:
+        if machine is None or machine.next_expiry_ms() == NEVER_MS:
             return writes
         others: list[Ticket] = []
         for ticket in writes:
@@ -165,11 +161,11 @@ class RenewalBatcher:
         """Return the one command for a batch, and start the interval until the next batch."""
         assert self._machine is not None, "only a lease store has renewals"
         self._merged_ms = now_ms
-        return Command(self._machine.join([ticket.request.body for ticket in batch]))
+        return Command(self._machine.merge_renewals([ticket.request.body for ticket in batch]))
 
 
-def _is_renewal(request: Request, machine: Tended) -> bool:
+def _is_renewal(request: Request, machine: LeaseStore) -> bool:
     """Return whether a write can be merged. One in a session needs an entry of its own."""
     if request.session or request.flags & _NOT_A_COMMAND:
         return False
-    return machine.is_shared(request.body)
+    return machine.is_renewal(request.body)
