@@ -225,7 +225,7 @@ class Server(Part):
         """Note it."""
         self.note("prepare stop", self.world.clock.now_ms())
 
-    def send_news(self) -> None:
+    def send_commits(self) -> None:
         """Tell the followers what was committed."""
         self.world.note("news")
 

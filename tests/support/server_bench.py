@@ -235,7 +235,7 @@ class ServerBench:
                 while me not in self.down and server.flush(now_ms=self.now_ms):
                     if me in self.slow:
                         break
-                server.send_news()
+                server.send_commits()
             network, self.network = self.network, []
             forwards, self.forwards = self.forwards, []
             moved = bool(network or forwards)

@@ -1,25 +1,27 @@
 """Pure Raft: no clock, socket, file, thread, logger or global randomness.
 
-raft              `Raft`, the interface: messages, proposals and timers go in
-ready             `Ready`, the output, and the order in which to process it
-model             value types: ids, entries, hard state, configuration, settings
-messages          the messages between peers
-notices           typed events, which the core emits instead of logging
-state             `RaftState`, the data on which the modules below operate
-log               the log in memory
-roles             role transitions
-election          pre-votes, votes, leader stickiness and peer-down hints
-replication       AppendEntries on both sides, the commit rule, CheckQuorum
-progress          the leader's replication state for one peer
-quorum            majority arithmetic, also for joint configurations
-rounds            heartbeat rounds that confirm leadership
-reads             linearizable reads by ReadIndex
-leases            leader leases for reads without a round trip
-transfer          leadership transfer
-configuration     applying a membership change; the configurations in the log
-membership        what every node derives from the configurations in its log
-reconfiguration   joint consensus and learner promotion on the leader
-snapshots         log compaction and snapshot installation
-outbox            builds the next `Ready`
-invariants        assertions that run after every step
+The caller feeds `Raft` its input and carries out each `Ready` that it returns.
+
+    raft              `Raft`, the interface: messages, proposals and timers go in
+    ready             `Ready`, the output, and the order in which to process it
+    model             value types: ids, entries, hard state, configuration, settings
+    messages          the messages between peers
+    notices           typed events, which the core emits instead of logging
+    state             `RaftState`, the data on which the modules below operate
+    log               the log in memory
+    roles             role transitions
+    election          pre-votes, votes, leader stickiness and peer-down hints
+    replication       AppendEntries on both sides, the commit rule, CheckQuorum
+    progress          the leader's replication state for one peer
+    quorum            majority arithmetic, also for joint configurations
+    rounds            heartbeat rounds that confirm leadership
+    reads             linearizable reads by ReadIndex
+    leases            leader leases for reads without a round trip
+    transfer          leadership transfer
+    configuration     applying a membership change; the configurations in the log
+    membership        what every node derives from the configurations in its log
+    reconfiguration   joint consensus and learner promotion on the leader
+    snapshots         log compaction and snapshot installation
+    outbox            builds the next `Ready`
+    invariants        assertions that run after every step
 """

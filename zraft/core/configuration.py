@@ -1,6 +1,6 @@
 """Cluster configurations: applying changes, and tracking the one in force (Raft §6, thesis §4.3).
 
-`apply_changes` and `leave_joint` are pure functions. A change of voters gives a joint
+`changed` and `final` are pure functions. A change of voters gives a joint
 configuration, whose `outgoing` are the old voters. Learners are added and removed in one step,
 because they do not vote.
 

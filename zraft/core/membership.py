@@ -144,7 +144,7 @@ def committed_configuration(st: RaftState) -> Configuration:
     return st.configurations.at(st.commit_index)
 
 
-def may_stand(st: RaftState) -> bool:
+def may_campaign(st: RaftState) -> bool:
     """Return whether this node may campaign: it votes in a configuration that can still apply."""
     newest = st.configurations.newest
     if st.me in newest.voters or st.me in newest.outgoing:

@@ -198,7 +198,7 @@ class Raft:
             if check_ms < deadline_ms and st.settings.check_quorum and not st.decides_alone:
                 return check_ms
             return deadline_ms
-        if not membership.may_stand(st):
+        if not membership.may_campaign(st):
             return reads.ask_deadline_ms(st)
         deadline_ms = st.election_deadline_ms
         if st.asked_reads:
@@ -295,7 +295,7 @@ class Raft:
         return begun
 
     def on_told_removed(self, index: int, *, now_ms: int) -> None:
-        """Handle a member's report that the committed configuration at `index` removed this node."""
+        """Handle a report that the committed configuration at `index` removed this node."""
         membership.on_told_removed(self._enter(now_ms), index)
         self._check()
 
@@ -330,7 +330,7 @@ class Raft:
         Returns False if this node leads, has no vote, or is bound by a lease promise.
         """
         st = self._enter(now_ms)
-        if st.role is Role.LEADER or not membership.may_stand(st) or leases.is_promised(st):
+        if st.role is Role.LEADER or not membership.may_campaign(st) or leases.is_promised(st):
             return False
         election.start_vote(st, Reason.CAMPAIGN)
         self._check()
@@ -380,7 +380,7 @@ class Raft:
             transfer.on_timer(st, leadership)
             if watched and self._is_due(leadership.check_quorum_ms, inbox_empty):
                 replication.check_quorum(st)
-        elif membership.may_stand(st):
+        elif membership.may_campaign(st):
             self._on_election_timer(inbox_empty)
         reads.on_timer(st)
         self._check()

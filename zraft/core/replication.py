@@ -47,13 +47,13 @@ def replicate(st: RaftState) -> None:
             continue
         # If the window is full, do not send the new commit index alone. A peer that answers gets it
         # with the waiting entries; a peer that is gone would get one message per commit.
-        news = progress.sent_commit < commit_index and progress.state is _REPLICATE
+        must_notify = progress.sent_commit < commit_index and progress.state is _REPLICATE
         unheard_round = wants_round and progress.sent_round < leadership.round
         if beat or unheard_round:
             waits = progress.state is _SNAPSHOT
             empty = Entries(1 if waits else progress.next_index, [], [])
             _send_append(st, leadership, progress, empty)
-        elif news and not _is_window_full(st, progress):
+        elif must_notify and not _is_window_full(st, progress):
             _send_news(st, progress)
 
 

@@ -142,7 +142,7 @@ def on_timeout_now(st: RaftState, m: TimeoutNow) -> None:
     A TimeoutNow of an older term is void: its sender no longer leads, and the election would
     replace a leader for no reason. A learner ignores all of them (etcd db54973).
     """
-    if m.term < st.term or not membership.may_stand(st) or st.role is Role.LEADER:
+    if m.term < st.term or not membership.may_campaign(st) or st.role is Role.LEADER:
         return
     if m.term > st.term:
         election.give_up(st, m.term, leader=NOBODY, reason=Reason.HIGHER_TERM, peer=m.src)

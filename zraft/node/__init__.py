@@ -1,1 +1,17 @@
-"""One zraft node: one process, one poll loop."""
+"""One zraft node: one process, one poll loop.
+
+This package connects `server/`, which has no I/O of its own, to real sockets, files and clocks.
+
+    __main__        `python -m zraft.node`: arguments, system checks, exit codes
+    setup           reads and validates the cluster file and the configuration
+    process         start-up and shutdown: builds and connects all parts
+    loop            the event loop
+    server/         request handling, persistence, apply and snapshots
+    clients         the client socket, and forwarding to the leader
+    admin/          the control socket and its requests
+    discovery/      members' addresses and keys
+    housekeeping    background work between turns
+    gc              the garbage collection policy
+    progress        progress reports while the log or a snapshot loads
+    process_files   node.json, progress.json, exit.json and the readiness pipe
+"""

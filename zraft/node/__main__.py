@@ -5,8 +5,8 @@
     --parent PID    end with this process, which must be the parent
 
 Before it imports anything heavy, it resets the signals and checks that asserts are on, that the
-system can run it, and that the parent is still there. Exit codes: 0 stopped in order, 65 data, 70 a
-bug, 74 disk, 75 in use, 78 configuration. What, why and what to try go to stderr, which the parent
+system can run it, and that the parent is still there. Exit codes: 0 clean stop, 65 data, 70 a
+bug, 74 disk, 75 in use, 78 configuration. The error message goes to stderr, which the parent
 keeps in a file.
 """
 
@@ -27,12 +27,12 @@ OLDEST_KERNEL = (5, 4)
 
 
 def main() -> int:
-    """Run one node to its end; return the exit code."""
+    """Run one node until it stops; return the exit code."""
     reset_inherited()
     if not __debug__:
         say_last_words(
             "a node does not run under python -O\n"
-            "why: its invariants are asserts, and going on past a broken one can lose data\n"
+            "why: its invariants are asserts, and continuing after a violation can lose data\n"
             "try: start it without -O, and without PYTHONOPTIMIZE\n"
         )
         return EXIT_CONFIG
@@ -72,7 +72,7 @@ def check_system(platform: str, release: str) -> None:
 
 
 def _run(directory: Path, ready_fd: int | None) -> int:
-    gc.disable()  # imports make no garbage worth a search, now or later
+    gc.disable()  # imports create no garbage worth collecting
     from zraft.node.process import NodeProcess
     from zraft.node.process_files import ReadyPipe
     from zraft.node.setup import read_plan
@@ -94,6 +94,6 @@ if __name__ == "__main__":
     if sys.stderr is not None:  # it is None if descriptor 2 was closed at the start
         with suppress(OSError):  # an error here must not change the exit code
             sys.stderr.flush()
-    # Everything is closed. Freeing a large state object by object takes a second or two, and
-    # whoever waits for this process would wait for nothing.
+    # Everything is closed. Freeing a large state object by object takes a second or two, which
+    # would only delay the process that waits for this exit.
     os._exit(exit_code)

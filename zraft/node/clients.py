@@ -8,11 +8,11 @@ turn:
                        ROUTER ◀── flush_replies() ◀── reply()          one frame per client and turn
     leader's ROUTER ◀── forward() ── DEALER  receive_forwarded() → Server.on_forward_replies / _lost
 
-A reply that cannot leave is dropped and counted: the client is gone or does not read, and its own
-deadline tells it. (Without ROUTER_MANDATORY, such losses would go unnoticed.) High-water marks for
-receiving are off, because libzmq 4.3.5 aborts when one is reached while the other side sends ZMTP
-heartbeats. Memory stays bounded because frames have a maximum size, sockets are drained promptly,
-and the server refuses requests when too many wait.
+A reply that cannot be sent is dropped and counted: the client is gone or does not read, and will
+time out. (Without ROUTER_MANDATORY, such losses would go unnoticed.) High-water marks for receiving
+are off, because libzmq 4.3.5 aborts when one is reached while the other side sends ZMTP heartbeats.
+Memory stays bounded because frames have a maximum size, sockets are drained promptly, and the
+server refuses requests when too many wait.
 
 A forwarding DEALER that lost its connection is closed and never reused. Requests that were sent on
 it and not answered may have been applied or not; `lost` reports that. Answers that arrived before
@@ -23,13 +23,13 @@ before the handshake and nothing is kept after a loss. The next request gets a n
 inbound frames have no size limit: a connecting socket that refuses a frame never works again, and
 the leader splits its replies.
 
-When the socket has all the connections that it may keep (`transport/listeners`), each request on a
-further one is refused as UNAVAILABLE, so its client goes to another node. Members must still get
-in, to forward: they begin each connection with a frame without requests, which no client sends.
+When the socket has reached its connection limit (`transport/listeners`), each request on a further
+one is refused as UNAVAILABLE, so its client goes to another node. Members must still be able to
+forward, so they begin each connection with a frame without requests, which no client sends.
 
 A fault that cuts the link between two nodes also cuts forwarding. Otherwise an isolated node could
-reach the leader through a side door. Nothing is sent and answers vanish, so requests in flight get
-no answer until their deadlines, as in a real partition.
+still reach the leader through its client socket. Nothing is sent and replies are dropped, so
+requests in flight get no reply until their deadlines, as in a real partition.
 """
 
 from __future__ import annotations
@@ -94,7 +94,10 @@ class _Connection:
 
 
 class ClientSockets:
-    """See the module. `poller` is told about every socket that is opened, used or closed here."""
+    """A node's client socket and its forwarding connections to leaders.
+
+    Every socket that is opened, used or closed here is reported to `poller`.
+    """
 
     def __init__(
         self,
@@ -108,15 +111,15 @@ class ClientSockets:
         trust: Trust | None = None,
         me: MemberId = NOBODY,
     ) -> None:
-        """Open nothing yet.
+        """Set up the state; `bind` opens the client socket.
 
         Args:
             cluster: the cluster id, eight bytes.
             endpoint_of: a member's client endpoint; None for unknown members and for this node.
             garbage: counts frames that are not requests or replies.
             links: the faults between this node and the others.
-            trust: with tcp.
-            me: who signs the refusals of connections.
+            trust: the CURVE keys and their roles; None with ipc.
+            me: this node's id, for the replies that refuse a connection.
         """
         self._context = context
         self._poller = poller
@@ -162,7 +165,7 @@ class ClientSockets:
         return router
 
     def on_ready(self, ready: Polled) -> None:
-        """Take the result of the poll: until the next call, only those sockets are read."""
+        """Store the result of the poll: until the next call, only those sockets are read."""
         self._ready = ready
 
     def receive(self) -> list[RequestBatch]:
@@ -215,7 +218,7 @@ class ClientSockets:
         return [frame.bytes for frame in frames], role, fd
 
     def _admits(self, fd: int, batch: RequestBatch, role: Role | None) -> bool:
-        """Return whether a full socket serves this connection; refuse its requests otherwise."""
+        """At the connection limit, return whether to serve this one; if not, refuse its batch."""
         assert self._listener is not None, "it is full"
         if not batch.requests and role is Role.HOST:
             self._listener.keep(fd)
@@ -249,7 +252,7 @@ class ClientSockets:
             self._garbage.count("client", "cluster")
             return None
         if role is Role.READER:
-            requests = [_only_read(request) for request in requests]
+            requests = [_forbid_write(request) for request in requests]
         return RequestBatch(parts[0], requests)
 
     # Replies
@@ -263,7 +266,7 @@ class ClientSockets:
             waiting.append(reply)
 
     def flush_replies(self) -> None:
-        """Send this turn's replies, one frame per client; drop and count what cannot leave."""
+        """Send this turn's replies, one frame per client; drop and count what cannot be sent."""
         if not self._replies:
             return
         crashpoints.reach("reply.before-send")
@@ -292,8 +295,8 @@ class ClientSockets:
     def expect_leader(self, leader: MemberId, now_ms: int) -> None:
         """Connect to the client socket of `leader` now, so that the first request need not wait.
 
-        This gives up other members that never answered, and replaces a lost connection, at most
-        every RECONNECT_MS.
+        This closes connections to other members that never answered, and replaces a lost
+        connection, at most every RECONNECT_MS.
         """
         if leader == self._expected and (leader == NOBODY or leader in self._connections):
             return
@@ -342,11 +345,11 @@ class ClientSockets:
 
     @property
     def has_lost(self) -> bool:
-        """Whether `receive_forwarded` has news that no socket signals."""
+        """Whether `receive_forwarded` has a lost connection to report, which no socket signals."""
         return bool(self._broken)
 
     def receive_forwarded(self) -> list[ForwardBatch]:
-        """Return what leaders answered, and which connections were lost after that."""
+        """Return the leaders' replies, and which connections were lost after them."""
         ready = self._ready
         batches, self._broken = self._broken, []
         for connection in [*self._connections.values()]:
@@ -354,7 +357,7 @@ class ClientSockets:
                 replies = self._drain(connection, MAX_FORWARDED_FRAMES)
                 if replies:
                     batches.append(ForwardBatch(connection.leader, replies, lost=False))
-            if connection.monitor in ready and self._is_over(connection):
+            if connection.monitor in ready and self._has_ended(connection):
                 self._lose(connection)
         if self._broken:
             broken, self._broken = self._broken, []
@@ -384,7 +387,7 @@ class ClientSockets:
         connection = self._connections[leader] = _Connection(leader, dealer, monitor)
         return connection
 
-    def _is_over(self, connection: _Connection) -> bool:
+    def _has_ended(self, connection: _Connection) -> bool:
         """Read the monitor; return True if the connection ended or can never be made."""
         while True:
             try:
@@ -458,8 +461,8 @@ class ClientSockets:
             self._router = None
 
 
-def _only_read(request: Request) -> Request:
-    """Mark a write of somebody who may only read: the node refuses it."""
+def _forbid_write(request: Request) -> Request:
+    """Flag a write from a read-only key, so that the server refuses it."""
     if request.consistency != Consistency.WRITE:
         return request
     return request._replace(flags=request.flags | Flag.FORBIDDEN)

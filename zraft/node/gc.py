@@ -1,11 +1,11 @@
-"""Keep Python's garbage collector from delaying heartbeats.
+"""Garbage collection policy, which keeps Python's collector from delaying heartbeats.
 
 A full collection visits every container object of the process. With a large store that takes longer
 than a heartbeat interval and causes an election. So this module sets other rules:
 
 - Young objects are visited often, whatever the interpreter counts. It counts objects created
   *minus* objects freed. If clients replace values, each new object frees an old one, and 19,000
-  objects gathered before they were visited at once, in 45 ms. Objects of the last few milliseconds
+  objects piled up for one collection, which took 45 ms. Objects of the last few milliseconds
   are still in the processor's cache, and cost a tenth as much each. After that, objects without
   containers (such as a key's item) take no part in later collections.
 - Survivors are visited once more within a second, before the containers among them have grown.
@@ -38,12 +38,12 @@ YOUNG_EVERY_MS = 20  # between collections of young objects; if there are none, 
 MIDDLE_EVERY = 50  # of these, also visit those that survived one: every second
 FULL_EVERY_MS = 10_000  # between full collections of an idle node
 FIRST_GUESS_US = 0.1  # per container object
-FORGETS = 0.8  # of the estimate is kept, down to the first guess, each time that nothing runs
+FORGETS = 0.8  # decay of the estimate, down to the first guess, per skipped collection
 LEAST_COST_US = 0.01  # however fast the last ones were
 
 
 class Collector:
-    """See the module. Create one per process: it controls the interpreter's own collector."""
+    """Schedules garbage collections between turns. It is process-wide, so create only one."""
 
     def __init__(self, emit: Callable[..., None]) -> None:
         """Stop automatic collection of the older generations; `emit` writes one event."""
@@ -51,7 +51,7 @@ class Collector:
         self._cost_us = FIRST_GUESS_US  # per object in a full collection
         self._made = 0  # container objects, minus those that were freed, since the last one
         self._looks = 0
-        self._own_looks = 0  # since generation 1 was collected
+        self._own_collections = 0  # since generation 1 was collected
         self._next_young_ms = self._next_full_ms = 0
         self._thresholds_before = gc.get_threshold()
         gc.set_threshold(YOUNG_THRESHOLD, NEVER, NEVER)
@@ -60,7 +60,7 @@ class Collector:
         """Collect once and freeze what is left: after recovery, before the first heartbeat."""
         gc.collect()
         gc.freeze()
-        self._made, self._own_looks = 0, gc.get_count()[1]
+        self._made, self._own_collections = 0, gc.get_count()[1]
 
     def on_turn(self, now_ms: int) -> None:
         """Visit the objects of the last few milliseconds; call this between turns."""
@@ -70,13 +70,14 @@ class Collector:
         self._count()
         self._looks += 1
         gc.collect(0 if self._looks % MIDDLE_EVERY else 1)
-        self._own_looks = gc.get_count()[1]  # the Python version decides which of them resets it
+        # The Python version decides which of these collections resets the count.
+        self._own_collections = gc.get_count()[1]
 
     def _count(self) -> None:
-        """Add what was created since the last look; in a long turn the interpreter collects too."""
-        young, looks, _ = gc.get_count()
-        self._made += young + max(0, looks - self._own_looks) * YOUNG_THRESHOLD
-        self._own_looks = looks
+        """Count the objects created since the last call, including automatic collections."""
+        young, collections, _ = gc.get_count()
+        self._made += young + max(0, collections - self._own_collections) * YOUNG_THRESHOLD
+        self._own_collections = collections
 
     def maybe_collect(self, now_ms: int) -> None:
         """Run a full collection if one is due and short enough. Call this when idle."""
@@ -88,7 +89,7 @@ class Collector:
             return
         if made * self._cost_us > BUDGET_MS * 1000:
             gc.freeze()
-            self._own_looks = gc.get_count()[1]
+            self._own_collections = gc.get_count()[1]
             # If other processes slowed the last one down, its estimate would prevent all later
             # ones.
             self._cost_us = max(self._cost_us * FORGETS, min(self._cost_us, FIRST_GUESS_US))
@@ -96,7 +97,7 @@ class Collector:
         start_ns = clock.now_ns()
         objects = gc.collect()
         gc.freeze()
-        self._own_looks = gc.get_count()[1]
+        self._own_collections = gc.get_count()[1]
         elapsed_us = (clock.now_ns() - start_ns) / 1000
         self._cost_us = max(elapsed_us / made, LEAST_COST_US)
         self._emit("gc.collected", elapsed_ms=round(elapsed_us / 1000, 3), objects=objects)

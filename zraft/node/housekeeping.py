@@ -1,7 +1,7 @@
-"""What a node does between two turns: fill its log with zeros, collect garbage, report drops.
+"""Background work between turns: preallocating the log, collecting garbage, reporting drops.
 
-None of this is urgent, and some of it takes long. So most of it waits for an idle moment: little
-arrived during a whole window, and the next deadline is far enough away.
+None of this is urgent, and some of it is slow. So most of it waits until the node is idle: little
+input arrived during a whole window, and the next deadline is far enough away.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ IDLE_GAP_MS = 25  # until the next deadline: enough for a collection
 
 
 class Housekeeping:
-    """See the module. `idle` tells whether little arrived during a whole window, and since when."""
+    """Runs background work between turns. `idle` is set after a window with little input."""
 
     def __init__(
         self,
@@ -40,7 +40,7 @@ class Housekeeping:
         prealloc_bytes: int,
         now_ms: int,
     ) -> None:
-        """`known_file`: with tcp. `prealloc_bytes`: of the log, how much to prepare at a time."""
+        """`known_file` is None with ipc. `prealloc_bytes`: how much log to preallocate per step."""
         self.idle = False
         self.chores: list[Callable[[], None]] = []
         """Short jobs of other parts of the process; they run every few milliseconds at most."""
@@ -58,7 +58,7 @@ class Housekeeping:
         self._inputs_before = 0  # when the window began
 
     def on_turn(self, now_ms: int, *, is_busy: bool) -> None:
-        """Do what fits in; only little if the node `is_busy` and its next turn follows at once."""
+        """Run the work that is due; only the minimum if the next turn is waiting (`is_busy`)."""
         self._book.on_turn(now_ms)  # these follow what the turn has changed, so they cannot wait
         if self._known_file is not None:
             self._known_file.on_turn()
@@ -68,7 +68,7 @@ class Housekeeping:
             self._do_chores(now_ms, is_busy=is_busy)
 
     def _do_chores(self, now_ms: int, *, is_busy: bool) -> None:
-        if self._watch_load(now_ms) or not self.idle:
+        if self._measure_load(now_ms) or not self.idle:
             self._to_prepare = True
         if not is_busy:
             if self._to_prepare:
@@ -81,7 +81,7 @@ class Housekeeping:
         for chore in self.chores:
             chore()
 
-    def _watch_load(self, now_ms: int) -> bool:
+    def _measure_load(self, now_ms: int) -> bool:
         """Decide whether the node is idle; return whether a window ended."""
         inputs = self._turn.inputs
         came_in = inputs - self._inputs_before

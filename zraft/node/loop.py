@@ -1,16 +1,16 @@
-"""The one loop of a node: it polls and runs turns. No Python threads, no locks, exact deadlines.
+"""A node's event loop: it polls and runs turns. No Python threads, no locks, exact deadlines.
 
     wait          until something arrives, or exactly until the next deadline
-    stall guard   how late did we wake, how long was the last turn?
-    listeners     connections that came or went; socket files that are gone
-    operators     signals, then the control socket, then who may connect over tcp
-    turn          everything that makes up a member of a cluster: see `zraft.node.server.turn`
-    housekeeping  what is not urgent, and the diagnostics
+    stall guard   measure the lateness of the wake-up and the length of the last turn
+    listeners     opened and closed connections; deleted socket files
+    operators     signals, then the control socket, then the authorization of tcp connections
+    turn          peers, clients, timers and flush: see `zraft.node.server.turn`
+    housekeeping  background work and telemetry
 
-An idle leader gathers answers. If only the response to a heartbeat wakes it and no request waits,
-it gives the other followers a millisecond before it reads, and handles all responses in one turn.
-Clients, operators and signals end that millisecond at once. (With five nodes, this reduced 72 turns
-per second to 43, which is what an idle leader costs.)
+An idle leader batches heartbeat responses. If only the response to a heartbeat wakes it and no
+request waits, it gives the other followers a millisecond before it reads, and handles all responses
+in one turn. Clients, operators and signals end that wait immediately. (With five nodes an idle
+leader runs 43 turns per second this way, against 72 without it.)
 
 The loop owns no Raft state. It ends by returning the reason, or with an exception that its caller
 turns into an exit code.
@@ -45,7 +45,7 @@ STALL_REPORT_MS = 1000
 
 
 class Loop:
-    """See the module. One per process; all parts belong to the process that creates the loop."""
+    """A node's poll loop. There is one per process, and `NodeProcess` owns all of its parts."""
 
     def __init__(
         self,
@@ -66,8 +66,8 @@ class Loop:
     ) -> None:
         """Register the signals' descriptor; the other sockets are registered by their owners.
 
-        `urgent` polls clients and operators, which end the gathering of responses. `gate`: with
-        tcp.
+        `urgent` polls clients and operators, which end the wait for more heartbeat responses.
+        `gate` is None with ipc.
         """
         self.turns = 0
         self.stalls = 0
@@ -91,8 +91,8 @@ class Loop:
         self._led_term = 0  # the last one in which this node knew a leader
         self._contact_ms: int | None = None  # when the current leader was last heard
         self._woke_ns = clock.now_ns()
-        self._is_busy = False  # there is more to do at once
-        self._stops_because = ""
+        self._is_busy = False  # the last turn left work to do
+        self._stop_reason = ""
         self._stall_report_ms = 0
         self._lanes_version: tuple[int, int] | None = None
         self._watched: list[zmq.Socket[bytes] | int] = []
@@ -111,10 +111,10 @@ class Loop:
         }
 
     def run(self) -> str:
-        """Run turns until someone asked to stop and the stop is complete; return who asked."""
+        """Run turns until a requested stop is complete; return the reason for the stop."""
         while not self._turn.has_stopped:
             self.turn()
-        return self._stops_because
+        return self._stop_reason
 
     def turn(self) -> None:
         """Wait, and run one turn."""
@@ -138,9 +138,9 @@ class Loop:
         self._telemetry.flush(now_ms)
 
     def _note_leader(self) -> None:
-        """Count new leaders, and measure how long one was silent or this loop did not listen.
+        """Count new leaders, and measure the gaps between contacts with the leader.
 
-        Each term has one leader at most. The first one is not new: every start finds one.
+        Each term has one leader at most. The first leader after a start does not count as a change.
         """
         raft = self._server.raft
         if raft.term != self._led_term and raft.leader_id != NOBODY:
@@ -157,8 +157,8 @@ class Loop:
         self._watch_lanes()
         start_ns = clock.now_ns()
         turn_ms = (start_ns - self._woke_ns) // 1_000_000
-        goes_on = self._is_busy or self._clients.has_lost
-        timeout_ms = 0 if goes_on else self._timeout_ms(start_ns // 1_000_000)
+        has_work = self._is_busy or self._clients.has_lost
+        timeout_ms = 0 if has_work else self._timeout_ms(start_ns // 1_000_000)
         if self._peers.is_drained:
             self._poller.drained(self._peers.inbox)
         else:
@@ -179,7 +179,7 @@ class Loop:
         return ready
 
     def _has_answers_only(self, ready: Polled) -> bool:
-        """Return whether only responses arrived that no request waits for: see the module."""
+        """Return whether this leader woke only for peer messages, with no request pending."""
         return (
             len(ready) == 1
             and self._peers.inbox in ready
@@ -242,8 +242,8 @@ class Loop:
             clock.pause(block_ms)  # an operator asked for a stall
 
     def _stop(self, reason: str) -> None:
-        """Start an ordered stop; a second request means that someone is in a hurry."""
-        if not self._stops_because:
-            self._stops_because = reason
+        """Start a graceful stop; a second request skips the remaining waits."""
+        if not self._stop_reason:
+            self._stop_reason = reason
             self._telemetry.emit("node.stopping", reason=reason)
         self._turn.stop()

@@ -1,8 +1,8 @@
-"""One node process from start to end: what it creates, in which order, and why.
+"""The life cycle of a node process: the order of its start-up and shutdown.
 
      1  cluster file, configuration       78 if they are wrong: nothing was touched
      2  the directory's owner, its lock   65 foreign or wiped, 75 in use: still nothing was touched
-     3  incarnation + 1, on disk          tells peers this run's frames from the last one's
+     3  incarnation + 1, on disk          lets peers tell this run's frames from older ones
      4  telemetry                         only the lock's holder writes into the directory
      5  the log and the newest snapshot   65 corrupt or entries missing, 74 unreadable
      6  sockets, and the state machine    after the lock, because binding an ipc path takes it from
@@ -97,11 +97,11 @@ class _ReadingFiles(OsFiles):
 
 
 class _StartAbandoned(BaseException):
-    """A signal ends a start. Not an Exception, because it passes through the state machine."""
+    """A signal aborted start-up. Not an Exception, because it passes through the state machine."""
 
 
 class Kept(NamedTuple):
-    """What a node has on disk, and the core that uses it."""
+    """A node's recovered log and snapshot store, and the Raft core built from them."""
 
     storage: Wal
     store: SnapshotStore
@@ -120,7 +120,7 @@ class NodeProcess:
         Raises:
             ForeignDataError: another member's directory, or a wiped one (exit 65).
             LockedError: another process uses it (exit 75).
-            StorageError: the disk refused (exit 74).
+            StorageError: a disk operation failed (exit 74).
         """
         self.plan = plan
         self.directory = directory
@@ -146,9 +146,8 @@ class NodeProcess:
         self._member: Member = open_member(directory, expect=plan.identity)
         self._stack.callback(os.close, lock(directory))
         self.incarnation = next_incarnation(directory)
-        self._process = (
-            secrets.randbits(31) | 1
-        )  # tells this process from one on a copied directory
+        # Distinguishes this process from one that runs on a copy of the directory.
+        self._process = secrets.randbits(31) | 1
         logging = plan.config.logging
         self.telemetry = Telemetry(
             directory,
@@ -170,7 +169,7 @@ class NodeProcess:
         )
 
     def run(self) -> None:
-        """Recover, serve, and stop in order when told to. Exit code 0.
+        """Recover, serve, and stop gracefully on request. Exit code 0.
 
         Raises:
             ZraftError: the reason why it stopped, with the exit code. Anything else is a bug.
@@ -193,13 +192,13 @@ class NodeProcess:
     def _start(self, signals: Signals, collector: Collector) -> Loop:
         """Do steps 5 to 8. Loading may take minutes, so a signal to stop ends it between steps."""
 
-        def obey_signals() -> None:
+        def check_signals() -> None:
             if stops := STOP_SIGNALS & signals.pending:
                 raise _StartAbandoned(signal.Signals(min(stops)).name)
 
-        self._progress.on_step = obey_signals
-        kept = self._recover()
-        loop = self._assemble(kept, signals, collector)
+        self._progress.on_step = check_signals
+        durable = self._recover()
+        loop = self._assemble(durable, signals, collector)
         collector.freeze()
         self._progress.on_step = None
         self._progress.clear()
@@ -217,7 +216,7 @@ class NodeProcess:
             what, why = str(error), traceback.format_exc(limit=-8)
             reason, code = type(error).__name__, EXIT_SOFTWARE
         if isinstance(error, OutdatedDataError):
-            with contextlib.suppress(StorageError):  # the exit code says it once, at least
+            with contextlib.suppress(StorageError):  # the exit code still reports it
                 retire(self.directory, self.incarnation, what)
         self.telemetry.emit("node.failed", exit_code=code, error=what or reason, why=why)
         process_files.write_exit_file(self.directory, code=code, reason=reason, error=what, why=why)
@@ -268,11 +267,11 @@ class NodeProcess:
         )
         return Kept(storage, store, raft)
 
-    # 6: sockets, and everything between them
+    # 6: sockets, and the parts that use them
 
-    def _assemble(self, kept: Kept, signals: Signals, collector: Collector) -> Loop:
+    def _assemble(self, durable: Kept, signals: Signals, collector: Collector) -> Loop:
         plan, config, telemetry = self.plan, self.plan.config, self.telemetry
-        raft = kept.raft
+        raft = durable.raft
         context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
         self._stack.callback(context.destroy, linger=0)
         self._stack.callback(self._unlink_sockets)
@@ -286,8 +285,8 @@ class NodeProcess:
         self._book.attach(raft, peers, bulk)
         peers.strangers = self._book
         machine = plan.machine
-        server = self._make_server(kept, peers, bulk, clients)
-        self._follow_moves(server, peers)
+        server = self._make_server(durable, peers, bulk, clients)
+        self._start_gossip(server, peers)
         keys = KeyVerbs(raft, server.replica, self._book.where.host_of)
         known_file = KnownFile(
             self.directory,
@@ -347,7 +346,7 @@ class NodeProcess:
         )
         housekeeping = Housekeeping(
             turn,
-            storage=kept.storage,
+            storage=durable.storage,
             collector=collector,
             garbage=garbage,
             faults=faults,
@@ -385,7 +384,7 @@ class NodeProcess:
             peers=peers,
             faults=links.faults,
             rule_of=faults.rule_of,
-            storage_stats=kept.storage.stats,
+            storage_stats=durable.storage.stats,
             counters=(clients, garbage, loop, bulk, server.snapshots, server.routing, listeners),
             dropped_lines=lambda: telemetry.dropped_lines,
             name_of=plan.name_of,
@@ -395,8 +394,8 @@ class NodeProcess:
         self._book.on_turn(clock.now_ms())
         return loop
 
-    def _follow_moves(self, server: Server, peers: PeerSockets) -> None:
-        """With tcp, tell the others where this node is, and learn where they are."""
+    def _start_gossip(self, server: Server, peers: PeerSockets) -> None:
+        """With tcp, exchange addresses and member lists with the peers."""
         if self._access is None:
             return
         address = str(self.plan.cluster.address(self.plan.name))
@@ -409,7 +408,7 @@ class NodeProcess:
     def _make_gate(
         self, context: zmq.Context[zmq.Socket[bytes]], poller: Poller, garbage: Garbage
     ) -> Gate | None:
-        """Decide from now on who may connect over tcp; None with ipc."""
+        """Start authorizing tcp connections; return None with ipc."""
         if self._trust is None:
             return None
         gate = Gate(context, self._trust.access, lambda reason: garbage.count("gate", reason))
@@ -418,13 +417,13 @@ class NodeProcess:
         return gate
 
     def _make_server(
-        self, kept: Kept, peers: PeerSockets, bulk: BulkSockets, clients: ClientSockets
+        self, durable: Kept, peers: PeerSockets, bulk: BulkSockets, clients: ClientSockets
     ) -> Server:
         telemetry = self.telemetry
         server = Server(
-            raft=kept.raft,
-            storage=kept.storage,
-            store=kept.store,
+            raft=durable.raft,
+            storage=durable.storage,
+            store=durable.store,
             peers=peers,
             bulk=bulk,
             machine=self.plan.machine,
@@ -438,7 +437,7 @@ class NodeProcess:
         )
         server.routing.trace = RequestTrace(telemetry, self.plan.name_of, clock.now_ms)
         self._stack.callback(server.snapshots.sending.close)
-        telemetry.context = lambda: self._moment(server)
+        telemetry.context = lambda: self._event_context(server)
         return server
 
     def _make_clients(
@@ -508,11 +507,11 @@ class NodeProcess:
         member = self._book.id_of(name)
         return self.plan.cluster.member_id(name) if member is None else member
 
-    def _moment(self, server: Server) -> Mapping[str, object]:
+    def _event_context(self, server: Server) -> Mapping[str, object]:
         """Return the fields that every line of telemetry carries."""
         raft = server.raft
         leader = raft.leader_id
-        moment: dict[str, object] = {
+        fields: dict[str, object] = {
             "role": raft.role.value,
             "term": raft.term,
             "own_term": raft.term,
@@ -522,8 +521,8 @@ class NodeProcess:
             "last": raft.last_id.index,
         }
         if (due_ms := timer_ms(raft, clock.now_ms())) is not None:
-            moment["due_ms"] = due_ms
-        return moment
+            fields["due_ms"] = due_ms
+        return fields
 
     def _whoami(self) -> WhoamiReply:
         plan = self.plan

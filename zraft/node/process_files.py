@@ -1,9 +1,9 @@
-"""Small JSON notes from a node to the process that started it, or to anyone who finds it.
+"""The JSON files and the readiness pipe through which a node reports its process state.
 
     readiness pipe   lines of progress while it recovers, then one line when it serves; then closed
-    node.json        who runs here: pid, start ticks, boot id, incarnation, endpoints
-    progress.json    how far it is, while it loads its data
-    exit.json        why it ended, if it ended by itself; no file means a crash
+    node.json        the process: pid, start ticks, boot id, incarnation, endpoints
+    progress.json    its progress, while it loads its data
+    exit.json        why it exited; no file means a crash
 
 Nothing here can stop a node: it ignores a parent that is gone, a full pipe and a full disk. Only
 the lock proves which process owns a directory, not these files.
@@ -30,7 +30,7 @@ class ReadyPipe:
     """The write end of a pipe to the parent, or None if no process waits for this node."""
 
     def __init__(self, fd: int | None) -> None:
-        """Own the descriptor from now on."""
+        """Take ownership of the descriptor."""
         self._fd = fd
         self._next_ms = clock.now_ms() + PROGRESS_EVERY_MS
         if fd is not None:
@@ -41,7 +41,7 @@ class ReadyPipe:
                 self._fd = None
 
     def progress(self, text: str) -> None:
-        """Report how far recovery is, at most once a second."""
+        """Report the progress of recovery, at most once a second."""
         now_ms = clock.now_ms()
         if self._fd is not None and now_ms >= self._next_ms:
             self._next_ms = now_ms + PROGRESS_EVERY_MS
@@ -53,7 +53,7 @@ class ReadyPipe:
         self.close()
 
     def close(self) -> None:
-        """Close the pipe. If no line came before, the parent knows that the start failed."""
+        """Close the pipe. Without a readiness line, the parent treats the start as failed."""
         if self._fd is not None:
             os.close(self._fd)
             self._fd = None
@@ -65,7 +65,7 @@ class ReadyPipe:
 
 
 def process_note(incarnation: int) -> dict[str, object]:
-    """Return who this process is: pid, start ticks, boot id, incarnation."""
+    """Return this process's identity: pid, start ticks, boot id, incarnation."""
     pid = os.getpid()
     stat = procfs.read_stat(pid)
     assert stat is not None, "a process can see itself"
@@ -85,19 +85,19 @@ def process_age_ms() -> int:
 
 
 def write_node_file(directory: Path, note: dict[str, object]) -> None:
-    """Write to the directory who runs here, and delete the note on how the last process ended."""
+    """Write `node.json`, and delete the previous process's `exit.json`."""
     with contextlib.suppress(OSError):
         (directory / EXIT_FILE).unlink(missing_ok=True)
     _replace(directory / NODE_FILE, note)
 
 
 def write_progress_file(directory: Path, text: str, steps: int) -> None:
-    """Write to the directory what this process is busy with, and how many steps it has taken."""
+    """Write `progress.json`: the current activity and the number of steps so far."""
     _replace(directory / PROGRESS_FILE, {"pid": os.getpid(), "text": text, "steps": steps})
 
 
 def remove_progress_file(directory: Path) -> None:
-    """Delete the note of `write_progress_file`."""
+    """Delete `progress.json`."""
     with contextlib.suppress(OSError):
         (directory / PROGRESS_FILE).unlink()
 
@@ -105,7 +105,7 @@ def remove_progress_file(directory: Path) -> None:
 def write_exit_file(
     directory: Path, *, code: int, reason: str, error: str = "", why: str = ""
 ) -> None:
-    """Write to the directory how this process ends, and that it no longer runs.
+    """Write `exit.json` and delete `node.json`.
 
     Args:
         reason: one word for programs ("SIGTERM", "control", an error's code).

@@ -1,6 +1,6 @@
-"""How a node reports long work on its data: reading the log, checking and loading a snapshot.
+"""Progress reports during long operations: reading the log, verifying and loading a snapshot.
 
-While such work lasts, the node answers late or not at all. So it writes how far it is to
+While such work lasts, the node answers late or not at all. So it writes its progress to
 `progress.json`, where the supervisor and commands find it, and to the readiness pipe during a
 start. A state machine may compute for long without reading a chunk; then the file stays as it is,
 and readers see from the process's CPU time that the work continues (`cluster/ownership`).
@@ -26,7 +26,7 @@ class LoadProgress:
     """The progress reports of one process."""
 
     def __init__(self, directory: Path, ready_pipe: ReadyPipe) -> None:
-        """Report nothing yet."""
+        """Reports go to `directory` and, during start-up, to `ready_pipe`."""
         self.is_shown = False
         """Whether the file exists."""
         self.on_step: Callable[[], None] | None = None
@@ -34,10 +34,10 @@ class LoadProgress:
         self._directory = directory
         self._ready_pipe = ready_pipe
         self._steps = 0
-        self._due_ms = clock.now_ms() + REPORT_EVERY_MS  # short work leaves no trace
+        self._due_ms = clock.now_ms() + REPORT_EVERY_MS  # short work is never reported
 
     def report(self, text: str, *, may_block: bool = False) -> None:
-        """Count a step, and say so now and then; immediately if the next one may not come soon."""
+        """Count a step and report periodically; immediately if the next step `may_block`."""
         if self.on_step is not None:
             self.on_step()
         self._steps += 1
@@ -49,7 +49,7 @@ class LoadProgress:
         self._ready_pipe.progress(text)
 
     def clear(self) -> None:
-        """Say that the work is over; this also removes what a killed process left."""
+        """Remove the progress file, including one that a killed process left behind."""
         self.is_shown = False
         remove_progress_file(self._directory)
 

@@ -1,4 +1,4 @@
-"""What a node knows before it touches anything: its name, its cluster, its checked configuration.
+"""Reads and validates a node's name, cluster file and configuration before start-up.
 
 This only reads. If something is wrong, the node exits with code 78 before it takes a lock or
 creates a file.
@@ -30,12 +30,12 @@ from zraft.topology.keys import KeyPair
 from zraft.topology.paths import ClusterFile, read_cluster_file, read_keys
 
 STEADY_MS = 1000
-"""How long a new member on another host answers without a gap before it gets a vote."""
+"""How long a new member on another host must respond without a gap before it is promoted."""
 
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """Everything that is known before anything is created."""
+    """A node's validated start-up parameters."""
 
     name: str
     cluster: ClusterFile
@@ -51,7 +51,7 @@ class Plan:
 
     @property
     def identity(self) -> Identity:
-        """Which member must own the directory."""
+        """The cluster and member to which the data directory must belong."""
         return Identity(int(self.cluster.cluster_id, 16), self.me)
 
     def name_of(self, member: MemberId) -> str:

@@ -1,16 +1,16 @@
-"""Wait for many sockets, and ask only those that may have a message.
+"""A poller that queries only the ZeroMQ sockets that may have a message.
 
-`zmq.Poller` asks every socket up to three times per wait, with two system calls each. Most sockets
-of a node are idle, so that was two thirds of the system calls of a write. This poller waits for the
-descriptors of the sockets instead.
+`zmq.Poller` queries every socket up to three times per wait, with two system calls each. Most
+sockets of a node are idle, so that was two thirds of the system calls of a write. This poller waits
+for the descriptors of the sockets instead.
 
 Such a descriptor is edge-triggered. It signals that *something changed*, and any call on its socket
-may consume the signal. So its silence proves something only if the last call found no message.
-These sockets are asked even without a signal:
+may consume the signal. So the absence of a signal is meaningful only if the last call found no
+message. These sockets are queried even without a signal:
 
 - new ones, and those that the last `poll` returned: their reader may have left messages behind;
-- those that their owner names with `used`, after it sent on them or read them unasked;
-- all of them, now and then, so that a forgotten `used` delays a message and does not strand it.
+- those that their owner reports with `used`, after sending on them or reading outside a poll;
+- all of them, periodically, so that a forgotten `used` delays a message and does not strand it.
 """
 
 from __future__ import annotations
@@ -37,10 +37,10 @@ def has_message(socket: zmq.Socket[bytes]) -> bool:
 
 
 class Poller:
-    """See the module. Use it like `zmq.Poller`; of ZeroMQ's sockets it only reports input."""
+    """A cheaper `zmq.Poller` for mostly idle sockets. For ZeroMQ sockets it reports only input."""
 
     def __init__(self, sweep_ms: int) -> None:
-        """Ask all sockets whenever `poll` finds that it has not done so for `sweep_ms`."""
+        """`poll` queries every socket if it has not done so for `sweep_ms`."""
         self._sweep_ms = sweep_ms
         self._next_sweep_ms = 0
         self._poll = select.poll()
@@ -62,7 +62,7 @@ class Poller:
         self._poll.register(descriptor, select.POLLIN if events == zmq.POLLIN else select.POLLOUT)
 
     def unregister(self, pollable: Pollable) -> None:
-        """Stop waiting for it. It may be closed, and another socket may have its descriptor."""
+        """Stop polling a socket. It may already be closed, and its descriptor reused."""
         if not isinstance(pollable, int):
             self._to_ask.pop(pollable, None)
         for descriptor, owner in [*self._by_descriptor.items()]:
@@ -71,11 +71,11 @@ class Poller:
                 self._poll.unregister(descriptor)
 
     def used(self, socket: zmq.Socket[bytes]) -> None:
-        """Take note of a call on a registered socket, which may have consumed its signal."""
+        """Record a call on a registered socket, which may have consumed its signal."""
         self._to_ask[socket] = None
 
     def drained(self, socket: zmq.Socket[bytes]) -> None:
-        """Take note that the last call on a socket found no message: that saves asking again."""
+        """Record that the last call on a socket found no message, which saves one query."""
         self._to_ask.pop(socket, None)
 
     def poll(self, timeout_ms: int) -> dict[Pollable, int]:

@@ -1,13 +1,11 @@
-"""A node's control socket: an operator can ask how the node is, and tell it what to do.
+"""A node's control socket, which serves status queries and admin requests.
 
-It owns a ROUTER on ipc, in a directory that others cannot enter. In a cluster over tcp there is a
-second one for other hosts, which obeys hosts and administrators, and tells clients how the node is.
-Request and answer are one JSON body each (the structs of `zraft.protocol.node`). In each turn the
-loop first handles a limited number of them, so you can still inspect and stop a node that is
-flooded with requests.
+It is a ROUTER on ipc, in a private directory. A tcp cluster has a second one for other hosts: host
+and admin keys may send any request, other roles only a few (see `_check_role`). Request and reply
+are one JSON body each (the structs of `zraft.protocol.node`). Each turn handles a limited number of
+them first, so a node that is flooded with client requests can still be inspected and stopped.
 
-A request that does not decode is counted and answered with a ControlFailure; nothing that arrives
-raises.
+A request that does not decode is counted and answered with a ControlFailure. No input raises.
 """
 
 from __future__ import annotations
@@ -88,7 +86,10 @@ class AdminHandlers(NamedTuple):
 
 
 class Control:
-    """See the module. The command `stop` sets `stop_asked`, and `block` sets `block_ms`."""
+    """Decodes, authorizes and dispatches the requests on a node's control sockets.
+
+    The loop carries out two of them: `Stop` sets `stop_asked`, and `Block` sets `block_ms`.
+    """
 
     def __init__(
         self,
@@ -124,7 +125,7 @@ class Control:
         self._garbage = garbage
         self._watch = watch
         self._trust = trust
-        self._routers: dict[zmq.Socket[bytes], bool] = {}  # whether others reach it, with keys
+        self._routers: dict[zmq.Socket[bytes], bool] = {}  # whether it is tcp, with CURVE keys
         self._poller: Poller | None = None
         self._decoder: msgspec.json.Decoder[NodeRequest] = msgspec.json.Decoder(NodeRequest)
         self._encoder = msgspec.json.Encoder()
@@ -152,18 +153,18 @@ class Control:
         return router
 
     def run(self, ready: Polled) -> None:
-        """Answer a limited number of operators' requests."""
+        """Serve a limited number of requests from each socket that is ready."""
         for router, has_keys in self._routers.items():
             if router in ready:
                 self._run(router, has_keys=has_keys)
 
     def _run(self, router: zmq.Socket[bytes], *, has_keys: bool) -> None:
-        asker = OWNER
+        caller = OWNER
         for _ in range(MAX_REQUESTS):
             try:
                 if has_keys:
                     parts, key = receive(router)
-                    asker = self._asker(key)
+                    caller = self._caller(key)
                 else:
                     parts = router.recv_multipart(zmq.NOBLOCK)
             except zmq.Again:
@@ -171,7 +172,7 @@ class Control:
             if len(parts) != 2:
                 self._garbage.count("ctl", "frames")
                 continue
-            reply = self.answer(parts[1], clock.now_ms(), asker)
+            reply = self.answer(parts[1], clock.now_ms(), caller)
             try:
                 router.send_multipart((parts[0], self._encoder.encode(reply)), zmq.NOBLOCK)
             except zmq.ZMQError as error:
@@ -179,13 +180,13 @@ class Control:
                     raise
                 self._garbage.count("ctl", "unanswered")
 
-    def _asker(self, key: bytes) -> Asker:
-        """Return whose key that is, as of now."""
+    def _caller(self, key: bytes) -> Asker:
+        """Return the caller with this key and its current role."""
         assert self._trust is not None, "the socket has keys"
         return Asker(key, self._trust.access.role_of(key))
 
     def _check_role(self, request: NodeRequest, role: Role | None) -> None:
-        """Raise ControlError unless the owner of a key with this role may ask for that."""
+        """Raise ControlError unless this role is allowed to send the request."""
         if role in {Role.HOST, Role.ADMIN}:
             return
         if role is not None and isinstance(request, GetKnown):
@@ -196,13 +197,13 @@ class Control:
             return
         self._garbage.count("ctl", "key")
         raise ControlError(
-            f"{self._whoami.name} does not take orders from this key",
+            f"{self._whoami.name} does not accept this request from this key",
             why=f"its role is {role}" if role is not None else "it was revoked",
             try_="on a host of the cluster: zraft key add NAME --role admin",
         )
 
-    def answer(self, body: bytes, now_ms: int, asker: Asker = OWNER) -> NodeReply:
-        """Return the answer to one request, whatever its bytes are."""
+    def answer(self, body: bytes, now_ms: int, caller: Asker = OWNER) -> NodeReply:
+        """Return the reply to one request, even a malformed one."""
         try:
             request = self._decoder.decode(body)
         except (msgspec.MsgspecError, ValueError, RecursionError) as error:
@@ -210,12 +211,12 @@ class Control:
             why = str(error) if isinstance(error, msgspec.ValidationError) else ""
             return _failure(ControlError("not a control request", why=why[:200]))
         try:
-            self._check_role(request, asker.role)
-            return self._do(request, now_ms, asker)
+            self._check_role(request, caller.role)
+            return self._dispatch(request, now_ms, caller)
         except ZraftError as error:
             return _failure(error)
 
-    def _do(self, request: NodeRequest, now_ms: int, asker: Asker) -> NodeReply:
+    def _dispatch(self, request: NodeRequest, now_ms: int, caller: Asker) -> NodeReply:
         match request:
             case Whoami():
                 return self._whoami
@@ -255,9 +256,9 @@ class Control:
             case ChangeMembers():
                 return self._handlers.members.change(request, now_ms)
             case Join():
-                return self._handlers.join.join(request, asker, now_ms)
+                return self._handlers.join.join(request, caller, now_ms)
             case ChangeHostKey():
-                return self._handlers.join.change_host_key(request, asker, now_ms)
+                return self._handlers.join.change_host_key(request, caller, now_ms)
             case ChangeKeys():
                 return self._handlers.keys.change(request, now_ms)
             case GetKnown():
@@ -275,25 +276,25 @@ class Control:
     def _transfer(self, to: str, now_ms: int) -> Accepted:
         target = self._member_id(to) if to else NOBODY
         refusal = self._server.transfer(target, now_ms=now_ms)
-        whom = f" to {to}" if to else ""
+        suffix = f" to {to}" if to else ""
         if refusal is not None:
             kind = NotLeader if refusal is TransferRefusal.NOT_LEADER else ControlError
             error = kind(
-                f"{self._whoami.name} does not transfer leadership{whom}",
+                f"{self._whoami.name} does not transfer leadership{suffix}",
                 why=refusal.value,
                 try_="zraft cluster status",
             )
             error.passes = refusal is TransferRefusal.UNDER_WAY
             raise error
         raft = self._server.raft
-        message = f"transfers leadership{whom}"
+        message = f"transfers leadership{suffix}"
         return Accepted(index=raft.last_id.index, term=raft.term, message=message)
 
     def _locate(self, name: str, address: NodeAddress) -> ControlDone:
         if self._handlers.move is None:
             raise ControlError("members of this cluster have no addresses", why="it uses ipc")
-        news = self._handlers.move(self._member_id(name), str(address))
-        return ControlDone(f"{name} is at {address}" if news else f"nothing new about {name}")
+        moved = self._handlers.move(self._member_id(name), str(address))
+        return ControlDone(f"{name} is at {address}" if moved else f"nothing new about {name}")
 
     def _take_snapshot(self) -> Accepted:
         index = self._server.snapshots.begin()
@@ -312,7 +313,7 @@ class Control:
         return ControlDone(f"isolated from {', '.join(peers) or 'all members'}")
 
     def close(self, linger_ms: int = 0) -> None:
-        """Close the sockets; the last answers may take `linger_ms` to leave."""
+        """Close the sockets; the last replies may take `linger_ms` to be sent."""
         for router in self._routers:
             assert self._poller is not None, "bound"
             self._poller.unregister(router)

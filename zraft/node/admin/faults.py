@@ -1,8 +1,8 @@
-"""The faults of one node, as an operator or the supervisor wants them: names in, rules out.
+"""Fault injection on one node: turns fault rules, which name nodes, into link faults.
 
 The supervisor holds the cluster's faults. It always sends each node the whole list of those that
 concern it. The node adds new faults, ends missing ones, and keeps the others, so a list that is
-lost or arrives twice changes nothing. A fault with a lease ends by itself when the supervisor stops
+lost or arrives twice changes nothing. A fault with a lease expires when the supervisor stops
 renewing it. One without a lease stays until a supervisor ends it.
 
 `isolate` and `heal` act on this node alone, for tests and emergencies; the supervisor does not know
@@ -28,11 +28,11 @@ from zraft.faults.links import Cut, Fault, Links
 from zraft.protocol.node import CUTS, FaultRule
 
 ARM_AFTER_MS = 25
-"""The delay between the answer and arming a crash point; otherwise the answer could be lost."""
+"""The delay between the reply and arming a crash point; otherwise the reply could be lost."""
 
 
 class LinkFaults:
-    """The faults of the peer links, and their lines in the log."""
+    """Manages the injected faults on this node's peer links, and logs their start and end."""
 
     def __init__(
         self,
@@ -70,7 +70,7 @@ class LinkFaults:
         return len(healed)
 
     def hold(self, faults: Sequence[FaultRule], now_ms: int) -> dict[str, int]:
-        """Put exactly these faults of the supervisor in force; return their hits by id.
+        """Replace the supervisor's faults with these; return their hit counts by id.
 
         Raises:
             ControlError: this node refuses faults, or one of them is invalid.
@@ -81,7 +81,7 @@ class LinkFaults:
         in_force = {id(fault) for fault in self._links.faults()}
         for fault_id, (rule, fault) in [*self._held.items()]:
             if id(fault) not in in_force:
-                del self._held[fault_id]  # it had already ended by itself
+                del self._held[fault_id]  # it had already expired
             elif fault_id not in made or not _same(made[fault_id], rule):
                 del self._held[fault_id]
                 self._links.heal(fault_id)
@@ -96,7 +96,7 @@ class LinkFaults:
         return held[0] if held is not None and held[1] is fault else None
 
     def crash_at(self, point: str) -> None:
-        """Arm a crash point once the answer has left; an empty name disarms it."""
+        """Arm a crash point once the reply has been sent; an empty name disarms it."""
         self._check_allowed()
         if point and point not in crashpoints.POINTS:
             raise ControlError(
@@ -108,7 +108,7 @@ class LinkFaults:
         self._to_arm = (point, clock.now_ms() + ARM_AFTER_MS) if point else None
 
     def on_turn(self, now_ms: int) -> None:
-        """Arm the crash point when its time has come. Call this once per turn."""
+        """Arm the pending crash point when it is due. Call this once per turn."""
         if self._to_arm is not None and now_ms >= self._to_arm[1]:
             crashpoints.arm(self._to_arm[0])
             self._to_arm = None

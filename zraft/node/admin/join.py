@@ -1,11 +1,12 @@
-"""The commands of hosts about themselves: `Join` adds a node, `ChangeHostKey` gives it another key.
+"""Requests that a host makes about itself: `Join` and `ChangeHostKey`.
 
-The log gets the member together with its address and its host's key, because without them nobody
-could reach it or know it. An invitation with a limited number of uses is counted first, in an entry
-of its own: a join that is interrupted in between is counted, and is free when it is repeated.
+A member enters the log together with its address and its host's key, which its peers need to reach
+and authenticate it. The use of a limited invitation is counted first, in an entry of its own. A
+join that is interrupted between the two entries has used the invitation, and repeating it does not
+use it again.
 
-With another key a host is somebody else, until its processes run with that key. So a leader does
-not do that to its own host.
+After a key change, peers reject a host until its processes run with the new key. So a leader does
+not change the key of its own host.
 """
 
 from __future__ import annotations
@@ -25,37 +26,36 @@ from zraft.topology.keys import Role
 from zraft.topology.paths import check_node_name
 
 LOST_MS = 10_000
-"""How long a member must be silent before a mere invitation replaces it: a restart is shorter."""
+"""How long a member must be silent before an invitation may replace it; a restart is faster."""
 
 
 class Asker(NamedTuple):
-    """Who sent a request: its key, and what that may do. The owner of a host needs no key there."""
+    """The sender of a control request: its key and role. The local owner, on ipc, has no key."""
 
     key: bytes = b""
-    role: Role | None = Role.HOST  # None: none any more
+    role: Role | None = Role.HOST  # None: the key was revoked
 
 
 OWNER = Asker()
 
 
 class Joining:
-    """See the module. Called between two turns, when no Ready is outstanding."""
+    """Handles `Join` and `ChangeHostKey`. Called between turns, when no Ready is outstanding."""
 
     def __init__(self, raft: Raft, members: MemberVerbs, keys: KeyVerbs) -> None:
-        """Nobody has asked yet."""
         self._raft = raft
         self._members = members
         self._keys = keys
 
-    def join(self, request: Join, asker: Asker, now_ms: int) -> JoinReply:
+    def join(self, request: Join, caller: Asker, now_ms: int) -> JoinReply:
         """Add the node as a learner that is promoted once it has caught up.
 
-        It can be repeated: the answer is the same once the newest configuration has the member id.
+        It is idempotent: the reply is the same once the newest configuration has the member id.
 
         Raises:
-            ControlError: it is malformed, or the invitation does not hold.
+            ControlError: it is malformed, or the invitation is not valid.
             NotLeader: another node leads.
-            MembershipRefused: not now, or not at all; see `passes`.
+            MembershipRefused: the change is refused; `passes` is set if a retry may succeed.
         """
         member = MemberInfo(
             id_in(request.member_id),
@@ -67,16 +67,16 @@ class Joining:
         known = {info.member_id: info for info in self._raft.configuration.members}
         if member.member_id in known:
             return self._reply(known[member.member_id].name)
-        replaced = self._replaced(request.replace, asker, now_ms)
+        replaced = self._replaced(request.replace, caller, now_ms)
         for info in known.values():
             if info.address == member.address and info.member_id != replaced:
                 raise MembershipRefused(
                     f"{info.name} is at {member.address} already",
-                    why="if this machine has lost its data, its node there can't go on as before",
+                    why="if this machine has lost its data, its node must be replaced",
                     try_=f"zraft cluster join CODE --replace {info.name}",
                 )
-        if asker.role is Role.JOIN:
-            self._keys.count_use(asker.key, member.key, now_ms)
+        if caller.role is Role.JOIN:
+            self._keys.count_use(caller.key, member.key, now_ms)
         staying = [info.name for info in known.values() if info.member_id != replaced]
         name = request.replace or free_name(member.name, staying)
         steps = [MemberChange(ChangeKind.ADD, member._replace(name=name))]
@@ -85,13 +85,13 @@ class Joining:
         self._members.begin(steps, now_ms)
         return self._reply(name)
 
-    def change_host_key(self, request: ChangeHostKey, asker: Asker, now_ms: int) -> Accepted:
+    def change_host_key(self, request: ChangeHostKey, caller: Asker, now_ms: int) -> Accepted:
         """Give the members of a host another key.
 
         Raises:
-            ControlError: a key is none, or another host's, or no member has it.
+            ControlError: a key is malformed, belongs to another host, or belongs to no member.
             NotLeader: another node leads.
-            MembershipRefused: not now, or not by this leader; see `passes`.
+            MembershipRefused: the change is refused; `passes` is set if a retry may succeed.
         """
         old, new = key_in(request.old), key_in(request.new)
         self._keys.check_ready()
@@ -104,7 +104,7 @@ class Joining:
             if any(info.key == new for info in configuration.members):
                 return done
             raise ControlError("no member has this key", try_="zraft key list")
-        if asker.key not in {OWNER.key, old}:  # with its new key, nobody is a host yet
+        if caller.key not in {OWNER.key, old}:  # the new key has no role yet
             raise ControlError("only a host itself can change its key", try_="zraft host rekey")
         if any(info.member_id == self._raft.state.me for info in theirs):
             raise MembershipRefused(
@@ -119,8 +119,8 @@ class Joining:
     def _reply(self, name: str) -> JoinReply:
         return JoinReply(name, self._raft.configuration.index, self._raft.term)
 
-    def _replaced(self, name: str, asker: Asker, now_ms: int) -> MemberId | None:
-        """Return the member that is to go. An invitation does not put out one that is heard."""
+    def _replaced(self, name: str, caller: Asker, now_ms: int) -> MemberId | None:
+        """Return the member to replace. An invitation cannot replace a responsive member."""
         if not name:
             return None
         leadership = self._raft.state.leadership
@@ -131,12 +131,14 @@ class Joining:
             raise ControlError(f'no node "{name}"', try_="zraft node list")
         progress = leadership.progress.get(member)
         silent_ms = 0 if progress is None else now_ms - progress.last_contact_ms
-        if asker.role is Role.JOIN and silent_ms < LOST_MS:
+        if caller.role is Role.JOIN and silent_ms < LOST_MS:
             why = "it answers the leader" if progress is not None else "it leads"
             restarts = silent_ms >= self._raft.state.settings.election_max_ms
             error = MembershipRefused(
                 f"{name} is up, so an invitation can't replace it",
-                why=f"it fell silent {silent_ms} ms ago, and may only restart" if restarts else why,
+                why=f"it last responded {silent_ms} ms ago and may be restarting"
+                if restarts
+                else why,
                 try_=f"on a host of the cluster: zraft node remove {name}",
             )
             error.passes = restarts

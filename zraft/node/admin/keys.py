@@ -1,8 +1,9 @@
-"""The commands that change who may talk to the cluster: keys let in and revoked, invitations used.
+"""Admin requests that change the access keys: adding, revoking, and using an invitation.
 
-A refusal is a result in the log, which whoever asked would not see. So the leader asks the table of
-keys first. Its answer still holds when the entry is applied, because there is one such change at a
-time, and because the leader knows the log time that the entry will have.
+A refusal during apply is only a result in the log, which the caller would not see. So the leader
+validates a change against the key table before proposing it. That check still holds when the entry
+is applied, because only one such change is in flight at a time, and because the leader knows the
+log time that the entry will have.
 """
 
 from __future__ import annotations
@@ -21,15 +22,17 @@ from zraft.protocol.node import Accepted, ChangeKeys
 from zraft.topology.keys import KEY_BYTES
 
 TICK_MS = 10_000
-"""How old the log time in the log may get while a key waits for its end. Followers know no other,
-and a new leader goes on from there."""
+"""The longest gap between log entries while a key has an expiry.
+
+Followers have no other source of log time, and a new leader resumes from the last entry's.
+"""
 
 
 class KeyVerbs:
-    """See the module. Called between two turns, when no Ready is outstanding."""
+    """Handles `ChangeKeys` and counts invitations. Called when no Ready is outstanding."""
 
     def __init__(self, raft: Raft, replica: Replica, host_of: Callable[[bytes], str]) -> None:
-        """Start without a change. `host_of`: a member with this key, or "" if no host has it."""
+        """`host_of` returns the name of a member whose host has a key, or "" if there is none."""
         self._raft = raft
         self._replica = replica
         self._host_of = host_of
@@ -37,12 +40,12 @@ class KeyVerbs:
         self._ticked_ms = 0
 
     def change(self, request: ChangeKeys, now_ms: int) -> Accepted:
-        """Let keys in, and revoke others. It is done when the entry in the answer is applied.
+        """Add and revoke keys. The change is complete when the entry in the reply is applied.
 
         Raises:
-            ControlError: it is malformed, or refused for good.
+            ControlError: it is malformed, or permanently refused.
             NotLeader: another node leads.
-            MembershipRefused: not now.
+            MembershipRefused: temporarily refused; retry.
         """
         changes: list[KeyChange] = [
             AddKey(key_in(new.key), new.role.encode(), new.label.encode(), new.for_ms, new.uses)
@@ -53,7 +56,7 @@ class KeyVerbs:
             if host := self._host_of(key):
                 raise ControlError(
                     f"{text[:8]}… is the key of {host}'s host",
-                    why="a member without a key could not speak to the others",
+                    why="a member without a key could not connect to its peers",
                     try_=f"zraft node remove {host}    refuses its key, too",
                 )
             changes.append(RevokeKey(key))
@@ -61,30 +64,30 @@ class KeyVerbs:
             raise ControlError("an empty change of the keys", try_="name a key")
         self.check_ready()
         self._last = self._propose(changes, now_ms)
-        words = [f"{new.role} {new.label}: let in" for new in request.add]
+        words = [f"{new.role} {new.label}: authorized" for new in request.add]
         words += [f"{text[:8]}…: revoked" for text in request.revoke]
         return Accepted(index=self._last.index, term=self._last.term, message=", ".join(words))
 
     def count_use(self, invitation: bytes, host_key: bytes, now_ms: int) -> None:
-        """Return if the log says that this host may join with an invitation.
+        """Check that this host may join with an invitation, and count the use if it is new.
 
         Raises:
-            ControlError: the invitation does not hold.
-            MembershipRefused: not yet: the use is on its way into the log.
+            ControlError: the invitation is not valid.
+            MembershipRefused: the use was proposed and is not applied yet; retry.
         """
         use = UseInvitation(invitation, host_key)
         grant = self._replica.keys.find(invitation)
         if grant is not None and grant.uses and host_key not in grant.used_by:
             self._last = self._propose([use], now_ms)
-            raise not_now("the invitation is being counted", "the log has to have its use first")
+            raise not_now("the invitation is being counted", "its use must be committed first")
         self._check(use, now_ms)
 
     def check_ready(self) -> None:
-        """Return if this node leads, and its table of keys is that of its whole log.
+        """Check that this node is the leader and has applied every key change in its log.
 
         Raises:
             NotLeader: another node leads.
-            MembershipRefused: not now.
+            MembershipRefused: temporarily refused; retry.
         """
         raft, replica = self._raft, self._replica
         if raft.state.leadership is None:
@@ -94,13 +97,13 @@ class KeyVerbs:
                 try_="zraft cluster status",
             )
         if not raft.takes_proposals or replica.applied.term != raft.term:
-            raise not_now("leadership is changing hands", "the next leader takes the change")
+            raise not_now("the leader is changing", "the next leader will accept the change")
         check_level(replica)
         if self._last.term == raft.term and self._last.index > replica.applied.index:
             raise not_now("another change of the keys is in progress", "there is one at a time")
 
     def on_turn(self, now_ms: int) -> None:
-        """Put the log time into the log now and then, while a key waits for it."""
+        """Advance log time with an empty entry every `TICK_MS` while a key has an expiry."""
         keys, raft = self._replica.keys, self._raft
         if not keys.has_ends or not raft.takes_proposals or not raft.can_serve_reads:
             return
@@ -133,7 +136,7 @@ class KeyVerbs:
 
 
 def check_level(replica: Replica) -> None:
-    """Raise MembershipRefused as long as the log has no place for addresses and keys."""
+    """Raise MembershipRefused if the cluster's level does not support addresses and keys yet."""
     if replica.level.number < WITH_KEYS:
         raise not_now(
             f"the cluster runs at level {replica.level.number}, keys need level {WITH_KEYS}",
@@ -142,7 +145,7 @@ def check_level(replica: Replica) -> None:
 
 
 def key_in(text: str) -> bytes:
-    """Return the public key in hex digits; ControlError if it is none."""
+    """Parse a public key from hex digits; ControlError if it is malformed."""
     try:
         key = bytes.fromhex(text)
     except ValueError:
@@ -153,7 +156,7 @@ def key_in(text: str) -> bytes:
 
 
 def not_now(what: str, why: str) -> MembershipRefused:
-    """Return a refusal whose reason goes away by itself."""
+    """Return a refusal that is temporary, so that the caller retries."""
     error = MembershipRefused(what, why=why, try_="try again in a moment")
     error.passes = True
     return error

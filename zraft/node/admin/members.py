@@ -1,4 +1,4 @@
-"""The command that changes the membership: translates names to members, and refusals to words."""
+"""The `ChangeMembers` request: maps names to member ids, and the core's refusals to errors."""
 
 from __future__ import annotations
 
@@ -22,16 +22,15 @@ KINDS = {
     "demote": ChangeKind.DEMOTE,
     "remove": ChangeKind.REMOVE,
 }
-_PASSING = (Refusal.NO_OWN_COMMIT, Refusal.TRANSFER, Refusal.IN_FLIGHT, Refusal.NOT_CAUGHT_UP)
+_TEMPORARY = (Refusal.NO_OWN_COMMIT, Refusal.TRANSFER, Refusal.IN_FLIGHT, Refusal.NOT_CAUGHT_UP)
 _ADDING = (ChangeKind.ADD, ChangeKind.ADD_LEARNER)
 _STATUS = "zraft cluster status"
 
 
 class MemberVerbs:
-    """See the module. Called between two turns, when no Ready is outstanding."""
+    """Handles `ChangeMembers`. Called between turns, when no Ready is outstanding."""
 
     def __init__(self, raft: Raft, replica: Replica, book: AddressBook) -> None:
-        """Start without a change."""
         self._raft = raft
         self._replica = replica
         self._book = book
@@ -42,7 +41,7 @@ class MemberVerbs:
         Raises:
             ControlError: an unknown name, or a malformed id.
             NotLeader: another node leads.
-            MembershipRefused: not now, or not at all; nothing changed.
+            MembershipRefused: refused, temporarily or permanently; nothing changed.
         """
         self._book.look_again(now_ms)
         begun = self.begin([self._to_change(spec) for spec in request.changes], now_ms)
@@ -70,22 +69,22 @@ class MemberVerbs:
         if bool(address) != bool(key):
             raise ControlError(
                 f"{spec.name} has an address or a key, but not both",
-                why="over tcp, the others connect only to whoever proves a key",
+                why="over tcp, peers need both to connect to a member and authenticate it",
             )
         return MemberChange(kind, MemberInfo(member, spec.name, address, key))
 
     def _to_error(self, refused: ChangeRefused) -> ControlError | MembershipRefused:
         who = "" if refused.member == NOBODY else self._book.name_of(refused.member)
-        what, why, try_ = _words(refused.reason, who)
+        what, why, try_ = _describe(refused.reason, who)
         if refused.reason is Refusal.NOT_LEADER:
             return NotLeader(what, why=why, try_=try_)
         error = MembershipRefused(what, why=why, try_=try_)
-        error.passes = refused.reason in _PASSING
+        error.passes = refused.reason in _TEMPORARY
         return error
 
 
 def id_in(text: str) -> MemberId:
-    """Return the member id in 16 hex digits; ControlError if it is none."""
+    """Parse a member id from 16 hex digits; ControlError if it is malformed."""
     try:
         member = int(text, 16)
     except ValueError:
@@ -95,8 +94,8 @@ def id_in(text: str) -> MemberId:
     return member
 
 
-def _words(reason: Refusal, who: str) -> tuple[str, str, str]:
-    """Return what, why and what to try, for people."""
+def _describe(reason: Refusal, who: str) -> tuple[str, str, str]:
+    """Return the `what`, `why` and `try_` of the error for a refusal."""
     later = "wait until it is committed, then try again"
     match reason:
         case Refusal.NOT_LEADER:
@@ -112,7 +111,11 @@ def _words(reason: Refusal, who: str) -> tuple[str, str, str]:
         case Refusal.NOTHING:
             return "an empty change", "it has no steps", "name a node"
         case Refusal.TWICE:
-            return f"{who} is in two steps of one change", "use one step each", "ask twice"
+            return (
+                f"{who} is in two steps of one change",
+                "use one step each",
+                "make two separate changes",
+            )
         case Refusal.UNKNOWN_MEMBER:
             return f"{who} is not a member", "the newest configuration lacks it", _STATUS
         case Refusal.ALREADY_SO:

@@ -1,8 +1,8 @@
-"""What a node says about itself: gathers the values of `NodeStatus`.
+"""Builds a node's `NodeStatus`.
 
-It owns nothing and changes nothing. Every value is this node's own view at one moment of its loop.
-Two nodes may disagree, and `cluster status` is there to show that. Member ids become names here.
-Moments are reported as CLOCK_MONOTONIC of the host, which all its processes share.
+This module only reads. Every value is this node's own view at one moment of its loop; two nodes may
+disagree, which `cluster status` shows. Member ids are converted to names. Points in time are
+reported as the host's CLOCK_MONOTONIC, which all its processes share.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ class Counted(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class StatusSources:
-    """Where the values come from."""
+    """The objects from which `node_status` reads."""
 
     whoami: WhoamiReply
     server: Server
@@ -130,7 +130,7 @@ def _names(sources: StatusSources, members: Sequence[MemberId]) -> list[str]:
 
 
 def timer_ms(raft: Raft, now_ms: int) -> int | None:
-    """Return the time until the election timeout, None for a node that waits for none."""
+    """Return the time until the election timeout; None if no election timer is running."""
     deadline_ms = raft.state.election_deadline_ms
     if raft.role is Role.LEADER or deadline_ms == FAR_MS:
         return None

@@ -1,12 +1,10 @@
-"""How a node learns the members' addresses and keys, and who else may connect.
+"""How a node finds and authenticates its peers.
 
-access        Who may talk to this node over tcp, and what they may do: see
-              `transport.gate.Access`.
-address_book  Who the members are: their names, their endpoints, and lanes that follow the log.
-gossip        Members that move, and members that slept: they tell each other where they are,
-              and who there is.
-known_file    `known.json`: what this node knows of the members and of other keys, for all of
-              its host.
-member_table  Where the members listen and which keys they prove, as far as this node knows. No
-              sockets here.
+Nothing here affects who votes: only the Raft log decides membership.
+
+    address_book   members' names and endpoints; keeps a lane open to each
+    member_table   each member's address and host key, merged from all sources
+    gossip         exchanges addresses and member lists with peers
+    access         the role of each CURVE key
+    known_file     `known.json`, the host's cache of members and keys
 """

@@ -1,10 +1,10 @@
-"""Who may talk to this node over tcp, and what they may do: see `transport.gate.Access`.
+"""Authorization of tcp connections: the role of each CURVE key (`transport.gate.Access`).
 
-    the keys of the members' hosts     `Whereabouts`: they may do everything
+    the keys of the members' hosts     from `MemberTable`; they have every permission
     other keys                         the replicated table, which the log changes
 
-The table is only as new as what this node has applied, which is little right after a start. So
-until the log has caught up with `known.json`, that file counts.
+The table reflects only what this node has applied, which is little right after a start. So
+`known.json` is used until the applied index has caught up with it.
 """
 
 from __future__ import annotations
@@ -19,28 +19,30 @@ from zraft.topology.keys import Role
 
 
 def ignore(_key: bytes) -> None:
-    """Take no note of a stranger."""
+    """Ignore an unknown key."""
 
 
 class NodeAccess:
-    """`Access` of a node. `on_stranger` is told when somebody comes with a key without a role."""
+    """A node's implementation of `Access`. It calls `on_stranger` for a key without a role."""
 
     def __init__(self, host_key: bytes, where: Whereabouts, known: Known | None) -> None:
-        """`host_key`: this host's public key, which its owner's command line uses as well."""
+        """`host_key`: this host's public key, which the local command line uses as well."""
         self.on_stranger: Callable[[bytes], None] = ignore
         self._host_key = host_key
         self._where = where
         self._known = known
         early = [] if known is None else known.keys
-        self._early = {bytes.fromhex(k.key): Role(k.role) for k in early if k.role in {*Role}}
+        self._cached_roles = {
+            bytes.fromhex(k.key): Role(k.role) for k in early if k.role in {*Role}
+        }
         self._replica: Replica | None = None
 
     def attach(self, replica: Replica) -> None:
-        """Ask this table from now on."""
+        """Use this replica's key table from now on."""
         self._replica = replica
 
     def role_of(self, key: bytes) -> Role | None:
-        """Return what a key may do; None if it is unknown or revoked."""
+        """Return a key's role; None if it is unknown or revoked."""
         if key == self._host_key:
             return Role.HOST
         if self.is_revoked(key):
@@ -53,8 +55,8 @@ class NodeAccess:
     def _role_of(self, key: bytes) -> Role | None:
         if key in self._where.host_keys:
             return Role.HOST
-        if self.is_early:
-            return self._early.get(key)
+        if self.uses_cache:
+            return self._cached_roles.get(key)
         assert self._replica is not None, "not early"
         grant = self._replica.keys.find(key)
         return None if grant is None else Role(grant.role.decode())
@@ -74,14 +76,14 @@ class NodeAccess:
         return b"" if info is None else info.key
 
     @property
-    def is_early(self) -> bool:
+    def uses_cache(self) -> bool:
         """Whether `known.json` has newer keys than the table."""
         applied_index = 0 if self._replica is None else self._replica.applied.index
         return self._known is not None and applied_index < self._known.index
 
     def keys(self) -> list[KnownKey]:
-        """Return the keys that are no host's, as `known.json` has them."""
-        if self.is_early:
+        """Return all keys except the hosts', in the format of `known.json`."""
+        if self.uses_cache:
             assert self._known is not None, "early"
             return self._known.keys
         assert self._replica is not None, "not early"

@@ -1,19 +1,19 @@
-"""Who the members are: their names, their endpoints, and lanes that follow the log.
+"""The address book: members' names and endpoints, and the lanes to them.
 
-Only the log decides who is a member (Raft §6). Where a process listens follows from the node's name
-with ipc; with tcp, `where` knows it. The name is in the configuration or in `cluster.toml`. If
-neither has a member, this module reads that file again, because a node may get a vote request from
-a member whose addition it has not read yet (thesis §4.1).
+Only the log decides membership (Raft §6). With ipc a member's endpoint follows from its name; with
+tcp it is in the member table (`where`). The name is in the configuration or in `cluster.toml`. If
+neither has a member, this module reloads that file, because a node may get a vote request from a
+member whose addition it has not received yet (thesis §4.1).
 
     the configuration grows      create lanes to new members, before the first append leaves
-    it shrinks, committed        end lanes to old members, after they had time to hear of it
+    it shrinks, committed        end lanes to old members, after they had time to learn of it
     an unknown member sends      read the file again, at most five times a second
-    a member has moved           connect to where it is now
-    its name leads elsewhere     the same; see `zraft.topology.hostnames`
-    a former member calls        call it back to say so: its key is refused
+    a member has moved           connect to its new address
+    a host name's IP changed     the same; see `zraft.topology.hostnames`
+    a removed member connects    its key is refused, so connect back and report its removal
 
-If a process asks for votes although a committed configuration does not include it, it is told so.
-It stops running for election, unless its own log has newer information.
+A candidate that a committed configuration does not include is told that it was removed. It stops
+campaigning, unless its own log has a newer configuration.
 """
 
 from __future__ import annotations
@@ -35,11 +35,11 @@ from zraft.transport.bulk import BulkSockets
 from zraft.transport.peers import PeerSockets
 
 LOOK_MS = 200
-"""The shortest time between two readings of the file because of unknown members."""
+"""The minimum interval between reloads of the cluster file caused by unknown members."""
 NUMBERS_MS = 500
-"""How often to look where the names of other hosts lead."""
+"""How often to reload the IP addresses of other hosts' names."""
 LINGER_ELECTIONS = 4
-"""How many election timeouts a lane to a former member lives on, to tell it that it left."""
+"""For how many election timeouts the lane to a removed member stays open, to inform it."""
 
 
 def members_here(cluster: ClusterFile) -> list[MemberInfo]:
@@ -57,7 +57,10 @@ def members_here(cluster: ClusterFile) -> list[MemberInfo]:
 
 
 class AddressBook:
-    """See the module. `names` is shared: telemetry and status use it to look up labels."""
+    """Resolves members to names and endpoints, and keeps a lane open to each of them.
+
+    `names` is shared: telemetry and status use it to look up labels.
+    """
 
     def __init__(
         self,
@@ -68,31 +71,31 @@ class AddressBook:
         known: Known | None = None,
         read_numbers: Callable[[], Mapping[str, str]] = dict,
     ) -> None:
-        """Start with what the cluster file and `known.json` say.
+        """Start from the contents of the cluster file and `known.json`.
 
         Args:
-            directory: the cluster's.
-            cluster: its file.
-            names: see the module.
+            directory: the cluster's directory.
+            cluster: the contents of its cluster file.
+            names: member names by id; updated in place.
             me: this node.
-            known: what `known.json` says.
-            read_numbers: returns where names of hosts lead now.
+            known: the contents of `known.json`.
+            read_numbers: returns the current IP address of each host name.
         """
         self.cluster = cluster
         self.names = names
         self.where = Whereabouts(members_here(cluster), known)
         self.moves: Moves | None = None
-        """Talks with the others about all this; with tcp."""
+        """Exchanges addresses and member lists with peers; None with ipc."""
         self._directory = directory
         self._read_numbers = read_numbers
-        self._numbers: dict[str, str] = {}
-        self._numbers_ms = 0
+        self._ips: dict[str, str] = {}
+        self._resolve_ms = 0
         self._me = me
         self._followed: Configuration | None = None
         self._is_committed = False
         self._reached: dict[MemberId, MemberInfo] = {}
-        self._to_tell: set[MemberId] = set()  # former members that do not know it
-        self._looked_ms: int | None = None
+        self._to_notify: set[MemberId] = set()  # removed members that are not informed yet
+        self._reloaded_ms: int | None = None
         self._prune_ms: int | None = None
         self._raft: Raft
         self._lanes: PeerSockets
@@ -115,7 +118,7 @@ class AddressBook:
             if info is None or not info.key:
                 return None
             try:
-                address = NodeAddress.parse(info.address).at(self._numbers)
+                address = NodeAddress.parse(info.address).at(self._ips)
             except ControlError:  # none is known yet, or `known.json` was damaged
                 return None
             return None if is_name(address.host) else address.endpoint(kind, info.key.hex())
@@ -134,10 +137,10 @@ class AddressBook:
         return self.cluster.member_id(name) if name in self.cluster.names else None
 
     def look_again(self, now_ms: int) -> None:
-        """Read the file again, unless that was done a moment ago; ignore it if it is unreadable."""
-        if self._looked_ms is not None and now_ms - self._looked_ms < LOOK_MS:
+        """Reload the cluster file, at most every 200 ms; ignore it if it is unreadable."""
+        if self._reloaded_ms is not None and now_ms - self._reloaded_ms < LOOK_MS:
             return
-        self._looked_ms = now_ms
+        self._reloaded_ms = now_ms
         try:
             cluster = read_cluster_file(self._directory)
         except (NotRunning, StorageError):
@@ -147,10 +150,10 @@ class AddressBook:
         for record in cluster.members:
             self.names[int(record.member_id, 16)] = record.name
 
-    # Changes of the log
+    # Configuration and address changes
 
     def on_turn(self, now_ms: int) -> None:
-        """Follow the configuration if it has changed, and members if they have moved."""
+        """Update the lanes if the configuration or a member's address has changed."""
         configuration = self._raft.configuration
         is_committed = configuration.index <= self._raft.commit_index
         if configuration is not self._followed or is_committed != self._is_committed:
@@ -158,26 +161,26 @@ class AddressBook:
             self.where.follow(configuration, committed_configuration(self._raft.state))
             self._learn_names(configuration, now_ms)
             self._prune_ms = now_ms + self._linger_ms
-        if now_ms >= self._numbers_ms:
-            self._numbers_ms = now_ms + NUMBERS_MS
-            self._look_up()
+        if now_ms >= self._resolve_ms:
+            self._resolve_ms = now_ms + NUMBERS_MS
+            self._reload_ips()
         if self.where.members is not self._reached:
             self._reach(self.where.members)
         if self._prune_ms is not None and now_ms >= self._prune_ms:
             self._prune_ms = self._prune(configuration, now_ms)
-        if self._to_tell:
-            self._tell_former(configuration.index, now_ms)
+        if self._to_notify:
+            self._notify_removed(configuration.index, now_ms)
         if self.moves is not None:
             self.moves.on_turn(now_ms)
 
-    def _look_up(self) -> None:
-        """Learn where names lead now. One that is missing keeps its number."""
-        numbers = self._numbers | {**self._read_numbers()} | self.cluster.own_number
-        if numbers != self._numbers:
-            self._numbers, self._reached = numbers, {}
+    def _reload_ips(self) -> None:
+        """Reload the hosts' IP addresses. A name that is missing keeps its previous address."""
+        ips = self._ips | {**self._read_numbers()} | self.cluster.own_number
+        if ips != self._ips:
+            self._ips, self._reached = ips, {}
 
     def _reach(self, members: dict[MemberId, MemberInfo]) -> None:
-        """Have a lane to every member, where it is now."""
+        """Open or move lanes so that every member has one to its current address."""
         self._reached = members
         for member, info in members.items():
             if info.name:
@@ -193,7 +196,7 @@ class AddressBook:
                 self.names.setdefault(info.member_id, info.name)
         known = self.cluster.names
         if any(self.names.get(member) not in known for member in configuration.everybody):
-            self._looked_ms = None  # a real change, not an unknown member's message
+            self._reloaded_ms = None  # a real change, not an unknown member's message
             self.look_again(now_ms)
 
     def _connect(self, member: MemberId) -> None:
@@ -215,18 +218,18 @@ class AddressBook:
                 continue  # about to join, or about to be stopped; costs only a connection
             self._lanes.drop_peer(member)
             self._bulk.drop_peer(member)
-        self._to_tell.clear()
+        self._to_notify.clear()
         return None
 
-    def _tell_former(self, index: int, now_ms: int) -> None:
-        """Call those back who left and call us; they get one message each."""
-        self._to_tell &= self.where.former.keys()  # who was let in again must not hear it
-        for member in list(self._to_tell):
+    def _notify_removed(self, index: int, now_ms: int) -> None:
+        """Send one removal notice to each removed member that has tried to connect."""
+        self._to_notify &= self.where.former.keys()  # skip members that were added again
+        for member in list(self._to_notify):
             if not self._lanes.has_peer(member):
                 self._connect(member)
                 self._prune_ms = now_ms + self._linger_ms
             if self._lanes.rejections.tell_removed(member, index, now_ms):
-                self._to_tell.remove(member)
+                self._to_notify.remove(member)
                 del self.where.former[member]
 
     # Unknown members (called by the lanes)
@@ -240,22 +243,22 @@ class AddressBook:
             self.moves.on_stranger()
 
     def on_stranger(self, key: bytes) -> None:
-        """Learn that somebody called whose key has no role: a former member, or a newer one."""
+        """Handle a connection whose key has no role: a removed member, or one not yet known."""
         if self.moves is not None:
             self.moves.on_stranger()
         former = {member for member, info in self.where.former.items() if info.key == key}
         if self._raft.configuration.index <= self._raft.commit_index:
-            self._to_tell |= former
+            self._to_notify |= former
 
-    # Members that move (called by the lanes)
+    # Gossip and removal notices (called by the lanes)
 
     def on_connected(self, member: MemberId, now_ms: int) -> None:
-        """Tell a member where this node is."""
+        """Send this node's address to a member that has just been connected."""
         if self.moves is not None:
             self.moves.on_connected(member, now_ms)
 
     def on_here(self, here: Here, now_ms: int) -> None:
-        """Learn where a member is, and who the members are."""
+        """Handle a member's address and member list."""
         if self.moves is not None:
             self.moves.on_here(here, now_ms)
 
@@ -268,5 +271,5 @@ class AddressBook:
             self._lanes.rejections.tell_removed(member, configuration.index, now_ms)
 
     def on_told_removed(self, index: int, now_ms: int) -> None:
-        """Handle a message that this process left with the committed configuration at `index`."""
+        """Handle a notice that the committed configuration at `index` removed this node."""
         self._raft.on_told_removed(index, now_ms=now_ms)

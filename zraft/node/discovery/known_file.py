@@ -1,8 +1,8 @@
-"""`known.json`: what this node knows of the members and of other keys, for all of its host.
+"""Writes `known.json`, a host's cache of the cluster's members and access keys.
 
-Nodes use it at their next start, and the supervisor and commands to find other hosts and to know
-who calls. All nodes of a host write the same file. It is a cache: if a write is lost, nothing is
-wrong but its age, so nothing waits for the disk.
+Nodes read it at their next start; the supervisor and commands use it to find other hosts and to
+authenticate callers. All nodes of a host write the same file. A lost write only leaves the cache
+out of date, so it is never synced.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from zraft.topology.addresses import KNOWN_FILE, Known, read_known
 
 
 class KnownFile:
-    """See the module."""
+    """Keeps `known.json` up to date with this node's member table and key table."""
 
     def __init__(
         self,
@@ -31,7 +31,7 @@ class KnownFile:
         replica: Replica,
         access: NodeAccess | None,
     ) -> None:
-        """`directory`: the node's. `access`: with tcp; without it there are no keys."""
+        """`directory` is the node's. `access` is None with ipc, which has no keys."""
         self._directory = directory
         self._cluster_id = cluster_id
         self._where = where
@@ -40,7 +40,7 @@ class KnownFile:
         self._seen: tuple[dict[MemberId, MemberInfo], int, bool] = ({}, -1, False)
 
     def known(self) -> Known:
-        """Return everything as it is now."""
+        """Return the current members and keys."""
         where = self._where
         return Known(
             cluster_id=self._cluster_id,
@@ -50,9 +50,9 @@ class KnownFile:
         )
 
     def on_turn(self) -> None:
-        """Write the file if something changed that it has."""
-        is_early = self._access is not None and self._access.is_early  # then its keys count
-        seen = self._where.members, self._replica.keys.digest, is_early
+        """Write the file if its contents have changed."""
+        uses_cache = self._access is not None and self._access.uses_cache  # then its keys count
+        seen = self._where.members, self._replica.keys.digest, uses_cache
         if seen[0] is self._seen[0] and seen[1:] == self._seen[1:]:
             return  # in nearly every turn
         self._seen = seen
@@ -60,7 +60,7 @@ class KnownFile:
         if old is not None and old.cluster_id == new.cluster_id:
             is_same = (old.members, old.keys) == (new.members, new.keys)
             if old.index > new.index or (is_same and old.index >= self._where.index):
-                return  # another node of this host knows more, or the same
+                return  # another node of this host wrote the same or a newer state
         temporary = self._directory / f"{KNOWN_FILE}.tmp"  # other nodes write the same file
         with contextlib.suppress(OSError):  # a full disk: the log still has it all
             temporary.write_bytes(msgspec.json.format(msgspec.json.encode(new)) + b"\n")

@@ -1,12 +1,12 @@
-"""Where the members listen and which keys they prove, as far as this node knows. No sockets here.
+"""The member table: each member's address and host key, merged from four sources. No sockets.
 
     cluster.toml     the nodes of this host
-    the log          everybody, once the cluster has reached level 3
-    other members    a newer list than that of this log: the node may have slept through joins
-    the member       where it is now: its key proves who says so, and the leader writes it down
+    the log          all members, once the cluster has reached level 3
+    other members    a list that is newer than this log: the node may have been down during joins
+    the member       its current address, authenticated by its key; the leader adds it to the log
 
-`known.json` keeps the result for the next start. All this only serves to find the others and to
-know them by their keys. Who votes is for this node's own log to say, and for nothing else.
+`known.json` caches the result for the next start. The table only serves to reach and authenticate
+peers. Which members vote is decided by this node's own log alone.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ NOTHING = Configuration(())
 
 
 def from_known(known: Known | None) -> Configuration:
-    """Return the members in `known.json` as the log had them; nobody if there is no such file."""
+    """Return the members in `known.json` as the log had them; none if there is no such file."""
     if known is None:
         return NOTHING
     members = tuple(
@@ -47,24 +47,24 @@ def to_known(
 
 
 class _Move(NamedTuple):
-    """What a member said, and the address that this replaces."""
+    """The address that a member announced, and the one that it replaces."""
 
     address: str
     before: str
 
 
 class Whereabouts:
-    """See the module."""
+    """The newest known name, address and host key of every possible member."""
 
-    def __init__(self, here: Sequence[MemberInfo], known: Known | None = None) -> None:
-        """Start with the nodes of this host, and what `known.json` says."""
+    def __init__(self, local: Sequence[MemberInfo], known: Known | None = None) -> None:
+        """Start with the nodes of this host and the contents of `known.json`."""
         self.members: dict[MemberId, MemberInfo] = {}
-        """Everybody who may be a member, with the newest address and key."""
+        """Every node that may be a member, with its newest address and key."""
         self.host_keys: frozenset[bytes] = frozenset()
         """The keys of their hosts."""
         self.former: dict[MemberId, MemberInfo] = {}
-        """Who left since this process started, as last known."""
-        self._here = {member.member_id: member for member in here}
+        """The members removed since this process started, as last known."""
+        self._local = {member.member_id: member for member in local}
         self._learnt = from_known(known)
         self._newest = self._committed = NOTHING
         self._moves: dict[MemberId, _Move] = {}
@@ -80,7 +80,7 @@ class Whereabouts:
         return max(self._committed.index, self._learnt.index)
 
     def list_members(self) -> Configuration:
-        """Return the newest committed list that this node knows, with all it knows of them."""
+        """Return the newest known committed configuration, with current addresses and keys."""
         newest = self._learnt if self._learnt.index > self._committed.index else self._committed
         members = tuple(self.members[m] for m in newest.everybody if m in self.members)
         return newest._replace(members=members)
@@ -94,15 +94,15 @@ class Whereabouts:
         """Return the name of a member whose host has this key; "" if there is none."""
         return next((info.name for info in self.members.values() if info.key == key), "")
 
-    # News
+    # Updates
 
     def follow(self, newest: Configuration, committed: Configuration) -> None:
-        """Learn what this node's own log says."""
+        """Update the table from this node's own log."""
         self._newest, self._committed = newest, committed
         self._merge()
 
     def learn(self, members: Configuration) -> bool:
-        """Learn another member's list; return whether it is newer than all that was known."""
+        """Merge another member's list if it is newer than this table; return whether it was."""
         if members.index <= self.index:
             return False
         self._learnt = members
@@ -110,26 +110,26 @@ class Whereabouts:
         return True
 
     def move(self, member: MemberId, address: str) -> bool:
-        """Learn from a member where it is; return whether that is news.
+        """Record the address that a member announced; return whether it is new.
 
-        It holds until the log has another address than it had before.
+        It overrides the log's address until that one changes.
         """
         known = self.members.get(member)
-        if known is None or known.address == address or member in self._here:
+        if known is None or known.address == address or member in self._local:
             return False
         self._moves[member] = _Move(address, self._stated[member].address)
         self._merge()
         return True
 
-    def settle(self, here: Sequence[MemberInfo]) -> None:
-        """Learn that this host has other nodes than before."""
-        self._here = {member.member_id: member for member in here}
+    def settle(self, local: Sequence[MemberInfo]) -> None:
+        """Replace the list of this host's nodes."""
+        self._local = {member.member_id: member for member in local}
         self._merge()
 
-    # What follows
+    # Derived state
 
     def corrections(self) -> list[MemberInfo]:
-        """Return the members of whom the log says something else, or nothing yet."""
+        """Return the members whose address or key in the log is outdated or missing."""
         in_log = {member.member_id: member for member in self._newest.members}
         listed = [self.members[m] for m in self._newest.everybody if m in self.members]
         return [info for info in listed if info.address and info != in_log.get(info.member_id)]
@@ -137,13 +137,16 @@ class Whereabouts:
     def _merge(self) -> None:
         newest = self._newest
         if self._learnt.index > newest.index:
-            who = {*self._learnt.everybody}
+            member_ids = {*self._learnt.everybody}
         else:
-            who = {*newest.everybody, *self._committed.everybody}  # a change may be rolled back
-        stated = {member: MemberInfo(member, "") for member in who}
+            member_ids = {
+                *newest.everybody,
+                *self._committed.everybody,
+            }  # a change may be rolled back
+        stated = {member: MemberInfo(member, "") for member in member_ids}
         for configuration in sorted((self._learnt, self._committed, newest), key=lambda c: c.index):
             for info in configuration.members:
-                if info.member_id in who:
+                if info.member_id in member_ids:
                     older = stated[info.member_id]
                     name = info.name or older.name
                     stated[info.member_id] = (info if info.address else older)._replace(name=name)
@@ -151,13 +154,13 @@ class Whereabouts:
         self._moves = {
             member: move
             for member, move in self._moves.items()
-            if member in who and stated[member].address == move.before
+            if member in member_ids and stated[member].address == move.before
         }
         moved = {m: stated[m]._replace(address=move.address) for m, move in self._moves.items()}
-        here = self._here.copy()
-        for member in who & here.keys():  # a host may have wanted another name, which was taken
-            here[member] = here[member]._replace(name=stated[member].name or here[member].name)
+        local = self._local.copy()
+        for member in member_ids & local.keys():  # a node's requested name may have been taken
+            local[member] = local[member]._replace(name=stated[member].name or local[member].name)
         former = self.former | self.members
-        self.members = stated | moved | here
+        self.members = stated | moved | local
         self.former = {m: info for m, info in former.items() if m not in self.members}
         self.host_keys = frozenset(info.key for info in self.members.values() if info.key)

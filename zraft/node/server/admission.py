@@ -1,11 +1,11 @@
-"""Which requests a node takes. The work that waits is limited; beyond a limit it answers "busy".
+"""Admission control: limits on pending work, beyond which a node replies BUSY.
 
     requests of the node, and of one session   counted while they wait
     bytes that a leader has proposed           counted until they are applied
 
-Refusing a request costs one reply and leaves nothing behind, so overload cannot grow memory. "Busy"
-says when to try again: after as long as the oldest write has been waiting, because by then the work
-that fills the node now is done.
+Refusing a request costs one reply and retains nothing, so overload cannot grow memory. A BUSY reply
+suggests a retry delay: as long as the oldest write has been waiting, because by then the current
+backlog should be done.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _WRITE, _LEASE, _STALE = int(Consistency.WRITE), int(Consistency.LEASE), int(Con
 
 
 class Refusal(NamedTuple):
-    """Why a request is not taken. It had no effect."""
+    """Why a request is not admitted. The request had no effect."""
 
     code: Code
     why: str
@@ -36,14 +36,14 @@ class Refusal(NamedTuple):
 
 
 class Admission:
-    """Counts what waits, and refuses what exceeds a limit."""
+    """Counts pending requests and refuses those that exceed a limit."""
 
     def __init__(self, limits: Limits) -> None:
         self._limits = limits
         self._of_session: dict[int, int] = {}
         self.stopping = False
         self.waiting = 0
-        """Requests that were taken and are not answered yet."""
+        """The number of admitted requests that have no reply yet."""
 
     def enter(self, request: Request) -> None:
         """Count a request that starts to wait."""
@@ -64,7 +64,7 @@ class Admission:
     def refusal(
         self, request: Request, *, uncommitted_bytes: int, waited_ms: int
     ) -> Refusal | None:
-        """Return why a request cannot be taken, or None to take it.
+        """Return why a request is refused, or None to admit it.
 
         Args:
             uncommitted_bytes: what this node has proposed as the leader and not applied yet.
@@ -77,7 +77,7 @@ class Admission:
             why = f"a request has at most {limits.max_request_bytes} bytes"
             return Refusal(Code.TOO_LARGE, why)
         if request.session or request.flags & _SESSION:
-            why = _not_of_a_session(request)
+            why = _session_error(request)
             if why:
                 return Refusal(Code.INVALID, why)
         if request.consistency == _STALE and not request.max_staleness_ms:
@@ -103,7 +103,7 @@ class Admission:
         return None
 
 
-def _not_of_a_session(request: Request) -> str:
+def _session_error(request: Request) -> str:
     """Return what is wrong with how a request uses sessions, or ""."""
     if request.consistency != _WRITE:
         return "a session is for writes"

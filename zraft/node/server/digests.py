@@ -1,17 +1,16 @@
-"""Do all replicas have the same state? Compare their digests at every 1,024th index.
+"""Divergence detection: replicas compare their state digests at every 1,024th index.
 
 Each node keeps the digest after each of its last few thousand entries. When it has applied a
-multiple of the interval, it reports the digest there to its leader. It reports the latest one to a
-new leader. The leader adds its own, and decides as soon as they are not all equal:
+multiple of the interval (a checkpoint), it reports that digest to its leader, and it reports the
+latest one to each new leader. The leader adds its own, and decides as soon as they differ:
 
-    a majority of voters agrees        a node that differs from them is wrong, even the leader
+    a majority of voters agrees        every node that differs has diverged, even the leader
     there is no majority, and all      the largest group is right; if two are equally large, the
     answered or a second has passed    leader's is
 
-A node that is wrong gets a page of digests from one that is right. It finds the first index at
-which its own digest differs, and stops (exit 70), because it has answered from a state that no
-other node has. A leader that is wrong asks for such a page itself, and stops without it if it does
-not arrive.
+A diverged node gets a page of digests from a correct one. It finds the first index at which its own
+digest differs and stops (exit 70), because it has served a state that no other node has. A diverged
+leader requests such a page itself, and stops without it if it does not arrive.
 
     follower                                leader
        │── StateDigest REPORT 2048, 7f… ──────▶│   equal: nothing more
@@ -21,12 +20,12 @@ not arrive.
        │── StateDigest PAGE (1, …, 2048) ─────▶│
                                             stops, and names the first index
 
-Messages may be lost, duplicated and late. After a lost report comes that of the next multiple, and
-the running digest never forgets a difference. A node compares a page before it believes it. None of
-this delays a write: a healthy cluster sends one message of 60 bytes per node for every 1,024
-entries.
+Messages may be lost, duplicated or delayed. A lost report is covered by the next checkpoint,
+because a difference persists in the running digest. A node verifies a page against its own digests
+before it stops. None of this delays a write: a healthy cluster sends one message of 60 bytes per
+node for every 1,024 entries.
 
-The watch is pure: it has no clock and no socket. The replica writes the history; `compare_states`
+`DigestChecker` has no clock and no socket. The replica writes the history, and `compare_states`
 sends what `flush` returns.
 """
 
@@ -46,20 +45,20 @@ from zraft.transport.base import Peers
 
 INTERVAL = 1024
 WAIT_MS = 1_000  # for reports, if no majority agrees
-PAGE_WAIT_MS = 500  # for the page that a wrong leader asked for
-MAX_OPEN = 8  # multiples that a leader compares at the same time; it forgets older ones
+PAGE_WAIT_MS = 500  # for the page that a diverged leader requested
+MAX_OPEN = 8  # checkpoints that a leader compares at the same time; it drops older ones
 
 
 class View(NamedTuple):
-    """What the core knows at the end of a turn."""
+    """The core's term, leader and configuration at the end of a turn."""
 
     term: int
     leader: MemberId
     configuration: Configuration
 
 
-class _Asked(NamedTuple):
-    """This node leads and is wrong: what it waits for, and until when."""
+class _PageRequest(NamedTuple):
+    """A diverged leader's pending request for a page of digests."""
 
     index: int  # type: ignore[assignment]  # a field, not tuple.index
     digest: int
@@ -68,31 +67,31 @@ class _Asked(NamedTuple):
 
 
 class DigestWatch:
-    """The digests of one node and, while it leads, those that the others report."""
+    """Reports this node's digests and, while it is the leader, compares those of all members."""
 
     def __init__(
         self, me: MemberId, history: DigestHistory, report: Report, *, interval: int = INTERVAL
     ) -> None:
-        """Watch the history of this node's replica."""
+        """`history` is that of this node's replica."""
         self.interval = interval
         self._me = me
         self._report = report
         self._history = history
-        self._latest = 0  # the last multiple that was applied
-        self._told = (NOBODY, 0, 0)  # to which leader, in which term, which multiple
+        self._latest = 0  # the last checkpoint that was applied
+        self._last_report = (NOBODY, 0, 0)  # leader, term and checkpoint of the last report
         self._reports: dict[int, dict[MemberId, int]] = {}
-        self._since_ms: dict[int, int] = {}  # when a difference at a multiple was first seen
+        self._since_ms: dict[int, int] = {}  # when a difference at a checkpoint was first seen
         self._changed = False
         self.next_index = interval
-        """The multiple that will be applied next."""
-        self.quiet_for: tuple[MemberId, int] | None = None
+        """The next checkpoint."""
+        self.idle_for: tuple[MemberId, int] | None = None
         """While this node leads in this term and no message arrives, `flush` has nothing to do."""
-        self._asked: _Asked | None = None
+        self._page_request: _PageRequest | None = None
         self._outgoing: list[StateDigest] = []
         self.compared = 0
-        """Multiples at which all nodes agreed."""
+        """The number of checkpoints at which all nodes agreed."""
 
-    # Messages from the others
+    # Messages from peers
 
     def on_message(self, message: StateDigest, *, term: int) -> None:
         """Handle a message from a peer.
@@ -100,14 +99,14 @@ class DigestWatch:
         Raises:
             DivergedError: it proves that this node's state differs from its sender's.
         """
-        self.quiet_for = None
+        self.idle_for = None
         match message.purpose:
             case DigestPurpose.REPORT:
                 if message.index % self.interval == 0 and message.index > 0:
                     self._reports.setdefault(message.index, {})[message.src] = message.digest
                     self._changed = True
                     while len(self._reports) > MAX_OPEN:
-                        self._forget(min(self._reports))
+                        self._drop_checkpoint(min(self._reports))
             case DigestPurpose.ASK:
                 digest = self._history.at(message.index)
                 if digest is not None:
@@ -128,22 +127,21 @@ class DigestWatch:
     # The end of a turn
 
     @property
-    def is_wrong(self) -> bool:
-        """Whether this node found, as a leader, that its own state is wrong. It will stop soon."""
-        return self._asked is not None
+    def has_diverged(self) -> bool:
+        """Whether this node, as the leader, found that it has diverged. It will stop soon."""
+        return self._page_request is not None
 
     def next_deadline_ms(self) -> int:
         """Return when `flush` has something to decide even if nothing arrives."""
-        if self._asked is not None:
-            return self._asked.until_ms
+        if self._page_request is not None:
+            return self._page_request.until_ms
         return min(self._since_ms.values()) + WAIT_MS if self._since_ms else FAR_MS
 
     def flush(self, view: View, *, now_ms: int) -> list[StateDigest]:
         """Return what to send; compare the digests, if this node leads.
 
         Raises:
-            DivergedError: this node leads, its state is wrong, and no node said from which index
-                on.
+            DivergedError: this node is a diverged leader, and its page did not arrive in time.
         """
         last_index = self._history.last_index
         if last_index >= self.next_index:
@@ -155,20 +153,20 @@ class DigestWatch:
             if self._reports:
                 self._reports.clear()
                 self._since_ms.clear()
-            told = (view.leader, view.term, self._latest)
-            if self._latest and view.leader != NOBODY and self._told != told:
-                self._told = told
+            report = (view.leader, view.term, self._latest)
+            if self._latest and view.leader != NOBODY and self._last_report != report:
+                self._last_report = report
                 self._tell(view)
         elif self._reports and (self._changed or now_ms >= self.next_deadline_ms()):
             self._changed = False
             for index in sorted(self._reports):
                 self._compare(index, view, now_ms)
-        if self._asked is not None and now_ms >= self._asked.until_ms:
-            asked = self._asked
-            since = asked.index - self.interval + 1
-            raise self._diverged(since, asked.index, exact=False, peer=asked.agree[0])
-        if not self._reports and self._asked is None:
-            self.quiet_for = (view.leader, view.term)
+        if self._page_request is not None and now_ms >= self._page_request.until_ms:
+            request = self._page_request
+            since = request.index - self.interval + 1
+            raise self._diverged(since, request.index, exact=False, peer=request.agree[0])
+        if not self._reports and self._page_request is None:
+            self.idle_for = (view.leader, view.term)
         if not self._outgoing:
             return []
         outgoing, self._outgoing = self._outgoing, []
@@ -191,21 +189,21 @@ class DigestWatch:
             )
 
     def _compare(self, index: int, view: View, now_ms: int) -> None:
-        """Compare the digests at a multiple; it stays open until it is decided."""
+        """Compare the digests at a checkpoint, which stays open until it is decided."""
         mine = self._history.at(index)
         if mine is None:
             if index <= self._latest:
-                self._forget(index)  # too long ago
+                self._drop_checkpoint(index)  # too long ago
             return
         configuration = view.configuration
-        everybody = configuration.everybody
-        said = self._reports[index]
-        reports = {self._me: mine, **{m: said[m] for m in everybody if m in said}}
-        complete = all(member in reports for member in everybody)
+        members = configuration.everybody
+        received = self._reports[index]
+        reports = {self._me: mine, **{m: received[m] for m in members if m in received}}
+        complete = all(member in reports for member in members)
         if len(set(reports.values())) == 1:
             if complete:
                 self.compared += 1
-                self._forget(index)
+                self._drop_checkpoint(index)
             return
         groups = _groups(reports)
         right = next((g for g in groups.values() if _is_majority(g, configuration)), None)
@@ -215,7 +213,7 @@ class DigestWatch:
         if right is None:
             return
         self._decide(index, right, groups, view, now_ms)
-        self._forget(index)
+        self._drop_checkpoint(index)
 
     def _decide(
         self,
@@ -230,12 +228,14 @@ class DigestWatch:
         for member in sorted(wrong):
             self._report("digest.differed", peer=member, index=index, agree=len(right))
         if self._me not in right:
-            if self._asked is None:
-                self._asked = _Asked(index, digest, tuple(sorted(right)), now_ms + PAGE_WAIT_MS)
+            if self._page_request is None:
+                self._page_request = _PageRequest(
+                    index, digest, tuple(sorted(right)), now_ms + PAGE_WAIT_MS
+                )
             ask = DigestPurpose.ASK
             self._outgoing += [
                 StateDigest(self._me, member, view.term, ask, index, digest, 0, ())
-                for member in self._asked.agree
+                for member in self._page_request.agree
             ]
             return
         self._outgoing += [self._page(member, index, digest, view.term) for member in sorted(wrong)]
@@ -244,7 +244,7 @@ class DigestWatch:
         first, page = self._history.page(index)
         return StateDigest(self._me, dst, term, DigestPurpose.PAGE, index, digest, first, page)
 
-    def _forget(self, index: int) -> None:
+    def _drop_checkpoint(self, index: int) -> None:
         self._reports.pop(index, None)
         self._since_ms.pop(index, None)
 
@@ -268,17 +268,17 @@ def _is_majority(members: Collection[MemberId], configuration: Configuration) ->
 def compare_states(
     watch: DigestWatch, raft: Raft, peers: Peers, *, applied_index: int, now_ms: int
 ) -> None:
-    """Compare with the others at the end of a turn. A leader that is wrong steps down.
+    """Exchange and compare digests at the end of a turn. A diverged leader steps down.
 
     Raises:
         DivergedError: this node's state differs from that of the others.
     """
     st = raft.state
-    if applied_index < watch.next_index and watch.quiet_for == (st.leader_id, st.term):
+    if applied_index < watch.next_index and watch.idle_for == (st.leader_id, st.term):
         return  # as in most turns
     view = View(st.term, st.leader_id, st.configurations.newest)
     messages = watch.flush(view, now_ms=now_ms)
     if messages:
         peers.send(messages)
-    if st.leadership is not None and watch.is_wrong:
+    if st.leadership is not None and watch.has_diverged:
         raft.step_down(now_ms=now_ms, reason=Reason.DIVERGED)

@@ -1,7 +1,7 @@
-"""Raise the level of the replicated state once every member can run the next one.
+"""Raises the cluster's level once every member supports the next one.
 
-In each answer to an append, followers report the highest level that they can run
-(`Settings.level`). When a leader has heard this from all members in its own term, including
+In each AppendEntriesResponse, followers report the highest level that they can run
+(`Settings.level`). When a leader has this report from all members in its own term, including
 learners, it appends a LEVEL entry; `zraft.machine.levels` explains what that changes. A member that
 is down keeps the cluster at the old level until it is back or removed: it may return with an older
 version than it had.
@@ -9,9 +9,9 @@ version than it had.
 Until then, commands of the next level are refused before they reach the log, because a member with
 an older version could not apply them.
 
-The version of a user's replicated class rises in the same way, in the same entry. Only its first
-one does not wait for members that are down: a new cluster starts with the version that its first
-leader has. From level 5 on, the entry also holds the schema of the class.
+The version of a user's replicated class rises in the same way, in the same entry. Only the first
+version does not wait for members that are down: a new cluster starts with the version that its
+first leader has. From level 5 on, the entry also holds the schema of the class.
 """
 
 from __future__ import annotations
@@ -39,12 +39,12 @@ _LEVEL, _VERSION = attrgetter("level"), attrgetter("class_version")
 
 
 class Levels:
-    """See the module. One per `Server`."""
+    """Tracks the members' supported levels and class versions, and proposes LEVEL entries."""
 
     def __init__(self, raft: Raft, replica: Replica, report: Report) -> None:
-        """Start without knowing any other member's level."""
+        """Announce the class version, if any. Peers' levels are learned from their responses."""
         self.settled = False
-        """Whether everything that this version knows is in force, so that nothing is left to do."""
+        """Whether the highest level and class version that this node supports are in force."""
         self._raft = raft
         self._replica = replica
         self._report = report
@@ -94,14 +94,14 @@ class Levels:
         if self.settled or leadership is None:
             return
         if not (raft.takes_proposals and raft.can_serve_reads) or leadership.leaving:
-            return  # former members are told first: an older version could not read on
+            return  # inform removed members first: an older version would stop at the entry
         next_level = self._lowest(_LEVEL, leadership, now_ms, unknown=0)
         in_log = max(level.number, self._proposed)
         next_level = max(next_level, in_log)
         of_class = None
         if self._versioned is not None:
             if self._replica.applied.term < raft.term:
-                return  # the log may name a version that is not applied yet
+                return  # the log may hold a version that is not applied yet
             if version == 0 and self._lowest(_LEVEL, leadership, now_ms, unknown=own) > next_level:
                 return  # the first version should begin at the highest level
             of_class = self._next_version(self._versioned, next_level, leadership, now_ms)
@@ -135,8 +135,8 @@ class Levels:
     ) -> int:
         """Return the highest level or version that all members can run, as they announced it.
 
-        A silent member can run none, because it may return with an older version. `unknown` stands
-        for those that have not answered this leader yet.
+        An unresponsive member counts as 0, because it may return with an older version. `unknown`
+        is the value for members that have not responded to this leader yet.
         """
         self._begin_term()
         settings = self._raft.state.settings
@@ -148,7 +148,7 @@ class Levels:
         return lowest
 
     def may_rise(self, now_ms: int) -> bool:
-        """Return whether the level may rise in a moment, so that a refusal would be premature.
+        """Return whether the level may be about to rise, so that a refusal would be premature.
 
         A new leader does not know the level before it has applied an entry of its own term, nor
         what the members can run before they have answered it.

@@ -1,4 +1,4 @@
-"""The one write of a `Ready`: term and vote, a received snapshot's position, entries, one sync."""
+"""Persists a `Ready` with one sync: hard state, a received snapshot's position, and entries."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ def persist(
     limits: Limits,
     emit: Report,
 ) -> None:
-    """Make durable what `ready` wants durable, before any response leaves.
+    """Make `ready` durable. No response may be sent before this returns.
 
-    The log first moves after `ready.snapshot`; then the entries that follow it are added.
+    The log is first reset to start after `ready.snapshot`; then the entries are appended.
 
     Raises:
-        StorageError: the disk refused. The node has sent nothing yet, and must stop.
+        StorageError: the write failed. The node has sent nothing yet, and must stop.
     """
     started_ns, entries = clock_ns(), ready.entries
     if ready.snapshot is None:

@@ -1,4 +1,4 @@
-"""What `Server` and `Turn` need from outside, besides storage, transport and state machine.
+"""The client-facing interfaces that `Server` and `Turn` depend on, and a node's limits.
 
 In a node these are sockets and telemetry; in the simulator they are queues.
 """
@@ -14,10 +14,10 @@ from zraft.protocol.client import Reply, Request
 
 
 class ReplyPort(Protocol):
-    """Takes replies, and later sends one frame per client and turn."""
+    """Queues replies, and later sends one frame per client and turn."""
 
     def reply(self, client: bytes, reply: Reply) -> None:
-        """Queue a reply. If it cannot leave, it is dropped and counted."""
+        """Queue a reply. If it cannot be sent, it is dropped and counted."""
         ...
 
 
@@ -37,7 +37,7 @@ class RequestBatch(NamedTuple):
 
 
 class ForwardBatch(NamedTuple):
-    """News from a leader: replies, and then possibly that the connection is lost."""
+    """Replies from a leader, and whether the connection was lost after them."""
 
     leader: MemberId
     replies: list[Reply]
@@ -52,7 +52,7 @@ class ClientPort(ReplyPort, ForwardPort, Protocol):
         ...
 
     def receive_forwarded(self) -> list[ForwardBatch]:
-        """Return what leaders answered, and which connections were lost after that."""
+        """Return the leaders' replies, and which connections were lost after that."""
         ...
 
     def flush_replies(self) -> None:

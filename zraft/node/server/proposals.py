@@ -1,9 +1,9 @@
-"""Writes that this node proposed as the leader and that are not decided yet.
+"""Pending proposals: writes that this node appended as the leader and that are undecided.
 
 Tickets are found by the index of their entry. More than one can wait for the same entry: if a
 client repeats a write while the first copy is still in progress, the second joins it instead of
-going into the log again. The names of such writes, and the bytes that are not applied yet, belong
-to one leadership. They are counted by proposal, not by entry, so none of them can leak into the
+going into the log again. The request ids of such writes, and the count of unapplied bytes, are
+valid for one term. They are counted by proposal, not by entry, so none of them can leak into the
 next term.
 """
 
@@ -20,7 +20,7 @@ from zraft.node.server.tickets import PROPOSED, Ticket
 from zraft.protocol.client import Flag, Request
 
 Name = tuple[int, int]
-"""Session and sequence of a command."""
+"""A write's request id: its session and sequence number."""
 
 _BARRIER = int(Flag.BARRIER)  # plain numbers: every operation on a flag creates an object
 _SESSION = int(Flag.SESSION)
@@ -29,16 +29,16 @@ _new = tuple.__new__  # skips a NamedTuple's constructor, which is written in Py
 
 
 class Run(NamedTuple):
-    """One proposal: entries up to `last_index`, their bytes and names, and its age."""
+    """One proposal: entries up to `last_index`, their size and request ids, and its start time."""
 
     last_index: int
     taken_ms: int
     size_bytes: int
-    names: list[Name]
+    request_ids: list[Name]
 
 
 class Proposals:
-    """See the module."""
+    """The tickets of undecided writes, by log index."""
 
     def __init__(self) -> None:
         self._tickets: dict[int, Ticket] = {}  # the first ticket that waits for each entry
@@ -83,7 +83,7 @@ class Proposals:
     def add(self, first_index: int, tickets: list[Ticket]) -> list[Ticket]:
         """Store the tickets of entries from `first_index` on; return the ones they replace."""
         replaced: list[Ticket] = []
-        names: list[Name] = []
+        request_ids: list[Name] = []
         size_bytes = 0
         for index, ticket in enumerate(tickets, first_index):
             older = self._tickets.pop(index, None)
@@ -94,12 +94,12 @@ class Proposals:
             self._tickets[index] = ticket
             size_bytes += len(request.body)
             if request.session and not request.flags & _SESSION:
-                name = request.session, request.sequence
-                self._names[name] = index
-                names.append(name)
+                request_id = request.session, request.sequence
+                self._names[request_id] = index
+                request_ids.append(request_id)
         self.uncommitted_bytes += size_bytes
         self._runs.append(
-            Run(first_index + len(tickets) - 1, tickets[0].taken_ms, size_bytes, names)
+            Run(first_index + len(tickets) - 1, tickets[0].taken_ms, size_bytes, request_ids)
         )
         return replaced
 
@@ -119,13 +119,13 @@ class Proposals:
         return self._tickets.pop(index, None)
 
     def on_applied(self, applied_index: int) -> None:
-        """Forget the names and bytes of applied entries."""
+        """Release the request ids and bytes of applied entries."""
         runs = self._runs
         while runs and runs[0].last_index <= applied_index:
             run = runs.popleft()
             self.uncommitted_bytes -= run.size_bytes
-            for name in run.names:
-                self._names.pop(name, None)
+            for request_id in run.request_ids:
+                self._names.pop(request_id, None)
 
     def remove(self, ticket: Ticket) -> None:
         """Remove a ticket that no longer waits."""
@@ -144,7 +144,7 @@ class Proposals:
 
 
 def command_of(request: Request, terms: Terms) -> Command:
-    """Return a write as the log stores it. The leader adds its terms to a session it opens."""
+    """Return a write as the log stores it. Opening a session records the leader's `terms`."""
     flags, body = request.flags, request.body
     if not flags & (_BARRIER | _SESSION):
         sequence = request.sequence if request.session else 0  # else an id for the trace
@@ -157,7 +157,7 @@ def command_of(request: Request, terms: Terms) -> Command:
 
 
 def chain_of(ticket: Ticket | None) -> Iterator[Ticket]:
-    """Yield a ticket and those linked to it; you can remove each one while iterating."""
+    """Yield a ticket and those linked to it; each may be removed while iterating."""
     while ticket is not None:
         following = ticket.following
         yield ticket

@@ -1,21 +1,20 @@
-"""Reads on one node: which ones it answers itself, when, and how old their state may be.
+"""Read requests on one node: linearizable, lease and stale reads.
 
-    linearizable   any node that knows a leader: it asks for the index (ReadIndex, thesis §6.4), and
-                   answers once it has applied it; one question serves all reads of a turn
-    lease          a leader with a lease answers at once, by its own clock (thesis §6.4.1); a leader
-                   without one asks as above; a follower forwards the request
-    stale          any node, at once, from what it has applied
+    linearizable   any node with a leader: it requests a read index (ReadIndex, thesis §6.4), and
+                   replies once it has applied it; one request serves all reads of a turn
+    lease          a leader with a lease replies immediately, by its own clock (thesis §6.4.1); a
+                   leader without one uses ReadIndex; a follower forwards the request
+    stale          any node, immediately, from its applied state
 
-How old is "stale"? A node that is cut off cannot know what the others have written since. What a
-leader told it may have been in transit for long, or come from a leader that was replaced. So there
-are two measures, which must not be confused:
+A partitioned node cannot know what has been written since it lost contact, and a leader's message
+may have been delayed or may come from a deposed leader. So staleness has two measures, which must
+not be confused:
 
-    proven      the time since this node *asked* for an index that was then confirmed, and that it
-                has applied. Only this counts for a limit (`max_staleness_ms`): if the proof is
-                recent enough, the node answers at once; otherwise it asks, and refuses if no one
-                confirms.
-    estimated   also counts from when it *heard* a leader name a commit index that it has applied,
-                in a term in which that leader has committed an entry. For people and status only.
+    proven      the time since this node *requested* a read index that was then confirmed and
+                applied. Only this satisfies `max_staleness_ms`: if it is small enough, the node
+                replies immediately; otherwise it requests a read index, and fails without one.
+    estimated   also counts from when the node *received* a commit index that it has applied, from
+                a leader that had committed an entry of its term. Only for display and status.
 """
 
 from __future__ import annotations
@@ -37,7 +36,7 @@ _WRITE, _LEASE, _STALE = int(Consistency.WRITE), int(Consistency.LEASE), int(Con
 
 @dataclass(slots=True)
 class Asked:
-    """Reads that share a question, and when the first of them arrived."""
+    """Reads that share one read index request, and when the first of them arrived."""
 
     asked_ms: int
     tickets: list[Ticket]
@@ -45,70 +44,70 @@ class Asked:
 
 
 Told: TypeAlias = tuple[int, int, int]
-"""A commit index, with the time and term in which a leader named it."""
+"""A commit index, with the time and term in which a leader sent it."""
 
 
 class Reading:
-    """See the module. The server manages the tickets; this object knows what they wait for."""
+    """Pending reads, grouped by read index request. `RequestRouter` owns their tickets."""
 
     def __init__(self, raft: Raft) -> None:
         self._raft = raft
-        self._asked: dict[int, Asked] = {}
+        self._unconfirmed: dict[int, Asked] = {}
         self._confirmed: list[Asked] = []
         self._proven_ms: int | None = None
         self._heard_ms: int | None = None
-        self._told: Told | None = None  # waiting to be applied
+        self._leader_commit: Told | None = None  # waiting to be applied
 
     def take(self, tickets: list[Ticket], now_ms: int) -> list[Ticket]:
-        """Start the reads that this node answers; return the other tickets. Needs a known leader.
+        """Start the reads that this node serves and return the other tickets. Needs a leader.
 
-        `now_ms` was read after the requests arrived, because leases are judged by it.
+        `now_ms` must be read after the requests arrived, because the lease is checked against it.
         """
         others: list[Ticket] = []
-        asking: list[Ticket] = []
+        reads: list[Ticket] = []
         leads = self._raft.leader_id == self._raft.state.me
         for ticket in tickets:
             consistency = ticket.request.consistency
             if consistency == _WRITE or (consistency == _LEASE and not leads):
                 others.append(ticket)
             else:
-                asking.append(ticket)
+                reads.append(ticket)
                 ticket.place = Place.READING
-        if asking:
-            self._begin(asking, now_ms)
+        if reads:
+            self._begin(reads, now_ms)
         return others
 
     def _begin(self, tickets: list[Ticket], now_ms: int) -> None:
-        """Answer by lease where possible; ask for the index once for all other reads."""
-        trusting = [t for t in tickets if t.request.consistency != _LINEARIZABLE]
-        lease_index = self._raft.lease_read(now_ms=now_ms) if trusting else None
+        """Serve reads under the lease where possible; request one read index for the rest."""
+        by_lease = [t for t in tickets if t.request.consistency != _LINEARIZABLE]
+        lease_index = self._raft.lease_read(now_ms=now_ms) if by_lease else None
         if lease_index is not None:
-            self._confirmed.append(Asked(now_ms, trusting, lease_index))
+            self._confirmed.append(Asked(now_ms, by_lease, lease_index))
             tickets = [t for t in tickets if t.request.consistency == _LINEARIZABLE]
         if tickets:
             read_id = self._raft.read(now_ms=now_ms)
             assert read_id is not None, "without a leader requests are parked"
-            self._asked.setdefault(read_id, Asked(now_ms, [])).tickets.extend(tickets)
+            self._unconfirmed.setdefault(read_id, Asked(now_ms, [])).tickets.extend(tickets)
 
     def confirm(self, now_ms: int) -> None:
-        """Ask for an index although no read waits for it; `proven_ms` tells of the answer."""
+        """Request a read index without a waiting read, only to advance `proven_ms`."""
         read_id = self._raft.read(now_ms=now_ms)
         if read_id is not None:
-            self._asked.setdefault(read_id, Asked(now_ms, []))
+            self._unconfirmed.setdefault(read_id, Asked(now_ms, []))
 
     def on_ready(self, ready: Ready) -> None:
-        """Take the indices that were confirmed."""
+        """Record the read indices that were confirmed."""
         for state in ready.reads:
-            asked = self._asked.pop(state.read_id, None)
+            asked = self._unconfirmed.pop(state.read_id, None)
             if asked is not None:
                 asked.index = state.index
                 self._confirmed.append(asked)
 
     def aborted(self, ready: Ready) -> list[Ticket]:
-        """Return the reads whose question failed; they had no effect."""
+        """Return the reads whose read index request was aborted; they can be retried."""
         again: list[Ticket] = []
         for read_id in ready.aborted_reads:
-            asked = self._asked.pop(read_id, None)
+            asked = self._unconfirmed.pop(read_id, None)
             if asked is not None:
                 again += [t for t in asked.tickets if t.place is Place.READING]
         return again
@@ -127,18 +126,18 @@ class Reading:
 
     def waiting(self) -> Iterator[Ticket]:
         """Yield every read that waits here."""
-        for asked in (*self._asked.values(), *self._confirmed):
+        for asked in (*self._unconfirmed.values(), *self._confirmed):
             yield from asked.tickets
 
-    # Age
+    # Staleness
 
     @property
     def proven_ms(self) -> int:
-        """When this node last asked for an index that it has applied now; -1: never."""
+        """When this node requested the newest read index that it has applied; -1 if never."""
         return -1 if self._proven_ms is None else self._proven_ms
 
     def is_recent(self, request: Request, now_ms: int) -> bool:
-        """Return whether a stale read can be answered at once: no limit, or proven within it."""
+        """Return whether a stale read can be served now: it has no limit, or is within it."""
         bound_ms = request.max_staleness_ms
         proven_ms = self._proven_ms
         return not bound_ms or (proven_ms is not None and now_ms - proven_ms <= bound_ms)
@@ -146,8 +145,8 @@ class Reading:
     def age_ms(self, ticket: Ticket, now_ms: int) -> int:
         """Return the age to report for a read that is answered now; 0 unless it is a stale read.
 
-        With a limit, this is the age at which the state was when the request arrived, so it is 0 ms
-        for a read that had to ask.
+        With a limit, this is the age of the state when the request arrived, so it is 0 ms for a
+        read that needed a read index.
         """
         request = ticket.request
         if request.consistency != _STALE:
@@ -157,7 +156,7 @@ class Reading:
         return self.staleness_ms(now_ms)
 
     def staleness_ms(self, now_ms: int) -> int:
-        """Return the estimate, or STALENESS_UNKNOWN_MS if no leader was ever heard."""
+        """Return the estimated staleness, or STALENESS_UNKNOWN_MS without any leader contact."""
         leadership = self._raft.state.leadership
         if leadership is not None and self._raft.can_serve_reads:
             self._heard_ms = max(self._quorum_heard_ms(leadership, now_ms), self._heard_ms or 0)
@@ -168,17 +167,17 @@ class Reading:
         heard[self._raft.state.me] = now_ms
         return reached_by_quorum(heard, self._raft.state.configuration)
 
-    def note_heard(self, applied_index: int) -> None:
-        """Check whether the commit index that a leader named is applied by now. Once per turn."""
-        st, told = self._raft.state, self._told
+    def update_staleness(self, applied_index: int) -> None:
+        """Update the estimate if the leader's commit index has been applied. Call once per turn."""
+        st, told = self._raft.state, self._leader_commit
         if told is None:
             if st.told_ms <= (self._heard_ms or 0):
                 return
-            told = self._told = (st.told_commit, st.told_ms, st.term)
+            told = self._leader_commit = (st.told_commit, st.told_ms, st.term)
         commit_index, heard_ms, term = told
         if applied_index < commit_index:
             return
-        self._told = None
+        self._leader_commit = None
         if st.log.term(commit_index) == term:
             self._heard_ms = max(heard_ms, self._heard_ms or 0)
 

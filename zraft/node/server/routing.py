@@ -1,4 +1,4 @@
-"""Where a request goes, and how it ends.
+"""Request routing: where each client request is served, and which reply it gets.
 
     read       on this node, once its index is confirmed and applied (`zraft.node.server.reads`)
     propose    this node leads: add it to the log
@@ -6,7 +6,7 @@
     park       this node knows no leader, or leadership is being transferred: hold it
     watch      on this node, once something changes (`zraft.node.server.watches`)
 
-What a client is told (one of three outcomes, never two):
+A write has exactly one of three outcomes:
 
     ok        the entry with the index *and* the term of the proposal was applied
     failed    it was not applied and never will be: refused, or another entry has its index
@@ -50,7 +50,7 @@ _new = tuple.__new__  # skips a NamedTuple's constructor, which is written in Py
 
 
 class Routing:
-    """All requests that wait in a node. See the module."""
+    """Owns the tickets of all pending requests: routes them, times them out, and replies."""
 
     def __init__(
         self,
@@ -89,7 +89,7 @@ class Routing:
 
     @property
     def waiting(self) -> int:
-        """Requests that were taken and are not answered yet."""
+        """The number of admitted requests that have no reply yet."""
         return self._admission.waiting
 
     @property
@@ -134,7 +134,7 @@ class Routing:
             if refusal is not None:
                 self._answer(ticket, refusal.code, refusal.why.encode(), delay_ms=refusal.delay_ms)
                 continue
-            if self._is_answered_at_once(ticket, now_ms):
+            if self._answer_locally(ticket, now_ms):
                 continue
             if request.flags & _WAIT:
                 self._watch(ticket)
@@ -147,8 +147,8 @@ class Routing:
             if self.trace is not None:
                 self.trace.taken(tickets)
 
-    def _is_answered_at_once(self, ticket: Ticket, now_ms: int) -> bool:
-        """Answer what was applied before, or concerns only this node."""
+    def _answer_locally(self, ticket: Ticket, now_ms: int) -> bool:
+        """Reply to a duplicate of an applied write, or to a stale read; return whether it was."""
         request = ticket.request
         if request.session and not request.flags & _SESSION:
             kept = self._replica.sessions.find(request.session, request.sequence)
@@ -162,9 +162,9 @@ class Routing:
         return False
 
     def _watch(self, ticket: Ticket) -> None:
-        """Let a question wait for a change. It takes no place from those that wait for a leader."""
+        """Register a watch. Watches have a limit of their own, apart from other requests."""
         if len(self.watching) >= self._limits.max_waiting_requests:
-            why = f"{len(self.watching)} questions wait for a change"
+            why = f"{len(self.watching)} watches are pending"
             self._answer(ticket, Code.BUSY, why.encode(), delay_ms=MAX_DELAY_MS)
             return
         try:
@@ -217,16 +217,16 @@ class Routing:
                 self.watching.expire(ticket)
             else:
                 self._expire(ticket, "the deadline passed")
-        if self.watching and self.watching.asks(now_ms):
+        if self.watching and self.watching.take_confirmation(now_ms):
             self.reading.confirm(now_ms)
         while self._parked and self._park_ends_ms() <= now_ms:
             ticket = next(iter(self._parked.values()))
             self._refuse(ticket, Code.UNAVAILABLE, "this node reached no leader")
 
-    # Where a request goes
+    # Routing
 
     def _route(self, tickets: list[Ticket], now_ms: int) -> None:
-        """Read here, propose, forward or park, depending on who leads."""
+        """Read locally, propose, forward or park, depending on which node is the leader."""
         leader = self._raft.leader_id
         if leader == NOBODY or self._levels.awaits_first_version():
             self._park(tickets, now_ms)
@@ -244,7 +244,7 @@ class Routing:
     def _propose(self, writes: list[Ticket], now_ms: int) -> None:
         """Propose writes; a copy of one that is already in the log waits with it."""
         if not self._levels.settled:
-            writes = [ticket for ticket in writes if self._is_known_to_all(ticket, now_ms)]
+            writes = [ticket for ticket in writes if self._check_level(ticket, now_ms)]
         self._proposals.begin(self._raft.term)
         new = [ticket for ticket in writes if not self._proposals.join(ticket)]
         new = self._renewals.hold(new)
@@ -270,10 +270,10 @@ class Routing:
             for older in self._proposals.add_shared(first.index, tickets):
                 self._expire(older, "this node led again before it was decided")
 
-    def _is_known_to_all(self, ticket: Ticket, now_ms: int) -> bool:
-        """Refuse a command above the level in force, because not every member knows it.
+    def _check_level(self, ticket: Ticket, now_ms: int) -> bool:
+        """Refuse a command above the level in force, which not every member supports.
 
-        Hold it if the level may rise in a moment, as it does under a new leader.
+        Park it if the level may be about to rise, as it does under a new leader.
         """
         request = ticket.request
         if request.flags & (_BARRIER | _SESSION):
@@ -288,7 +288,7 @@ class Routing:
         return False
 
     def _forward(self, leader: MemberId, tickets: list[Ticket], now_ms: int) -> None:
-        """Forward requests to the leader, once; return those that were already forwarded."""
+        """Forward requests to the leader, but refuse those that were forwarded to this node."""
         once = []
         for ticket in tickets:
             if ticket.was_forwarded:
@@ -310,7 +310,7 @@ class Routing:
     def _park(self, tickets: list[Ticket], now_ms: int) -> None:
         """Hold requests until there is a leader, for as long as two elections may take.
 
-        Then they go back as not applied, because this node may be the one that is cut off.
+        Then they fail as not applied, because this node may be the one that is partitioned.
         """
         for ticket in tickets:
             if ticket.was_forwarded and self._raft.leader_id != self._me:
@@ -344,7 +344,7 @@ class Routing:
         if self.trace is not None:
             self.trace.taken([t for t in tickets if t.place is not Place.PARKED])
 
-    # News from the log and the core
+    # Results from the core and the state machine
 
     def on_ready(self, ready: Ready, now_ms: int) -> None:
         """Handle the reads in a `Ready`, and check whether there is a new leader."""
@@ -368,11 +368,11 @@ class Routing:
             self._answer(ticket, outcome.code, outcome.result, index=outcome.index)
 
     def on_applied(self, applied_index: int) -> None:
-        """Take note that all entries up to an index are applied and their requests answered."""
+        """Record that all entries up to an index are applied and their requests answered."""
         self._proposals.on_applied(applied_index)
 
     def on_restored(self, applied_index: int) -> None:
-        """Handle a snapshot that replaced all entries up to an index: what became of them?"""
+        """End the proposals that a restored snapshot covers; their outcome is unknown."""
         for ticket in [ticket for ticket in self._proposals if ticket.key <= applied_index]:
             self._expire(ticket, "a snapshot took the place of its entry")
         self._proposals.on_applied(applied_index)
@@ -380,13 +380,13 @@ class Routing:
     def answer_reads(self, now_ms: int) -> None:
         """Answer the confirmed reads whose index is applied."""
         applied_index = self._replica.applied.index
-        self.reading.note_heard(applied_index)
+        self.reading.update_staleness(applied_index)
         for ticket in self.reading.due(applied_index):
             self._finish(ticket)
             self._query(ticket, now_ms)
 
     def answer_watches(self, now_ms: int, clock_ns: Callable[[], int]) -> bool:
-        """Answer the questions whose keys have changed; return whether there are more."""
+        """Reply to the watches whose keys have changed; return whether there are more."""
         watching, index = self.watching, self._replica.applied.index
         answers = watching.answers(now_ms, self.reading.proven_ms, clock_ns)
         for ticket, code, body, is_last in answers:
@@ -395,27 +395,27 @@ class Routing:
             self._answer(ticket, code, body, index=index)
         return watching.has_more
 
-    # When the node stops
+    # Shutdown
 
     def refuse_new(self) -> None:
-        """Take no new requests; those in the log may still be decided."""
+        """Refuse new requests; those in the log may still be decided."""
         self._admission.stopping = True
         for ticket in [*self._parked.values(), *self.watching.waiting()]:
             self._refuse(ticket, Code.NOT_LEADER, "the node is stopping")
         self._retry_ms = FAR_MS
 
     def end(self) -> None:
-        """Tell every waiting client what is known."""
+        """End every pending request, because the node has stopped."""
         undecided = [*self._proposals, *self._forwarded.values()]
         waiting = *self.reading.waiting(), *self._parked.values(), *self._renewals.waiting()
         for ticket in [*undecided, *waiting, *self.watching.waiting()]:
             if ticket.place is not DONE:
                 self._expire(ticket, "the node stopped")
 
-    # How a request ends
+    # Replies
 
     def _finish(self, ticket: Ticket) -> None:
-        """Remove a ticket from its place. Tickets of reads stay listed, and are skipped later."""
+        """Mark a ticket as done and unregister it. Reads stay listed, and are skipped later."""
         assert ticket.place is not DONE
         if ticket.place is WATCHING:
             self.watching.remove(ticket)
@@ -437,7 +437,7 @@ class Routing:
         self._answer(ticket, code, why.encode())
 
     def _expire(self, ticket: Ticket, why: str) -> None:
-        """Tell a client what is known about its request when no more news will come."""
+        """Fail a request that will get no result: UNKNOWN if it may be applied, or UNAVAILABLE."""
         is_write = ticket.request.consistency == Consistency.WRITE
         handed_on = ticket.place in (PROPOSED, Place.FORWARDED)
         if ticket.place is Place.PARKED:

@@ -2,8 +2,8 @@
 
 It connects the core, the storage, the transport, the state machine and the clients' requests. The
 same object runs in a node's poll loop and in the simulator. `flush` persists, sends, applies and
-replies, and `send_news` follows it; everything else only records what to do.
-`zraft.node.server.routing` decides where a request goes and what its client is told.
+replies, and `send_commits` follows it; everything else only records what to do.
+`zraft.node.server.routing` decides where a request is served and which reply it gets.
 """
 
 from __future__ import annotations
@@ -39,7 +39,10 @@ from zraft.transport.base import Bulk, PeerDown, Peers
 
 
 class Server:
-    """See the module. All times are `now_ms` of the clock that the owner reads."""
+    """One node's Raft core, storage, state machine and request handling, without any I/O loop.
+
+    The caller passes the time as `now_ms`.
+    """
 
     def __init__(
         self,
@@ -72,13 +75,14 @@ class Server:
         self._clock_ns = clock_ns
         self._limits = limits
         self._applying: Applying | None = None
-        self._news: list[Message] = []
+        self._commit_notifications: list[Message] = []
         self.digests = DigestWatch(
             raft.state.me, self.replica.history, report, interval=limits.digest_interval
         )
         self.levels = Levels(raft, self.replica, report)
-        self.upkeep = Upkeep(raft, self.replica, limits.store_bounds, wall_time_ns)
+        self.lessor = Upkeep(raft, self.replica, limits.store_bounds, wall_time_ns)
         self._renewals = RenewalBatcher(self.replica)
+        self.upkeep = self.lessor
         self.snapshots = Snapshots(
             raft=raft,
             replica=self.replica,
@@ -110,7 +114,7 @@ class Server:
 
     @property
     def drained(self) -> bool:
-        """Whether every write is decided: a good moment to stop."""
+        """Whether every write is decided, so that stopping leaves no outcome unknown."""
         return not self.routing.undecided
 
     @property
@@ -125,14 +129,14 @@ class Server:
             self.routing.next_deadline_ms(),
             self.snapshots.next_deadline_ms(),
             self.digests.next_deadline_ms(),
-            self.upkeep.next_deadline_ms(),
+            self.lessor.next_deadline_ms(),
             self._renewals.next_deadline_ms(),
         )
 
     # Input
 
     def on_message(self, message: Message, *, now_ms: int) -> None:
-        """Handle a checked message from a peer; DivergedError if this node's state is wrong."""
+        """Handle a checked message from a peer; DivergedError if this node has diverged."""
         if type(message) is StateDigest:
             self.digests.on_message(message, term=self.raft.term)
             return
@@ -156,7 +160,7 @@ class Server:
         self.routing.on_forward_lost(leader, now_ms=now_ms)
 
     def on_peer_down(self, down: PeerDown, *, now_ms: int) -> None:
-        """Handle the news that a peer's process is gone."""
+        """Handle the report that a peer's process is gone."""
         self.raft.on_peer_down(
             down.peer, down.incarnation, now_ms=now_ms, round_trip_ms=down.round_trip_ms
         )
@@ -166,7 +170,7 @@ class Server:
         self.raft.on_stall(late_ms, now_ms=now_ms, grace=grace)
 
     def on_timer(self, *, now_ms: int, inbox_empty: bool) -> None:
-        """Do what is due; see `Raft.on_timer`."""
+        """Run the timers that are due; see `Raft.on_timer`."""
         self.raft.on_timer(now_ms=now_ms, inbox_empty=inbox_empty)
         self.routing.on_timer(now_ms)
 
@@ -185,7 +189,7 @@ class Server:
         return self.raft.transfer(target, now_ms=now_ms)
 
     def prepare_stop(self) -> None:
-        """Take no new requests; those in the log may still be decided (see `drained`)."""
+        """Refuse new requests; those in the log may still be decided (see `drained`)."""
         self.routing.refuse_new()
 
     def finish_stop(self, *, now_ms: int) -> None:
@@ -197,12 +201,12 @@ class Server:
     # Output
 
     def flush(self, *, now_ms: int) -> bool:
-        """Do everything that the core wants done; return True if there is more to do at once.
+        """Process every `Ready` of the core; return True if work is left for another turn.
 
-        Nothing else persists, sends, applies or replies, except that `send_news` must follow.
+        Nothing else persists, sends, applies or replies, except that `send_commits` must follow.
 
         Raises:
-            StorageError: the disk refused. The node has sent nothing yet, and must stop.
+            StorageError: a write failed. The node has sent nothing yet, and must stop.
             DivergedError: this node's state differs from that of the others.
         """
         slice_ends_ns = self._clock_ns() + self._limits.apply_slice_ms * 1_000_000
@@ -211,7 +215,7 @@ class Server:
         self.routing.retry(now_ms)
         if not self.levels.settled:
             self.levels.maybe_raise(now_ms=now_ms)
-        self.upkeep.on_flush(now_ms)
+        self.lessor.on_flush(now_ms)
         self.routing.propose_batch(now_ms)
         while (ready := self.raft.ready()) is not None:
             crashpoints.reach("flush.before-send")
@@ -240,7 +244,7 @@ class Server:
                 self._apply(self._applying, slice_ends_ns)
             self.snapshots.on_ready(ready, now_ms)
             self.routing.on_ready(ready, now_ms)
-            self._news += ready.news
+            self._commit_notifications += ready.news
         if self._applying is not None:
             self._apply(self._applying, slice_ends_ns)
         self.routing.answer_reads(now_ms)
@@ -251,18 +255,18 @@ class Server:
         more = bool(self.routing.watching) and self.routing.answer_watches(now_ms, self._clock_ns)
         return more or self._applying is not None or self.snapshots.is_restoring
 
-    def send_news(self) -> None:
-        """Tell the followers what was committed; call this once the replies of `flush` have left.
+    def send_commits(self) -> None:
+        """Send the commit notifications. Call this after the replies of `flush` have been sent.
 
-        A client waits for its reply and nobody waits for these, but each takes time to send and
-        wakes a process that may want this one's core.
+        Clients wait for their replies, but no client waits for these, and each one takes time to
+        send and wakes a process that may compete for this CPU core.
         """
-        if self._news:
-            news, self._news = self._news, []
-            self.peers.send(news)
+        if self._commit_notifications:
+            messages, self._commit_notifications = self._commit_notifications, []
+            self.peers.send(messages)
 
     def _apply(self, applying: Applying, slice_ends_ns: int) -> None:
-        """Apply committed entries until the time slice is used up; answer what that decides."""
+        """Apply committed entries until the time slice is used up; reply to their requests."""
         entries, position = applying.entries, applying.position
         payloads, count = entries.payloads, len(entries.payloads)
         while position < count:

@@ -1,17 +1,17 @@
-"""Send snapshots to followers that need compacted entries, and receive them from a leader.
+"""Snapshot transfers: sending to followers that need compacted entries, and receiving.
 
     leader                                   follower
-       │── InstallSnapshot, offset 0 ───────────▶│   the first chunk alone: it is a question
+       │── InstallSnapshot, offset 0 ───────────▶│   the first chunk alone, as a probe
        │◀── InstallSnapshotResponse, next 2 MiB ─│   this much is here, from an earlier transfer
        │── chunks from 2 MiB on, a window ──────▶│   bulk lane; responses on the peers' lane
        │◀── next_offset … ───────────────────────│
        │◀── installed ───────────────────────────│   the core's response; from here on, entries
 
-`Sending` has one transfer per follower, reads the file as it goes, and never has more than a window
-in flight. It sends lost chunks again from where the follower is, as soon as the responses show the
-loss, or after a while. A silent follower gets a new connection. If it stays silent, the transfer
-ends; the core then probes the follower, and asks for a new transfer if necessary. `Receiving`
-writes chunks in order and answers how far it is. Neither decides anything: the core says that a
+`SnapshotSender` has one transfer per follower, reads the file as it goes, and keeps at most one
+window in flight. It retransmits from the follower's offset as soon as the responses show a loss, or
+after a timeout. An unresponsive follower gets a new connection. If it still does not respond, the
+transfer ends; the core then probes the follower and requests a new transfer if necessary.
+`SnapshotReceiver` writes chunks in order and responds with its offset. Only the core decides that a
 snapshot is needed, and that it is installed.
 """
 
@@ -35,13 +35,13 @@ from zraft.transport.base import Bulk
 
 CHUNKS_A_TURN = 4
 BLOCKED_MS = 10
-"""When to retry a lane that takes nothing; it does not signal when it is free."""
+"""The retry delay for a full lane, which does not signal when it has room again."""
 REPEATED = 2
 """How many responses with the same position show that a chunk was lost or overtaken. A single one
 may be the response to a chunk that arrived twice. Waiting for the retry time would delay each loss.
 """
 PATIENCE = 5
-"""A transfer ends after waiting this many times for a response without progress."""
+"""A transfer fails after this many response timeouts without progress."""
 
 
 @dataclass(slots=True)
@@ -53,13 +53,13 @@ class SnapshotTransfer:
     reader: SnapshotReader
     started_ms: int
     progress_ms: int  # when the follower's offset last increased
-    retry_ms: int  # when to send again what was not answered
+    retry_ms: int  # when to retransmit what is not acknowledged
     acked: int = 0  # the follower has everything before this
     sent: int = 0  # everything before this was sent
-    met: bool = False  # whether the follower has said how far it is
+    met: bool = False  # whether the follower has reported its offset
     silent: int = 0  # consecutive retries without a response
     repeated: int = 0  # responses that repeated `acked` and show a loss
-    echoes: int = 0  # expected responses to chunks that were sent twice: they show nothing
+    echoes: int = 0  # expected responses to retransmitted chunks; they do not indicate a loss
     recover: int = 0  # everything that was sent twice is before this
 
     def go_back(self, offset: int, chunk_bytes: int) -> None:
@@ -74,7 +74,7 @@ class SnapshotTransfer:
 
 
 class Sending:
-    """All transfers to followers. See the module."""
+    """The leader's snapshot transfers, with a window each and a shared rate limit."""
 
     def __init__(
         self, raft: Raft, store: SnapshotStore, bulk: Bulk, report: Report, limits: SnapshotLimits
@@ -102,21 +102,21 @@ class Sending:
         return min(self._blocked_ms, *(t.retry_ms for t in self._transfers.values()), FAR_MS)
 
     @property
-    def _patience_ms(self) -> int:
-        """Return how long to wait for a response: a round trip, and each transfer's turn.
+    def _timeout_ms(self) -> int:
+        """Return the response timeout: a round trip plus one chunk's time for each transfer.
 
-        At a low rate, a large chunk takes longer than any response. Without that time, no transfer
-        would ever complete (simulator, seed 134).
+        At a low rate limit, a large chunk takes longer than any round trip. Without that allowance
+        no transfer would ever complete.
         """
         limits = self._limits
         turn_ms = 1 + limits.chunk_bytes * 1000 // limits.max_bytes_per_s
         return self._answer_ms + max(1, len(self._transfers)) * turn_ms
 
     def begin(self, peer: MemberId, now_ms: int) -> None:
-        """Send the newest snapshot to a peer, from the start or from where the peer is.
+        """Start sending the newest snapshot to a peer, which may resume an earlier transfer.
 
         Raises:
-            StorageError: the disk refused.
+            StorageError: the snapshot file cannot be read.
         """
         older = self._transfers.pop(peer, None)
         if older is not None:
@@ -124,14 +124,14 @@ class Sending:
         meta = self._store.newest
         assert meta is not None, "nothing is compacted without a snapshot"
         reader = self._store.reader(meta)
-        retry_ms = now_ms + self._patience_ms
+        retry_ms = now_ms + self._timeout_ms
         self._transfers[peer] = SnapshotTransfer(peer, meta, reader, now_ms, now_ms, retry_ms)
         self._raft.on_snapshot_sending(peer, meta.index, now_ms=now_ms)
         self._bulk.open(peer)
         self._report("snapshot.send_begun", peer=peer, index=meta.index, bytes=meta.size_bytes)
 
     def on_answer(self, answer: InstallSnapshotResponse, now_ms: int) -> None:
-        """Record how far a follower is. An old response is harmless: one chunk is sent twice."""
+        """Record a follower's offset. An old response is harmless: one chunk is sent twice."""
         transfer = self._transfers.get(answer.src)
         if transfer is None or answer.installed:
             return
@@ -149,7 +149,7 @@ class Sending:
             transfer.repeated = 0
             if offset > transfer.recover:  # lanes keep the order: no copies come later
                 transfer.echoes = 0
-        elif offset < transfer.acked:  # it has lost what it had
+        elif offset < transfer.acked:  # the follower lost its partial file
             transfer.go_back(offset, self._limits.chunk_bytes)
             transfer.repeated = 0
         elif transfer.echoes:
@@ -160,13 +160,13 @@ class Sending:
                 transfer.go_back(offset, self._limits.chunk_bytes)
         transfer.acked = offset
         transfer.silent = 0
-        transfer.retry_ms = now_ms + self._patience_ms
+        transfer.retry_ms = now_ms + self._timeout_ms
 
     def work(self, now_ms: int) -> None:
-        """Send what may leave now; end transfers that are not needed or have failed.
+        """Send the chunks that the limits allow; end transfers that are obsolete or failed.
 
         Raises:
-            StorageError: the disk refused.
+            StorageError: the snapshot file cannot be read.
         """
         if not self._transfers:
             return
@@ -176,7 +176,7 @@ class Sending:
             peer, wanted = transfer.peer, self._raft.wants_snapshot(transfer.peer)
             if not wanted:
                 self._end(transfer, now_ms)
-            elif now_ms - transfer.progress_ms >= PATIENCE * self._patience_ms:
+            elif now_ms - transfer.progress_ms >= PATIENCE * self._timeout_ms:
                 self._end(transfer, now_ms)
                 self._raft.on_snapshot_failed(peer, now_ms=now_ms)
             else:
@@ -193,9 +193,9 @@ class Sending:
         self._allowed_bytes = min(earned, saved_up)
 
     def _go_back(self, transfer: SnapshotTransfer, now_ms: int) -> None:
-        """Send again after a long silence; the second time, over a new connection."""
+        """Retransmit after a timeout; from the second timeout on, over a new connection."""
         transfer.silent += 1
-        transfer.retry_ms = now_ms + self._patience_ms
+        transfer.retry_ms = now_ms + self._timeout_ms
         whole = transfer.acked == transfer.meta.size_bytes  # arrived, but not installed yet
         transfer.go_back(0 if whole else transfer.acked, self._limits.chunk_bytes)
         transfer.acked, transfer.met = transfer.sent, False
@@ -206,8 +206,8 @@ class Sending:
         limits, meta = self._limits, transfer.meta
         for _ in range(CHUNKS_A_TURN):
             window = limits.window_chunks if transfer.met else 1
-            under_way = transfer.sent - transfer.acked
-            if transfer.sent >= meta.size_bytes or under_way >= window * limits.chunk_bytes:
+            in_flight = transfer.sent - transfer.acked
+            if transfer.sent >= meta.size_bytes or in_flight >= window * limits.chunk_bytes:
                 return
             if self._allowed_bytes < limits.chunk_bytes:
                 missing = limits.chunk_bytes - self._allowed_bytes
@@ -236,7 +236,7 @@ class Sending:
         if not self._bulk.send(chunk):
             return False
         transfer.sent = offset + len(data)
-        self._transfers[transfer.peer] = self._transfers.pop(transfer.peer)  # others come first
+        self._transfers[transfer.peer] = self._transfers.pop(transfer.peer)  # round robin
         self._allowed_bytes -= len(data)
         self.sent_chunks += 1
         return True
@@ -266,7 +266,7 @@ class Sending:
 
 
 class Receiving:
-    """The snapshot that a leader is sending to this node. See the module."""
+    """Stores the chunks of the snapshot that the leader is sending to this node."""
 
     def __init__(
         self,
@@ -282,7 +282,7 @@ class Receiving:
         self.received_chunks = 0
 
     def take(self, chunks: Sequence[InstallSnapshot], term: int) -> SnapshotMeta | None:
-        """Store chunks and answer how far this node is; return a snapshot that is now complete.
+        """Store chunks and respond with the offset; return the snapshot if it is now complete.
 
         A chunk that does not fit, is damaged, or finds no room on the disk is reported, and ends
         only the transfer.

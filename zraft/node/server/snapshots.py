@@ -1,18 +1,18 @@
-"""Snapshots of one node: when it takes them, how it writes them, how it restores them.
+"""Snapshot management on one node: triggering, writing, log compaction and restoring.
 
-    taking       the log has outgrown the last one, or an operator asked: freeze the replica at an
-                 applied index, at once; then write its chunks in slices of a millisecond, between
-                 turns that apply entries as usual
-    saved        the file is durable: the core says which entries stay; then cut the log in memory
-                 and the one on disk, each in a step of its own
-    restoring    at a start: at once. After receiving a leader's snapshot: in slices, during which
-                 the node appends and votes, and the old state stays; then free that, in slices too
-    transfers    `zraft.node.server.snapshot_transfers`
+    taking      the log has outgrown the last snapshot, or an operator asked: freeze the replica at
+                its applied index, then write the chunks in slices of a millisecond, between turns
+                that apply entries as usual
+    saved       the file is durable: the core decides which entries stay; the log in memory and the
+                log on disk are then compacted, in separate steps
+    restoring   at start-up: in one step. After receiving a leader's snapshot: in slices, while the
+                node appends, votes and keeps its old state, which is then freed in slices too
+    transfers   `zraft.node.server.snapshot_transfers`
 
 The size of the log is checked after each applied entry, so nodes with equal histories take their
 snapshots at equal indices. If the log is too large again when a snapshot is done, the next one
-starts at once, without waiting for another write, which may never come. If the disk refuses a
-snapshot, or the machine raises while it creates one, only that snapshot fails. Nothing was promised
+starts immediately, without waiting for another write, which may never come. If writing a snapshot
+fails, or the machine raises while it creates one, only that snapshot fails. Nothing was promised
 and the log still holds everything, so the node tries again after applying as much again.
 """
 
@@ -38,11 +38,13 @@ from zraft.storage.snapshots.store import SnapshotStore, SnapshotWriter
 from zraft.transport.base import Bulk, Peers
 
 EVERY_MS = 5
-"""The time from the start of one slice to that of the next; the rest is for everything else."""
+"""The interval between the starts of two slices, which leaves time for other work."""
 
 REST = 4
-"""The wait is also at least this many times the length of the slice. If a slice had to wait for the
-processor or the disk, others need them (1,000,000 keys on two cores: bar 11).
+"""The pause is also at least this many times the length of the slice.
+
+A slice that had to wait for the CPU or the disk shows that other work needs them (as with 1,000,000
+keys on two cores).
 """
 
 
@@ -56,13 +58,13 @@ class Taking:
     started_ns: int
     written: bool = False  # all chunks are in the file
     sealed: bool = False  # and so is its end; all of it is durable
-    published: SnapshotMeta | None = None  # it has its final name; the core does not know yet
+    published: SnapshotMeta | None = None  # it has its final name; not yet reported to the core
     slices: int = 0
     longest_ns: int = 0
 
 
 class Snapshots:
-    """See the module. One per `Server`, which reports what happens and calls `work` each turn."""
+    """Takes and restores a node's snapshots in time slices. `Server` calls `work` every turn."""
 
     def __init__(
         self,
@@ -81,7 +83,7 @@ class Snapshots:
 
         Raises:
             CorruptLogError: it is damaged (exit 65).
-            StorageError: the disk refused (exit 74).
+            StorageError: a disk operation failed (exit 74).
             MachineError: the state machine refused it (exit 70).
         """
         self._raft = raft
@@ -101,7 +103,7 @@ class Snapshots:
         self.longest_slice_us = 0
         self._slices = Lengths("snapshot.slices")
         self.failure = ""
-        """Why the last attempt gave no snapshot; empty if it succeeded."""
+        """Why the last attempt failed; empty if it succeeded."""
         self.sending = Sending(raft, store, bulk, report, limits)
         self._receiving = Receiving(
             raft.state.me, store, report, lambda answer: peers.send([answer])
@@ -157,7 +159,7 @@ class Snapshots:
         return self._log_bytes >= self._limit_bytes
 
     def on_ready(self, ready: Ready, now_ms: int) -> None:
-        """Store received chunks; start the transfers that the core wants, after `advance`."""
+        """Store received chunks and start the requested transfers. Call this after `advance`."""
         for peer in ready.send_snapshots:
             if self._raft.wants_snapshot(peer):
                 self.sending.begin(peer, now_ms)
@@ -201,7 +203,7 @@ class Snapshots:
         """Do one slice of work: write, finish, cut the log, or free old files; send chunks.
 
         Raises:
-            StorageError: the disk refused what the log needs (exit 74).
+            StorageError: compacting the log failed (exit 74).
         """
         if now_ms >= self._due_ms and self._restoring is None:  # its file must not be freed
             self._due_ms = now_ms + EVERY_MS
@@ -223,7 +225,7 @@ class Snapshots:
         started_ns = self._clock_ns()
         try:
             if taking.published is not None:
-                self._tell_core(taking.published, now_ms)
+                self._report_saved(taking.published, now_ms)
             elif taking.sealed:
                 self._publish(taking)
             elif taking.written:
@@ -276,8 +278,8 @@ class Snapshots:
             longest_us=taking.longest_ns // 1000,
         )
 
-    def _tell_core(self, meta: SnapshotMeta, now_ms: int) -> None:
-        """Ask the core what part of the log is still needed, and start to cut it in memory."""
+    def _report_saved(self, meta: SnapshotMeta, now_ms: int) -> None:
+        """Report a durable snapshot to the core, which starts to compact the log in memory."""
         self._taking = None
         self._to_compact = self._raft.on_snapshot_saved(meta, now_ms=now_ms)
         self._trims = True
@@ -301,11 +303,11 @@ class Snapshots:
         self._restoring = self._install(meta)
 
     def restore_until(self, ends_ns: int) -> None:
-        """Take steps of the restore until this time, and at least one.
+        """Continue the restore until `ends_ns`, and for at least one step.
 
         Raises:
             CorruptLogError: the snapshot is damaged (exit 65).
-            StorageError: the disk refused (exit 74).
+            StorageError: a disk operation failed (exit 74).
             MachineError: the state machine refused it (exit 70).
         """
         assert self._restoring is not None, "ask `is_restoring` first"

@@ -1,9 +1,9 @@
-"""The requests that wait in a node: who sent them, until when they wait, and for what.
+"""Tickets, the records of a node's pending requests, and their deadlines.
 
-A ticket is in exactly one place at a time: parked (there is no leader to give it to), forwarded
-(the leader will answer), proposed (in the log, undecided), or reading (waiting for a read index).
-The table counts the tickets and finds those whose deadline has passed. The server decides what to
-tell each client, because only the place shows whether the request may have been applied.
+A ticket is in exactly one state: parked (no leader is available), forwarded (the leader will
+reply), proposed (in the log, undecided), reading (waiting for a read index), watching (waiting for
+a change) or done. The state shows whether the request may have been applied, so it determines the
+reply when the deadline passes.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _SESSION = int(Flag.SESSION)
 
 
 class Place(Enum):
-    """Where a ticket waits."""
+    """What a ticket is waiting for."""
 
     PARKED = "parked"
     FORWARDED = "forwarded"
@@ -41,18 +41,18 @@ PROPOSED, WATCHING, DONE = Place.PROPOSED, Place.WATCHING, Place.DONE
 
 @dataclass(slots=True, eq=False)
 class Ticket:
-    """One waiting request. `key` finds it in its place; `term` and `leader` depend on the place."""
+    """One pending request. The meaning of `key`, `term` and `leader` depends on its state."""
 
     client: bytes
     request: Request
     deadline_ms: int
     place: Place = Place.PARKED
-    key: int = 0  # in the table of its place: the index of its entry, or a separate number
+    key: int = 0  # in the table for its state: its entry's index, or a serial number
     term: int = 0  # of its entry, if proposed
     leader: MemberId = NOBODY  # the node that has it, if forwarded
     parked_ms: int = 0  # when it was first parked
     taken_ms: int = 0
-    following: Ticket | None = None  # another one that waits for the same entry
+    following: Ticket | None = None  # the next ticket that waits for the same entry
 
     @property
     def was_forwarded(self) -> bool:
@@ -69,7 +69,7 @@ class Ticket:
         return format_request_id(request.sequence if forwarded else request.request_id)
 
     def passed_on(self, request_id: int, now_ms: int) -> Request:
-        """Return the request as it goes to the leader, whose answer repeats `request_id`.
+        """Return the request as it is forwarded to the leader, whose reply echoes `request_id`.
 
         The field `sequence` of a request without a session is free: it keeps the client's own id.
         """
@@ -85,7 +85,7 @@ class Ticket:
 class Deadlines:
     """Tickets by deadline, in buckets, so that expired ones are found without a search.
 
-    An answered ticket is dropped at once. If it stayed until its deadline, which may be minutes
+    An answered ticket is removed immediately. If it stayed until its deadline, which may be minutes
     away, memory would grow with the rate of requests.
     """
 
@@ -100,7 +100,7 @@ class Deadlines:
         return sum(map(len, self._buckets.values()))
 
     def add(self, ticket: Ticket) -> None:
-        """Watch a ticket."""
+        """Track a ticket's deadline."""
         bucket = ticket.deadline_ms // BUCKET_MS + 1
         if bucket not in self._buckets:
             self._buckets[bucket] = {}
@@ -108,7 +108,7 @@ class Deadlines:
         self._buckets[bucket][ticket] = None
 
     def remove(self, ticket: Ticket) -> None:
-        """Stop watching a ticket, if it was watched."""
+        """Stop tracking a ticket's deadline, if it was tracked."""
         bucket = ticket.deadline_ms // BUCKET_MS + 1
         tickets = self._buckets.get(bucket)
         if tickets is not None:

@@ -1,7 +1,7 @@
-"""Write messages between peers, and the requests of clients, to the trace stream.
+"""Trace hooks for peer messages and client requests.
 
-These hooks are on the hot path. They ask first whether a line is wanted, so that nothing is built
-for one that is not, and use only values at hand.
+These hooks are on the hot path. They first check whether a line would be written, so that nothing
+is built for one that would not, and use only values at hand.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ class PeerTrace:
             self._telemetry.trace("rpc.received", bytes=frame.size_bytes, **told)
 
     def _is_repeated(self, direction: Direction, peer: MemberId, message: Message | None) -> bool:
-        """Return whether a heartbeat or its response says the same as the link's last message."""
+        """Return whether a heartbeat or its response equals the previous message on its link."""
         says: tuple[int, ...] | None = None
         if isinstance(message, AppendEntries) and not message.entries.terms:
             says = message.term, message.prev_log_index, message.leader_commit
@@ -69,7 +69,7 @@ class PeerTrace:
 
 
 class RequestTrace:
-    """The `trace` hook of `Routing`."""
+    """The `trace` hook of `RequestRouter`."""
 
     def __init__(
         self,
@@ -82,7 +82,7 @@ class RequestTrace:
         self._now_ms = now_ms
 
     def taken(self, tickets: Iterable[Ticket]) -> None:
-        """Write where each request waits that is not answered yet."""
+        """Trace the state of each request that has no reply yet."""
         telemetry = self._telemetry
         if not telemetry.tracing:
             return
@@ -101,7 +101,7 @@ class RequestTrace:
             )
 
     def _count_waiting(self, tickets: list[Ticket]) -> None:
-        """Write how many requests of a batch wait for a leader, and how many went to one."""
+        """Trace how many requests of a batch were parked, and how many were forwarded."""
         # Renewals that wait for a shared entry are parked too, but have no key.
         if parked := sum(1 for ticket in tickets if ticket.place is Place.PARKED and ticket.key):
             self._telemetry.trace("request.parked", requests=parked)
@@ -111,14 +111,14 @@ class RequestTrace:
             self._telemetry.trace("request.forwarded", requests=len(leaders), peer=peer)
 
     def answered(self, ticket: Ticket, code: int, index: int) -> None:
-        """Write how this node ended a request."""
+        """Trace this node's reply to a request."""
         if code not in _NO_ERRORS and self._telemetry.takes("request.rejected"):
             name = _code_name(code)
             self._telemetry.trace("request.rejected", code=name, request=ticket.shown_id)
         self.relayed(ticket, code, index)
 
     def relayed(self, ticket: Ticket, code: int, index: int) -> None:
-        """Write how a request ended, and which entry it was, even if that is undecided."""
+        """Trace a request's result and its entry's index, even if the outcome is undecided."""
         telemetry = self._telemetry
         if not telemetry.takes("request.answered"):
             return

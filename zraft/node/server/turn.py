@@ -1,22 +1,22 @@
-"""One turn of a node, and its ordered stop. A node's poll loop and the simulator both run this.
+"""One iteration (turn) of a node's event loop, and graceful shutdown. The simulator runs both too.
 
 A turn has these steps, in this order:
 
-    1  stall guard   `notice_stall`: how late did we wake? Check before judging any deadline.
-    2  operators     the caller lets them act now: a stop, an election, a fault
+    1  stall guard   `notice_stall`: report a late wake-up before any deadline is checked
+    2  operators     the caller handles admin requests: a stop, an election, a fault
     3  peers         part of the inbox; peers whose process is gone
-    4  clients       part of their requests; *then the clock is read again*, because judging a lease
-                     by an older time would serve stale reads; answers to forwarded requests
+    4  clients       part of their requests; *then the clock is read again*, since checking a lease
+                     against an older time would serve stale reads; replies to forwarded requests
     5  bulk          a few chunks of a snapshot, which are never urgent
     6  timers        heartbeats whenever due; the rest once the inbox is empty (the core decides)
     7  flush         persist, send, apply for a few milliseconds; then the replies leave, and last
-                     the news of what was committed, for which no client waits
+                     the commit notifications, for which no client waits
 
 Timers run after the inbox. When a process was paused, its deadlines have passed, *and* the
-heartbeats that prove them wrong are waiting to be read. The thread that reads the sockets was
+heartbeats that would have reset them are waiting to be read. The thread that reads the sockets was
 paused too, so the inbox may still look empty; the grace of the stall guard covers that.
 
-Nothing here waits. It only knows the sockets, files and clocks that it is given.
+Nothing here blocks, and all sockets, files and clocks are injected.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ STOP_QUIET_MS = 20  # without a request before the sockets close: then none is i
 
 
 class Turn:
-    """See the module. `now_ms` reads the node's clock."""
+    """Feeds a `Server` its input and flushes it, one turn at a time. `now_ms` is the clock."""
 
     def __init__(
         self,
@@ -50,11 +50,11 @@ class Turn:
         stall_grace: bool = True,
         inbox_frames: int = INBOX_FRAMES,
     ) -> None:
-        """Take the parts, which the server uses too. `inbox_frames`: of peers, per turn."""
+        """The ports are the server's own. `inbox_frames` limits the peer messages per turn."""
         self.inputs = 0
         """How many messages and requests have arrived so far."""
         self.has_stopped = False
-        """Whether an ordered stop is complete: only the sockets are left to close."""
+        """Whether a graceful stop is complete: only the sockets are left to close."""
         self._server = server
         self._peers = peers
         self._bulk = bulk
@@ -78,7 +78,7 @@ class Turn:
         return True
 
     def run(self) -> bool:
-        """Handle what arrived and do what follows; return True if there is more to do at once."""
+        """Run one turn; return True if the next one should follow without waiting."""
         inbox_empty = self._take_messages()
         self._take_requests()
         self._take_chunks()
@@ -88,11 +88,11 @@ class Turn:
         self._server.on_timer(now_ms=now_ms, inbox_empty=inbox_empty)
         more = self._server.flush(now_ms=now_ms)
         if self._stop is not None:
-            if self._stop.is_over(self._now_ms(), looked_ms=self._ended_ms):
+            if self._stop.is_over(self._now_ms(), polled_ms=self._ended_ms):
                 self._end()
             self._ended_ms = self._now_ms()
         self._clients.flush_replies()
-        self._server.send_news()
+        self._server.send_commits()
         return more
 
     def next_deadline_ms(self) -> int:
@@ -118,7 +118,7 @@ class Turn:
         server = self._server
         batches = self._clients.receive()
         if batches:
-            now_ms = self._now_ms()  # after the requests were taken: see the module
+            now_ms = self._now_ms()  # after receiving, or an expired lease could look valid
             for client, requests in batches:
                 server.on_requests(client, requests, now_ms=now_ms)
                 self.inputs += len(requests)
@@ -134,7 +134,7 @@ class Turn:
                     server.on_forward_lost(leader, now_ms=now_ms)
 
     def _take_chunks(self) -> None:
-        """Handle a few chunks; the rest follows in the next turn, which comes at once."""
+        """Handle a few chunks; the rest follows in the next turn, which starts immediately."""
         chunks = self._bulk.receive(BULK_FRAMES)
         if chunks:
             now_ms = self._now_ms()
@@ -142,10 +142,10 @@ class Turn:
                 self._server.on_message(chunk, now_ms=now_ms)
             self.inputs += len(chunks)
 
-    # Stopping in order
+    # Graceful shutdown
 
     def stop(self) -> None:
-        """Start an ordered stop. A second call ends all waiting, and the node steps down."""
+        """Start a graceful stop. A second call skips the remaining waits."""
         if self._stop is None:
             self._stop = OrderedStop(self._server, self._now_ms())
         else:
@@ -159,7 +159,7 @@ class Turn:
 
 
 class OrderedStop:
-    """A stop in progress. Requests and messages are still handled, turn by turn.
+    """A graceful stop in progress. Requests and messages are still handled, turn by turn.
 
     transfers    writes wait for the next leader                   a second at most
     refuses      new requests, until none has come for 20 ms and   half a second at most
@@ -176,41 +176,41 @@ class OrderedStop:
         self._refuses = False
         self._hurries = False
         self._quiet_ms = 0  # when it will have been quiet for long enough
-        self._gives_up_ms = now_ms + HAND_OVER_PATIENCE_MS
-        self.deadline_ms = self._gives_up_ms
-        """When to check `is_over` again, whatever arrives or does not."""
+        self._timeout_at_ms = now_ms + HAND_OVER_PATIENCE_MS
+        self.deadline_ms = self._timeout_at_ms
+        """When to call `is_over` again, even if nothing arrives."""
         if server.transfer(now_ms=now_ms) is not None:
             self._refuse_requests(now_ms)
 
     def _refuse_requests(self, now_ms: int) -> None:
         self._refuses = True
         self._server.prepare_stop()
-        self._gives_up_ms = now_ms + STOP_PATIENCE_MS
+        self._timeout_at_ms = now_ms + STOP_PATIENCE_MS
         self.on_requests(now_ms)
 
     def on_requests(self, now_ms: int) -> None:
-        """Take note that clients still send, so it is not quiet yet."""
+        """Restart the quiet period, because clients are still sending."""
         self._quiet_ms = now_ms + STOP_QUIET_MS
 
     def hurry(self) -> None:
-        """Wait for no one any more."""
+        """Skip the remaining waits."""
         self._hurries = True
 
-    def is_over(self, now_ms: int, *, looked_ms: int) -> bool:
+    def is_over(self, now_ms: int, *, polled_ms: int) -> bool:
         """Go to the next step if it is time; return whether the node may end now.
 
-        This turn took in what had arrived by `looked_ms`, and perhaps more. On a busy machine that
-        can be long ago, and requests may have come since: silence counts only up to there.
+        This turn has read everything that arrived by `polled_ms`. On a busy machine that
+        can be long ago, and requests may have come since: the quiet period counts only up to then.
         """
         server = self._server
-        gives_up = self._hurries or now_ms >= self._gives_up_ms
+        timed_out = self._hurries or now_ms >= self._timeout_at_ms
         if not self._refuses:
-            if server.handing_over and not gives_up:
+            if server.handing_over and not timed_out:
                 return False
             self._refuse_requests(now_ms)
-            gives_up = self._hurries
-        is_quiet = looked_ms >= self._quiet_ms
-        self.deadline_ms = self._gives_up_ms
+            timed_out = self._hurries
+        is_quiet = polled_ms >= self._quiet_ms
+        self.deadline_ms = self._timeout_at_ms
         if not is_quiet:
-            self.deadline_ms = min(self._quiet_ms, self._gives_up_ms)
-        return gives_up or (is_quiet and server.drained)
+            self.deadline_ms = min(self._quiet_ms, self._timeout_at_ms)
+        return timed_out or (is_quiet and server.drained)

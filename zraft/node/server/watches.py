@@ -1,19 +1,21 @@
-"""Questions that wait for a change: how clients watch the store (docs/adr/0013, 0015).
+"""Watches: requests that wait for a change in the store (docs/adr/0013, 0015).
 
-A client asks what changed in a range of keys after a revision. Any node answers that from what it
-has applied, at once or as soon as something changes. The answer says where the next question goes
-on, here or at another node. So a node keeps no events for anybody, and a slow client delays nobody.
+A client asks for the changes to a key range after a revision. Any node replies from
+its applied state, immediately or as soon as something changes. The reply carries the revision from
+which to resume, on this node or another. So a node buffers no events for clients, and a slow client
+delays no other.
 
-A subscription is a question that stays after its answer, and moves on by itself. It ends after a
-few answers, so that they cannot pile up for a client that does not read.
+A subscription is a watch that stays registered after a reply and resumes automatically. It ends
+after a few replies, so that they cannot pile up for a client that does not read.
 
-No answer has to mean that nothing happened. So while questions wait, the node has an index
-confirmed several times in each election timeout. If nobody confirms one for two of them, this node
-may be cut off: it hands the questions back, and their clients ask elsewhere. At its deadline a
-question is answered with "nothing until now", provided that an index was confirmed since it came.
+A client must be able to take silence to mean that nothing changed. So while watches are pending,
+the node confirms a read index several times per election timeout. After two election timeouts
+without a confirmation the node may be partitioned: it fails its watches, and their clients try
+another node. At its deadline a watch gets an empty reply, provided that a read index was confirmed
+after it arrived.
 
-To find who waits for a key, the questions are filed under a text with which all keys of their range
-begin. Those texts have few different lengths, and each costs one lookup per change.
+Watches are indexed by the common prefix of their key range. There are few distinct prefix lengths,
+and each costs one lookup per changed key.
 """
 
 from __future__ import annotations
@@ -31,19 +33,19 @@ from zraft.node.server.tickets import Ticket
 from zraft.protocol.client import Code, Flag, Part
 from zraft.protocol.wire import encode_part
 
-SLICE_NS = 2_000_000  # how long a turn looks for answers; the others follow in the next turns
-MAX_ANSWERS = 250  # of a turn
-MAX_BYTES = 1 << 20  # of the answers of a turn, plus one
-MAX_PARTS = 16  # of a subscription
-MAX_PARTS_BYTES = 1 << 20  # of them all, plus one
-CONFIRMATIONS = 4  # in two election timeouts
-MAX_REVISIONS = 10_000  # since the last look; beyond, look at all questions instead
+SLICE_NS = 2_000_000  # time per turn for evaluating watches; the rest waits for the next turn
+MAX_ANSWERS = 250  # per turn
+MAX_BYTES = 1 << 20  # of replies per turn; the last reply may exceed it
+MAX_PARTS = 16  # replies per subscription
+MAX_PARTS_BYTES = 1 << 20  # of replies per subscription; the last one may exceed it
+CONFIRMATIONS = 4  # read index requests per two election timeouts
+MAX_REVISIONS = 10_000  # since the last check; beyond this, evaluate every watch instead
 
 _SUBSCRIBE = int(Flag.SUBSCRIBE)  # every operation on a flag creates an object
 
 
 class Found(NamedTuple):
-    """How a question is answered."""
+    """A reply to a watch."""
 
     ticket: Ticket
     code: Code
@@ -53,51 +55,51 @@ class Found(NamedTuple):
 
 @dataclass(slots=True)
 class _Sent:
-    """What a subscription was sent so far."""
+    """What has been sent to a subscription so far."""
 
     parts: int = 0
     size_bytes: int = 0
 
 
 class Watching:
-    """See the module. The routing manages the tickets; this object knows what they wait for."""
+    """Pending watches, indexed by key prefix. `RequestRouter` owns their tickets."""
 
-    def __init__(self, machine: StateMachine, patience_ms: int) -> None:
-        """`patience_ms`: two election timeouts."""
+    def __init__(self, machine: StateMachine, timeout_ms: int) -> None:
+        """`timeout_ms`: how long watches survive without a confirmation; two election timeouts."""
         self._machine = machine if isinstance(machine, Watched) else None
-        self._patience_ms = patience_ms
-        self._watches: dict[Ticket, Watch] = {}  # all of them, in the order in which they came
-        self._due: dict[Ticket, None] = {}  # to look at
-        self._filed: dict[int | None, dict[bytes, dict[Ticket, None]]] = {}  # the others
-        self._seen = 0  # the revision up to which nothing has changed for those
-        self._late: dict[Ticket, None] = {}  # past their deadline
+        self._timeout_ms = timeout_ms
+        self._watches: dict[Ticket, Watch] = {}  # all watches, in order of arrival
+        self._due: dict[Ticket, None] = {}  # to be evaluated
+        self._by_prefix: dict[int | None, dict[bytes, dict[Ticket, None]]] = {}  # the others
+        self._seen = 0  # the indexed watches are current up to this revision
+        self._expired: dict[Ticket, None] = {}  # past their deadline
         self._subscriptions: dict[Ticket, _Sent] = {}
-        self._asked_ms = -patience_ms
+        self._asked_ms = -timeout_ms
         self.has_more = False
-        """Whether `answers` has more to do at once."""
+        """Whether `answers` has work left for the next turn."""
 
     def __len__(self) -> int:
         return len(self._watches)
 
     def waiting(self) -> list[Ticket]:
-        """Return every question that waits here."""
+        """Return the tickets of all pending watches."""
         return list(self._watches)
 
     def next_deadline_ms(self) -> int:
-        """Return when to ask for an index."""
-        return self._asked_ms + self._patience_ms // CONFIRMATIONS if self._watches else FAR_MS
+        """Return when the next read index request is due."""
+        return self._asked_ms + self._timeout_ms // CONFIRMATIONS if self._watches else FAR_MS
 
-    def asks(self, now_ms: int) -> bool:
-        """Return whether it is time to have an index confirmed; then that is taken as done."""
+    def take_confirmation(self, now_ms: int) -> bool:
+        """Return whether a read index request is due. If so, the caller must make it."""
         if now_ms < self.next_deadline_ms():
             return False
         self._asked_ms = now_ms
         return True
 
-    # The questions
+    # Registration
 
     def add(self, ticket: Ticket) -> None:
-        """Take a question; CommandError if it cannot wait."""
+        """Register a watch; CommandError if it is invalid or the machine has no watches."""
         if self._machine is None:
             raise CommandError("this state machine has no changes to wait for")
         self._watches[ticket] = self._machine.watch(ticket.request.body)
@@ -106,95 +108,97 @@ class Watching:
             self._subscriptions[ticket] = _Sent()
 
     def remove(self, ticket: Ticket) -> None:
-        """Forget a question."""
+        """Unregister a watch."""
         watch = self._watches.pop(ticket)
-        self._late.pop(ticket, None)
+        self._expired.pop(ticket, None)
         self._subscriptions.pop(ticket, None)
         if ticket in self._due:
             del self._due[ticket]
         else:
-            self._take_out(ticket, watch)
+            self._unindex(ticket, watch)
 
     def expire(self, ticket: Ticket) -> None:
-        """Answer a question soon, also if nothing has changed."""
-        self._late[ticket] = None
-        if ticket.taken_ms > self._asked_ms:  # a short wait: its client has little time left
-            self._asked_ms = ticket.taken_ms - self._patience_ms
+        """Mark a watch as past its deadline: it gets a reply soon, even an empty one."""
+        self._expired[ticket] = None
+        if ticket.taken_ms > self._asked_ms:  # a short watch: confirm now, the client will time out
+            self._asked_ms = ticket.taken_ms - self._timeout_ms
 
-    def _file(self, ticket: Ticket, watch: Watch) -> None:
-        length, text = _common_text(watch)
-        self._filed.setdefault(length, {}).setdefault(text, {})[ticket] = None
+    def _index(self, ticket: Ticket, watch: Watch) -> None:
+        length, prefix = _common_prefix(watch)
+        self._by_prefix.setdefault(length, {}).setdefault(prefix, {})[ticket] = None
 
-    def _take_out(self, ticket: Ticket, watch: Watch) -> None:
-        length, text = _common_text(watch)
-        tickets = self._filed[length][text]
+    def _unindex(self, ticket: Ticket, watch: Watch) -> None:
+        length, prefix = _common_prefix(watch)
+        tickets = self._by_prefix[length][prefix]
         del tickets[ticket]
         if not tickets:
-            del self._filed[length][text]
-            if not self._filed[length]:
-                del self._filed[length]
+            del self._by_prefix[length][prefix]
+            if not self._by_prefix[length]:
+                del self._by_prefix[length]
 
-    # The answers
+    # Replies
 
     def answers(self, now_ms: int, proven_ms: int, clock_ns: Callable[[], int]) -> list[Found]:
-        """Return what can be said now. The caller removes each question with its last answer.
+        """Return the replies that are ready. The caller removes a watch with its last reply.
 
         Args:
             now_ms: the time of this turn.
-            proven_ms: when this node last asked for an index that was confirmed and is applied.
+            proven_ms: when this node requested the newest read index that it has applied.
             clock_ns: measures how long this takes.
         """
         machine = self._machine
-        assert machine is not None, "nothing waits"
-        self._notice_changes(machine)
-        found = self._answer_due(machine, clock_ns) if self._due else []
-        is_left = len(self._due) > sum(one.is_last for one in found)
-        found += islice(self._silent(machine, now_ms, proven_ms), MAX_ANSWERS - len(found))
-        self.has_more = is_left or len(found) >= MAX_ANSWERS
-        return found
+        assert machine is not None, "only a machine with watches has pending ones"
+        self._mark_changed(machine)
+        replies = self._answer_due(machine, clock_ns) if self._due else []
+        is_left = len(self._due) > sum(one.is_last for one in replies)
+        replies += islice(
+            self._without_events(machine, now_ms, proven_ms), MAX_ANSWERS - len(replies)
+        )
+        self.has_more = is_left or len(replies) >= MAX_ANSWERS
+        return replies
 
-    def _silent(self, machine: Watched, now_ms: int, proven_ms: int) -> Iterator[Found]:
-        """Yield the questions that end although nothing has changed."""
-        if now_ms < proven_ms + self._patience_ms:
-            for ticket in self._late:
+    def _without_events(self, machine: Watched, now_ms: int, proven_ms: int) -> Iterator[Found]:
+        """Yield the replies that end watches without events: at the deadline, or when cut off."""
+        if now_ms < proven_ms + self._timeout_ms:
+            for ticket in self._expired:
                 if ticket.taken_ms <= proven_ms and ticket not in self._due:
                     yield self._answer(ticket, machine.no_news())
             return
         for ticket in self._watches:
-            if now_ms < ticket.taken_ms + self._patience_ms:
+            if now_ms < ticket.taken_ms + self._timeout_ms:
                 break
             if ticket not in self._due:
                 yield Found(ticket, Code.UNAVAILABLE, b"this node reached no leader")
 
-    def _notice_changes(self, machine: Watched) -> None:
-        """Find the questions whose keys have changed."""
+    def _mark_changed(self, machine: Watched) -> None:
+        """Mark the watches whose keys have changed as due."""
         seen, self._seen = self._seen, machine.revision
-        if seen == self._seen or not self._filed:
+        if seen == self._seen or not self._by_prefix:
             return
         keys = machine.changed_keys(seen) if self._seen - seen <= MAX_REVISIONS else None
         if keys is None:
             for ticket in self._watches:
                 if ticket not in self._due:
-                    self._take_down(ticket, seen)
+                    self._mark_due(ticket, seen)
             return
         for key in keys:
-            for length in list(self._filed):
-                for ticket in list(self._filed[length].get(key[:length], ())):
+            for length in list(self._by_prefix):
+                for ticket in list(self._by_prefix[length].get(key[:length], ())):
                     watch = self._watches[ticket]
                     if in_range(key, watch.start, watch.end):
-                        self._take_down(ticket, seen)
+                        self._mark_due(ticket, seen)
 
-    def _take_down(self, ticket: Ticket, seen: int) -> None:
-        """Look at a question again: nothing had changed for it up to `seen`."""
+    def _mark_due(self, ticket: Ticket, seen: int) -> None:
+        """Queue a watch for evaluation. It is current up to revision `seen`."""
         watch = self._watches[ticket]
-        self._take_out(ticket, watch)
+        self._unindex(ticket, watch)
         if watch.after < seen:
             self._watches[ticket] = watch._replace(after=seen)
         self._due[ticket] = None
 
     def _answer_due(self, machine: Watched, clock_ns: Callable[[], int]) -> list[Found]:
-        """Answer questions for a while. Equal ones share their answer."""
-        found: list[Found] = []
+        """Evaluate due watches for one time slice. Identical watches share one evaluation."""
+        replies: list[Found] = []
         known: dict[Watch, tuple[Code, bytes | None, Watch]] = {}
         ends_ns, used_bytes = clock_ns() + SLICE_NS, 0
         for ticket in list(self._due):
@@ -202,44 +206,44 @@ class Watching:
             if watch not in known:
                 if known and clock_ns() >= ends_ns:
                     break
-                known[watch] = _ask(machine, watch)
+                known[watch] = _evaluate(machine, watch)
             code, body, rest = known[watch]
             if body is None:
                 del self._due[ticket]
-                self._file(ticket, watch)
+                self._index(ticket, watch)
                 continue
             answer = self._answer(ticket, body) if code is Code.OK else Found(ticket, code, body)
-            found.append(answer)
+            replies.append(answer)
             if not answer.is_last:
-                self._move_on(ticket, rest)
+                self._resume(ticket, rest)
             used_bytes += len(body)
-            if len(found) >= MAX_ANSWERS or used_bytes >= MAX_BYTES:
+            if len(replies) >= MAX_ANSWERS or used_bytes >= MAX_BYTES:
                 break
-        return found
+        return replies
 
     def _answer(self, ticket: Ticket, body: bytes) -> Found:
-        """Return the only answer to a question, or the next one to a subscription."""
+        """Return the only reply to a watch, or the next reply to a subscription."""
         sent = self._subscriptions.get(ticket)
         if sent is None:
             return Found(ticket, Code.OK, body)
         sent.parts += 1
         sent.size_bytes += len(body)
         is_spent = sent.parts >= MAX_PARTS or sent.size_bytes >= MAX_PARTS_BYTES
-        is_last = is_spent or ticket in self._late
+        is_last = is_spent or ticket in self._expired
         return Found(ticket, Code.PART, encode_part(Part(sent.parts, is_last, body)), is_last)
 
-    def _move_on(self, ticket: Ticket, rest: Watch) -> None:
-        """Let a subscription wait for what comes after its answer."""
+    def _resume(self, ticket: Ticket, rest: Watch) -> None:
+        """Resume a subscription after the reply that it was just sent."""
         self._watches[ticket] = rest
         del self._due[ticket]
         if rest.after < self._seen:
             self._due[ticket] = None  # behind the others
         else:
-            self._file(ticket, rest)
+            self._index(ticket, rest)
 
 
-def _ask(machine: Watched, watch: Watch) -> tuple[Code, bytes | None, Watch]:
-    """Return the answer to a question if there is one, and the question that follows it."""
+def _evaluate(machine: Watched, watch: Watch) -> tuple[Code, bytes | None, Watch]:
+    """Return a watch's reply, if there is one, and the watch that resumes after it."""
     try:
         body = machine.news(watch)
     except NoHistory as error:  # perhaps only because this node lags: let the client ask another
@@ -249,8 +253,8 @@ def _ask(machine: Watched, watch: Watch) -> tuple[Code, bytes | None, Watch]:
     return Code.OK, body, watch if body is None else following(watch, body)
 
 
-def _common_text(watch: Watch) -> tuple[int | None, bytes]:
-    """Return a text that begins all keys of a range, and its length; None: it is the only key."""
+def _common_prefix(watch: Watch) -> tuple[int | None, bytes]:
+    """Return the length and bytes of a range's common prefix; length None for a single key."""
     start, end = watch.start, watch.end
     if end is None:
         return None, start
@@ -258,6 +262,6 @@ def _common_text(watch: Watch) -> tuple[int | None, bytes]:
     if end != prefix_end(start):
         pairs = zip(start, end, strict=False)
         length = next(
-            (place for place, (a, b) in enumerate(pairs) if a != b), min(length, len(end))
+            (position for position, (a, b) in enumerate(pairs) if a != b), min(length, len(end))
         )
     return length, start[:length]

@@ -192,7 +192,7 @@ def test_an_invitation_does_not_put_out_a_member_that_answers() -> None:
     with pytest.raises(MembershipRefused, match="a is up"):
         bench.join(8, key=OTHER, replace="a")
     bench.run_for(1_000)
-    with pytest.raises(MembershipRefused, match="may only restart") as refused:
+    with pytest.raises(MembershipRefused, match="may be restarting") as refused:
         bench.joining[1].join(request_of(8, key=OTHER, replace="a"), GUEST, bench.now_ms)
     assert refused.value.passes
     bench.run_for(LOST_MS)

@@ -196,7 +196,7 @@ def test_a_wrong_leader_stops_also_when_nobody_sends_the_page() -> None:
         bench.deliver(report(bench, node, INTERVAL))
     bench.deaf = {2, 3}
     bench.settle()
-    assert bench.watches[1].is_wrong
+    assert bench.watches[1].has_diverged
     assert bench.stopped == {}
     bench.now_ms += PAGE_WAIT_MS
     bench.settle()

@@ -95,10 +95,10 @@ def test_a_wrong_leader_gives_up_leadership_before_it_stops() -> None:
     bench.servers[victim].replica.machine = Flipped(at_index=9)
     put(bench, INTERVAL - 3)
     requests = [bench.request(victim, encode_put(b"k", b"v")) for _ in range(2)]
-    while not bench.servers[victim].digests.is_wrong:
+    while not bench.servers[victim].digests.has_diverged:
         for server in bench.servers.values():
             server.flush(now_ms=bench.now_ms)
-            server.send_news()
+            server.send_commits()
         arrived, bench.network = bench.network, []
         for message in arrived:
             bench.servers[message.dst].on_message(message, now_ms=bench.now_ms)

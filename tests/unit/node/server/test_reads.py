@@ -161,7 +161,7 @@ def test_age_counts_from_a_commit_index_that_is_applied() -> None:
     before_ms = server.routing.reading.staleness_ms(bench.now_ms)
     state = server.raft.state
     state.told_commit, state.told_ms = state.told_commit + 5, bench.now_ms + 60
-    server.routing.reading.note_heard(server.applied_index)
+    server.routing.reading.update_staleness(server.applied_index)
     assert server.routing.reading.staleness_ms(bench.now_ms + 60) >= before_ms + 60
 
 
@@ -170,14 +170,14 @@ def test_age_does_not_count_from_what_is_in_the_log_and_not_applied() -> None:
     log = SimpleNamespace(term=lambda index: 2)
     state = SimpleNamespace(told_commit=5, told_ms=100, term=2, leadership=None, log=log)
     reading = Reading(cast("Raft", SimpleNamespace(state=state)))
-    reading.note_heard(4)
+    reading.update_staleness(4)
     assert reading.staleness_ms(150) == STALENESS_UNKNOWN_MS
     state.told_commit, state.told_ms = 9, 140
-    reading.note_heard(5)
+    reading.update_staleness(5)
     assert reading.staleness_ms(150) == 50
-    reading.note_heard(8)
+    reading.update_staleness(8)
     assert reading.staleness_ms(150) == 50
-    reading.note_heard(9)
+    reading.update_staleness(9)
     assert reading.staleness_ms(150) == 10
 
 

@@ -1,4 +1,4 @@
-"""The parts of one simulated process: the production parts, connected as a real process does."""
+"""Builds a simulated node from the production parts, wired as in a real process."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def make_core(node: SimNode, recovered: Recovered) -> WatchedRaft:
 def make_server(
     node: SimNode, raft: WatchedRaft, storage: SimStorage, store: SnapshotStore
 ) -> Server:
-    """Connect everything; the node itself is the telemetry of its server."""
+    """Return the node's `Server`, which reports its events to the simulated node."""
     return Server(
         raft=raft,
         storage=storage,
@@ -65,7 +65,7 @@ def make_server(
 
 
 def make_turn(node: SimNode, server: Server) -> Turn:
-    """Return what runs the server, as in production."""
+    """Return the `Turn` that drives the server, as in production."""
     plan = node.plan
     return Turn(
         server,
