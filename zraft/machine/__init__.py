@@ -1,1 +1,18 @@
-"""Replicated state machines: the contract and the key-value store."""
+"""Replicated state machines: the contract, the replica around it, and the two built-in machines.
+
+base          the contract: `StateMachine`, `Ctx`, `CommandError`
+replica       `Replica`: applies entries to a machine, with sessions, digests and snapshots
+apply         calls into a machine, which turn its exceptions into results
+limits        stack and CPU limits for a user's code
+levels        levels of the replicated state, for rolling upgrades
+sessions      the table of client sessions, for exactly-once commands
+session_ops   the codec of SESSION entries
+access        the table of authorized keys and invitations
+digests       the digests after recent entries
+load          imports a machine by its name
+locate        finds the importable name of a machine's class
+table         a dict that grows without long pauses
+tuples        base classes for results that were tuples in 0.1.0
+kv/           the key-value store
+objects/      replicated Python classes
+"""

@@ -1,18 +1,18 @@
-"""Who may talk to the cluster besides its members: keys of clients, operators and invitations.
+"""The table of authorized CURVE keys: those of clients, operators and invitations.
 
-A part of the replicated state from level 3 on, which only ACCESS entries change. (The keys of the
-members' hosts are not here: they stand in the configuration.) The body of such an entry is one of
+It is part of the replicated state from level 3 on. (The keys of the members' hosts are in the
+configuration instead.) Only ACCESS entries change it, whose body is one of:
 
-    add      [1, key, role, label, lasts_ms, uses]   0: without an end; any number of times
-    revoke   [2, key]                                for good, whoever has the key
+    add      [1, key, role, label, lasts_ms, uses]   0: no expiry; any number of uses
+    revoke   [2, key]                                permanent; also works for a host's key
     use      [3, key, host_key]                      a host joins with an invitation
 
-An invitation is a key with the role `join`. If a host uses it again, because it was interrupted,
-that counts once. Time is log time, as for sessions: a key ends `lasts_ms` after the entry that
-added it, and counts as revoked from then on.
+An invitation is a key with the role `join`. If an interrupted host uses it again, that counts once.
+Time is log time, as for sessions: a key expires `lasts_ms` after the entry that added it, and
+counts as revoked from then on.
 
-Revoked keys are remembered, because nodes refuse them for good; an unknown key may only be too new
-for a node that lags. Of too many revoked keys the oldest are forgotten.
+The table keeps revoked keys, because nodes refuse those permanently, while an unknown key may only
+be too new for a lagging node. Beyond `MAX_REVOKED`, the oldest are dropped.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ _Label = Annotated[bytes, msgspec.Meta(max_length=MAX_LABEL_BYTES)]
 
 
 class AddKey(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """Let a key in. `role` and `label` are UTF-8."""
+    """Authorize a key. `role` and `label` are UTF-8."""
 
     key: _Key
     role: bytes
@@ -71,12 +71,12 @@ _decode_change = msgspec.msgpack.Decoder(KeyChange).decode
 
 
 def decode_key_change(body: bytes) -> KeyChange:
-    """Return what an ACCESS entry does; DecodeError."""
+    """Decode the body of an ACCESS entry; DecodeError."""
     return read(_decode_change, body, "a change of the keys")
 
 
 class Grant(msgspec.Struct, frozen=True, array_like=True):
-    """What a key may do, and until when: log time, 0 for no end."""
+    """A key's role and limits. `until_ms` is log time, or 0 for no expiry."""
 
     role: bytes
     label: bytes
@@ -85,7 +85,7 @@ class Grant(msgspec.Struct, frozen=True, array_like=True):
     used_by: tuple[_Key, ...] = ()
 
     def is_over(self, log_time_ms: int) -> bool:
-        """Return whether its time has ended."""
+        """Return whether the key has expired."""
         return 0 < self.until_ms <= log_time_ms
 
 
@@ -100,40 +100,43 @@ _thaw = msgspec.msgpack.Decoder(_Frozen).decode
 
 
 class Result(NamedTuple):
-    """What became of an ACCESS entry."""
+    """The result of an ACCESS entry."""
 
     code: Code
     body: bytes
 
 
 class KeyTable:
-    """See the module. The hash of an empty table is 0, so levels without one have the same."""
+    """The authorized and the revoked keys.
+
+    The hash of an empty table is 0, so it does not change the digest at levels without a table.
+    """
 
     def __init__(self) -> None:
         """Start without keys."""
         self.digest = 0
-        """Also tells readers on this node that the table changed."""
+        """The table's hash. Other parts of the node also compare it to detect a change."""
         self.has_ends = False
-        """Whether a key waits for log time to end it."""
+        """Whether any key has an expiry time."""
         self._keys: dict[bytes, Grant] = {}
         self._revoked: dict[bytes, None] = {}  # in order, the oldest first
 
     def __iter__(self) -> Iterator[tuple[bytes, Grant]]:
-        """Yield the keys that are let in, oldest first."""
+        """Yield the authorized keys, oldest first."""
         return iter(self._keys.items())
 
     def __len__(self) -> int:
         return len(self._keys)
 
     def find(self, key: bytes) -> Grant | None:
-        """Return what a key may do; None if it is unknown or was revoked."""
+        """Return a key's role and limits; None if it is unknown or was revoked."""
         return self._keys.get(key)
 
     def is_revoked(self, key: bytes) -> bool:
-        """Return whether a key was let in once and is not any more."""
+        """Return whether a key was revoked or has expired."""
         return key in self._revoked
 
-    # What applied entries do
+    # Changes by applied entries
 
     def apply(self, log_time_ms: int, body: bytes) -> Result:
         """Apply an ACCESS entry; a refusal is a result, and changes nothing."""
@@ -195,11 +198,11 @@ class KeyTable:
         return ""
 
     def sweep(self, log_time_ms: int) -> None:
-        """Revoke every key whose time is over."""
-        over = [key for key, grant in self if grant.is_over(log_time_ms)]
-        for key in over:
+        """Revoke every expired key."""
+        expired = [key for key, grant in self if grant.is_over(log_time_ms)]
+        for key in expired:
             self._revoke(key)
-        if over:
+        if expired:
             self._changed()
 
     def _revoke(self, key: bytes) -> None:

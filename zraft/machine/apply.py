@@ -1,13 +1,14 @@
-"""Run a state machine so that no command can stop the node.
+"""Calls into a state machine, guarded so that no command can stop the node.
 
 If a command makes `apply` raise, the result is an error that is the same on every node, and
 applied_index advances as usual. So the result may contain only what is the same everywhere: the
 text of a CommandError, or just the type's name of any other exception. The message of such an
 exception may contain an address or a file name, so it goes to this node's own diagnostics instead.
 
-MemoryError in a command is no result: it depends on this process, and another node would have
-answered differently. So it stops the node. Below level 5, so do RecursionError, SystemExit and
-whatever else is no `Exception`. A query's answer is not replicated, so a query never stops a node.
+MemoryError in a command is not a result: it depends on this process, and another node would have
+answered differently. So it stops the node. Below level 5, so do RecursionError, SystemExit and any
+other exception that is not an `Exception`. A query's answer is not replicated, so a query never
+stops a node.
 
 An exception while a snapshot is taken ends only that snapshot; the whole log is still there. If a
 state cannot be restored, there is no state, so the node stops. Both are a MachineError.
@@ -27,10 +28,10 @@ from zraft.machine.limits import QueryTimeout, query_timer, with_full_stack
 from zraft.protocol.wire import MAX_RESULT_BYTES
 
 OnError = Callable[[Ctx, BaseException], None]
-"""Takes an exception that is a bug of the machine: telemetry's `apply.failed`."""
+"""Receives an exception that is a bug in the machine; the node logs it as `apply.failed`."""
 
 DEFECT = "the state machine"
-"""How a result starts that reports a bug of the machine, not a command that it refused."""
+"""The start of a result that reports a bug in the machine, as opposed to a refusal."""
 UNDONE = "the replicated class has a bug: "
 """The same, if the call is known to have changed nothing."""
 INTERRUPTED = f"{DEFECT} was interrupted: "
@@ -55,7 +56,7 @@ def apply_safely(
     """
     try:
         if guarded:
-            return _fitting(with_full_stack(_run, machine.apply, ctx, command))
+            return _truncated(with_full_stack(_run, machine.apply, ctx, command))
         return _run(machine.apply, ctx, command)
     except MemoryError:
         raise
@@ -80,7 +81,7 @@ def query_safely(
     """
     try:
         if guarded:
-            return _fitting(query_timer.run(with_full_stack, _run, machine.query, ctx, request))
+            return _truncated(query_timer.run(with_full_stack, _run, machine.query, ctx, request))
         return _run(machine.query, ctx, request)
     except BaseException as error:  # no query stops a node
         if not guarded and not isinstance(error, Exception):
@@ -101,8 +102,8 @@ def _run(method: Callable[[Ctx, bytes], bytes], ctx: Ctx, data: bytes) -> tuple[
     return True, result
 
 
-def _fitting(outcome: tuple[bool, bytes]) -> tuple[bool, bytes]:
-    """Cut the text of a refusal that no frame could carry."""
+def _truncated(outcome: tuple[bool, bytes]) -> tuple[bool, bytes]:
+    """Truncate a refusal's text to fit into a frame."""
     ok, result = outcome
     return ok, result[:MAX_RESULT_BYTES]
 
@@ -117,7 +118,7 @@ def _failed(ctx: Ctx, error: BaseException, on_error: OnError | None) -> tuple[b
 
 
 def describe_error(error: BaseException) -> str:
-    """Return an exception in one line, with its cause and its last place in the user's code."""
+    """Return an exception in one line, with its cause and its last line in the user's code."""
     text = f"{type(error).__name__}: {_text(error)}"
     if error.__cause__ is not None:
         text += f": {_text(error.__cause__)}"
@@ -147,14 +148,14 @@ def snapshot_safely(machine: StateMachine) -> Iterator[bytes]:
     Raises:
         MachineError: now, or later from the iterator, which ends with it.
     """
-    with _blaming("snapshot"):
+    with _as_machine_error("snapshot"):
         chunks = iter(machine.snapshot())
     return _checked(chunks)
 
 
 def _checked(chunks: Iterator[bytes]) -> Iterator[bytes]:
     while True:
-        with _blaming("snapshot"):
+        with _as_machine_error("snapshot"):
             try:
                 chunk = next(chunks)
             except StopIteration:
@@ -171,7 +172,7 @@ def restore_safely(machine: StateMachine, chunks: Iterable[bytes]) -> Steps[list
         MachineError: the machine refused; its state is undefined now.
         ZraftError: from the chunks, or from the machine about their bytes.
     """
-    with _blaming("restore"):
+    with _as_machine_error("restore"):
         if isinstance(machine, RestoresInSteps) and not _overrides_only_restore(type(machine)):
             return (yield from machine.restore_in_steps(chunks))
         machine.restore(chunks)
@@ -185,7 +186,7 @@ def _overrides_only_restore(kind: type) -> bool:
 
 
 @contextmanager
-def _blaming(method: str) -> Iterator[None]:
+def _as_machine_error(method: str) -> Iterator[None]:
     try:
         yield
     except (ZraftError, MemoryError):

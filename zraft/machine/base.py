@@ -9,8 +9,8 @@ An exception in `apply` is a replicated error result, never a crash: every node 
 the command has no further effect, and applied_index advances. So a machine must check a command
 *before* it changes anything. From level 5 on, this includes `RecursionError` and `SystemExit`: the
 depth counts from the command's own frame, so all nodes need the same minor version of Python and
-the same recursion limit. `MemoryError` in a command says nothing about the command, only about this
-process: it stops the node. No exception in `query` does.
+the same recursion limit. `MemoryError` in a command depends on this process, not on the command, so
+it stops the node. An exception in `query` never stops it.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ Steps = Generator[None, None, T]
 
 
 def at_once(steps: Steps[T]) -> T:
-    """Take all steps, and return their result."""
+    """Run all steps without pausing, and return their result."""
     try:
         while True:
             next(steps)
@@ -46,7 +46,7 @@ class _Position(NamedTuple):
 
 
 class Ctx(_Position):
-    """Where a command is in the log. `log_time_ms` never decreases, and is not the wall clock.
+    """A command's position in the log. `log_time_ms` never decreases, and is not the wall clock.
 
     Never add a field: a machine may unpack, hash or print this value, and its state would depend on
     the version of zraft.
@@ -123,7 +123,7 @@ class StateMachine(Protocol):
 
 @runtime_checkable
 class RestoresInSteps(Protocol):
-    """Optional, for a machine with a large state: its node goes on serving while it restores."""
+    """Optional, for a machine with a large state: its node keeps serving while it restores."""
 
     def restore_in_steps(self, chunks: Iterable[bytes]) -> Steps[list[object]]:
         """Do what `restore` does: build the new state aside, and switch to it in the last step.
@@ -132,7 +132,7 @@ class RestoresInSteps(Protocol):
         It applies nothing meanwhile.
 
         Returns:
-            The containers of the old state, if freeing them all at once would take long. The node
-            lets go of them one by one.
+            The containers of the old state, if freeing them in one step would take long. The node
+            frees them one by one.
         """
         ...

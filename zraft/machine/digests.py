@@ -1,4 +1,4 @@
-"""The running digest after each of the last few thousand entries: it shows where states diverge.
+"""The running digest after each of the last few thousand entries, to find where states diverge.
 
 This is a growing array of unsigned 64-bit numbers that is cut in half now and then. For each entry,
 the node only appends one number, which takes less than a tenth of a microsecond.
@@ -40,12 +40,12 @@ class DigestHistory:
         return first, self.values[first - offset : last_index - offset + 1].tolist()
 
     def trim(self) -> None:
-        """Forget the oldest digests once there are twice as many as needed."""
+        """Drop the oldest digests once there are twice as many as needed."""
         if len(self.values) >= 2 * KEPT:
             self.first_index += len(self.values) - KEPT
             del self.values[:-KEPT]
 
     def restart(self, first_index: int) -> None:
-        """Forget everything, because a snapshot before `first_index` replaced the state."""
+        """Drop all digests, because a snapshot before `first_index` replaced the state."""
         self.first_index = first_index
         del self.values[:]

@@ -3,7 +3,7 @@
 Everything that is replicated belongs to a level: commands, refusals, entry types, session
 operations, the fields of configurations, the sections of snapshots, and so the digest. The log says
 which level is in force. Whatever version a node runs, at level N it makes exactly the bytes of
-level N: a command of level N+1 is refused as if this version did not know it either.
+level N: a command of level N+1 is refused exactly as an older version would refuse it.
 
     level   first version   adds
     1       0.1.0           everything up to there
@@ -14,7 +14,8 @@ level N: a command of level N+1 is refused as if this version did not know it ei
 
 Each node announces the highest level that it can run. Once every member has, the leader appends a
 LEVEL entry (`zraft.node.server.levels`), and from the entry after it the new level is in force. It
-never falls. A node that meets a level above its own stops before it applies anything at it.
+never decreases. A node that reads a level above its own stops before it applies anything at that
+level.
 
 To add something replicated: give it the next level here if the newest one has been released, and
 branch on the level in force where it is applied.
@@ -48,10 +49,10 @@ _LEVELS = {
 }
 
 WITH_KEYS = 3
-"""The level at which the log says where members are, and who else may talk to the cluster."""
+"""The level at which the log holds the members' addresses and the authorized keys."""
 
 WITH_HISTORY = 4
-"""The level at which the key-value store keeps its past."""
+"""The level at which the key-value store keeps its history."""
 
 WITH_STRICT_OBJECTS = 5
 """The level at which a replicated object answers as the plain object would, or refuses."""
@@ -65,18 +66,18 @@ WITH_KEY_TTL = 5
 Tended = LeaseStore
 
 LEAP = 10**12
-"""A new cluster goes on at the next multiple of this, which no cluster reaches by writing."""
+"""A restored cluster continues at the next multiple of this, which writes never reach."""
 
 
 @runtime_checkable
 class Levelled(Protocol):
-    """A state machine whose commands came in different versions of zraft."""
+    """A state machine whose commands depend on the level."""
 
     level: int
     """The level in force, which the replica sets: 1 at first."""
 
     def level_of(self, command: bytes) -> int:
-        """Return the level that a command needs; 1 for bytes that are none."""
+        """Return the level that a command needs; 1 if it is malformed."""
         ...
 
 
@@ -97,39 +98,39 @@ class Versioned(Protocol):
     """The version in force; 0 until the log names one."""
     newest_version: int
     schema: bytes
-    """That of the version in force; empty until the log has one."""
+    """The schema of the version in force; empty until the log has one."""
 
     def describe(self, number: int, *, with_schema: bool = False) -> ClassVersion:
         """Return what the leader writes into the log to put a version in force."""
         ...
 
     def raise_version(self, version: ClassVersion, ctx: Ctx) -> None:
-        """Put it in force; LevelError if the installed code cannot run it."""
+        """Put a version in force; LevelError if the installed code cannot run it."""
         ...
 
     def report_to(self, on_error: OnError | None) -> None:
-        """Say who hears of the bugs that the machine turns into results by itself."""
+        """Set the callback for bugs that the machine itself turns into results."""
         ...
 
 
 @runtime_checkable
 class Moving(Protocol):
-    """A state machine that has to know when its state goes on in another cluster."""
+    """A state machine that is notified when its state is restored into a new cluster."""
 
     def on_new_cluster(self, log_time_ms: int) -> None:
-        """Take note of that, before the first entry: the other cluster may have gone on."""
+        """Prepare for the first entry. The lost cluster may have continued past this state."""
         ...
 
 
 def leap(number: int) -> int:
-    """Return the index or revision at which a new cluster goes on after this one."""
+    """Return the index or revision at which a restored cluster continues after this one."""
     return (number // LEAP + 1) * LEAP
 
 
 def encode_level(number: int) -> bytes:
     """Return the body of the entry that raises the level: `[number, version]`.
 
-    The version is there for programs that are too old to know which one they would need.
+    The version lets a program that is too old for the level name the version that it needs.
     """
     return pack([number, _LEVELS[number].version.encode()])
 
@@ -162,7 +163,7 @@ _decode_entry = msgspec.msgpack.Decoder(_Entry).decode
 
 
 def decode_level(body: bytes) -> Level:
-    """Return what a LEVEL entry says, or the end of a snapshot's header; DecodeError."""
+    """Decode the level in a LEVEL entry or in a snapshot's header; DecodeError."""
     fields = unpack(body)
     if type(fields) is not list or len(fields) < 2 or type(fields[1]) is not bytes:
         raise DecodeError("a level is an array of two or more")
@@ -173,7 +174,7 @@ def check_level(level: Level, where: str) -> None:
     """Refuse a level that this program does not know.
 
     Raises:
-        LevelError: it would apply what it does not understand (exit 78).
+        LevelError: the level is newer than this program (exit 78).
     """
     if level.number > NEWEST.number:
         raise LevelError(

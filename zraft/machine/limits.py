@@ -44,7 +44,7 @@ def _depth() -> int:
 
 
 class QueryTimeout(BaseException):
-    """Interrupts a query. It is no `Exception`, so that the query's own handlers let it pass."""
+    """Interrupts a query. It is not an `Exception`, so the query's own handlers do not catch it."""
 
 
 class QueryTimer:

@@ -1,7 +1,7 @@
 """Find the state machine that a cluster replicates, by its name `package.module:Class`.
 
-`cluster up` checks it before it starts anything, and each node again when it starts. Both use the
-same words, so the error is just as clear if the module has disappeared in the meantime.
+`cluster up` checks it before it starts anything, and each node again when it starts. Both use this
+module, so the error is just as clear if the module has disappeared in the meantime.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ def load_machine(name: str, directory: str = "") -> StateMachine:
 
     Args:
         name: `package.module:Class`. The class must not need arguments.
-        directory: where to look for the package if it is not installed; "" for nowhere.
+        directory: where to look for the package if it is not installed; may be "".
 
     Raises:
         ConfigError: the name is malformed, the import failed, or the class does not fit.
@@ -74,7 +74,7 @@ def _import(module_name: str, directory: str) -> object:
             why=f"{error.name} is neither installed nor in {directory or 'a directory given'}",
             try_="run this in the directory that holds the package, or install it",
         ) from error
-    except ConfigError:  # of `zraft.start`: it says what to do
+    except ConfigError:  # from `zraft.start`, which explains it already
         raise
     except Exception as error:
         raise _import_failed(module_name, error) from error
@@ -85,20 +85,20 @@ def _import(module_name: str, directory: str) -> object:
 def _import_failed(module_name: str, error: Exception) -> ConfigError:
     return ConfigError(
         f"the module {module_name} cannot be imported",
-        why=_told(error),
+        why=_describe(error),
         try_=f'{Path(sys.executable).name} -c "import {module_name}"',
     )
 
 
-def _told(error: Exception) -> str:
-    """Describe an exception in one line, with the last place in the user's code."""
-    said = traceback.format_exception_only(error)[-1].strip()
+def _describe(error: Exception) -> str:
+    """Describe an exception in one line, with its last line in the user's code."""
+    text = traceback.format_exception_only(error)[-1].strip()
     frames = traceback.extract_tb(error.__traceback__)
-    theirs = [frame for frame in frames if "importlib" not in frame.filename]
-    last = theirs[-1] if theirs else None
+    own = [frame for frame in frames if "importlib" not in frame.filename]
+    last = own[-1] if own else None
     if last is None or last.filename == __file__:
-        return said
-    return f"{said} ({last.filename}, line {last.lineno})"
+        return text
+    return f"{text} ({last.filename}, line {last.lineno})"
 
 
 def _find(module: object, module_name: str, class_name: str) -> type:
@@ -112,11 +112,11 @@ def _find(module: object, module_name: str, class_name: str) -> type:
         and value.__module__ == module_name
         and (hasattr(value, "apply") or issubclass(value, Replicated))
     ]
-    place = getattr(module, "__file__", None) or "that module"  # it may be one of Python's own
+    source = getattr(module, "__file__", None) or "that module"  # it may be one of Python's own
     why = (
         f"{class_name} is a {type(found).__name__}"
         if found is not None
-        else f"no such name in {place}"
+        else f"no such name in {source}"
     )
     raise ConfigError(
         f"{module_name} has no class {class_name}",
@@ -148,7 +148,7 @@ def make_machine(found: type, name: str) -> StateMachine:
     except Exception as error:
         raise ConfigError(
             f"{name} cannot be created",
-            why=f"zraft calls it without arguments: {_told(error)}",
+            why=f"zraft calls it without arguments: {_describe(error)}",
             try_="give every argument of __init__ a default",
         ) from error
     _check_digest(machine, name)
@@ -156,12 +156,12 @@ def make_machine(found: type, name: str) -> StateMachine:
 
 
 def _check_digest(machine: StateMachine, name: str) -> None:
-    """Call it once: nodes do so after every entry, and cannot continue without an answer."""
+    """Call `digest` once: nodes call it after every entry, and stop if it fails."""
     what = f"the digest() of {name} returns neither a number nor None"
     hint = "return a hash of the state as an int, or None for no hash"
     try:
         digest = machine.digest()
     except Exception as error:
-        raise ConfigError(what, why=_told(error), try_=hint) from error
+        raise ConfigError(what, why=_describe(error), try_=hint) from error
     if digest is not None and type(digest) is not int:
         raise ConfigError(what, why=f"it returned {digest!r:.40}", try_=hint)

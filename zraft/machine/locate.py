@@ -1,7 +1,7 @@
-"""Find the name under which other processes can import a state machine: `load` the other way round.
+"""Find the name under which other processes can import a state machine: the inverse of `load`.
 
-The program that runs is a module called `__main__`, which is another one in every process. But its
-file can be imported under its own name. `if __name__ == "__main__":` is false then.
+The running program is the module `__main__`, which is a different one in every process. But its
+file can be imported under its own name, and `if __name__ == "__main__":` is then false.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ def locate_machine(kind: type) -> Machine:
     """Check a class, and return its name, and the directory in which nodes will find it.
 
     Raises:
-        ConfigError: it is no state machine, or no other process can import it.
+        ConfigError: it is not a state machine, or no other process can import it.
     """
     make_machine(kind, kind.__qualname__)
     module = sys.modules.get(kind.__module__)

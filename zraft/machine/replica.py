@@ -1,25 +1,23 @@
-"""A state machine together with what makes it a replicated one.
+"""The replica: a state machine with its client sessions, authorized keys, level and digest.
 
-`Replica` takes the committed entries one after the other, each exactly once and in order. It keeps
-where it is (`applied`), gives each entry to whom it is meant for, and turns what happened into an
-`Outcome`: the same on every node, errors of the machine included. A command that a client names by
-(session, sequence) is run once; its repetitions have the outcome of the first (`Sessions`).
+`Replica` applies each committed entry exactly once, in order. It dispatches the entry by its type,
+and returns an `Outcome` that is the same on every node, including the machine's errors. A command
+with a request id (session, sequence) runs once; a retry gets the first outcome (`SessionTable`).
 
-    snapshot   sections, in this order: "sessions" (a header with the running digest, the client
-               sessions), from level 3 on "access" (who may talk to the cluster), then "machine"
-               (the machine's own chunks). "moved" follows if the state is that of another cluster,
-               until the first entry is applied
+    snapshot   sections, in this order: "sessions" (a header with the running digest, then the
+               client sessions), from level 3 on "access" (the authorized keys), then "machine"
+               (the machine's own chunks). "moved" follows if the state comes from another cluster
+               and no entry has been applied since
     digest     a running hash over (index, code, result, the hashes of the sessions and of the
-               machine's own state) after every entry. Equal on all nodes at one index, and restored
-               from a snapshot: two nodes that ever answered differently, or had different states,
-               differ for good. The last few thousand are kept: `history` tells where two nodes
-               parted.
+               machine's state) after every entry. It is equal on all nodes at one index, and is
+               restored from a snapshot, so two nodes that ever had a different result or state
+               differ permanently. `history` keeps the last few thousand, to find where they
+               diverged
 
-The running hash is a multiply-and-add over 64 bits whose terms are CRC-32s: a hash against
-mistakes, not against malice, equal for every Python and every PYTHONHASHSEED. A cryptographic hash
-would be cheaper only over batches, but then the digest would exist only at their ends, and its
-inner state could not be put into a snapshot. (The key-value store had this hash before; it costs a
-node nothing new.)
+The running hash is a 64-bit multiply-and-add over CRC-32s. It detects mistakes, not attacks, and is
+equal for every Python version and PYTHONHASHSEED. A cryptographic hash would be cheap enough only
+over batches; the digest would then exist only at their ends, and its inner state could not be
+stored in a snapshot.
 """
 
 from __future__ import annotations
@@ -82,13 +80,13 @@ Section = tuple[str, bytes]
 """One chunk of a snapshot, and the section that it belongs to."""
 
 MARK: Section = MOVED, b"1"
-"""What follows the sections of a state that begins a new cluster."""
+"""The last section of a state that bootstraps a new cluster."""
 
 
 def in_new_cluster(meta: SnapshotMeta) -> SnapshotMeta:
-    """Return where a state stands in a new cluster: beyond every index of the lost one.
+    """Return a snapshot's metadata for a new cluster, at an index past all those of the lost one.
 
-    Sessions and leases are named by index, and a user's machine may make tokens of it.
+    Session and lease ids are indexes, and a user's machine may derive tokens from them.
     """
     index = leap(meta.index)
     digest = meta.digest + (index - meta.index) * _ODD**3  # its weight in `Replica.digest`
@@ -96,9 +94,10 @@ def in_new_cluster(meta: SnapshotMeta) -> SnapshotMeta:
 
 
 class Outcome(NamedTuple):
-    """What became of an applied entry. `result` is empty where the entry has none.
+    """The result of an applied entry. `result` is empty if the entry has none.
 
-    `index` is where the command was run: of a repetition, earlier than the entry; 0: never was.
+    `index` is the entry at which the command ran: an earlier one for a retry, and 0 if it never
+    ran.
     """
 
     type: int
@@ -110,20 +109,20 @@ class Outcome(NamedTuple):
 
 @dataclass(slots=True)
 class Applying:
-    """A run of committed entries, and how far it is applied."""
+    """A batch of committed entries, and the position of the next one to apply."""
 
     entries: Entries
     position: int = 0
 
 
 class Replica:
-    """See the module. It is never reset: a node that lost its state makes a new one."""
+    """Applies entries to a machine. It is never reset: a node that lost its state makes another."""
 
     def __init__(self, machine: StateMachine, on_error: OnError | None = None) -> None:
         """Start before the first entry.
 
         Args:
-            on_error: is told of exceptions that are defects of the machine.
+            on_error: called with each exception that is a bug in the machine.
         """
         self.machine = machine
         self.applied = Ctx(0, 0, 0)
@@ -143,10 +142,10 @@ class Replica:
             machine.report_to(on_error)
         self._running = 0
         self._next_sweep_ms = SWEEP_MS
-        self._has_moved = False  # from another cluster, and the machine doesn't know yet
+        self._has_moved = False  # restored into a new cluster; `on_new_cluster` is still due
 
     def apply(self, index: int, payload: bytes) -> Outcome:
-        """Apply the entry `index`, which follows the last one, and return what became of it.
+        """Apply the entry `index`, which follows the last one, and return its outcome.
 
         Raises:
             LevelError: it raises the level beyond what this version knows; nothing was applied.
@@ -183,7 +182,7 @@ class Replica:
     def _apply_once(
         self, ctx: Ctx, session: int, sequence: int, ack_below: int, body: bytes
     ) -> Kept:
-        """Run a command that has a name, unless it was run before or its session is over."""
+        """Run a command that has a request id, unless it ran before or its session expired."""
         begun = self.sessions.begin(session, sequence, ack_below, ctx.log_time_ms)
         if type(begun) is Kept:
             return begun
@@ -205,7 +204,7 @@ class Replica:
             self.machine.level = level.number
 
     def _sweep(self, log_time_ms: int) -> None:
-        """End what is over, once in each second of log time: equal on all nodes."""
+        """Expire sessions and authorized keys, once in each second of log time."""
         if self._has_moved:
             self._has_moved = False
             if isinstance(self.machine, Moving):
@@ -253,13 +252,13 @@ class Replica:
         return chain(sections, [MARK] if self._has_moved else [])
 
     def restore(self, applied: Ctx, sections: Iterable[Section]) -> None:
-        """Take all steps of `restore_in_steps` at once."""
+        """Run all steps of `restore_in_steps`."""
         at_once(self.restore_in_steps(applied, sections))
 
     def restore_in_steps(self, applied: Ctx, sections: Iterable[Section]) -> Steps[list[object]]:
         """Replace the state by a snapshot's, which was taken after the entry `applied`.
 
-        The machine's chunks are handed through one by one, so memory stays bounded. Nothing changes
+        The machine's chunks are streamed, so memory stays bounded. Nothing changes
         before the last step, which returns the pieces of the old state (see `RestoresInSteps`).
 
         Raises:
@@ -308,7 +307,7 @@ class _Parts:
         self._next = next(self._rest, None)
 
     def of(self, section: str) -> Iterator[bytes]:
-        """Yield the chunks of a section until another one begins; DecodeError for a strange one."""
+        """Yield the chunks of a section until another begins; DecodeError for an unknown one."""
         while self._next is not None:
             name, chunk = self._next
             if name not in {SESSIONS, ACCESS, MACHINE, MOVED}:

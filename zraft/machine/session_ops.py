@@ -25,14 +25,14 @@ class SessionOp(IntEnum):
     OPEN = 1
     KEEP = 2  # keep the session alive, as if it had been used
     CLOSE = 3
-    RESOLVE = 4  # ask what became of a sequence; if it was not applied, it never will be
+    RESOLVE = 4  # get a request's outcome; if it was not applied, it never will be
 
 
 _OPS = {int(op): op for op in SessionOp}
 
 
 class Terms(NamedTuple):
-    """The terms under which a session is opened. `max_bytes` then applies to all sessions."""
+    """The limits with which a session is opened. `max_bytes` then applies to all sessions."""
 
     ttl_ms: int = 1_800_000
     max_sessions: int = 10_000
@@ -40,7 +40,7 @@ class Terms(NamedTuple):
 
 
 class Fate(IntEnum):
-    """What became of a sequence."""
+    """The outcome of a request whose reply was lost."""
 
     WITHDRAWN = 0  # not applied, and it never will be
     APPLIED = 1
@@ -48,7 +48,7 @@ class Fate(IntEnum):
 
 
 class Resolution(NamedTuple):
-    """The result of a resolve. Without an applied command, only `fate` counts."""
+    """The result of a resolve. Unless the command was applied, only `fate` has a meaning."""
 
     fate: Fate
     index: int = 0  # type: ignore[assignment]  # a field, not tuple.index

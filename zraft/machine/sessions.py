@@ -1,24 +1,24 @@
-"""Client sessions: they make sure that a repeated command takes effect only once (thesis §6.3).
+"""Client sessions, which make a retried command take effect only once (thesis §6.3).
 
-A command is named by (session, sequence). The table keeps the result of each command until the
-client acknowledges it with `ack_below`. If a command with a known name arrives again, it gets that
-result and is not run. The table is part of the replicated state: only applied entries change it.
+A command's request id is (session, sequence). The table stores each command's result until the
+client acknowledges it with `ack_below`. A retry gets the stored result and is not run. The table is
+part of the replicated state: only applied entries change it.
 
-    unknown or ended session; a sequence below `ack_below`        refused, never run
-    a sequence that was run before                                the kept result, even a refusal
-    any other                                                     run; its result is kept
+    unknown or expired session; a sequence below `ack_below`      refused, never run
+    a sequence that was run before                                the stored result, even a refusal
+    any other                                                     run; its result is stored
 
-*Time* is log time, which is equal on all nodes and is not the wall clock. A session ends once an
+*Time* is log time, which is equal on all nodes and is not the wall clock. A session expires once an
 entry is applied whose log time is `ttl_ms` or more after the session's last use. This is checked
-exactly when the session is used; in addition, ended sessions are removed each time log time enters
-a new second.
+exactly when the session is used; in addition, expired sessions are removed each time log time
+enters a new second.
 
 *Limits* come from the entry that opened a session, so nodes with different configurations agree.
-The least recently used sessions end when there are more than `max_sessions`, or when the kept
-results exceed `max_bytes`.
+The least recently used sessions are evicted when there are more than `max_sessions`, or when the
+stored results exceed `max_bytes`.
 
-The hash of the table is a sum over its sessions, weighted by their ids. Each change costs three
-multiplications. The hash covers use, acknowledgement and which results are kept.
+The hash of the table is a sum expired its sessions, weighted by their ids. Each change costs three
+multiplications. The hash covers use, acknowledgement and which results are stored.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ _ODD = 0x9E3779B97F4A7C15  # 2^64 / golden ratio
 
 
 class Kept(NamedTuple):
-    """What became of a command, and the index at which it was applied."""
+    """A command's result, and the index at which it was applied."""
 
     index: int  # type: ignore[assignment]  # a field, not tuple.index
     code: Code
@@ -78,7 +78,7 @@ class Session:
 
 
 class Sessions:
-    """The table. Sessions are in the order of their last use, the least recently used first."""
+    """The replicated table of sessions, the least recently used first."""
 
     def __init__(self) -> None:
         self._table: dict[int, Session] = {}
@@ -94,18 +94,18 @@ class Sessions:
         return iter(self._table.values())
 
     def find(self, session_id: int, sequence: int) -> Kept | None:
-        """Return a kept result and change nothing: for a repetition that the log need not see."""
+        """Look up a stored result without changing anything, to answer a retry without an entry."""
         session = self._table.get(session_id)
         if session is None or sequence < session.ack_below:
             return None
         return session.results.get(sequence)
 
-    # What applied entries do
+    # Changes by applied entries
 
     def sweep(self, log_time_ms: int) -> None:
-        """End every session whose time is over."""
-        over = [s for s in self if s.used_ms + s.ttl_ms <= log_time_ms]
-        for session in over:
+        """Remove every expired session."""
+        expired = [s for s in self if s.used_ms + s.ttl_ms <= log_time_ms]
+        for session in expired:
             self._drop(session)
 
     def run(self, index: int, log_time_ms: int, entry: tuple[int, int, bytes]) -> Kept:
@@ -136,10 +136,10 @@ class Sessions:
         session = Session(index, terms.ttl_ms, log_time_ms)
         self._table[index] = self._newest = session
         self._mix(session, log_time_ms + 1)
-        self._bound()
+        self._evict()
 
     def _resolve(self, session: Session, sequence: int, index: int) -> Resolution:
-        """Say what became of a sequence. One that was not applied is withdrawn for good."""
+        """Return a request's outcome. If it was not applied, withdraw it permanently."""
         if sequence < session.ack_below:
             return Resolution(Fate.FORGOTTEN)
         kept = session.results.get(sequence)
@@ -151,7 +151,7 @@ class Sessions:
         return Resolution(Fate.APPLIED, *kept)
 
     def use(self, session_id: int, log_time_ms: int) -> Session | None:
-        """Return a session that has not ended, and record that it was used now."""
+        """Return a session unless it has expired, and record that it was used now."""
         session = self._table.get(session_id)
         if session is None:
             return None
@@ -198,11 +198,11 @@ class Sessions:
         return found
 
     def keep(self, session: Session, sequence: int, kept: Kept) -> None:
-        """Keep a result until it is acknowledged. Too many bytes end the least recently used."""
+        """Store a result until it is acknowledged. Beyond `max_bytes`, evict old sessions."""
         session.results[sequence] = kept
         self.kept_bytes += len(kept.result) + RESULT_OVERHEAD_BYTES
         if self.kept_bytes > self._max_bytes:
-            self._bound()
+            self._evict()
 
     def _acknowledge(self, session: Session, ack_below: int) -> int:
         """Drop the results below `ack_below`; return the change of the hash.
@@ -221,7 +221,7 @@ class Sessions:
         session.ack_below = ack_below
         return change
 
-    def _bound(self) -> None:
+    def _evict(self) -> None:
         while self.kept_bytes > self._max_bytes:
             self._drop(next(iter(self)))
 
@@ -267,14 +267,14 @@ class Sessions:
             if type(records) is not list:
                 raise DecodeError("a snapshot's sessions are not an array")
             for record in records:
-                sessions._take(record)
+                sessions._add_record(record)
         for session in sessions:
             sessions._mix(session, _number(session))
         if (len(sessions), sessions.digest) != (count, head[2]):
             raise DecodeError("a snapshot's sessions do not have the hash of their header")
         return sessions
 
-    def _take(self, record: object) -> None:
+    def _add_record(self, record: object) -> None:
         if type(record) is not list or len(record) < 5 or type(record[4]) is not list:
             raise DecodeError("a snapshot's session is an array of five or more")
         session_id, ttl_ms, used_ms, ack_below = naturals(record[:4], "a snapshot's session")
@@ -286,7 +286,7 @@ class Sessions:
                 raise DecodeError("a kept result is an array of four or more")
             sequence, index, code = naturals(item[:3], "a kept result")
             if sequence in session.results or code not in _CODES:
-                raise DecodeError("a kept result that can not be")
+                raise DecodeError("a snapshot's session has a duplicate or invalid result")
             session.results[sequence] = Kept(index, Code(code), item[3])
             self.kept_bytes += len(item[3]) + RESULT_OVERHEAD_BYTES
 

@@ -1,9 +1,9 @@
 """A dict that grows in small steps.
 
-When a dict is full, it moves all its keys at once into one that is twice as large. With 1,400,000
-keys that took 85 ms, and a leader missed a heartbeat. This table spreads the keys over `PARTS`
-dicts by their hash, so that each move is small: 0.3 ms with 1,400,000 keys. Otherwise it behaves
-like a dict.
+A full dict moves all its keys in one step into one that is twice as large. With 1,400,000 keys that
+takes 85 ms, enough for a leader to miss a heartbeat. This table spreads the keys over `PARTS` dicts
+by their hash, so that each move is small: 0.3 ms with 1,400,000 keys. Otherwise it behaves like a
+dict.
 
 The high bits of the hash select the dict. The low bits select a slot within a dict, so if they
 selected the dict too, its keys would collide in a few slots.

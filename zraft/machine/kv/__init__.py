@@ -1,21 +1,18 @@
 """The built-in key-value store: revisions, history, transactions, leases and watches.
 
-commands   The key-value store's commands, queries and results: bytes to typed values and back.
-describe   What an entry says, for a cell of a few characters.
-history    The past of the store's keys: for each change, what the key was before.
-key_order  Keys in order, of which thousands can come and go in one step.
-keyspace   The keys of the store: what they are, what they were, and what a snapshot still has
-           to write.
-leases     Leases of the key-value store: keys that end together, unless somebody renews them.
-quota      What the key-value store does when it reaches `max_bytes`, from level 5 on.
-refusals   Every text with which the store refuses a command or a query.
-results    The key-value store's results: made by the store, read by the client.
-snapshot   Snapshots of the key-value store: a frozen view that the store writes past, and how
-           to read one.
-store      The built-in state machine: an ordered key-value store with revisions.
-txn        Transactions of the store: which branches run, whether they can, and what they do.
-watch      What changed in a range of keys after a revision: what the store tells those who
-           watch it.
+store       `KV`, the state machine
+commands    commands and queries: their types, limits and codec
+results     results: their types and codec
+refusals    the text of every refusal
+keyspace    the current keys, with their hash and size
+key_order   a sorted set of keys
+history     earlier revisions, their retention and compaction
+txn         evaluation of transactions
+leases      the lease table
+watch       the changes of a key range after a revision
+quota       the size limit, `store.max_bytes`
+snapshot    the snapshot format, and copy-on-write views
+describe    short labels for log entries
 """
 
 from typing import TYPE_CHECKING

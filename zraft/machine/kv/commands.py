@@ -1,8 +1,7 @@
-"""The key-value store's commands, queries and results: bytes to typed values and back.
+"""The key-value store's commands and queries: their types, limits and codec.
 
-One command is a transaction: compares, then one of two lists of operations. The frequent ones have
-short forms, which mean nothing that a transaction could not say. Everything is a MessagePack array
-with fixed places, and its first field says what it is:
+The general command is a transaction: compares, then one of two lists of operations. Frequent
+transactions have short forms. Each message is a MessagePack array whose first field is its type:
 
     commands    [PUT, key, value]   [DELETE, key]   [CAS, key, expect | nil, value]
                 [TXN, [compare, …], [operation, …], [operation, …]]
@@ -22,12 +21,12 @@ with fixed places, and its first field says what it is:
 
 A range is the keys from `start` (included) to `end` (excluded); `end` nil means the one key
 `start`, and empty means every key from `start` on. The revision of a query is 0 for the newest.
-Results are in `kv_results`.
+Results are in `results`.
 
 Arrays grow at the end only: a decoder takes a longer one and ignores the rest, and a field that is
-added later has a default. Commands come from outside and reach every node: whatever does not fit
-raises CommandError, with a text that is the same everywhere, before anything has changed. Limits
-are checked here twice: before a client sends (TooLargeError, InvalidCommand), and on decoding.
+added later has a default. Commands are untrusted and reach every node, so a malformed one raises
+CommandError (see `refusals`) before anything has changed. Limits are checked twice: before a client
+sends (TooLargeError, InvalidCommand), and on decoding.
 """
 
 from __future__ import annotations
@@ -56,10 +55,10 @@ MAX_DEPTH = 8  # of nested transactions
 MAX_COMPARED_KEYS = 2_000  # of all ranges that a transaction compares
 MAX_RENEWED = 10_000  # leases in one entry
 MAX_TTL_MS = 9 * 10**12
-MAX_PAGE_ITEMS = 1000  # of one range in an answer: the loop must go on
+MAX_PAGE_ITEMS = 1000  # of one range in an answer, so that it does not block the node's loop
 MAX_TXN_ITEMS = 2_000  # of all ranges in the answer to a transaction, from level 4 on
 MAX_PAGE_BYTES = 512 << 10  # of keys and values of all ranges in one answer, plus one item
-MAX_PAST_KEYS = 2_000  # that an answer about an older revision looks at
+MAX_PAST_KEYS = 2_000  # examined for one page of an earlier revision
 MAX_DELETED_KEYS = 2_000  # of one revision, from level 4 on
 MAX_GETS_BYTES = 2 << 20  # of the values of all gets of one transaction
 ITEM_OVERHEAD_BYTES = 32  # counted for each item of a page beside its key and value
@@ -96,7 +95,7 @@ _new = tuple.__new__  # without a NamedTuple's Python-level constructor: a third
 
 
 class Target(IntEnum):
-    """What of a key a compare looks at. A key that does not exist has 0 for all but its value."""
+    """The field of a key that a compare tests. For a missing key, all but the value are 0."""
 
     VALUE = 1  # of a key that does not exist: every compare is false
     VERSION = 2
@@ -106,7 +105,7 @@ class Target(IntEnum):
 
 
 class Relation(IntEnum):
-    """How a compare relates what is found to its operand."""
+    """The operator of a compare."""
 
     EQUAL = 1
     NOT_EQUAL = 2
@@ -115,7 +114,7 @@ class Relation(IntEnum):
 
 
 class RangeFlag(IntFlag):
-    """Bits of a range."""
+    """Options of a range query."""
 
     NONE = 0
     KEYS_ONLY = 1  # values are empty in the answer
@@ -144,10 +143,10 @@ class Put(NamedTuple):
 
 
 class Set(NamedTuple):
-    """Set a key, and say more about it than `Put` can.
+    """A put with options.
 
-    None keeps the value or the lease that the key has. `previous` asks for what the key was. With a
-    `ttl_ms`, it gets a lease of its own; not in a transaction.
+    A `value` or `lease` of None keeps the key's current one. `previous` returns the replaced item.
+    With `ttl_ms`, the key gets a lease of its own; that is not allowed in a transaction.
     """
 
     key: bytes
@@ -208,13 +207,13 @@ class Incr(NamedTuple):
 
 
 class Compact(NamedTuple):
-    """Forget what the store was before a revision."""
+    """Discard the history before a revision."""
 
     revision: int
 
 
 class SetBounds(NamedTuple):
-    """Say how much past the store keeps by itself."""
+    """Set the history's retention and the store's quota."""
 
     bounds: Bounds
 
@@ -226,7 +225,7 @@ class Advance(NamedTuple):
 
 
 class Grant(NamedTuple):
-    """Begin a lease. Without an id, it gets the index of its entry. `reserve`: see `kv_quota`."""
+    """Create a lease. Without an id, it gets its entry's index. For `reserve`, see `quota`."""
 
     ttl_ms: int
     lease: int = 0
@@ -234,40 +233,40 @@ class Grant(NamedTuple):
 
 
 class Revoke(NamedTuple):
-    """End a lease, and delete its keys."""
+    """Remove a lease, and delete its keys."""
 
     lease: int
 
 
 class Renew(NamedTuple):
-    """Let leases last for their whole time again."""
+    """Restart the TTL of leases."""
 
     leases: Sequence[int]
 
 
 class Expire(NamedTuple):
-    """End those of these leases that are over: the leader's clock says so."""
+    """Remove those of these leases that have expired. Proposed by the leader."""
 
     leases: Sequence[int]
 
 
 class LeaseQuery(NamedTuple):
-    """Ask how long a lease lasts, and which keys it has from `start` on."""
+    """Query a lease's TTL, and its keys from `start` on."""
 
     lease: int
     start: bytes = b""
 
 
 class ListLeases(NamedTuple):
-    """Ask for a page of all leases. `after`: the last one of the page before, or 0."""
+    """Query a page of all leases. `after` is the last id of the previous page, or 0."""
 
     after: int
 
 
 class Watch(NamedTuple):
-    """Ask what changed in a range after a revision; 0: say only which revision is the newest.
+    """Query the changes of a range after a revision. With `after` 0, get only the current revision.
 
-    `extra`: of the revision that follows, so many changes are known already.
+    `extra` is the number of changes in the next revision that an earlier page has covered.
     """
 
     start: bytes
@@ -304,7 +303,7 @@ def key_after(key: bytes) -> bytes:
     return key + b"\x00" if len(key) < MAX_KEY_BYTES else prefix_end(key)
 
 
-# Encoding, in the client: what is too large or makes no sense is refused before it is sent.
+# Encoding, in the client: oversized or invalid requests are refused before they are sent.
 
 
 def _checked_key(key: bytes) -> bytes:
@@ -371,13 +370,13 @@ def encode_set(part: Set) -> bytes:
 
 
 def encode_grant(ttl_ms: int, lease: int = 0, *, reserve: bool = False) -> bytes:
-    """Return the command that begins a lease. Below level 5, `reserve` has no effect."""
+    """Return the command that grants a lease. Below level 5, `reserve` has no effect."""
     fields = GRANT, ttl_ms, lease
     return _pack((*fields, True) if reserve else fields)  # type: ignore[no-any-return]
 
 
 def encode_revoke(lease: int) -> bytes:
-    """Return the command that ends a lease."""
+    """Return the command that revokes a lease."""
     return _pack((REVOKE, lease))  # type: ignore[no-any-return]
 
 
@@ -387,7 +386,7 @@ def encode_renew(leases: Sequence[int]) -> bytes:
 
 
 def encode_expire(leases: Sequence[int]) -> bytes:
-    """Return the command with which a leader ends leases."""
+    """Return the command with which a leader expires leases."""
     return _pack((EXPIRE, *leases))  # type: ignore[no-any-return]
 
 
@@ -407,18 +406,18 @@ def encode_advance(by: int) -> bytes:
 
 
 def encode_watch(watch: Watch) -> bytes:
-    """Return the query for what changed; TooLargeError."""
+    """Return the query for the changes of a range; TooLargeError."""
     start, end = _checked_bound(watch.start), _checked_bound(watch.end)
     return _checked_body(_pack((WATCH, start, end, watch.after, watch.extra)))
 
 
 def encode_compact(revision: int) -> bytes:
-    """Return the command that forgets what was before a revision."""
+    """Return the command that discards the history before a revision."""
     return _pack((COMPACT, revision))  # type: ignore[no-any-return]
 
 
 def encode_bounds(bounds: Bounds) -> bytes:
-    """Return the command with which a leader says how much past the store keeps."""
+    """Return the command with which a leader sets the retention and the quota."""
     return _pack((BOUNDS, *bounds))  # type: ignore[no-any-return]
 
 
@@ -502,7 +501,7 @@ Changed = tuple[set[bytes], list[tuple[bytes, bytes | None]]]
 def changes_once(operations: Sequence[Operation]) -> bool:
     """Return whether no key is put twice, or put and deleted, by one branch.
 
-    A (key, revision) pair then names one change, which the history relies on. Of a nested
+    A (key, revision) pair then identifies one change, which the history relies on. Of a nested
     transaction only one branch runs, so both may put the same key.
     """
     return _changed(operations) is not None
@@ -531,14 +530,14 @@ def _changed(operations: Sequence[Operation]) -> Changed | None:
                     new_deletes += changed[1]
             case Get() | Range():
                 continue
-        if puts & new_puts or _meet(puts, new_deletes) or _meet(new_puts, deletes):
+        if puts & new_puts or _overlap(puts, new_deletes) or _overlap(new_puts, deletes):
             return None
         puts |= new_puts
         deletes += new_deletes
     return puts, deletes
 
 
-def _meet(puts: set[bytes], deletes: list[tuple[bytes, bytes | None]]) -> bool:
+def _overlap(puts: set[bytes], deletes: list[tuple[bytes, bytes | None]]) -> bool:
     return any(in_range(key, start, end) for start, end in deletes for key in puts)
 
 
@@ -672,7 +671,7 @@ def _txn(fields: list[Any], level: int, depth: int = 1) -> Txn:
 
 
 def _count(txn: Txn) -> int:
-    """Return how many operations a transaction has, and those that are nested in it."""
+    """Return the number of operations in a transaction, including nested ones."""
     return sum(_count(part) if isinstance(part, Txn) else 1 for part in (*txn.then, *txn.otherwise))
 
 
@@ -709,14 +708,14 @@ def _by(value: object) -> int:
 
 
 RENEW_ONE = bytes((0x92, RENEW))
-"""How a command that renews one lease begins."""
+"""The first bytes of a command that renews one lease."""
 
 _PUT_HEAD = bytes((0x93, PUT))  # an array of three that begins with PUT: what `encode_put` makes
 
 
 def level_of(data: bytes) -> int:
-    """Return the level that a command needs; 1 for bytes that are none."""
-    if data[:2] == _PUT_HEAD:  # nearly always, and asked before each proposal
+    """Return the level that a command needs; 1 if it is malformed."""
+    if data[:2] == _PUT_HEAD:  # fast path: this runs before each proposal
         return 1
     try:
         kind = _unpack_command(data)[0]
@@ -727,7 +726,7 @@ def level_of(data: bytes) -> int:
         return 1
     try:
         decode_checked(data, 1)
-    except CommandError:  # it has parts that came later
+    except CommandError:  # it uses operations or compares of level 4
         return WITH_HISTORY
     return 1
 
@@ -739,22 +738,22 @@ _decode_get = msgspec.msgpack.Decoder(tuple[int, _Key, Natural]).decode
 
 
 def decode_command(data: bytes, level: int = NEWEST.number) -> Command:
-    """Return the command in `data`, checked in full; CommandError when it is not one at `level`.
+    """Decode and validate a command; CommandError if it is not valid at `level`.
 
-    Whoever applies it must name the level in force: the refusal is a replicated result. A put,
-    which is most of all commands, is decoded by its type; whatever that refuses, and every other
-    command, by `decode_checked`, which alone says why not.
+    To apply the command, pass the level in force: the refusal is a replicated result. Puts, the
+    most frequent commands, take a typed fast path. Everything that it rejects goes through
+    `decode_checked`, the only source of refusals.
     """
     if data[:2] == _PUT_HEAD and len(data) <= MAX_REQUEST_BYTES:
         try:
             return _new(Put, _decode_put(data)[1:])
         except msgspec.MsgspecError:
-            pass  # `decode_checked` says what is wrong with it
+            pass  # `decode_checked` raises the refusal
     return decode_checked(data, level)
 
 
 def decode_checked(data: bytes, level: int) -> Command:
-    """Return the command in `data`, checked step by step; CommandError says what is wrong."""
+    """Decode a command, validating field by field; CommandError."""
     fields = _unpack_command(data)
     kind = fields[0]
     if kind == PUT:
@@ -775,13 +774,13 @@ def decode_checked(data: bytes, level: int) -> Command:
     if kind == ADVANCE and level >= _LEVELS[ADVANCE]:
         _need(fields, 2)
         return Advance(_number(fields[1]))
-    if level >= WITH_HISTORY and (command := _newer(kind, fields)) is not None:
+    if level >= WITH_HISTORY and (command := _level_4_command(kind, fields)) is not None:
         return command
     raise CommandError(refusals.UNKNOWN_COMMAND)
 
 
-def _newer(kind: int, fields: list[Any]) -> Command | None:
-    """Return a command that came with level 4, or None."""
+def _level_4_command(kind: int, fields: list[Any]) -> Command | None:
+    """Decode a command that level 4 added; None for any other."""
     if kind == SET:
         return _set(fields)
     if kind == RENEW:
@@ -805,12 +804,12 @@ def _newer(kind: int, fields: list[Any]) -> Command | None:
 
 def decode_query(data: bytes) -> tuple[Query, int]:
     """Return the query in `data` and the revision it asks for; CommandError when it is not one."""
-    if data[:2] == _GET_HEAD:  # most queries: decoded by their type, as puts are
+    if data[:2] == _GET_HEAD:  # a typed fast path, as for puts
         try:
             _, key, revision = _decode_get(data)
             return _new(Get, (key,)), revision
         except msgspec.MsgspecError:
-            pass  # the checks below say what is wrong with it
+            pass  # the checks below raise the refusal
     fields = _unpack_command(data)
     if fields[0] == GET:
         _need(fields, 3)

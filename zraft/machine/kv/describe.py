@@ -1,8 +1,8 @@
-"""What an entry says, for a cell of a few characters.
+"""Short labels for log entries, as the dashboard shows them.
 
     x=5     put            −x      delete            cas x, incr x, txn     others
 
-Entries that are no commands, or of another state machine than the built-in one, say nothing.
+The label is empty for an entry that is not a command of the built-in store.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from zraft.protocol.entries import decode_entry
 
 
 def entry_text(payload: bytes) -> str:
-    """Return the text of a cell."""
+    """Return the label of an encoded entry."""
     try:
         entry = decode_entry(payload)
         if entry.type != EntryType.COMMAND:
@@ -60,7 +60,7 @@ def entry_text(payload: bytes) -> str:
 
 
 def operation_text(kind: str, key: str, value: object = None) -> str:
-    """Return what an operation says, by the name that a history has for it."""
+    """Return the label of an operation; `kind` is its name in a recorded history."""
     match kind:
         case "put":
             return f"{key}={value}"

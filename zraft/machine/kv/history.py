@@ -1,14 +1,14 @@
-"""The past of the store's keys: for each change, what the key was before.
+"""The store's history: an undo log that records, for each change, the item that it replaced.
 
-To find out what a key was at a revision, start with what it is now, and go back from each item to
-the one that it replaced, until one is not newer (`Moment`). docs/adr/0012 says why it is done so.
+To read a key at an earlier revision, start with its current item and follow the replaced items back
+until one is old enough (`RevisionView`). docs/adr/0012 gives the reasons for this design.
 
-The changes are in *chapters*. A finished chapter also knows, for each of its keys, what that was
-before the chapter, so that a reader skips all that happened to a busy key in it. Forgetting drops
-whole chapters. The last chapter is the open one.
+The log is divided into *blocks*; the last one is open. A finished block has an index of the item
+that each of its keys had before the block, so that a reader skips all changes of a hot key in one
+step. Automatic compaction drops whole blocks.
 
-Every node must forget the same at the same entry. So chapters end by rules that depend only on the
-log: after a sixteenth of a bound (`Bounds`), and never later than after 4,096 changes.
+Every node must compact at the same entry, so the end of a block depends only on the log: a block
+ends after a sixteenth of a retention limit (`Bounds`), or after 4,096 changes.
 """
 
 from __future__ import annotations
@@ -19,27 +19,28 @@ from itertools import accumulate
 from typing import Final, NamedTuple
 
 Item = tuple[bytes, int, int, int, int, int]
-"""What the store keeps for a key: value, create_revision, mod_revision, version, lease, hash.
+"""The record of a key: value, create_revision, mod_revision, version, lease, hash.
 
-Version 0 stands for a key that was deleted, at mod_revision.
+Version 0 is a tombstone: the key was deleted at mod_revision.
 """
 
 Change = tuple[bytes, Item | None]
-"""A key, and what it was before; None if it was nothing that can still be read."""
+"""A key and the item that the change replaced; None if there was none, or it is compacted."""
 
-MOD: Final = 2  # places in an item
+MOD: Final = 2  # positions in an item
 VERSION: Final = 3
 CHANGE_BYTES = 250  # roughly what a change costs beside its key and value
 MAX_CHANGES = 4096
-PART = 16  # a chapter holds at most one part in so many of each bound
+PART = 16  # a block holds at most 1 / PART of each retention limit
 
 _ODD = 0xC2B2AE3D27D4EB4F  # spreads small numbers over 64 bits
 
 
 class Bounds(NamedTuple):
-    """How much the store keeps: of its past, beyond which it forgets the oldest revisions, and all.
+    """The history's retention limits, and the store's quota.
 
-    Beyond `max_bytes` it refuses what adds to it.
+    The oldest revisions are compacted when any of the first three is exceeded. At `max_bytes`, the
+    store refuses writes that add to it.
     """
 
     revisions: int = 1_000_000
@@ -49,7 +50,7 @@ class Bounds(NamedTuple):
 
 
 class Chapter:
-    """Changes that follow each other, and their revisions."""
+    """A block of consecutive changes, and their revisions."""
 
     __slots__ = ("before", "began_ms", "changes", "hashes", "revisions", "size_bytes")
 
@@ -59,7 +60,7 @@ class Chapter:
         self.changes: list[Change] = []
         self.revisions: list[int] = []
         self.size_bytes = 0
-        self.hashes = 0  # the sum of those of all items
+        self.hashes = 0  # the sum of the hashes of the replaced items
         self.before: dict[bytes, Item | None] | None = None  # once it is finished
 
     def add(self, key: bytes, old: Item | None, revision: int) -> None:
@@ -73,7 +74,7 @@ class Chapter:
             self.hashes += old[5]
 
     def undo(self, revision: int) -> dict[bytes, Item | None]:
-        """Return what the keys that changed after `revision` were before that."""
+        """Return the item that each key had before its first change after `revision` in here."""
         begin = bisect_right(self.revisions, revision)
         if begin == 0 and self.before is not None:
             return self.before
@@ -81,144 +82,144 @@ class Chapter:
 
 
 class History:
-    """See the module."""
+    """The retained changes of the store, oldest first."""
 
     def __init__(self, revision: int, bounds: Bounds, log_time_ms: int) -> None:
-        """Start at a revision, before which nothing is known."""
+        """Start an empty history at a revision."""
         self.compacted = revision
         """The oldest revision that can be read."""
-        self.chapters: list[Chapter] = []
+        self.blocks: list[Chapter] = []
         self.dropped: deque[list[Change]] = deque()
-        """What was forgotten, for whoever cleans up after it."""
-        self._firsts: list[int] = []  # of each chapter, its first revision
+        """Compacted changes whose tombstones `Keyspace.clean` still has to remove."""
+        self._firsts: list[int] = []  # of each block, its first revision
         self.finished_bytes = 0
-        """What the changes of all chapters but the open one cost, by a formula."""
+        """The size of all blocks but the open one, by a formula."""
         self._finished_hashes = 0
         self.bounds = bounds
         self.begin(revision + 1, log_time_ms)
 
     @property
     def bounds(self) -> Bounds:
-        """How much to keep."""
+        """The retention limits and the quota."""
         return self._bounds
 
     @bounds.setter
     def bounds(self, bounds: Bounds) -> None:
-        self._bounds, self.max_bytes = bounds, bounds.max_bytes  # every command asks for these
-        self._chapter_revisions = bounds.revisions // PART
-        self._chapter_bytes = bounds.history_bytes // PART
-        self._chapter_ms = bounds.age_ms // PART
+        self._bounds, self.max_bytes = bounds, bounds.max_bytes  # every command reads these
+        self._block_revisions = bounds.revisions // PART
+        self._block_bytes = bounds.history_bytes // PART
+        self._block_ms = bounds.age_ms // PART
 
     @property
     def size_bytes(self) -> int:
-        """What all changes cost, by a formula."""
+        """The size of all changes, by a formula."""
         return self.finished_bytes + self.open.size_bytes
 
     @property
     def digest(self) -> int:
-        """A hash of all that can be read."""
+        """The hash of the retained history."""
         return self._finished_hashes + self.open.hashes + self.compacted * _ODD
 
-    # Chapters
+    # Blocks
 
     def begin(self, first: int, log_time_ms: int) -> Chapter:
-        """Begin a chapter with the changes from revision `first` on."""
-        chapter = Chapter(log_time_ms)
-        self.chapters.append(chapter)
+        """Begin a block with the changes from revision `first` on."""
+        block = Chapter(log_time_ms)
+        self.blocks.append(block)
         self._firsts.append(first)
-        self.open = chapter
-        return chapter
+        self.open = block
+        return block
 
     def finish(self) -> None:
-        """End the open chapter. Another one has to follow."""
-        chapter = self.open
-        chapter.before = chapter.undo(0)
-        self.finished_bytes += chapter.size_bytes
-        self._finished_hashes += chapter.hashes
+        """Finish the open block. The caller must begin another one."""
+        block = self.open
+        block.before = block.undo(0)
+        self.finished_bytes += block.size_bytes
+        self._finished_hashes += block.hashes
 
-    def place(self, revision: int) -> int:
-        """Return the number of the chapter that has the changes of a revision."""
+    def position_of(self, revision: int) -> int:
+        """Return the position of the block that holds the changes of a revision."""
         return max(0, bisect_right(self._firsts, revision) - 1)
 
-    def first(self, place: int) -> int:
-        """Return the first revision of a chapter."""
-        return self._firsts[place]
+    def first(self, position: int) -> int:
+        """Return the first revision of a block."""
+        return self._firsts[position]
 
-    def turn(self, revision: int, log_time_ms: int) -> None:
-        """Before a command: begin a chapter if the open one is full, and forget the oldest ones."""
-        chapter = self.open
+    def rotate(self, revision: int, log_time_ms: int) -> None:
+        """Before a command: begin a new block if the open one is full, and apply the retention."""
+        block = self.open
         if (
-            len(chapter.changes) < MAX_CHANGES
-            and revision - self._firsts[-1] < self._chapter_revisions
-            and chapter.size_bytes < self._chapter_bytes
-            and log_time_ms - chapter.began_ms < self._chapter_ms
+            len(block.changes) < MAX_CHANGES
+            and revision - self._firsts[-1] < self._block_revisions
+            and block.size_bytes < self._block_bytes
+            and log_time_ms - block.began_ms < self._block_ms
         ):
             return
-        if not chapter.changes:
-            chapter.began_ms = log_time_ms
+        if not block.changes:
+            block.began_ms = log_time_ms
             return
         self.finish()
         self.begin(revision + 1, log_time_ms)
-        self._forget(self._count_old(revision, log_time_ms))
+        self._drop(self._count_old(revision, log_time_ms))
 
-    # Forgetting
+    # Compaction
 
     def _count_old(self, revision: int, log_time_ms: int) -> int:
-        """Return how many chapters are beyond the bounds. The newest finished one always stays."""
+        """Return how many blocks exceed the retention. The newest finished one always stays."""
         bounds, left_bytes = self.bounds, self.finished_bytes
-        for place in range(len(self.chapters) - 2):
+        for position in range(len(self.blocks) - 2):
             if (
-                revision - self._firsts[place + 1] < bounds.revisions
-                and log_time_ms - self.chapters[place + 1].began_ms < bounds.age_ms
+                revision - self._firsts[position + 1] < bounds.revisions
+                and log_time_ms - self.blocks[position + 1].began_ms < bounds.age_ms
                 and left_bytes <= bounds.history_bytes
             ):
-                return place
-            left_bytes -= self.chapters[place].size_bytes
-        return max(0, len(self.chapters) - 2)
+                return position
+            left_bytes -= self.blocks[position].size_bytes
+        return max(0, len(self.blocks) - 2)
 
-    def _forget(self, count: int) -> None:
-        """Drop the oldest chapters, which are finished."""
+    def _drop(self, count: int) -> None:
+        """Drop the oldest blocks, which are finished."""
         if count:
-            for chapter in self.chapters[:count]:
-                self.dropped.append(chapter.changes)
-                self.finished_bytes -= chapter.size_bytes
-                self._finished_hashes -= chapter.hashes
-            del self.chapters[:count], self._firsts[:count]
+            for block in self.blocks[:count]:
+                self.dropped.append(block.changes)
+                self.finished_bytes -= block.size_bytes
+                self._finished_hashes -= block.hashes
+            del self.blocks[:count], self._firsts[:count]
             self.compacted = self._firsts[0]
 
     def compact(self, revision: int) -> None:
-        """Forget what was before `revision`. Of its own changes, only the keys are left."""
-        self._forget(self.place(revision))
+        """Discard the history before `revision`. Of that revision's changes, only the keys stay."""
+        self._drop(self.position_of(revision))
         self._cut(revision, keeps_replaced=False)
         self.compacted = revision
 
     def holds_compacted_values(self) -> bool:
         """Return whether the values that revision `compacted` replaced are still in memory.
 
-        They are after the store forgot a chapter by itself, although no query can read them.
+        Automatic compaction leaves them there, although no range query can read them.
         """
-        oldest = self.chapters[0]
+        oldest = self.blocks[0]
         count = bisect_right(oldest.revisions, self.compacted)
         return any(old is not None for _, old in oldest.changes[:count])
 
     def trim(self, most_bytes: int) -> None:
-        """Forget the oldest revisions until the rest costs at most so much; all, if need be."""
-        while len(self.chapters) > 1 and self.size_bytes - self.chapters[0].size_bytes > most_bytes:
-            self._forget(1)
-        oldest, excess_bytes = self.chapters[0], self.size_bytes - most_bytes
+        """Compact the oldest revisions, or all, until the history has at most `most_bytes`."""
+        while len(self.blocks) > 1 and self.size_bytes - self.blocks[0].size_bytes > most_bytes:
+            self._drop(1)
+        oldest, excess_bytes = self.blocks[0], self.size_bytes - most_bytes
         if excess_bytes <= 0:
             return
         sums = [*accumulate(_change_bytes(*change) for change in oldest.changes)]
         revision = oldest.revisions[bisect_left(sums, excess_bytes)]
         if revision == oldest.revisions[-1] and oldest is not self.open:
-            self._forget(1)
+            self._drop(1)
         else:
             self._cut(revision + 1, keeps_replaced=True)
         self.compacted = revision
 
     def _cut(self, first: int, *, keeps_replaced: bool) -> None:
-        """Let the oldest chapter begin at a revision, with or without the values it replaced."""
-        old = self.chapters[0]
+        """Cut the oldest block to start at `first`, with or without the items that it replaced."""
+        old = self.blocks[0]
         begin = bisect_left(old.revisions, first)
         rest = Chapter(old.began_ms)
         for (key, item), changed in zip(old.changes[begin:], old.revisions[begin:], strict=True):
@@ -228,8 +229,8 @@ class History:
             self.finished_bytes += rest.size_bytes - old.size_bytes
             self._finished_hashes += rest.hashes - old.hashes
         self.dropped.append(old.changes[: bisect_right(old.revisions, first)])
-        self.chapters[0], self._firsts[0] = rest, first
-        self.open = self.chapters[-1]
+        self.blocks[0], self._firsts[0] = rest, first
+        self.open = self.blocks[-1]
 
 
 def _change_bytes(key: bytes, old: Item | None) -> int:
@@ -238,23 +239,23 @@ def _change_bytes(key: bytes, old: Item | None) -> int:
 
 
 class Moment:
-    """The keys as they were at a revision that can be read. Do not change the store meanwhile."""
+    """Reads keys at a retained revision. Do not change the store while you use it."""
 
     def __init__(self, history: History, revision: int) -> None:
         self._history = history
         self._revision = revision
         self._undos: dict[int, dict[bytes, Item | None]] = {}
         self.steps = 0
-        """How often `item` had to go back: what questions about busy keys cost."""
+        """The number of undo steps so far, which measures the cost of reading hot keys."""
 
     def item(self, key: bytes, now: Item | None) -> Item | None:
-        """Return what a key was, or None if it did not exist; `now` is what it is."""
+        """Return a key's item at the revision, or None; `now` is its current item or tombstone."""
         item = now
         while item is not None and item[MOD] > self._revision:
-            place = self._history.place(item[MOD])
-            undo = self._undos.get(place)
+            position = self._history.position_of(item[MOD])
+            undo = self._undos.get(position)
             if undo is None:
-                undo = self._undos[place] = self._history.chapters[place].undo(self._revision)
+                undo = self._undos[position] = self._history.blocks[position].undo(self._revision)
             item = undo[key]
             self.steps += 1
         return item if item is not None and item[VERSION] else None

@@ -1,4 +1,4 @@
-"""Keys in order, of which thousands can come and go in one step.
+"""A sorted set of keys, with fast bulk insertion and removal.
 
 The keys are spread over runs of about `RUN` neighbours. A single key costs two binary searches, and
 moves only its neighbours. A range of keys is cut out run by run, so that 10,000 of a million take
@@ -15,7 +15,7 @@ RUN = 1000
 
 
 class KeyOrder:
-    """See the module. No key is in it twice."""
+    """A sorted set of byte strings, stored as a list of sorted runs."""
 
     __slots__ = ("_lasts", "_runs", "_sizes")
 
@@ -54,10 +54,10 @@ class KeyOrder:
             self._sizes.append(1)
 
     def add(self, key: bytes) -> None:
-        """Add a key that is not there."""
+        """Add a key that is not in the set."""
         lasts = self._lasts
         at = bisect_left(lasts, key)
-        if at == len(lasts):  # behind all others, as with keys that count up
+        if at == len(lasts):  # after all others, as with ascending keys
             if at == 0:
                 self._runs.append([])
                 self._sizes.append(0)
@@ -72,7 +72,7 @@ class KeyOrder:
             self._split(at)
 
     def merge(self, keys: Sequence[bytes]) -> None:
-        """Add keys that are in order and not there. Neighbours cost little each."""
+        """Add sorted keys that are not in the set. This is cheap for adjacent keys."""
         runs, lasts, begin = self._runs, self._lasts, 0
         if keys and not runs:
             runs.append([])
@@ -102,7 +102,7 @@ class KeyOrder:
         self._sizes[at : at + 1] = map(len, parts)
 
     def remove(self, key: bytes) -> None:
-        """Remove a key that is there."""
+        """Remove a key that is in the set."""
         at = bisect_left(self._lasts, key)
         run = self._runs[at]
         del run[bisect_left(run, key)]
@@ -112,7 +112,7 @@ class KeyOrder:
             del self._runs[at], self._lasts[at], self._sizes[at]
 
     def cut(self, start: bytes, end: bytes, most: int) -> list[bytes]:
-        """Remove the first keys of a range, at most so many, and return them."""
+        """Remove up to `most` keys from the start of a range, and return them."""
         keys = list(islice(self.range(start, end), most))
         if keys:
             first = bisect_left(self._lasts, keys[0])
@@ -141,11 +141,11 @@ class KeyOrder:
         """Return how many keys `range` would yield."""
         if end and end <= start:
             return 0
-        first, before = self._place(start)
-        last, until = self._place(end) if end else (len(self._runs), 0)
+        first, before = self._locate(start)
+        last, until = self._locate(end) if end else (len(self._runs), 0)
         return sum(self._sizes[first:last]) - before + until
 
-    def _place(self, key: bytes) -> tuple[int, int]:
+    def _locate(self, key: bytes) -> tuple[int, int]:
         """Return the run where a key is or would be, and how many of its keys are smaller."""
         at = bisect_left(self._lasts, key)
         return at, bisect_left(self._runs[at], key) if at < len(self._runs) else 0

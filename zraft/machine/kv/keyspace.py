@@ -1,11 +1,11 @@
-"""The keys of the store: what they are, what they were, and what a snapshot still has to write.
+"""The store's current keys, with their hash, size, leases and history.
 
-From level 4 on there is a `History`. A deleted key stays in an order of its own as long as a
-revision can be read that shows it. What was forgotten is cleaned up with the next commands, a
-little each time; it can't be seen before that either.
+From level 4 on there is a `History`. A deleted key remains as a tombstone, in an order of its own,
+while a retained revision contains it. After a compaction, the following commands each remove a few
+obsolete tombstones, which no query can see in the meantime.
 
-`size_bytes` is what the keys cost by a formula, not what this process uses: the quota of the store
-is replicated.
+`size_bytes` comes from a formula, not from this process's memory use, because the quota is
+replicated.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from zraft.machine.table import Table
 
 KEY_BYTES = 450  # roughly what a key costs beside itself and its value
 CLEANED_AT_ONCE = 500  # changes, with each command
-FREED_AT_ONCE_BYTES = 1 << 20  # a smaller store is not worth taking apart
+FREED_AT_ONCE_BYTES = 1 << 20  # a smaller store is freed in one step
 
 _MASK = (1 << 64) - 1
 _ODD = 0x9E3779B97F4A7C15  # 2^64 / golden ratio: spreads small numbers over 64 bits
@@ -44,7 +44,7 @@ def item_hash(key: bytes, value: bytes, mod_revision: int, lease: int = 0) -> in
 
 
 class Keys:
-    """See the module."""
+    """The keys of the store. Each write also updates the history, the leases and open snapshots."""
 
     def __init__(self) -> None:
         self.items: Table[Item] = Table()
@@ -55,28 +55,28 @@ class Keys:
         self.history: History | None = None
         self.leases = Leases()
         self.vacated: list[int] = []
-        """Leases of a ttl that a key has left during this command; see `end_vacated`."""
-        self._gone: Table[Item] = Table()  # deleted keys: version 0, deleted at mod_revision
+        """Per-key leases that lost a key during this command; see `end_vacated`."""
+        self._gone: Table[Item] = Table()  # version 0, deleted at mod_revision
         self._gone_order = KeyOrder()
-        self._cleaned = 0  # changes of the first dropped chapter
-        self.leased = deque[tuple[bytes, int]]()  # keys whose leases a snapshot still has to name
+        self._cleaned = 0  # changes of the first dropped block
+        self.leased = deque[tuple[bytes, int]]()  # restored keys, until their leases are read
         self._views: list[weakref.ref[FrozenView]] = []
 
     @property
     def digest(self) -> int:
-        """The hash of the keys and their past."""
+        """The hash of the keys, the history and the leases."""
         if self.history is None:
             return self.sum
         return (self.sum + self.history.digest + self.leases.digest) & _MASK
 
     @property
     def total_bytes(self) -> int:
-        """What keys, history and leases cost, by a formula: 0 below level 4."""
+        """The size of keys, history and leases, by a formula; 0 below level 4."""
         history = self.history
         if history is None:
             return 0
-        past_bytes = history.finished_bytes + history.open.size_bytes
-        return self.size_bytes + past_bytes + self.leases.count * LEASE_BYTES
+        history_bytes = history.finished_bytes + history.open.size_bytes
+        return self.size_bytes + history_bytes + self.leases.count * LEASE_BYTES
 
     @classmethod
     def restored(cls, rows: Iterable[Row]) -> Steps[Keys]:
@@ -95,10 +95,10 @@ class Keys:
         found.sum &= _MASK
         return found
 
-    def take_past(self, history: History, leases: Leases) -> Steps[None]:
-        """Take what a snapshot has beside the keys; DecodeError if a lease is missing.
+    def adopt_history(self, history: History, leases: Leases) -> Steps[None]:
+        """Attach a snapshot's history and leases; DecodeError if a key's lease is missing.
 
-        The history tells which deleted keys can still be seen.
+        The tombstones are rebuilt from the history.
         """
         self.history, self.leases = history, leases
         pace = Pace()
@@ -109,8 +109,8 @@ class Keys:
             leases[lease_id].keys.append(key)
             if pace.ends_step():
                 yield
-        for chapter in history.chapters:
-            for (key, _), revision in zip(chapter.changes, chapter.revisions, strict=True):
+        for block in history.blocks:
+            for (key, _), revision in zip(block.changes, block.revisions, strict=True):
                 if key not in self.items:
                     if key not in self._gone:
                         self._gone_order.add(key)
@@ -119,24 +119,24 @@ class Keys:
                     yield
 
     def pieces(self) -> list[object]:
-        """Return containers that hold nearly all memory, and are each freed in a moment."""
+        """Return containers that hold nearly all the memory, and are each quick to free."""
         if max(self.size_bytes, self.total_bytes) < FREED_AT_ONCE_BYTES:
             return []
         pieces: list[object] = [*self.leases.pieces()]
         for whole in (self.items, self.order, self._gone, self._gone_order):
             pieces += whole.pieces()
         if self.history is not None:
-            pieces += [*self.history.chapters, *self.history.dropped]
+            pieces += [*self.history.blocks, *self.history.dropped]
         return pieces
 
     def restart_history(self, revision: int, log_time_ms: int) -> None:
-        """Forget the past: it begins at a revision."""
+        """Discard the history, and start a new one at a revision."""
         if self.history is not None:
             self.history = History(revision, self.history.bounds, log_time_ms)
         self._gone, self._gone_order, self._cleaned = Table(), KeyOrder(), 0
 
     def freeze(self, header: Header) -> FrozenView:
-        """Return a snapshot's view of the keys, which stays as it is while they change."""
+        """Return a view of the current state for a snapshot. Later writes do not affect it."""
         others: Iterator[bytes] = iter(())
         if self.history is not None:
             others = chain(pack_history(self.history), pack_leases(self.leases))
@@ -170,15 +170,15 @@ class Keys:
             self.history.open.add(key, old, revision)
 
     def _recreated(self, key: bytes, history: History) -> Item | None:
-        """Return when a new key was deleted before, if that can still be read."""
-        gone = self._gone.part(key).pop(key, None)
-        if gone is None:
+        """Remove the tombstone of a key that is put again; return it if it is still retained."""
+        tombstone = self._gone.part(key).pop(key, None)
+        if tombstone is None:
             return None
         self._gone_order.remove(key)
-        return gone if gone[MOD] > history.compacted else None
+        return tombstone if tombstone[MOD] > history.compacted else None
 
     def _lease(self, key: bytes, old: Item | None, lease: int) -> None:
-        """Move a key from the lease that it had to another one; 0: none."""
+        """Move a key from its old lease to a new one; 0 means no lease."""
         if old is not None and old[4]:
             former = self.leases[old[4]]
             former.keys.remove(key)
@@ -188,7 +188,7 @@ class Keys:
             self.leases[lease].keys.add(key)
 
     def end_vacated(self) -> None:
-        """End the leases of a ttl that have no key left.
+        """Remove the per-key leases that have no key left.
 
         This waits for the end of a command, because a later step may put a key with such a lease.
         """
@@ -207,7 +207,7 @@ class Keys:
         return 1
 
     def end_lease(self, lease_id: int, revision: int, most: int) -> int:
-        """Delete the first keys of a lease, at most so many; end it once it has none."""
+        """Delete up to `most` keys of a lease, and remove the lease if it has none left."""
         lease = self.leases[lease_id]
         keys = [*islice(lease.keys, most)]
         for key in keys:
@@ -218,7 +218,7 @@ class Keys:
         return len(keys)
 
     def delete_range(self, start: bytes, end: bytes | None, revision: int, most: int) -> int:
-        """Delete the first keys of a range, at most so many; return how many keys were deleted."""
+        """Delete up to `most` keys from the start of a range; return how many were deleted."""
         if end is None:
             return self.delete(start, revision) if most else 0
         keys = self.order.cut(start, end, most)
@@ -226,7 +226,7 @@ class Keys:
         return len(keys)
 
     def _dropped(self, keys: list[bytes], revision: int) -> None:
-        """Delete keys that are out of the order already."""
+        """Delete keys that the caller has removed from `order`."""
         olds = [self.items.part(key).pop(key) for key in keys]
         if self._views:
             self._keep(keys, olds)
@@ -249,12 +249,12 @@ class Keys:
                 view.keep(keys, olds)
 
     def clean(self, history: History) -> None:
-        """Forget a few deleted keys that no revision shows any more."""
+        """Remove a few tombstones that no retained revision needs."""
         changes = history.dropped[0]
         until = self._cleaned + CLEANED_AT_ONCE
         for key, _ in changes[self._cleaned : until] if self._gone_order else ():
-            gone = self._gone.get(key)
-            if gone is not None and gone[MOD] <= history.compacted:
+            tombstone = self._gone.get(key)
+            if tombstone is not None and tombstone[MOD] <= history.compacted:
                 del self._gone[key]
                 self._gone_order.remove(key)
         self._cleaned = until
@@ -262,7 +262,7 @@ class Keys:
             history.dropped.popleft()
             self._cleaned = 0
 
-    # Questions
+    # Queries
 
     def range(self, start: bytes, end: bytes | None) -> Iterator[bytes]:
         """Return the keys of a range, in order. Do not change the store while you use them."""
@@ -276,22 +276,22 @@ class Keys:
             return int(start in self.items)
         return self.order.count(start, end)
 
-    def past(self, start: bytes, end: bytes | None, moment: Moment) -> Iterator[Past]:
-        """Yield each key that may have existed at a moment, and what it was then."""
+    def range_at(self, start: bytes, end: bytes | None, view: Moment) -> Iterator[Past]:
+        """Yield each key that may have existed at a revision, with its item at that revision."""
         if end is None:
             keys = iter((start,))
         else:
             keys = merge(self.order.range(start, end), self._gone_order.range(start, end))
         for key in keys:
-            yield key, moment.item(key, self.now(key))
+            yield key, view.item(key, self.latest(key))
 
-    def now(self, key: bytes) -> Item | None:
-        """Return what a key is, also if it was deleted and can still be seen in the past."""
+    def latest(self, key: bytes) -> Item | None:
+        """Return a key's current item or its tombstone."""
         return self.items.get(key) or self._gone.get(key)
 
 
 Past = tuple[bytes, Item | None]
-"""A key, and what it was; None if it did not exist."""
+"""A key and its item at an earlier revision; None if it did not exist."""
 
 
 def _deleted(revision: int) -> Item:

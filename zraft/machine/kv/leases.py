@@ -1,9 +1,10 @@
-"""Leases of the key-value store: keys that end together, unless somebody renews them.
+"""The lease table. The keys of a lease are deleted together unless the lease is kept alive.
 
-Time is log time. A lease is over once an entry is applied whose log time is `ttl_ms` or more after
-that of the entry that granted or last renewed it. From then on nobody can renew it, but its keys
-stay until an entry ends it: the leader writes one as soon as its own clock says so. So a lease
-never ends early, whichever node leads, and time in which nobody led does not count.
+Time is log time. A lease expires once an entry is applied whose log time is `ttl_ms` or more after
+that of the entry that granted or last renewed it. It can then no longer be renewed, but its keys
+stay until an `Expire` entry removes it; the leader proposes one as soon as its own log time reaches
+the deadline. So a lease never expires early, whichever node leads, and time without a leader does
+not count.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ PARTS = 509  # a prime, because ids may come in any stride
 NEVER_MS = 1 << 62
 
 _MASK = (1 << 64) - 1
-_ODD = 0x9E3779B97F4A7C15  # 2^64 / golden ratio: spreads small numbers over 64 bits
+_ODD = 0x9E3779B97F4A7C15  # 2^64 / golden ratio: spreads small numbers expired 64 bits
 _DEADLINE = Struct(">QQ")  # ends_ms and id, as bytes that sort by time
 
 
@@ -76,12 +77,12 @@ class LeaseStore(Protocol):
 
 
 class LeaseKind(IntEnum):
-    """How a lease began. The numbers are in snapshots."""
+    """How a lease was created. The numbers are stored in snapshots."""
 
     UNKNOWN = 0  # below level 5, which did not record it
     GRANTED = 1
-    OF_KEY = 2  # by a put with a ttl: it ends when its last key leaves it
-    RESERVED = 3  # granted, and may use the reserve of a full store (`kv_quota`)
+    OF_KEY = 2  # by a put with a ttl: it is removed with its last key
+    RESERVED = 3  # granted, and may use the reserve of a full store (`quota`)
 
 
 @dataclass(slots=True, eq=False)
@@ -104,14 +105,14 @@ def _row(lease_id: int, lease: Lease) -> Row:
 
 
 class FrozenLeases:
-    """The leases as they were at one moment. Each one hands over its row before it changes."""
+    """A copy-on-write view of the leases, for a snapshot."""
 
     def __init__(self, parts: list[dict[int, Lease]]) -> None:
         self._parts = parts
         self._kept: dict[int, dict[int, Row | None]] = defaultdict(dict)
 
     def keep(self, lease_id: int, lease: Lease | None) -> None:
-        """Remember what a lease was, or that it did not exist, unless it has changed before."""
+        """Save a lease before its first change; None if it does not exist yet."""
         row = None if lease is None else _row(lease_id, lease)
         self._kept[lease_id % PARTS].setdefault(lease_id, row)
 
@@ -125,15 +126,15 @@ class FrozenLeases:
 class Leases:
     """The leases by id and by deadline.
 
-    Each key may have its own, so no step may visit or move them all. Every replica keeps the
-    deadlines exact as it applies entries: a follower holds nothing for a lease that has ended, and
+    Each key may have its own, so no operation may visit or move all leases. Every replica keeps the
+    deadlines exact as it applies entries: a follower holds nothing for a lease that is gone, and
     a new leader has nothing to catch up on.
     """
 
     def __init__(self) -> None:
         self.count = 0
         self.counts = dict.fromkeys(LeaseKind, 0)
-        """How many there are of each kind."""
+        """The number of leases of each kind."""
         self.digest = 0
         self._deadlines = KeyOrder()
         self._parts: list[dict[int, Lease]] = [{} for _ in range(PARTS)]
@@ -161,7 +162,7 @@ class Leases:
         return [*self._parts, *self._deadlines.pieces()]
 
     def freeze(self) -> FrozenLeases:
-        """Return the leases as they are now, whatever happens while you read them."""
+        """Return a view of the current leases. Later changes do not affect it."""
         view = FrozenLeases(self._parts)
         self._views.append(weakref.ref(view, self._views.remove))
         return view
@@ -181,12 +182,12 @@ class Leases:
         self._deadlines.add(_DEADLINE.pack(ends_ms, lease_id))
 
     def renew(self, lease_ids: Iterable[int], log_time_ms: int) -> list[int]:
-        """Let leases last for their whole time again; return those that are over."""
-        over = []
+        """Restart the TTL of leases; return those that have expired or do not exist."""
+        expired = []
         for lease_id in lease_ids:
             lease = self.get(lease_id)
             if lease is None or lease.ends_ms <= log_time_ms:
-                over.append(lease_id)
+                expired.append(lease_id)
             else:
                 if self._views:
                     self._keep(lease_id, lease)
@@ -195,7 +196,7 @@ class Leases:
                 self._deadlines.remove(_DEADLINE.pack(lease.ends_ms, lease_id))
                 self._deadlines.add(_DEADLINE.pack(ends_ms, lease_id))
                 lease.ends_ms = ends_ms
-        return over
+        return expired
 
     def remove(self, lease_id: int) -> None:
         """Remove a lease without keys."""
@@ -209,14 +210,14 @@ class Leases:
     def _mix(self, lease_id: int, change: int) -> None:
         self.digest = (self.digest + (lease_id * _ODD & _MASK) * change) & _MASK
 
-    # For the leader, which knows the time before it is in the log
+    # For the leader, whose log time is ahead of the last entry's
 
     def next_end_ms(self) -> int:
-        """Return when the next lease is over."""
+        """Return the log time at which the next lease expires."""
         first = self._deadlines.first()
         return NEVER_MS if first is None else int(_DEADLINE.unpack(first)[0])
 
-    def over(self, log_time_ms: int, most: int) -> list[int]:
-        """Return the leases that are over, those that ended first, at most so many."""
+    def expired(self, log_time_ms: int, most: int) -> list[int]:
+        """Return up to `most` expired leases, earliest deadline first."""
         due = self._deadlines.range(b"", _DEADLINE.pack(log_time_ms + 1, 0))
         return [_DEADLINE.unpack(deadline)[1] for deadline in islice(due, most)]

@@ -1,4 +1,4 @@
-"""What the key-value store does when it reaches `max_bytes`, from level 5 on.
+"""The store's quota, `max_bytes`, from level 5 on.
 
 Keys and leases count against the quota. The history only uses the room that they leave, and its
 oldest revisions are compacted before any write is refused. So deleting keys or revoking leases is
@@ -33,7 +33,7 @@ Write = Step | Grant | Incr
 
 
 def lease_bytes(keys: Keys) -> int:
-    """Return what the leases count against the quota."""
+    """Return the bytes that the leases count against the quota."""
     return (keys.leases.count - keys.leases.counts[LeaseKind.UNKNOWN]) * LEASE_BYTES
 
 
@@ -52,7 +52,7 @@ def make_room(keys: Keys, history: History, writes: Sequence[Write]) -> None:
     elif room_bytes <= 0:
         raise CommandError(refusals.full(keys.size_bytes, lease_bytes(keys), history.max_bytes))
     if history.size_bytes >= room_bytes:
-        history.trim(room_bytes * 7 // 8)  # more than needed: a trim copies up to a chapter
+        history.trim(room_bytes * 7 // 8)  # more than needed: a trim copies up to a block
 
 
 def _outside_reserve(keys: Keys, writes: Sequence[Write]) -> list[Write]:
@@ -80,7 +80,7 @@ def _is_reserved(keys: Keys, lease_id: int) -> bool:
 
 
 def _leased_bytes(keys: Keys, lease_id: int) -> int:
-    """Return what the keys of a lease cost, but stop counting beyond its part of the reserve."""
+    """Return the size of a lease's keys, but stop counting beyond its part of the reserve."""
     first = islice(keys.leases[lease_id].keys, MAX_RESERVED_BYTES // KEY_BYTES + 1)
     return sum(_key_bytes(keys, key) for key in first)
 
@@ -108,7 +108,7 @@ def _key_bytes(keys: Keys, key: bytes) -> int:
 
 
 def _has_own_lease(keys: Keys, key: bytes) -> bool:
-    """Return whether a key has a lease that ends when the key leaves it."""
+    """Return whether a key has a per-key lease, which is removed when the key leaves it."""
     item = keys.items.get(key)
     lease = None if item is None else keys.leases.get(item[4])
     return lease is not None and lease.kind is LeaseKind.OF_KEY and len(lease.keys) == 1

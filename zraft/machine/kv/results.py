@@ -1,4 +1,4 @@
-"""The key-value store's results: made by the store, read by the client.
+"""The key-value store's results: their types and codec.
 
     item     [key, value, create_revision, mod_revision, version, lease]
     put      [revision]                  delete  [revision, deleted]
@@ -9,18 +9,18 @@
              [RANGE, [item, …], total, more]  [SET, item | nil]  [TAKE, [item, …], more]
              [TXN, succeeded, [response, …]]
     set      [revision, item | nil]      compact, bounds and advance  [revision]
-    grant    [revision, lease]           renew  [revision, [lease that is over, …]]
+    grant    [revision, lease]           renew  [revision, [expired lease, …]]
     revoke and expire  [revision, deleted, more]
     lease    [revision, nil | [ttl_ms, left_ms, count, [key, …]]]
     leases   [revision, [[lease, ttl_ms, left_ms, count], …], more]
 
-The answer about a range at an older revision has a fifth field, `rest`. If it is not empty, the
-answer covers only the keys before it, also in `total`, and the next question starts there.
+A range result at an earlier revision has a fifth field, `rest`. If it is not empty, the result,
+including `total`, covers only the keys before it, and the next query starts there.
 
 Each starts with the store's revision after the command, or at the time of the query. Arrays grow at
-the end only. A client does not trust a node's bytes: what does not fit raises DecodeError.
+the end only. Malformed bytes raise DecodeError.
 
-These classes are what a client returns. It adds which node answered (`Answer`).
+The client returns these classes, after recording which node answered (`Answer`).
 """
 
 from __future__ import annotations
@@ -70,7 +70,7 @@ class KeyValue(NamedTuple):
 
 
 class PutResult(TupleResult, frozen=True):
-    """A put is applied; `revision` is also the key's `mod_revision`."""
+    """The result of a put; `revision` is also the key's `mod_revision`."""
 
     _tuple_fields = ("revision",)
 
@@ -78,7 +78,7 @@ class PutResult(TupleResult, frozen=True):
 
 
 class DeleteResult(TupleResult, frozen=True):
-    """What a delete did."""
+    """The result of a delete: the number of deleted keys."""
 
     _tuple_fields = ("revision", "deleted")
 
@@ -87,7 +87,7 @@ class DeleteResult(TupleResult, frozen=True):
 
 
 class CasResult(TupleResult, frozen=True):
-    """What a cas did; `current` is the key's value if it failed, None if it is absent."""
+    """The result of a cas. After a failure, `current` is the key, or None if it is absent."""
 
     _tuple_fields = ("revision", "succeeded", "current")
 
@@ -111,9 +111,9 @@ class GetResult(EntryResult, frozen=True):
 
 
 class RangeResult(TupleResult, frozen=True):
-    """A page of a range; `total` counts the keys of the whole range, `more` if some are left.
+    """A page of a range. `total` counts the keys of the whole range; `more` if pages follow.
 
-    If `rest` is not empty, all this covers only the keys before it.
+    If `rest` is not empty, the page and `total` cover only the keys before it.
     """
 
     _tuple_fields = ("revision", "items", "total", "more")
@@ -126,34 +126,34 @@ class RangeResult(TupleResult, frozen=True):
 
 
 class CompactResult(Answer, frozen=True):
-    """The store has forgotten what it was before a revision; `revision` is its newest one."""
+    """The result of a compaction; `revision` is the store's current revision."""
 
     revision: int
 
 
 class SetResult(Answer, frozen=True):
-    """A key is set; `previous` is what it was, if that was wanted."""
+    """The result of a put with options; `previous` is the replaced item, if requested."""
 
     revision: int
     previous: KeyValue | None
 
 
 class LeaseResult(Answer, frozen=True):
-    """A lease, by its id."""
+    """The id of a granted lease."""
 
     revision: int
     lease: int
 
 
 class RenewResult(Answer, frozen=True):
-    """Leases are renewed, except those that are `over`."""
+    """The result of a renewal. `over` lists the leases that had expired or do not exist."""
 
     revision: int
     over: list[int]
 
 
 class RevokeResult(Answer, frozen=True):
-    """A lease ended, and so many of its keys are deleted; `more`: the others follow."""
+    """The result of a revocation: the number of deleted keys, and `more` if keys remain."""
 
     revision: int
     deleted: int
@@ -161,7 +161,7 @@ class RevokeResult(Answer, frozen=True):
 
 
 class LeaseFacts(NamedTuple):
-    """A lease: how long it lasts and will last, how many keys it has, and the first ones."""
+    """A lease's TTL, its remaining time, its number of keys, and a page of those keys."""
 
     ttl_ms: int
     left_ms: int
@@ -177,7 +177,7 @@ class LeaseFactsResult(Answer, frozen=True):
 
 
 class LeaseSummary(NamedTuple):
-    """A lease in a listing: its id, how long it lasts and will last, and how many keys it has."""
+    """A lease in a listing: its id, TTL, remaining time and number of keys."""
 
     lease: int
     ttl_ms: int
@@ -194,7 +194,7 @@ class LeasesResult(Answer, frozen=True):
 
 
 class Event(NamedTuple):
-    """What a change at a revision made of a key.
+    """A put or delete of a key at a revision.
 
     `type` is "put" or "delete". The other fields are those of a `KeyValue`, empty after a delete.
     """
@@ -209,9 +209,9 @@ class Event(NamedTuple):
 
 
 class ChangesResult(Answer, frozen=True):
-    """All that changed up to revision `through`, in order; `revision` is the store's newest one.
+    """The events up to revision `through`, in order; `revision` is the store's current one.
 
-    `extra` counts the changes of the revision after `through` that are in here too.
+    If `extra` is not 0, the page also covers that many changes of the revision after `through`.
     """
 
     revision: int
@@ -221,11 +221,12 @@ class ChangesResult(Answer, frozen=True):
 
 
 class TxnResult(TupleResult, frozen=True):
-    """Which branch ran, and one response for each of its operations.
+    """The branch that ran, and one response for each of its operations.
 
-    The response is None for a put, unless what the key was is wanted, the number of deleted keys
-    for a delete, KeyValue or None for a get, a RangeResult for a range and for what was taken, and
-    a TxnResult for a nested transaction. `more`: a range to delete still has keys.
+    A put gives None, or the replaced `KeyValue` if it was requested; a delete the number of deleted
+    keys; a get a `KeyValue` or None; a range or a take a `RangeResult`; a nested txn a `TxnResult`.
+
+    `more` is true if a deleted range still has keys.
     """
 
     _tuple_fields = ("revision", "succeeded", "responses")
@@ -237,7 +238,7 @@ class TxnResult(TupleResult, frozen=True):
 
 
 Response = int | KeyValue | RangeResult | TxnResult | None
-"""What one operation of a transaction says."""
+"""The result of one operation of a transaction."""
 
 
 def encode_result(fields: tuple[object, ...]) -> bytes:

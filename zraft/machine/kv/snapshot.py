@@ -1,4 +1,4 @@
-"""Snapshots of the key-value store: a frozen view that the store writes past, and how to read one.
+"""The store's snapshot format, with a copy-on-write view to write it and a reader to restore it.
 
 A snapshot is one stream of MessagePack values: first the header, then the items in key order, and
 from format 2 on the history and the leases. It is cut into chunks of `CHUNK_BYTES`, also in the
@@ -6,18 +6,18 @@ middle of a value, and a reader accepts chunks of any size.
 
     header   [format, revision, state_sum, keys]
     item     [key, value, create_revision, mod_revision, version, lease]
-    history  [compacted, chapters, revisions, age_ms, history_bytes, max_bytes], then each
-             chapter:
+    history  [compacted, blocks, revisions, age_ms, history_bytes, max_bytes], then each
+             block:
              [first revision, began_ms, changes], then each change: [revision, key],
-             and if something of it can still be read, what the key was before:
+             followed by the replaced item, if it is retained:
              [revision, key, value, create_revision, mod_revision, version, lease]
     leases   [number of leases], then each: [lease, ttl_ms, ends_ms, kind]. Leases from below
              level 5 have no kind. The format is 3 if any lease has one
 
 Creating the view freezes it at no cost. The store may change in any way between two chunks: the
-first time that a key changes, it hands the old value to the view (`keep`), unless the view has
-already written that key. So a view only uses memory for what changes while it is read. Changes of
-the history are only ever added.
+first time that a key changes, the store passes the old item to the view (`keep`), unless the view
+has already written that key. So a view only uses memory for what changes while it is read. The
+history's blocks are append-only.
 """
 
 from __future__ import annotations
@@ -43,15 +43,15 @@ CHUNK_BYTES = 64 << 10
 KEYS_AT_ONCE = 128  # examined in one step; at most 65,535 (see `_pack_rows`)
 
 Row = tuple[bytes, bytes, int, int, int, int]
-"""What a snapshot holds for a key: the key, and its item without the hash."""
+"""A key and its item, without the hash."""
 
-_UNCHANGED: Item = (b"", 0, 0, 0, 0, 0)  # what a view does not keep
+_UNCHANGED: Item = (b"", 0, 0, 0, 0, 0)  # marks a key that has no saved item
 
 _packer = msgpack.Packer(use_bin_type=True, autoreset=True)
 
 
 class Header(NamedTuple):
-    """What a snapshot says about the whole store."""
+    """The first value of a snapshot."""
 
     format: int
     revision: int
@@ -81,7 +81,7 @@ class FrozenView:
         self._buffer = bytearray(_packer.pack(header))
 
     def keep(self, keys: Sequence[bytes], olds: Sequence[Item | None]) -> None:
-        """Keep what keys are before they change, in their order. Only the first time counts."""
+        """Save the items of sorted keys before they change. Only a key's first change counts."""
         if not self._has_keys:
             return
         new: list[bytes] = []
@@ -135,7 +135,7 @@ class FrozenView:
                 self._kept_keys.remove(key)
 
     def _fill_others(self) -> None:
-        """Take what follows the items: enough for a chunk, or as much as fits into a step."""
+        """Pack the history and the leases: enough for a chunk, or one step's worth."""
         for _ in range(KEYS_AT_ONCE):
             part = next(self._others, None)
             if part is None:
@@ -146,7 +146,7 @@ class FrozenView:
                 return
 
     def _next_keys(self) -> tuple[list[bytes], dict[bytes, Item | None]]:
-        """Return the next keys in order, and what was kept of them.
+        """Return the next keys in order, and their saved items.
 
         There are fewer than `KEYS_AT_ONCE` only if no more are left.
         """
@@ -168,25 +168,25 @@ def _pack_rows(rows: list[Row]) -> memoryview:
 
 def pack_history(history: History) -> Iterator[bytes]:
     """Freeze a history, and return its bytes part by part."""
-    chapters = [
-        (history.first(place), chapter.began_ms, chapter, len(chapter.changes))
-        for place, chapter in enumerate(history.chapters)
+    blocks = [
+        (history.first(position), block.began_ms, block, len(block.changes))
+        for position, block in enumerate(history.blocks)
     ]
-    head = _packer.pack((history.compacted, len(chapters), *history.bounds))
+    head = _packer.pack((history.compacted, len(blocks), *history.bounds))
 
     def parts() -> Iterator[bytes]:
         yield head
-        for first, began_ms, chapter, count in chapters:
+        for first, began_ms, block, count in blocks:
             yield _packer.pack((first, began_ms, count))
-            for place in range(count):
-                key, old = chapter.changes[place]
-                yield _packer.pack((chapter.revisions[place], key, *(old or ())[:5]))
+            for position in range(count):
+                key, old = block.changes[position]
+                yield _packer.pack((block.revisions[position], key, *(old or ())[:5]))
 
     return parts()
 
 
 def pack_leases(leases: Leases) -> Iterator[bytes]:
-    """Freeze all leases, and return their bytes one by one. Their keys name them."""
+    """Freeze all leases, and return their bytes one by one. Each key's item names its lease."""
     return map(_packer.pack, chain([(leases.count,)], leases.freeze()))
 
 
@@ -207,9 +207,9 @@ class Pace:
 
 
 class SnapshotReader:
-    """Reads a snapshot from its begin to its end, in bounded memory.
+    """Reads a snapshot sequentially, in bounded memory.
 
-    Every step raises DecodeError if the bytes are not what belongs there.
+    Each method raises DecodeError for malformed bytes.
     """
 
     def __init__(self, chunks: Iterable[bytes]) -> None:
@@ -238,10 +238,10 @@ class SnapshotReader:
             last = row[0]
 
     def history(self, hash_of: Callable[[bytes, bytes, int, int], int]) -> Steps[History]:
-        """Return the history, which comes after the items; `hash_of`: see `kv_keys.item_hash`."""
-        compacted, chapters, *bounds = self._numbers(6)
+        """Return the history, which comes after the items; `hash_of`: see `keyspace.item_hash`."""
+        compacted, blocks, *bounds = self._numbers(6)
         history, pace = None, Pace()
-        for _ in range(chapters):
+        for _ in range(blocks):
             first, began_ms, changes = self._numbers(3)
             if history is None:
                 history = History(first - 1, Bounds(*bounds), began_ms)
@@ -262,7 +262,7 @@ class SnapshotReader:
                 if pace.ends_step(0 if old is None else len(old[0])):
                     yield
         if history is None:
-            raise DecodeError("a snapshot's history has no chapter")
+            raise DecodeError("a snapshot's history has no block")
         history.compacted = compacted
         return history
 

@@ -10,7 +10,7 @@ that it changes. The terms are CRC-32s, mixed into 64 bits. This hash protects a
 against attacks, and is equal for every version of Python and every PYTHONHASHSEED. `Replica` checks
 that the answers are the same, for every machine.
 
-The state lives in memory (`kv_keys`), and so does its past from level 4 on (`kv_history`).
+The keys (`keyspace`) and, from level 4 on, their `history` are held in memory.
 """
 
 from __future__ import annotations
@@ -78,9 +78,9 @@ from zraft.machine.kv.txn import (
 from zraft.machine.levels import LEAP, WITH_HISTORY, WITH_KEY_TTL, leap
 from zraft.protocol.entries import pack
 
-MAX_PAST_STEPS = 4_000  # back in time, for one answer
-MAX_EXPIRED = 250  # leases that one entry ends
-MAX_EXPIRED_KEYS = 1_000  # that one entry deletes because their leases are over
+MAX_PAST_STEPS = 4_000  # history lookups for one page of an earlier revision
+MAX_EXPIRED = 250  # leases that one entry expires
+MAX_EXPIRED_KEYS = 1_000  # keys that one entry deletes for expired or revoked leases
 JUST_RESTORED = 100_000  # revisions that clients may take before the leader's Advance is applied
 MAX_ADVANCE = 1 << 53
 
@@ -89,7 +89,7 @@ _ODD = 0x9E3779B97F4A7C15  # 2^64 / golden ratio: spreads small numbers over 64 
 
 
 class KV:
-    """The store. Implements `StateMachine`."""
+    """The key-value store. Implements `StateMachine`, `LeaseStore` and `Watchable`."""
 
     __module__ = "zraft.machine.kv"  # the name that cluster files and backups hold
 
@@ -100,7 +100,7 @@ class KV:
 
     @property
     def level(self) -> int:
-        """The level in force (`zraft.machine.levels`): which commands the store knows."""
+        """The level in force (`zraft.machine.levels`), which selects the commands and rules."""
         return self._level
 
     @level.setter
@@ -116,7 +116,7 @@ class KV:
 
     @property
     def size_bytes(self) -> int:
-        """What the store takes, by a formula that is the same on all nodes; 0 below level 4."""
+        """The store's size, by a formula that is the same on all nodes; 0 below level 4."""
         keys = self._keys
         if keys.history is None or self._level < WITH_KEY_TTL:
             return keys.total_bytes
@@ -124,20 +124,20 @@ class KV:
 
     @property
     def reclaimable_bytes(self) -> int:
-        """How much of `size_bytes` is history that yields to writes; 0 below level 5."""
+        """The part of `size_bytes` that is history, which writes may evict; 0 below level 5."""
         history = self._keys.history
         return 0 if history is None or self._level < WITH_KEY_TTL else history.size_bytes
 
     @property
     def max_bytes(self) -> int:
-        """How much it may take; 0 below level 4."""
+        """The quota; 0 below level 4."""
         history = self._keys.history
         return 0 if history is None else history.max_bytes
 
     def __len__(self) -> int:
         return len(self._keys.items)
 
-    # The contract of a state machine
+    # `StateMachine`
 
     def apply(self, ctx: Ctx, command: bytes) -> bytes:
         """Run one command; see `StateMachine.apply`."""
@@ -145,7 +145,7 @@ class KV:
         keys = self._keys
         history = keys.history
         if history is not None:
-            history.turn(self._revision, ctx.log_time_ms)
+            history.rotate(self._revision, ctx.log_time_ms)
             if history.dropped:
                 keys.clean(history)
         if isinstance(decoded, Put):
@@ -164,9 +164,9 @@ class KV:
         return kv_codec.level_of(command)
 
     def on_new_cluster(self, log_time_ms: int) -> None:
-        """Go on in another cluster, beyond every revision that the lost one can have given out.
+        """Jump past every revision that the lost cluster can have issued.
 
-        What was before is not known here: the lost cluster may have gone on after this state.
+        The history is discarded, because the lost cluster may have continued after this state.
         """
         self._revision = leap(self._revision)
         self._keys.restart_history(self._revision, log_time_ms)
@@ -180,26 +180,26 @@ class KV:
     # `LeaseStore`
 
     def maintenance_command(self, log_time_ms: int, bounds: Bounds) -> bytes | None:
-        """Return what the leader has to propose now."""
+        """Return the command that sets the configured `bounds` or expires leases, if one is due."""
         history, leases = self._keys.history, self._keys.leases
         if history is not None and history.bounds != bounds:
             return encode_bounds(bounds)
         if leases.next_end_ms() <= log_time_ms:
-            return encode_expire(leases.over(log_time_ms, MAX_EXPIRED))
+            return encode_expire(leases.expired(log_time_ms, MAX_EXPIRED))
         return None
 
     def further_expiries(self, log_time_ms: int, most: int) -> list[bytes]:
         """Return commands for up to `most` due leases that `maintenance_command` left out."""
-        due = self._keys.leases.over(log_time_ms, MAX_EXPIRED + most)
+        due = self._keys.leases.expired(log_time_ms, MAX_EXPIRED + most)
         starts = range(MAX_EXPIRED, len(due), MAX_EXPIRED)
         return [encode_expire(due[start : start + MAX_EXPIRED]) for start in starts]
 
     def next_expiry_ms(self) -> int:
-        """Return when the next lease is over."""
+        """Return the log time at which the next lease expires."""
         return self._keys.leases.next_end_ms()
 
     def is_renewal(self, command: bytes) -> bool:
-        """Return whether a command renews one lease; what only begins like that fails alone."""
+        """Return whether a command renews one lease. A malformed one must fail on its own."""
         return command[:2] == RENEW_ONE and bool(self._renewed(command))
 
     def merge_renewals(self, commands: list[bytes]) -> bytes:
@@ -226,7 +226,7 @@ class KV:
         if isinstance(query, Watch):
             return self._encoded(kv_watch.news(self._keys, query, self._revision))
         if revision not in {0, self._revision}:
-            return self._query_past(query, revision)
+            return self._query_at(query, revision)
         if isinstance(query, Get):
             return encode_result((self._revision, item_of(self._keys, query.key)))
         found, _ = page(self._keys, query, MAX_PAGE_BYTES)
@@ -245,13 +245,13 @@ class KV:
         at_once(self.restore_in_steps(chunks))
 
     def restore_in_steps(self, chunks: Iterable[bytes]) -> Steps[list[object]]:
-        """Do the same a few keys at a time; see `RestoresInSteps`."""
+        """Restore a few keys at a time; see `RestoresInSteps`."""
         reader = SnapshotReader(chunks)
         keys = yield from Keys.restored(reader.items())
         if reader.header.format > WITHOUT_HISTORY:
             history = yield from reader.history(item_hash)
             leases = yield from reader.leases()
-            yield from keys.take_past(history, leases)
+            yield from keys.adopt_history(history, leases)
         reader.end()
         if keys.digest != reader.header.state_sum:
             raise DecodeError("a snapshot's items do not have the hash of its header")
@@ -264,36 +264,38 @@ class KV:
         keys = self._keys
         if keys.history is None:
             return (self._revision * _ODD + keys.sum) & _MASK
-        past = keys.history.digest + keys.leases.digest
-        return (self._revision * _ODD + keys.sum + past) & _MASK
+        others = keys.history.digest + keys.leases.digest
+        return (self._revision * _ODD + keys.sum + others) & _MASK
 
-    # Those who watch: see `zraft.machine.kv.watch.Watched`
+    # `Watchable`
 
     def watch(self, query: bytes) -> Watch:
-        """Return what a question about changes is about."""
+        """Decode a watch query; CommandError for any other query."""
         watch, _ = decode_query(query)
         if not isinstance(watch, Watch):
             raise CommandError(refusals.NOT_A_WATCH)
         return watch
 
     def news(self, watch: Watch) -> bytes | None:
-        """Return what changed, or None if nothing did."""
+        """Return the next page of changes, or None if there are none."""
         if watch.after >= self._revision:
             return None
         found = kv_watch.news(self._keys, watch, self._revision)
-        is_over = found.through == self._revision and not watch.extra  # else its rest may be empty
-        return None if is_over and not found.events else self._encoded(found)
+        is_complete = (
+            found.through == self._revision and not watch.extra
+        )  # else report even an empty rest
+        return None if is_complete and not found.events else self._encoded(found)
 
     def no_news(self) -> bytes:
-        """Return the answer that says that nothing has changed until now."""
+        """Return an empty page of changes that reaches the current revision."""
         return self._encoded(kv_watch.News([], self._revision))
 
     def changed_keys(self, after: int) -> Iterator[bytes] | None:
         """Return the keys that changed after a revision."""
         return kv_watch.changed_keys(self._keys.history, after)
 
-    def _encoded(self, news: kv_watch.News) -> bytes:
-        return encode_result((self._revision, *news))
+    def _encoded(self, changes: kv_watch.News) -> bytes:
+        return encode_result((self._revision, *changes))
 
     # Commands
 
@@ -348,7 +350,7 @@ class KV:
             case Compact():
                 self._compact(command.revision)
             case SetBounds():
-                assert keys.history is not None, "it came with this command"
+                assert keys.history is not None, "this command needs level 4"
                 keys.history.bounds = command.bounds
             case Advance():
                 self._advance(command.by)
@@ -383,7 +385,7 @@ class KV:
     # Leases
 
     def _run_lease(self, command: LeaseCommand, ctx: Ctx) -> Fields:
-        """Run a command about leases. What each lease deletes has a revision of its own."""
+        """Run a lease command. The keys of each lease are deleted at a revision of their own."""
         leases, now_ms = self._keys.leases, ctx.log_time_ms
         match command:
             case Grant(ttl_ms, lease, reserve):
@@ -410,7 +412,7 @@ class KV:
         self._keys.leases.add(lease, ttl_ms, ctx.log_time_ms + ttl_ms, recorded)
 
     def _end_leases(self, lease_ids: list[int]) -> Fields:
-        """End leases; return how many keys were deleted, and whether another entry has to go on."""
+        """Remove leases; return the number of deleted keys, and whether any lease remains."""
         left = MAX_EXPIRED_KEYS
         for lease_id in lease_ids:
             if left == 0:
@@ -421,7 +423,7 @@ class KV:
         return MAX_EXPIRED_KEYS - left, any(one in self._keys.leases for one in lease_ids)
 
     def _query_lease(self, query: LeaseQuery, ctx: Ctx) -> bytes:
-        """Answer how long a lease lasts, how much of that is left, and a page of its keys."""
+        """Return a lease's TTL, its remaining time, and a page of its keys."""
         lease = self._keys.leases.get(query.lease)
         if lease is None:
             return encode_result((self._revision, None))
@@ -435,17 +437,17 @@ class KV:
         return encode_result((self._revision, (*_summary(lease, ctx), keys)))
 
     def _list_leases(self, after: int, ctx: Ctx) -> bytes:
-        """Answer with a page of all leases."""
+        """Return a page of all leases."""
         leases = self._keys.leases
         ids = [*islice(leases.after(after), MAX_PAGE_ITEMS + 1)]
         rows = [(one, *_summary(leases[one], ctx)) for one in ids[:MAX_PAGE_ITEMS]]
         return encode_result((self._revision, rows, len(ids) > len(rows)))
 
-    # The past
+    # History
 
     def _compact(self, revision: int) -> None:
         history = self._keys.history
-        assert history is not None, "it came with this command"
+        assert history is not None, "this command needs level 4"
         if revision > self._revision:
             raise CommandError(refusals.COMPACT_FUTURE)
         if revision <= history.compacted and not (
@@ -456,8 +458,8 @@ class KV:
             raise CommandError(refusals.COMPACT_COMPACTED)
         history.compact(revision)
 
-    def _query_past(self, query: Get | Range, revision: int) -> bytes:
-        """Answer a question about an older revision."""
+    def _query_at(self, query: Get | Range, revision: int) -> bytes:
+        """Answer a query at an earlier revision."""
         history = self._keys.history
         if history is None:
             raise CommandError(refusals.not_kept(revision, self._revision))
@@ -465,19 +467,19 @@ class KV:
             raise CommandError(refusals.future_revision(revision, self._revision))
         if revision < history.compacted:
             raise CommandError(refusals.compacted(history.compacted))
-        moment = Moment(history, revision)
+        view = Moment(history, revision)
         if isinstance(query, Get):
-            item = moment.item(query.key, self._keys.now(query.key))
+            item = view.item(query.key, self._keys.latest(query.key))
             return encode_result((self._revision, item and (query.key, *item[:5])))
-        return encode_result((self._revision, *self._past_page(query, moment)))
+        return encode_result((self._revision, *self._page_at(query, view)))
 
-    def _past_page(self, query: Range, moment: Moment) -> tuple[list[Fields], int, bool, bytes]:
-        """Return (items, count, more, rest) of a range; it ends early if there is much to do."""
+    def _page_at(self, query: Range, view: Moment) -> tuple[list[Fields], int, bool, bytes]:
+        """Return (items, count, more, rest) of a range. The page ends early to bound the work."""
         items: list[Fields] = []
         count = used_bytes = 0
         most = min(query.limit or MAX_PAGE_ITEMS, MAX_PAGE_ITEMS)
-        for number, (key, item) in enumerate(self._keys.past(query.start, query.end, moment)):
-            is_long = number >= MAX_PAST_KEYS or (number > 0 and moment.steps >= MAX_PAST_STEPS)
+        for number, (key, item) in enumerate(self._keys.range_at(query.start, query.end, view)):
+            is_long = number >= MAX_PAST_KEYS or (number > 0 and view.steps >= MAX_PAST_STEPS)
             if is_long or len(items) >= most or used_bytes >= MAX_PAGE_BYTES:
                 return items, count, True, key
             if item is None:
@@ -491,5 +493,5 @@ class KV:
 
 
 def _summary(lease: Lease, ctx: Ctx) -> tuple[int, int, int]:
-    """Return a lease's ttl, how much of it is left, and how many keys it has."""
+    """Return a lease's TTL, its remaining time, and its number of keys."""
     return lease.ttl_ms, max(0, lease.ends_ms - ctx.log_time_ms), len(lease.keys)

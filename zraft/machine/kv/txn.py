@@ -1,8 +1,8 @@
-"""Transactions of the store: which branches run, whether they can, and what they do.
+"""Evaluation of transactions: choose the branches, validate their operations, then run them.
 
-All compares look at the store as it was before the transaction, those of nested transactions too.
-So it is known what will run before anything changes, and whatever is wrong with it refuses the
-whole transaction.
+All compares, including those of nested transactions, see the store as it was before the
+transaction. So the operations are known before anything changes, and an error in any of them
+refuses the whole transaction.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ from zraft.machine.levels import WITH_HISTORY
 
 ALL_KEYS = 1 << 62
 
-_PLACES = {  # in an item
+_POSITIONS = {  # in an item
     Target.VALUE: 0,
     Target.CREATE_REVISION: 1,
     Target.MOD_REVISION: 2,
@@ -68,14 +68,14 @@ Fields = tuple[object, ...]
 
 
 class Path(NamedTuple):
-    """What a transaction will do."""
+    """The chosen branch of a transaction, with nested transactions resolved."""
 
     succeeded: bool
     steps: list[Step | Path]
 
 
 def choose(keys: Keys, txn: Txn) -> Path:
-    """Return which branches run."""
+    """Evaluate the compares, and return the branches to run."""
     succeeded = all(_holds(keys, compare) for compare in txn.compares)
     branch = txn.then if succeeded else txn.otherwise
     steps = [choose(keys, part) if isinstance(part, Txn) else part for part in branch]
@@ -106,12 +106,12 @@ def _holds(keys: Keys, compare: Compare) -> bool:
 def _is_true(compare: Compare, item: Item | None) -> bool:
     if item is None and compare.target == Target.VALUE:
         return False
-    found = 0 if item is None else item[_PLACES[compare.target]]
+    found = 0 if item is None else item[_POSITIONS[compare.target]]
     return _RELATIONS[compare.relation](found, compare.operand)  # decoding paired the types
 
 
 def steps_of(path: Path) -> Iterator[Step]:
-    """Yield all that will be done, in order."""
+    """Yield the operations to run, in order."""
     for step in path.steps:
         if isinstance(step, Path):
             yield from steps_of(step)
@@ -120,7 +120,7 @@ def steps_of(path: Path) -> Iterator[Step]:
 
 
 def check_steps(keys: Keys, path: Path) -> None:
-    """Refuse what can't be done, or whose answer would be too large, before anything changes."""
+    """Refuse invalid operations and oversized results before anything changes."""
     steps = [*steps_of(path)]
     puts = {part.key: len(part.value or b"") for part in steps if isinstance(part, Put | Set)}
     total_bytes = 0
@@ -135,7 +135,7 @@ def check_steps(keys: Keys, path: Path) -> None:
 
 
 def check_set(keys: Keys, part: Set) -> None:
-    """Refuse a put that keeps what is not there, or that names a lease that does not exist."""
+    """Refuse a put that keeps part of a missing key, or that names a missing lease."""
     if (part.value is None or part.lease is None) and part.key not in keys.items:
         raise CommandError(refusals.KEY_NOT_FOUND)
     if part.lease and part.lease not in keys.leases:
@@ -148,7 +148,7 @@ def no_lease() -> CommandError:
 
 
 def do_set(keys: Keys, part: Set, revision: int) -> Fields | None:
-    """Set a key; return what it was, if that is wanted."""
+    """Set a key; return the replaced item if the put requests it."""
     old = keys.items.get(part.key)
     previous = item_of(keys, part.key) if part.previous else None
     value = old[0] if old and part.value is None else part.value or b""
@@ -158,13 +158,13 @@ def do_set(keys: Keys, part: Set, revision: int) -> Fields | None:
 
 
 def item_of(keys: Keys, key: bytes) -> Fields | None:
-    """Return a key as answers have it, or None."""
+    """Return a key's item in the form of a result, or None."""
     item = keys.items.get(key)
     return None if item is None else (key, *item[:5])
 
 
 class Run:
-    """A transaction that runs, and how much it may still do. All its changes share a revision."""
+    """Runs the operations of one transaction, at one revision and within its limits."""
 
     def __init__(self, keys: Keys, revision: int, level: int) -> None:
         self.changed = False

@@ -1,9 +1,11 @@
-"""What changed in a range of keys after a revision: what the store tells those who watch it.
+"""Watch queries: the changes of a key range after a revision.
 
-The history says what each change replaced. So what a key became is what its next change replaced,
-or what the key is now. An answer covers the changes up to a revision completely. If the changes of
-one revision do not fit into it, it also covers some of the next revision, and says how many. That
-is all that anybody has to remember: any node can go on from there.
+The history records the item that each change replaced. So the item that a change wrote is the one
+that the key's next change replaced, or else the key's current item.
+
+A page covers all changes up to a revision. If the next revision does not fit, the page also covers
+some of its changes, and says how many. These two numbers are a watch's whole state, so it can
+resume at any node.
 """
 
 from __future__ import annotations
@@ -29,15 +31,15 @@ from zraft.machine.kv.history import VERSION, Chapter, History, Item, Moment
 from zraft.machine.kv.keyspace import Keys
 
 Event = tuple[bytes, bytes, int, int, int, int]
-"""An item as `kv_results` has it; with version 0, the key was deleted at `mod_revision`."""
+"""An item in the form of a result; with version 0, the key was deleted at `mod_revision`."""
 
 
 class NoHistory(CommandError):
-    """This replica has not reached the level that keeps the past. Others may have."""
+    """This replica is below level 4, and has no history. Another replica may have one."""
 
 
 class News(NamedTuple):
-    """What changed: all up to revision `through`, and the first `extra` changes of the next one."""
+    """The changes up to revision `through`, and the first `extra` changes of the next one."""
 
     events: list[Event]
     through: int
@@ -46,7 +48,7 @@ class News(NamedTuple):
 
 @runtime_checkable
 class Watched(Protocol):
-    """A state machine that can say what changed, so that a node can let questions about it wait."""
+    """A state machine that reports its changes, so that a node can serve watches."""
 
     @property
     def revision(self) -> int:
@@ -54,29 +56,29 @@ class Watched(Protocol):
         ...
 
     def watch(self, query: bytes) -> Watch:
-        """Return what a question is about; CommandError if it cannot wait."""
+        """Decode a watch query; CommandError for any other query."""
         ...
 
     def news(self, watch: Watch) -> bytes | None:
-        """Return the answer, or None if nothing has changed; CommandError if that is forgotten."""
+        """Return the next page of changes, or None; CommandError if they are compacted."""
         ...
 
     def no_news(self) -> bytes:
-        """Return the answer that says that nothing has changed until now."""
+        """Return an empty page of changes that reaches the current revision."""
         ...
 
     def changed_keys(self, after: int) -> Iterator[bytes] | None:
-        """Return the keys that changed after a revision, or None if that is not known any more."""
+        """Return the keys that changed after a revision, or None if that is compacted."""
         ...
 
 
 def news(keys: Keys, watch: Watch, revision: int) -> News:
-    """Return what changed in a range; `revision` is the store's.
+    """Return the next page of a range's changes; `revision` is the store's current one.
 
-    It looks at one chapter, or at several in which nothing changed in the range.
+    A page comes from one block of the history. Blocks without a matching change are skipped.
 
     Raises:
-        CommandError: the store has forgotten some of that.
+        CommandError: some of the changes are compacted.
     """
     history = keys.history
     if history is None:
@@ -86,19 +88,19 @@ def news(keys: Keys, watch: Watch, revision: int) -> News:
     first = watch.after + 1
     if first < history.first(0):
         raise CommandError(refusals.compacted(history.first(0)))
-    place, seen = history.place(first), 0
-    begin = bisect_left(history.chapters[place].revisions, first) + watch.extra
+    position, seen = history.position_of(first), 0
+    begin = bisect_left(history.blocks[position].revisions, first) + watch.extra
     while True:
-        chapter, is_last = history.chapters[place], place == len(history.chapters) - 1
-        found = _places(chapter, watch, begin)
-        seen += len(chapter.changes) - begin
+        block, is_last = history.blocks[position], position == len(history.blocks) - 1
+        found = _matching(block, watch, begin)
+        seen += len(block.changes) - begin
         if found or is_last or seen >= MAX_PAST_KEYS:
             break
-        place, begin = place + 1, 0
-    stop = len(chapter.changes)
+        position, begin = position + 1, 0
+    stop = len(block.changes)
     if len(found) > MAX_PAGE_ITEMS:
         stop = found.pop()
-    events = _events(keys, history, chapter, found, stop)
+    events = _events(keys, history, block, found, stop)
     used_bytes = 0
     for number, (key, value, *_) in enumerate(events):
         if used_bytes >= MAX_PAGE_BYTES:
@@ -106,44 +108,44 @@ def news(keys: Keys, watch: Watch, revision: int) -> News:
             del events[number:]
             break
         used_bytes += len(key) + len(value) + ITEM_OVERHEAD_BYTES
-    if stop < len(chapter.changes):
-        following = chapter.revisions[stop]
-        return News(events, following - 1, stop - bisect_left(chapter.revisions, following))
-    return News(events, revision if is_last else history.first(place + 1) - 1)
+    if stop < len(block.changes):
+        following = block.revisions[stop]
+        return News(events, following - 1, stop - bisect_left(block.revisions, following))
+    return News(events, revision if is_last else history.first(position + 1) - 1)
 
 
 _decode_position = msgspec.msgpack.Decoder(tuple[int, msgspec.Raw, int, int]).decode
 
 
 def following(watch: Watch, answer: bytes) -> Watch:
-    """Return the question that goes on where an answer of `Watched.news` ends."""
+    """Return the watch that continues after an encoded page of changes."""
     _, _, through, extra = _decode_position(answer)
     return Watch(watch.start, watch.end, through, extra)
 
 
-def _places(chapter: Chapter, watch: Watch, begin: int) -> list[int]:
-    """Return where the first changes in a range are, one more than an answer has room for."""
-    changes, (start, end, *_) = chapter.changes, watch
-    places = range(begin, len(changes))
-    matching = (place for place in places if in_range(changes[place][0], start, end))
+def _matching(block: Chapter, watch: Watch, begin: int) -> list[int]:
+    """Return the positions of the first matching changes: at most a page of them, plus one."""
+    changes, (start, end, *_) = block.changes, watch
+    positions = range(begin, len(changes))
+    matching = (position for position in positions if in_range(changes[position][0], start, end))
     return list(islice(matching, MAX_PAGE_ITEMS + 1))
 
 
 def _events(
-    keys: Keys, history: History, chapter: Chapter, places: list[int], stop: int
+    keys: Keys, history: History, block: Chapter, positions: list[int], stop: int
 ) -> list[Event]:
-    """Return what the changes at some places made of their keys; all are before `stop`."""
-    if not places:
+    """Return the events of the changes at some positions, which are all before `stop`."""
+    if not positions:
         return []
-    became: dict[bytes, Item | None] = dict(reversed(chapter.changes[stop:]))
-    end = Moment(history, chapter.revisions[-1])
+    became: dict[bytes, Item | None] = dict(reversed(block.changes[stop:]))
+    end = Moment(history, block.revisions[-1])
     events: list[Event] = []
-    for place in reversed(places):
-        key, old = chapter.changes[place]
-        item = became[key] if key in became else end.item(key, keys.now(key))
+    for position in reversed(positions):
+        key, old = block.changes[position]
+        item = became[key] if key in became else end.item(key, keys.latest(key))
         became[key] = old
         if item is None or not item[VERSION]:
-            events.append((key, b"", 0, chapter.revisions[place], 0, 0))
+            events.append((key, b"", 0, block.revisions[position], 0, 0))
         else:
             events.append((key, *item[:5]))
     events.reverse()
@@ -151,16 +153,16 @@ def _events(
 
 
 def changed_keys(history: History | None, after: int) -> Iterator[bytes] | None:
-    """Return the keys that changed after a revision, or None if that is not known any more."""
+    """Return the keys that changed after a revision, or None if that is compacted."""
     if history is None or after + 1 < history.first(0):
         return None
-    place = history.place(after + 1)
-    begin = bisect_left(history.chapters[place].revisions, after + 1)
-    return _keys_from(history.chapters[place:], begin)
+    position = history.position_of(after + 1)
+    begin = bisect_left(history.blocks[position].revisions, after + 1)
+    return _keys_from(history.blocks[position:], begin)
 
 
-def _keys_from(chapters: list[Chapter], begin: int) -> Iterator[bytes]:
-    for chapter in chapters:
-        for key, _ in islice(chapter.changes, begin, None):
+def _keys_from(blocks: list[Chapter], begin: int) -> Iterator[bytes]:
+    for block in blocks:
+        for key, _ in islice(block.changes, begin, None):
             yield key
         begin = 0

@@ -1,4 +1,20 @@
 """Replicated objects: a class with typed fields and methods, run as a state machine.
 
 docs/guide/objects.md shows how to use them; docs/adr/0014 explains the design.
+
+    classes       the public API: `Replicated`, `@command` and `@query`
+    machine       `ObjectMachine`, which runs such a class
+    calls         the codec of calls, results and exceptions
+    instances     the `self` of a call, which loads fields lazily
+    fields        the fields of a class, and how they map to rows
+    rows          the encoded content of one field
+    views         dict, set and list views over rows
+    values        the value codec of levels 1 to 4
+    exact         the lossless value codec, from level 5 on
+    exact_views   the views from level 5 on
+    keys          lookup of dict keys and set members by equality
+    tags          type tags for values whose declared type is ambiguous
+    sameness      strict equality of values
+    schema        a class's recorded signatures and types, and their compatibility
+    initial       the recorded initial values of fields
 """

@@ -1,11 +1,11 @@
-"""Calls of a replicated object and their results, as bytes.
+"""The codec of a replicated object's calls, results and exceptions.
 
     call     [method, version that it needs, {parameter: value}]
     result   [0, value]                                   the method returned
              [1, [class names, arguments, attributes]]    it raised; see `_describe` for a group
              [2, version in force]                        that version cannot run the call
 
-Two details let programs of zraft 0.4 and later ones share a cluster; 0.4 notices neither:
+Two details let programs of zraft 0.4 and later ones share a cluster; 0.4 ignores both:
 
 - A caller that reads exact values (see `exact`) writes its arguments as a "map 32", however few
   they are. Any other caller gets its result in the old format.
@@ -13,7 +13,7 @@ Two details let programs of zraft 0.4 and later ones share a cluster; 0.4 notice
   decoder keeps the last one, so that is what a cluster below level 5 takes.
 
 Results are replicated, so they must not depend on a node's Python. An exception that the user's
-code raises keeps its arguments. Any other one is an *accident*: its text may hold an address or
+code raises keeps its arguments. Any other one is *unintended*: its text may hold an address or
 change with Python's version, so only its class is replicated.
 """
 
@@ -118,7 +118,7 @@ def exact_arguments(body: bytes, call: Call) -> dict[str, Raw] | None:
 
 
 def describe_call(body: bytes) -> str | None:
-    """Return a call as Python would spell it, with long values cut; None if it is none."""
+    """Return a call as Python would spell it, with long values cut; None if it is malformed."""
     try:
         name, _, given = decode_call(body)
         shown = [f"{key}={reprlib.repr(_ANY.decode(data))}" for key, data in given.items()]
@@ -204,13 +204,13 @@ def decode_result(kind: type, method: AnyMethod, body: bytes) -> Any:
 
 
 def _rebuild(kind: type, details: _Error) -> Exception:
-    """Return the exception that `_describe` was given, as far as this program knows its class."""
+    """Rebuild an exception from `_describe`'s data, with the nearest class that is available."""
     names, arguments, attributes = details
     found = _exception_class(kind, names)
     if issubclass(found, ExceptionGroup):
         try:
             message, members = msgspec.convert(arguments, tuple[str, list[_Error]])
-        except msgspec.ValidationError:  # an accident, or a level before 5
+        except msgspec.ValidationError:  # unintended, or from a level before 5
             message, members = "", []
         unknown = Exception("the cluster did not report the members of this group")
         arguments = [message, [_rebuild(kind, member) for member in members] or [unknown]]
@@ -233,7 +233,7 @@ def _construct(found: type[Exception], arguments: list[Any]) -> Exception:
             error: Exception = base.__new__(found, *arguments)
         except TypeError:  # its layout is that of another base
             continue
-        with suppress(TypeError):  # an accident has no arguments
+        with suppress(TypeError):  # an unintended exception has no arguments
             base.__init__(error, *arguments)  # sets `errno`, `value`, `reason` and the like
         return error
     return found.__new__(found, *arguments)  # a class of an extension module

@@ -1,4 +1,4 @@
-"""What users write: `Replicated`, `@command` and `@query`."""
+"""The public API of replicated objects: `Replicated`, `@command` and `@query`."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ class Replicated:
 
 
 class CallState(NamedTuple):
-    """What a method needs to call another one."""
+    """The context of a running call, which one method passes on to another."""
 
     ctx: Ctx
     version: int
@@ -104,7 +104,7 @@ class Method(Generic[P, R]):
         self._owner = owner
 
     # Python's types cannot say "this class, but with every method awaited". A descriptor can have
-    # two types, though, and nobody calls these methods on the class. So that case is `AsyncProxy`.
+    # two types, though, and these methods are never called on the class. That is `AsyncProxy`.
     @overload
     def __get__(self, instance: None, owner: type) -> Callable[P, Coroutine[Any, Any, R]]: ...
     @overload
@@ -137,7 +137,9 @@ class Method(Generic[P, R]):
 
     @cached_property
     def signature(self) -> Signature:
-        """Its types; ConfigError. Read late, because they may be defined after the class."""
+        """The method's types; ConfigError. Resolved lazily, because they may be defined after the
+        class.
+        """
         try:
             return _signature(self.function)
         except (TypeError, NameError) as error:
@@ -232,7 +234,7 @@ class Marker:
 
         version: of the class, from which on this code runs. It comes into force when every node
             has it.
-        name: what callers call it; this lets you keep an older version beside the new one.
+        name: the name that callers use; this lets you keep an older version beside the new one.
     """
 
     def __init__(self, *, writes: bool, version: int = 1, name: str = "") -> None:
@@ -274,7 +276,7 @@ def in_force(kind: type, version: int) -> dict[str, AnyMethod]:
     As in Python, a class's attribute hides that of its bases, unless it is of a later version.
     """
     found: dict[str, AnyMethod] = {}
-    attributes: dict[str, str] = {}  # under which the marked method stands in its class
+    attributes: dict[str, str] = {}  # the attribute name of each marked method
     for base in reversed(kind.__mro__):
         members = vars(base)
         for name, hidden in found.items():

@@ -1,12 +1,12 @@
-"""Typed values as bytes, from level 5 on: a value comes back as it was, or it is refused.
+"""The lossless value codec, from level 5 on: a value decodes exactly as it was, or is refused.
 
 msgspec converts what it decodes to the declared type, and runs the hooks of records again. So here
-each declared type has a `Shape` that translates between values and the data that MessagePack knows.
+each declared type has a `Shape` that translates between values and MessagePack's data types.
 The format extends that of `values.Codec`, so whatever an earlier level stored can still be read:
 
 - An int stays an int where a float or a Decimal is declared.
 - A collection of another builtin type, a time zone, and most types in `Any` get a tag (`tags`).
-- A record whose hooks have run says so, and is rebuilt without them.
+- A record whose hooks have run is marked, and is rebuilt without them.
 - An array-like Struct leaves out the fields at its end that have their default.
 """
 
@@ -180,7 +180,7 @@ class _Shapes:
             case inspect.NamedTupleType():
                 return _NamedTuple(info, self)
             case inspect.StructType() | inspect.DataclassType():
-                return _Record(info, self)
+                return _RecordShape(info, self)
             case inspect.RawType():
                 return _Raw()
             case _ if type(info) in _LEAVES:
@@ -518,7 +518,7 @@ def default_of(field: inspect.Field) -> object:
 
 
 class _WithFields(Shape):
-    """What the shapes of TypedDicts, NamedTuples and records share."""
+    """The base class of the shapes of TypedDicts, NamedTuples and records."""
 
     def __init__(self, info: Any, shapes: _Shapes) -> None:
         shapes.built[id(info)] = self
@@ -604,13 +604,13 @@ def _without_hook(struct: Any) -> Any:
     return type(struct)(f"_{struct.__name__}", (struct,), {"__post_init__": lambda _: None})
 
 
-class _Record(_WithFields):
+class _RecordShape(_WithFields):
     """A dataclass, an attrs class or a Struct.
 
     It is stored in the first of these ways that gives back exactly the same record:
 
     1. Its fields and other attributes. No hook runs when it is loaded.
-    2. The same without the attributes that are no data, such as a compiled pattern. Its own hook
+    2. The same without the attributes that are not data, such as a compiled pattern. Its own hook
        runs to provide those; whatever else the hook assigns is overwritten by what was stored.
     3. As earlier levels did, without the mark BUILT: msgspec decodes it and runs all hooks, also
        those of the records in it. That restores what a parent's hook sets on its children.

@@ -12,14 +12,14 @@ from zraft.machine.objects.views import DictView, Draft, ListView, SetView, View
 
 
 class Refusal(BaseException):
-    """Ends a call that did something that cannot be stored; the text says what.
+    """Aborts a call that did something that cannot be stored; the text is the reason.
 
     The plain object would have raised nothing, so the method's own handlers must not see this.
     """
 
 
 class _Keyed(View):
-    """What dicts and sets share."""
+    """The base class of the dict view and the set view."""
 
     def __init__(self, draft: Draft, keys: Keys, field_name: str) -> None:
         super().__init__(draft, keys)

@@ -47,7 +47,7 @@ class Field:
         _, self.initial = self.changes(Rows(), value)
 
     def load(self, rows: Rows) -> Any:
-        """Return what a method sees."""
+        """Return the field's value for a method: a view, or a decoded value."""
         if self._view is not None:
             return self._view(Draft(rows, self._values), self._keys)
         data = rows.get(WHOLE)
@@ -92,7 +92,7 @@ class ExactField(Field):
             self.initial, self.misfit = legacy.initial, misfit.__cause__ or misfit
 
     def prepare(self, rows: Rows) -> None:
-        """Do for restored rows what the first call would have to do."""
+        """Index restored rows now, so that the first call does not have to."""
         self._keys.prepare(rows)
 
     def _takes(self, collection: object) -> bool:
@@ -107,7 +107,7 @@ def new_rows(content: Changes) -> Rows:
 
 
 def write(rows: Rows, changes: Changes) -> None:
-    """Carry out changes. This cannot fail."""
+    """Apply changes to rows. This cannot fail."""
     for key, data in changes:
         if data is None:
             rows.delete(key)

@@ -1,7 +1,7 @@
-"""The values that fields have until a command changes them.
+"""The initial values of a class's fields, as the log records them.
 
-Each node computes them by constructing the class, and `uuid4()` in a constructor gives each node
-another one. So from level 5 on they are in the schema, and all nodes take those of the leader.
+Each node computes them by constructing the class, and `uuid4()` in a constructor gives each node a
+different one. So from level 5 on they are in the schema, and all nodes take those of the leader.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from zraft.machine.objects.views import Changes
 from zraft.protocol.entries import pack
 
 MAX_LOGGED_BYTES = 256 << 10
-"""Of all new initial values together. Of those beyond that, the log has only a checksum."""
+"""The limit for all new initial values together. Beyond it, the log has only checksums."""
 
 
 def record_initial(

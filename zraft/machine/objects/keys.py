@@ -1,4 +1,4 @@
-"""The keys of a dict field and the members of a set field, from level 5 on: equal keys are one key.
+"""Lookup of dict keys and set members by Python's equality, from level 5 on.
 
 A row is named by the bytes of the key that created it, because Python too keeps the first of two
 equal keys. For most key types, equal keys have equal bytes. For the others (1 and 1.0,

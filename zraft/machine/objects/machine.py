@@ -14,7 +14,7 @@ add fields, and still agree with the older one.
 
 Levels 1 to 4 convert values to their declared types (`values`). From level 5 on, a value comes back
 as it was or is refused (`exact`, `keys`), methods resolve as in Python (`classes.in_force`), and
-the log knows the signatures and initial values of the class (`schema`, `initial`).
+the log records the signatures and initial values of the class (`schema`, `initial`).
 """
 
 from __future__ import annotations
@@ -190,7 +190,7 @@ class ObjectMachine:
         return returned
 
     def _stops_node(self, error: BaseException) -> bool:
-        """Return whether an exception in a command is no result; see `zraft.machine.apply`."""
+        """Return whether an exception in a command stops the node; see `zraft.machine.apply`."""
         if self._is_exact:
             return isinstance(error, MemoryError)
         return isinstance(error, MemoryError | RecursionError) or not isinstance(error, Exception)
@@ -219,7 +219,7 @@ class ObjectMachine:
         return result
 
     def report_to(self, on_error: OnError | None) -> None:
-        """Say who hears of accidents, and of calls that were undone."""
+        """Set the callback for unintended exceptions and for calls that were undone."""
         self._on_error = on_error
 
     def _report(self, ctx: Ctx, error: Exception) -> None:

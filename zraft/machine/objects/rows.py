@@ -1,4 +1,4 @@
-"""What a field holds between two commands: encoded keys and values, in the order of insertion.
+"""The content of a field between commands: encoded keys and values, in insertion order.
 
 The rows are spread over small dicts, the pages. A snapshot keeps references to the pages, and the
 first write to a page after that copies it. So neither freezing nor growing takes long. The garbage
@@ -19,13 +19,13 @@ PAGE = 128  # rows
 
 
 class Rows:
-    """See the module. `digest` is a sum over all rows."""
+    """An ordered mapping of bytes to bytes, with cheap snapshots. `digest` sums over its rows."""
 
     def __init__(self) -> None:
         self.count = 0
         self.digest = 0
         self.index: Any = None
-        """Belongs to `keys`, which builds it for some types of keys."""
+        """A lookup index, which the module `keys` builds for some key types."""
         self.journal: list[bytes] | None = None
         """While there is an index: the keys that were added or deleted since it was updated."""
         self._pages: dict[int, dict[bytes, bytes]] = {0: {}}
@@ -45,7 +45,7 @@ class Rows:
         return None if number is None else self._pages[number][key]
 
     def put(self, key: bytes, value: bytes) -> None:
-        """Change a row in its place, or add one at the end."""
+        """Change a row in place, or add one at the end."""
         number, seed = self._page_of.get(key), crc32(key)
         if number is None:
             number = self._numbers[-1]
@@ -72,12 +72,12 @@ class Rows:
             self._merge(number)
 
     def freeze(self) -> Iterator[tuple[bytes, bytes]]:
-        """Return the rows as they are now, whatever is written while you read them."""
+        """Return the current rows. Later writes do not affect the iterator."""
         self._unshared = set()
         return chain.from_iterable(map(dict.items, list(self._pages.values())))
 
     def pieces(self) -> list[object]:
-        """Return the containers, for whoever frees them one by one."""
+        """Return the containers, so that the caller can free them one by one."""
         return [*self._pages.values(), *self._page_of.pieces()]
 
     def _note(self, key: bytes) -> None:
@@ -93,7 +93,7 @@ class Rows:
         return self._pages[number]
 
     def _merge(self, number: int) -> None:
-        """Move a thin page into a neighbour that has room, so that there are few pages."""
+        """Move a sparse page into a neighbour that has room, so that there are few pages."""
         pages, at = self._pages, bisect_left(self._numbers, number)
         for other in self._numbers[max(0, at - 1) : at + 2]:
             if other != number and len(pages[other]) + len(pages[number]) <= PAGE:

@@ -1,4 +1,4 @@
-"""Whether two values are interchangeable. `==` is too weak: 1 == 1.0 == True, and 0.0 == -0.0."""
+"""Strict equality of values. `==` is too weak: 1 == 1.0 == True, and 0.0 == -0.0."""
 
 from __future__ import annotations
 
@@ -103,12 +103,12 @@ def _has_other_slots(kind: type, fields: frozenset[str]) -> bool:
 def is_same(one: Any, other: Any) -> bool:
     """Return whether two values are equal, and have the same types and meaning at every depth.
 
-    They may contain themselves, as a tree does whose nodes know their parent.
+    They may contain themselves, like a tree with parent pointers.
     """
     if type(one) in _EXACTLY_EQUAL:
         return type(other) is type(one) and bool(one == other)
     pending = [(one, other)]
-    seen = {}  # it holds the objects, so that their ids stay theirs
+    seen = {}  # it holds the objects, so that their ids are not reused
     while pending:
         one, other = pair = pending.pop()
         if one is other or (id(one), id(other)) in seen:
@@ -148,7 +148,7 @@ def _parts(value: Any, kind: type) -> list[Any] | None:
 
 
 def _parts_of_object(value: Any, kind: type) -> list[Any] | None:
-    """Look into what a hook creates anew each time, and `==` would compare by identity."""
+    """Take apart objects that a hook creates anew each time, which `==` compares by identity."""
     if kind is MethodType:
         return [value.__func__, value.__self__]
     if kind is BuiltinMethodType:

@@ -1,8 +1,9 @@
-"""What the log records about a version of a class, from level 5 on, and which changes break it.
+"""The schema that the log records for a version of a class, and its compatibility check.
 
 The log holds calls and the snapshots hold rows. A class with other signatures or field types would
-refuse or misread them, and lose acknowledged writes. So the entry that puts a version in force also
-holds its schema, and so does each snapshot. A node compares that with its own class.
+refuse or misread them, and lose acknowledged writes. So from level 5 on, the entry that puts a
+version in force also holds its schema, and so does each snapshot. A node compares that with its own
+class.
 
 Types are compared by structure, so classes can be renamed and moved. They may refer to each other,
 so a schema is a list of nodes that name each other by position.
@@ -51,7 +52,7 @@ class Initial(msgspec.Struct, array_like=True):
     rows: Changes | None = None
     """None if they are too large for the log."""
     is_refused: bool = False
-    """Whether it would not come back as it is."""
+    """Whether the value cannot be stored losslessly."""
 
 
 class Schema(msgspec.Struct, array_like=True):

@@ -1,4 +1,4 @@
-"""Values whose Python type their declared type does not tell: a tuple in `Any` or in a `Sequence`.
+"""Type tags for values whose declared type is ambiguous: a tuple in `Any` or in a `Sequence`.
 
 Such a value is written as a MessagePack extension that holds `[name of the type, content]`.
 """
@@ -63,7 +63,7 @@ def tag_moment(value: datetime | time) -> Ext:
 
 
 def untag_moment(kind: type[datetime | time], content: object) -> datetime | time:
-    """Return what `tag_moment` was given."""
+    """Decode the content of a `tag_moment` tag."""
     text, fold, written = msgspec.convert(content, tuple[str, int, str | tuple[int, str] | None])
     zone: tzinfo | None = None
     if isinstance(written, str):

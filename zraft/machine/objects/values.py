@@ -1,6 +1,6 @@
-"""Typed values as bytes that are the same on every node.
+"""The value codec of levels 1 to 4: typed values as bytes that are the same on every node.
 
-This is the format of levels 1 to 4, and of clients of zraft 0.4; its bytes must never change. It
+Clients of zraft 0.4 also use this format; its bytes must never change. It
 converts values to their declared type. `exact` extends it for level 5.
 
 msgspec decodes and checks the values. Its encoder alone is not enough, for two reasons:
@@ -49,7 +49,7 @@ class KeyCodec(Protocol):
 
 
 class ValueCodec(KeyCodec, Protocol):
-    """What `Codec` and `exact.ExactCodec` have in common."""
+    """The common interface of `Codec` and `exact.ExactCodec`."""
 
     is_scalar: bool
 

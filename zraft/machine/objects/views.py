@@ -1,4 +1,4 @@
-"""How a method sees a field that is a dict, a set or a list.
+"""Views that present a field's rows to a method as a dict, a set or a list.
 
 A view decodes the items that the method asks for, and keeps what the method does in a `Draft`. The
 rows stay untouched until the method has returned and all its changes are encoded.
@@ -113,7 +113,7 @@ class Draft:
 
 
 class View(ABC):
-    """What the three views share."""
+    """The base class of the three views."""
 
     def __init__(self, draft: Draft, keys: KeyCodec) -> None:
         self.draft = draft
@@ -133,7 +133,7 @@ class View(ABC):
         """Return the items as a real dict, set or list."""
 
     def changes(self) -> Changes:
-        """See `Draft.changes`."""
+        """Return the rows to write; one of MISFITS if a value has the wrong type."""
         return self.draft.changes()
 
     def clear(self) -> None:

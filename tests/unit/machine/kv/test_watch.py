@@ -111,7 +111,7 @@ def test_all_of_a_large_revision_arrives_together(key_bytes: int, answers: list[
 def test_watchers_hear_everything_once_and_in_order(
     seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Random changes, small chapters and small answers; some listen always, others rarely."""
+    """Random changes, small blocks and small answers; some listen always, others rarely."""
     monkeypatch.setattr(history, "MAX_CHANGES", 7)
     monkeypatch.setattr(kv_watch, "MAX_PAGE_ITEMS", 3)
     monkeypatch.setattr(kv_watch, "MAX_PAGE_BYTES", 100)
