@@ -30,7 +30,6 @@ import msgspec
 from zraft.errors import DecodeError, LevelError
 from zraft.machine.apply import OnError
 from zraft.machine.base import Ctx
-from zraft.machine.kv.leases import LeaseStore
 from zraft.protocol.entries import naturals, pack, read, unpack
 
 
@@ -62,8 +61,6 @@ WITH_GUARDED_COMMANDS = 5
 
 WITH_KEY_TTL = 5
 """The level at which `incr` keeps a key's lease, and the lease of a `ttl` ends with its key."""
-
-Tended = LeaseStore
 
 LEAP = 10**12
 """A restored cluster continues at the next multiple of this, which writes never reach."""

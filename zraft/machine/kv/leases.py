@@ -59,22 +59,6 @@ class LeaseStore(Protocol):
         """Return one command that renews the leases of all these, and whose result answers all."""
         ...
 
-    def duty(self, log_time_ms: int, bounds: Bounds) -> bytes | None:
-        """Call `maintenance_command`."""
-        ...
-
-    def next_end_ms(self) -> int:
-        """Call `next_expiry_ms`."""
-        ...
-
-    def is_shared(self, command: bytes) -> bool:
-        """Call `is_renewal`."""
-        ...
-
-    def join(self, commands: list[bytes]) -> bytes:
-        """Call `merge_renewals`."""
-        ...
-
 
 class LeaseKind(IntEnum):
     """How a lease was created. The numbers are stored in snapshots."""

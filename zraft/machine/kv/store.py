@@ -206,9 +206,6 @@ class KV:
         """Return a command that renews the leases of all these."""
         return encode_renew([lease for one in commands for lease in self._renewed(one)])
 
-    duty, next_end_ms = maintenance_command, next_expiry_ms
-    is_shared, join = is_renewal, merge_renewals
-
     def _renewed(self, command: bytes) -> Sequence[int]:
         try:
             decoded = decode_command(command, self._level)
