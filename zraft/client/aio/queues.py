@@ -168,7 +168,7 @@ class AsyncQueue:
             while delivery is None:
                 revision, candidates = await self._candidates(wait)
                 if not candidates:
-                    error = TimedOut(f"{title} has no available job", try_="wait longer")
+                    error = TimedOut(f"{title} has no job available", try_="wait longer")
                     return Blocked(error, self._prefix, revision)
                 if not lease.id:
                     await lease.grant(timeout=wait.request_timeout())

@@ -169,7 +169,7 @@ class Queue:
             while delivery is None:
                 revision, candidates = self._candidates(wait)
                 if not candidates:
-                    error = TimedOut(f"{title} has no available job", try_="wait longer")
+                    error = TimedOut(f"{title} has no job available", try_="wait longer")
                     return Blocked(error, self._prefix, revision)
                 if not lease.id:
                     lease.grant(timeout=wait.request_timeout())
