@@ -219,7 +219,7 @@ __all__ = [
 ]
 
 _NAMES = {
-    "zraft.protocol.node": "Answer Reply",
+    "zraft.protocol.client": "Answer Reply",
     "zraft.client.aio.barriers": "AsyncBarrier AsyncDoubleBarrier",
     "zraft.client.aio.client": "AsyncClient",
     "zraft.client.aio.counters": "AsyncCounter",

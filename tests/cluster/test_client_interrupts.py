@@ -10,6 +10,7 @@ import pytest
 import zraft
 import zraft.client
 from zraft.machine.session_ops import Fate
+from zraft.protocol.client import Consistency, Flag
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
@@ -111,9 +112,7 @@ def test_an_asyncio_client_can_be_closed_after_its_loop(cluster):
 
 def test_a_call_does_not_wait_for_results_that_were_not_collected(cluster):
     with cluster.client() as client:
-        submitted = client.submit(
-            b"", zraft.protocol.node.Consistency.WRITE, flags=zraft.protocol.node.Flag.BARRIER
-        )
+        submitted = client.submit(b"", Consistency.WRITE, flags=Flag.BARRIER)
         client.kv.put("k", "v")
         assert client.kv.get("k", timeout=20) == b"v"
         assert [finished.request_id for finished in client.wait()] == [submitted]

@@ -112,6 +112,6 @@ def test_every_error_and_every_type_that_the_api_returns_is_exported(today):
         for owner in exported - {"zraft.cluster.control:Cluster"}  # its module exports its results
         for name, member in today["classes"][owner].items()
         for cls in member["gives"]
-        if name not in PLUMBING and "kv_codec" not in cls
+        if name not in PLUMBING and "kv.commands" not in cls
     }
     assert (returned | given_by("zraft.errors:")) - exported == set()

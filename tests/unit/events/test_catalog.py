@@ -18,7 +18,7 @@ from zraft.events.spec import CONTEXT_FIELDS, RESERVED_FIELDS
 ROOT = Path(__file__).parents[3]
 SOURCES = sorted(p for top in ("zraft", "supervisor") for p in (ROOT / top).rglob("*.py"))
 EMITTERS = {"emit", "trace", "_emit", "_trace", "_report"}
-OWN_FILES = {ROOT / "zraft" / "telemetry.py", ROOT / "zraft" / "events.py"}
+OWN_FILES = {ROOT / "zraft/events/writer.py", ROOT / "zraft/events/catalog.py"}
 
 WRITTEN_ELSEWHERE = {
     "trace.suppressed",  # by the telemetry itself

@@ -44,7 +44,7 @@ def test_only_the_armed_point_kills() -> None:
     """Passing another point does nothing; at the armed one the process dies by SIGKILL, saying so
     in its err file and doing nothing after it."""
     program = (
-        "from zraft import crashpoints\n"
+        "from zraft.faults import crashpoints\n"
         "crashpoints.arm('flush.sent')\n"
         "crashpoints.reach('flush.advanced')\n"
         "print('alive', flush=True)\n"
