@@ -4,10 +4,10 @@
         client.command(b"...")
         cluster.kill("leader")
 
-It is an ordinary cluster, one process for each node, with a supervisor that is a child of this
-program. While it runs, commands find it by its name: `zraft cluster status -C NAME`. It ends when
-the block does. If this program ends in another way, be it by kill -9, the supervisor notices it
-and stops the nodes.
+It is an ordinary cluster, with one process per node and a supervisor that is a child of this
+program. While it runs, commands find it by its name: `zraft cluster status -C NAME`. It stops when
+the block exits. If this program exits in any other way, even by kill -9, the supervisor notices and
+stops the nodes.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ def start(
     settings: GivenSettings | None = None,
     environ: Mapping[str, str] | None = None,
 ) -> LocalCluster:
-    """Return a cluster of this program's own. It starts with the block, or when it is first used.
+    """Return a cluster owned by this program. It starts on entering the block, or on first use.
 
         with zraft.start() as cluster:                  # the key-value store
         async with zraft.start(Bank) as cluster:        # your own state machine
@@ -71,12 +71,12 @@ def start(
         machine: the class to replicate, or its name. Each node imports the module that defines it.
             If that is your program itself, start the cluster below `if __name__ == "__main__":`.
         nodes: how many processes replicate it.
-        directory: where the data stays, for the next start; default: a temporary directory.
+        directory: where to keep the data across starts; default: a temporary directory.
         settings: what differs from `configs/default.toml`, by section and key.
         environ: instead of the process's environment.
 
     Raises:
-        ConfigError: the class cannot be replicated, or the settings are impossible.
+        ConfigError: the class cannot be replicated, or the settings are invalid.
     """
     spec = up_spec(machine, nodes=nodes, directory=directory, settings=settings)
     return LocalCluster(spec, environ)
@@ -96,14 +96,14 @@ def up_spec(
             why="each node imports the module of its state machine, and would start another one",
             try_='put zraft.start below if __name__ == "__main__":',
         )
-    found = _found(machine)
+    found = _resolve_machine(machine)
     where = None if directory is None else Path(directory).absolute()
     return UpSpec(
         name=_name_for(found, where),
         nodes=nodes,
         directory=None if where is None else str(where),
         ephemeral=where is None,
-        settings=_whole_settings(settings or {}, found),
+        settings=_checked_settings(settings or {}, found),
         owned=True,
     )
 
@@ -115,7 +115,7 @@ class LocalCluster:
     """
 
     def __init__(self, spec: UpSpec, environ: Mapping[str, str] | None = None) -> None:
-        """Start nothing yet."""
+        """Describe the cluster. It starts on first use."""
         self.name = spec.name
         variables = os.environ if environ is None else environ
         self.environ = {**variables, "PYTHONPATH": os.pathsep.join(_import_path())}
@@ -127,10 +127,10 @@ class LocalCluster:
         self._is_async = False
 
     def __repr__(self) -> str:
-        """Say what it is called, for commands such as `zraft cluster status -C NAME`."""
+        """Show the cluster's name, for commands such as `zraft cluster status -C NAME`."""
         return f"<zraft cluster {self.name}{'' if self.is_running else ', not running'}>"
 
-    # ------------------------------------------------------------------------ beginning and end
+    # --------------------------------------------------------------------------- start and stop
 
     def __enter__(self) -> Self:
         self.up()
@@ -149,7 +149,7 @@ class LocalCluster:
         try:
             await asyncio.shield(starting)
         except asyncio.CancelledError:
-            await asyncio.wait([starting])  # it cannot be interrupted, and must not stay
+            await asyncio.wait([starting])  # the start cannot be interrupted: wait, then undo it
             await asyncio.to_thread(self.stop)
             raise
         self._is_async = True
@@ -176,7 +176,7 @@ class LocalCluster:
     def up(self) -> Cluster:
         """Start the cluster if it does not run, and wait for a leader.
 
-        Returns what the command line controls it with, for all that has no method here.
+        Returns the underlying `Cluster`, for operations that have no method here.
 
         Raises:
             ZraftError: it did not start; nothing of it is left running.
@@ -187,7 +187,7 @@ class LocalCluster:
         return self._cluster
 
     def stop(self, *, purge: bool = False) -> None:
-        """Stop all nodes. The next use starts them anew.
+        """Stop all nodes. The next use starts them again.
 
         The data is deleted if it is in a temporary directory, or with `purge`.
         """
@@ -238,7 +238,7 @@ class LocalCluster:
         return leader
 
     def wait(self, *conditions: str, timeout: float | None = None) -> None:
-        """Wait until all conditions hold at once: those of `zraft cluster wait`.
+        """Wait until all conditions hold at the same time; see `zraft cluster wait`.
 
         The most useful ones: `leader`, `no-leader`, `leader!=n1`, `up=3`, and `converged`: all
         nodes that answer have applied the same log. Without a `timeout`, it gives up after 30
@@ -250,11 +250,11 @@ class LocalCluster:
         self.up().wait_for(conditions, timeout_ms=_ms(timeout))
 
     def kill(self, *targets: str) -> list[str]:
-        """Kill -9 these nodes; they stay down until `restart`. Returns their names, as all do."""
+        """SIGKILL these nodes and return their names. They stay down until `restart`."""
         return self._act("kill", targets)
 
     def restart(self, *targets: str) -> list[str]:
-        """Start these nodes; those that run are stopped in order first.
+        """Start these nodes; running ones are stopped gracefully first.
 
         Returns when they have applied their logs, or cannot because they have no leader.
         """
@@ -263,7 +263,7 @@ class LocalCluster:
         return names
 
     def pause(self, *targets: str) -> list[str]:
-        """Stop these processes with SIGSTOP: they look as if they were dead, and come back."""
+        """Suspend these processes with SIGSTOP; they appear dead until `resume`."""
         return self._act("pause", targets)
 
     def resume(self, *targets: str) -> list[str]:
@@ -301,7 +301,7 @@ class LocalCluster:
         found = [line.fields for line in merger.drain() if not line.trace]
         return [fields for fields in found if not names or fields["event"] in names]
 
-    # ----------------------------------------------------------------------------------- inside
+    # --------------------------------------------------------------------------------- internal
 
     def _names(self, targets: Sequence[str]) -> list[str]:
         cluster = self.up()
@@ -331,13 +331,13 @@ if TYPE_CHECKING:
 
 
 class OwnCluster(Cluster):
-    """A cluster whose next supervisor, should this one be killed, ends with this program, too."""
+    """A cluster whose supervisor exits with this program, even if it had to be restarted."""
 
     owned = True
 
 
-def _found(machine: type | str | None) -> Machine:
-    """Check the class here and now; return where nodes find it."""
+def _resolve_machine(machine: type | str | None) -> Machine:
+    """Validate the state machine class, and return where the nodes import it from."""
     if machine is None or machine == BUILT_IN_MACHINE:
         return Machine()
     if isinstance(machine, str):
@@ -346,15 +346,15 @@ def _found(machine: type | str | None) -> Machine:
 
 
 def _name_for(machine: Machine, directory: Path | None) -> str:
-    """Return the name of the cluster in a directory, or a new one: after its class."""
+    """Return the name of the cluster in `directory`, or a new name derived from the class."""
     if directory is not None:
         with suppress(NotRunning):
-            return _same(read_cluster_file(directory), machine)
+            return _check_same_machine(read_cluster_file(directory), machine)
     word = machine.name.rpartition(":")[2].lower().replace("_", "-").strip("-")[:16]
     return f"{word}-{secrets.token_hex(3)}"
 
 
-def _same(cluster: ClusterFile, machine: Machine) -> str:
+def _check_same_machine(cluster: ClusterFile, machine: Machine) -> str:
     recorded = recorded_config(cluster).machine.name
     if recorded != machine.name:
         raise ControlError(
@@ -365,13 +365,13 @@ def _same(cluster: ClusterFile, machine: Machine) -> str:
     return cluster.name
 
 
-def _whole_settings(settings: GivenSettings, machine: Machine) -> Settings:
+def _checked_settings(settings: GivenSettings, machine: Machine) -> Settings:
     """Return all settings, checked."""
     try:
         config = msgspec.convert({**settings, "machine": machine}, Config)
     except msgspec.ValidationError as error:
         raise ConfigError(
-            "the settings are impossible",
+            "the settings are invalid",
             why=str(error),
             try_=EXPLAIN,
         ) from error
@@ -379,7 +379,7 @@ def _whole_settings(settings: GivenSettings, machine: Machine) -> Settings:
 
 
 def _import_path() -> list[str]:
-    """Return what this program imports from before it looks into the standard library.
+    """Return the entries of `sys.path` that precede the standard library.
 
     That is its own directory, PYTHONPATH, and what it added itself, as pytest does. Nodes need all
     of it to import the state machine as this program did.

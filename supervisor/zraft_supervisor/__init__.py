@@ -1,3 +1,26 @@
-"""The supervisor: spawns, watches, breaks and repairs the nodes of a cluster."""
+"""The supervisor: one process per cluster and host that starts, monitors and restarts the nodes.
+
+It also injects faults and serves the control requests of `zraft.protocol.supervisor`.
+
+    __main__          entry point: takes the supervisor lock and reports readiness
+    supervisor        the event loop and request dispatch
+    control           the control socket (ipc)
+    listener          the TCP listener for requests from other hosts
+    requests          requests whose reply waits for processes: up, down, node actions
+    fleet             the nodes of this host: persists desired state, then acts on it
+    process           the pure state machine of one node process
+    children          spawning, adopting and signalling processes through pidfds
+    state             `state.json`, the durable desired state
+    disk_retry        retrying writes of that state while the disk fails
+    layout            creating and removing a cluster's directories
+    creation          crash-safe creation of a cluster, and changes to its address and settings
+    members           crash-safe addition, replacement and removal of a member on disk
+    member_requests   the requests that make those changes
+    inviting          answering a new host's join request, after checking that it is reachable
+    faults            the registry of network faults, pushed to the nodes
+    files             remote reads of logs and snapshots
+    helpers           auxiliary processes: the web server and the resolver
+    naming            the resolver process for hostnames
+"""
 
 import zraft  # noqa: F401  # its import hook serves this package's old paths too

@@ -1,8 +1,8 @@
 """`python -m zraft_supervisor --dir STATE/<cluster>`: start the supervisor of one cluster.
 
 `zraft.cluster.supervisors.launch` starts it and waits for one JSON line on `--ready-fd`: {pid,
-endpoint} when it serves, {busy: pid} when another supervisor holds the lock, {error} when it cannot
-start. Once it holds the lock, it writes stdout and stderr to `supervisor/err`.
+endpoint} when it is ready, {busy: pid} when another supervisor holds the lock, {error} when it
+cannot start. Once it holds the lock, it writes stdout and stderr to `supervisor/err`.
 """
 
 from __future__ import annotations
@@ -43,30 +43,30 @@ from zraft_supervisor.layout import Place, make_place
 from zraft_supervisor.supervisor import Supervisor, no_step
 
 
-def parse_arguments(words: Sequence[str] | None) -> argparse.Namespace:
-    """Return the arguments; exits with 2 for wrong ones."""
+def parse_arguments(argv: Sequence[str] | None) -> argparse.Namespace:
+    """Parse the command line; exit with 2 on a usage error."""
     parser = argparse.ArgumentParser(prog="zraft_supervisor", description=__doc__)
     parser.add_argument("--dir", type=Path, required=True, help="STATE/<cluster>")
-    parser.add_argument("--data", type=Path, help="where a new cluster's data shall live")
-    parser.add_argument("--ephemeral", action="store_true", help="... or in a temporary directory")
-    parser.add_argument("--foreground", action="store_true", help="the nodes end with this process")
-    parser.add_argument("--stay", action="store_true", help="start all nodes; end only if told to")
-    parser.add_argument("--host", default="", help="this host's address now")
-    parser.add_argument("--http", help="where it answers over HTTP now: HOST:PORT or off")
-    parser.add_argument("--parent", type=int, help="end when this process, our parent, ends")
-    parser.add_argument("--ready-fd", type=int, help="where to say that it serves")
-    return parser.parse_args(words)
+    parser.add_argument("--data", type=Path, help="data directory of a new cluster")
+    parser.add_argument("--ephemeral", action="store_true", help="use a temporary data directory")
+    parser.add_argument("--foreground", action="store_true", help="nodes exit with this process")
+    parser.add_argument("--stay", action="store_true", help="start all nodes; never exit when idle")
+    parser.add_argument("--host", default="", help="this host's current address")
+    parser.add_argument("--http", help="HTTP listen address: HOST:PORT or off")
+    parser.add_argument("--parent", type=int, help="exit when this parent process exits")
+    parser.add_argument("--ready-fd", type=int, help="file descriptor for the readiness line")
+    return parser.parse_args(argv)
 
 
 def main(
-    words: Sequence[str] | None = None,
+    argv: Sequence[str] | None = None,
     *,
     program: NodeProgram = DEFAULT_PROGRAM,
     version: str = __version__,
     on_step: Callable[[str], None] = no_step,
 ) -> int:
-    """Run a supervisor to its end and return the exit code; the arguments are `Supervisor`'s."""
-    arguments = parse_arguments(words)
+    """Run a supervisor and return its exit code. Keyword arguments go to `Supervisor`."""
+    arguments = parse_arguments(argv)
     if container.is_first_process():
         container.exit_on_stop_signals()
     else:
@@ -77,14 +77,14 @@ def main(
         parent_fd = None
         if arguments.parent is not None and (parent_fd := open_parent(arguments.parent)) is None:
             return EXIT_LOCKED
-        place, lock_fd = take_place(arguments)
+        dirs, lock_fd = take_place(arguments)
         if lock_fd is None:
-            holder = lock_holder(supervisor_dir(place.directory) / LOCK_FILE)
-            _say(ready_fd, {"busy": holder or 0})
+            holder = lock_holder(supervisor_dir(dirs.directory) / LOCK_FILE)
+            _write_ready_line(ready_fd, {"busy": holder or 0})
             return EXIT_LOCKED
-        _redirect_output(place)
+        _redirect_output(dirs)
         supervisor = Supervisor(
-            place,
+            dirs,
             lock_fd,
             os.environ,
             foreground=arguments.foreground,
@@ -96,50 +96,52 @@ def main(
             version=version,
             on_step=on_step,
         )
-        _say(ready_fd, {"pid": os.getpid(), "endpoint": supervisor.endpoint})
+        _write_ready_line(ready_fd, {"pid": os.getpid(), "endpoint": supervisor.endpoint})
         ready_fd = None
         return supervisor.run()
     except ZraftError as error:
         say_last_words(f"{error}\n")
-        _say(ready_fd, {"error": msgspec.to_builtins(failure_of(error))})
+        _write_ready_line(ready_fd, {"error": msgspec.to_builtins(failure_of(error))})
         return error.exit_code
     except Exception as error:  # noqa: BLE001  # the top of the loop: a bug ends the process
         say_last_words(traceback.format_exc())
-        _say(ready_fd, {"error": {"code": "error", "message": f"bug: {error!r}", "exit_code": 70}})
+        _write_ready_line(
+            ready_fd, {"error": {"code": "error", "message": f"bug: {error!r}", "exit_code": 70}}
+        )
         return EXIT_SOFTWARE
 
 
 def open_parent(pid: int) -> int | None:
-    """Return a descriptor that becomes readable when our parent ends; None if it has ended.
+    """Return a pidfd that becomes readable when the parent exits; None if it already has.
 
-    Nodes ask the kernel for a signal instead. It would also come when only the thread ends that
-    started us, and a program may have several.
+    Nodes use the kernel's parent-death signal instead. That signal also fires when only the
+    spawning thread exits, and the program that starts a supervisor may have several threads.
     """
     with contextlib.suppress(ProcessLookupError):
         fd = open_pidfd(pid)
-        if os.getppid() == pid:  # otherwise it is a later process with the same pid
+        if os.getppid() == pid:  # otherwise the pid was reused
             return fd
         os.close(fd)
     return None
 
 
 def take_place(arguments: argparse.Namespace) -> tuple[Place, int | None]:
-    """Return the cluster's place, made if need be, and the lock's descriptor.
+    """Create the cluster's directories if needed; return them and the lock's descriptor.
 
-    The descriptor is None when another supervisor holds the lock. When one deletes the cluster in
-    this very moment (`down --purge`), the place is made anew.
+    The descriptor is None when another supervisor holds the lock. If the cluster is deleted
+    concurrently (`down --purge`), the directories are created again.
 
-    With `--stay`, the other one has to retire: a command may have started it a moment ago.
+    With `--stay`, the other supervisor must retire: a command may have just started it.
     """
     deadline_ms = clock.now_ms() + START_TIMEOUT_MS
     while True:
-        place = make_place(arguments.dir, data=arguments.data, ephemeral=arguments.ephemeral)
+        dirs = make_place(arguments.dir, data=arguments.data, ephemeral=arguments.ephemeral)
         try:
-            lock_fd = take_lock(supervisor_dir(place.directory) / LOCK_FILE)
+            lock_fd = take_lock(supervisor_dir(dirs.directory) / LOCK_FILE)
         except FileNotFoundError:
             continue
         if lock_fd is not None or not arguments.stay or clock.now_ms() >= deadline_ms:
-            return place, lock_fd
+            return dirs, lock_fd
         make_room(arguments.dir, deadline_ms)
 
 
@@ -147,8 +149,8 @@ def take_lock(path: Path) -> int | None:
     """Take the supervisor's lock; return its descriptor, None when another process holds it.
 
     Raises:
-        FileNotFoundError: the file was deleted meanwhile: its lock means nothing.
-        StorageError: the disk refused.
+        FileNotFoundError: the file was deleted concurrently, so its lock protects nothing.
+        StorageError: a disk operation failed.
     """
     try:
         fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, PRIVATE_FILE)
@@ -172,9 +174,9 @@ def take_lock(path: Path) -> int | None:
     return fd
 
 
-def _redirect_output(place: Place) -> None:
-    """Send what is printed from here on to `supervisor/err`, whoever started us."""
-    path = supervisor_dir(place.directory) / "err"
+def _redirect_output(dirs: Place) -> None:
+    """Redirect stdout and stderr to `supervisor/err`."""
+    path = supervisor_dir(dirs.directory) / "err"
     with disk_errors(path):
         with contextlib.suppress(FileNotFoundError):
             if path.stat().st_size > ERR_ROTATE_BYTES:
@@ -188,14 +190,14 @@ def _redirect_output(place: Place) -> None:
     os.close(fd)
 
 
-def _say(ready_fd: int | None, line: dict[str, object]) -> None:
+def _write_ready_line(ready_fd: int | None, line: dict[str, object]) -> None:
     if ready_fd is None:
         return
-    with contextlib.suppress(BrokenPipeError):  # whoever waited is gone
+    with contextlib.suppress(BrokenPipeError):  # the launcher has exited
         os.write(ready_fd, msgspec.json.encode(line) + b"\n")
     os.close(ready_fd)
 
 
 if __name__ == "__main__":
-    gc.freeze()  # what is imported stays: no collection need visit it, nor those at the end
+    gc.freeze()  # imports live forever: exclude them from all collections, including the last
     sys.exit(main())

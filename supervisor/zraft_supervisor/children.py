@@ -1,9 +1,9 @@
-"""Processes of the operating system: starting a node, watching it, signalling it.
+"""Spawning, monitoring and signalling node processes.
 
-A pidfd watches and signals each process. It works for our own children and for those of an earlier
-supervisor, and never hits another process that got the same pid. Nodes write their output to files,
-not to pipes, so a supervisor that hangs blocks no node. The only pipe reports readiness; a node
-that finds it closed continues.
+Each process is monitored and signalled through a pidfd. That works both for our children and for
+those of an earlier supervisor, and is safe against pid reuse. Nodes write their output to files,
+not to pipes, so a hung supervisor cannot block a node. The only pipe reports readiness; a node that
+finds it closed continues.
 """
 
 from __future__ import annotations
@@ -33,30 +33,30 @@ _MAX_LINE_BYTES = 16 << 10
 
 
 class NodeProgram(NamedTuple):
-    """How a node is started: the words before `--dir`, one of which names the program."""
+    """The command that starts a node: the arguments before `--dir`."""
 
     words: tuple[str, ...]
-    name: str  # the word that a living node is recognised by
+    name: str  # the argument by which a running node is recognised
 
 
-# -P: the directory that a node works in is no place to import from
+# -P: do not import from the node's working directory
 DEFAULT_PROGRAM = NodeProgram((sys.executable, "-P", "-m", NODE_PROGRAM), NODE_PROGRAM)
 
 
 class Serving(NamedTuple):
-    """The node serves."""
+    """Start event: the node is ready."""
 
     incarnation: int | None
 
 
 class StillRecovering(NamedTuple):
-    """The node loads its data; `text` says how far it is."""
+    """Start event: the node is loading its data; `text` describes the progress."""
 
     text: str
 
 
 class Closed(NamedTuple):
-    """The pipe was closed without a readiness line."""
+    """Start event: the pipe was closed without a readiness line."""
 
 
 StartEvent = Serving | StillRecovering | Closed
@@ -69,7 +69,7 @@ class _ReadyLine(msgspec.Struct, frozen=True):
 
 
 class Child:
-    """A living process of one node, started here or adopted; close it when it has ended."""
+    """The process of one node, spawned or adopted. Close it after it has exited."""
 
     def __init__(
         self,
@@ -82,7 +82,7 @@ class Child:
         err_path: Path | None = None,
         err_offset: int = 0,
     ) -> None:
-        """Take over the descriptors."""
+        """Take ownership of the descriptors."""
         self.pid = pid
         self.pidfd = pidfd
         self.ready_fd = ready_fd
@@ -98,20 +98,20 @@ class Child:
         self._buffer = b""
 
     def send(self, number: int) -> None:
-        """Send a signal; nothing happens when the process has ended."""
+        """Send a signal; a no-op if the process has exited."""
         self.signal_number = number
         self.killed |= number == signal.SIGKILL
         self.signalled_mono_ns = clock.monotonic_ns()
         with contextlib.suppress(ProcessLookupError):
             procfs.signal_pidfd(self.pidfd, number)
 
-    def stands(self) -> bool:
+    def is_stopped(self) -> bool:
         """Return whether SIGSTOP has taken effect."""
         stat = procfs.read_stat(self.pid)
         return stat is not None and stat.stopped
 
     def read_ready(self) -> list[StartEvent]:
-        """Return what the readiness pipe says. After `Serving` or `Closed` it is closed."""
+        """Read events from the readiness pipe, and close it after `Serving` or `Closed`."""
         if self.ready_fd is None:
             return []
         events: list[StartEvent] = []
@@ -135,7 +135,7 @@ class Child:
         return events
 
     def reap(self) -> LastExit | None:
-        """Return how the process ended, None when it has not (then the pidfd is not readable)."""
+        """Return how the process exited; None if it is still running."""
         if self._popen is not None:
             status = self._popen.poll()
             if status is None:
@@ -225,13 +225,13 @@ def spawn(directory: Path, program: NodeProgram, *, parent: int | None) -> Child
 
 
 def adopt(directory: Path, owner: Owner) -> Child | None:
-    """Return a living process of an earlier supervisor, None when it ended just now."""
+    """Adopt a process of an earlier supervisor; return None if it has just exited."""
     try:
         pidfd = procfs.open_pidfd(owner.pid)
     except ProcessLookupError:
         return None
     stat = procfs.read_stat(owner.pid)
-    if stat is None or stat.start_ticks != owner.start_ticks:  # the pid was used again
+    if stat is None or stat.start_ticks != owner.start_ticks:  # the pid was reused
         os.close(pidfd)
         return None
     with contextlib.suppress(OSError):
@@ -240,7 +240,7 @@ def adopt(directory: Path, owner: Owner) -> Child | None:
 
 
 def _open_err(directory: Path) -> tuple[int, Path]:
-    """Open the node's err file, or, when its directory is missing or refuses, one beside ours."""
+    """Open the node's err file; on failure, use one in the supervisor's directory."""
     path = directory / "err"
     flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW
     try:
@@ -255,12 +255,12 @@ def _open_err(directory: Path) -> tuple[int, Path]:
 
 def _decode_ready(line: bytes) -> StartEvent | None:
     try:
-        said = msgspec.json.decode(line, type=_ReadyLine)
+        ready = msgspec.json.decode(line, type=_ReadyLine)
     except (msgspec.MsgspecError, UnicodeDecodeError):
         return None
-    if said.progress is not None:
-        return StillRecovering(said.progress)
-    return Serving(said.incarnation)
+    if ready.progress is not None:
+        return StillRecovering(ready.progress)
+    return Serving(ready.incarnation)
 
 
 def _from_status(pid: int, status: int) -> LastExit:

@@ -1,8 +1,8 @@
-"""The supervisor's control socket: bytes in, requests out to the loop.
+"""The supervisor's control socket: decodes requests and sends replies.
 
-It is one ROUTER on ipc, in a directory that only the user can open. If other hosts reach this one,
-their requests come through a `Door` beside it. What does not decode is answered with a
-ControlFailure and never raises. Answers to clients that have left are dropped.
+It is one ROUTER on ipc, in a directory that only the user can open. Requests from other hosts
+arrive through a `TcpListener`. A request that cannot be decoded gets a ControlFailure and never
+raises. Replies to disconnected clients are dropped.
 """
 
 from __future__ import annotations
@@ -23,29 +23,29 @@ from zraft.transport.control import failure_of
 from zraft.transport.listeners import Listeners
 from zraft_supervisor.listener import Door, check_role
 
-MAX_REQUESTS = 64  # a turn
+MAX_REQUESTS = 64  # per turn
 MAX_FRAME_BYTES = 1 << 20
-LINGER_MS = 500  # the last answer is on its way when the supervisor ends
+LINGER_MS = 500  # lets the last reply leave when the supervisor exits
 
 
 class Asker(NamedTuple):
-    """Whom to answer: a connection, and the socket that it belongs to."""
+    """The destination of a reply: a ROUTER socket and a connection's identity on it."""
 
     router: zmq.Socket[bytes]
     identity: bytes
 
 
 class ControlSocket:
-    """See the module."""
+    """Receives control requests over ipc and TCP, and sends the replies."""
 
     def __init__(
         self,
         context: zmq.Context[zmq.Socket[bytes]],
         endpoint: str,
-        door: Door,
+        listener: Door,
         listeners: Listeners,
     ) -> None:
-        """Bind. StorageError or SupervisorError when that is impossible."""
+        """Bind the ipc socket. Raises StorageError or SupervisorError on failure."""
         self.endpoint = endpoint
         self.router = make_router(
             context,
@@ -56,14 +56,14 @@ class ControlSocket:
             listeners=listeners,
             for_clients=True,
         )
-        self.door = door
+        self.listener = listener
         self._decoder: msgspec.json.Decoder[SupervisorRequest] = msgspec.json.Decoder(
             SupervisorRequest
         )
         self._encoder = msgspec.json.Encoder()
 
     def receive(self) -> Iterator[tuple[Asker, SupervisorRequest]]:
-        """Yield who asks and what, at most `MAX_REQUESTS` a socket; refuse what may not be."""
+        """Yield (requester, request), at most `MAX_REQUESTS` per socket; reject invalid ones."""
         for _ in range(MAX_REQUESTS):
             try:
                 parts = self.router.recv_multipart(zmq.NOBLOCK)
@@ -71,46 +71,46 @@ class ControlSocket:
                 break
             if len(parts) == 2:
                 yield from self._decode(Asker(self.router, parts[0]), parts[1], Role.HOST)
-        for identity, body, role in islice(self.door.receive(), MAX_REQUESTS):
-            assert self.door.router is not None, "it is open"
-            yield from self._decode(Asker(self.door.router, identity), body, role)
+        for identity, body, role in islice(self.listener.receive(), MAX_REQUESTS):
+            assert self.listener.router is not None, "it is open"
+            yield from self._decode(Asker(self.listener.router, identity), body, role)
 
     def _decode(
-        self, asker: Asker, body: bytes, role: Role | None
+        self, requester: Asker, body: bytes, role: Role | None
     ) -> Iterator[tuple[Asker, SupervisorRequest]]:
         try:
             request = self._decoder.decode(body)
             check_role(role, request)
         except ControlError as error:
-            self.send(asker, failure_of(error))
+            self.send(requester, failure_of(error))
         except (msgspec.MsgspecError, ValueError, RecursionError) as error:
             why = str(error) if isinstance(error, msgspec.ValidationError) else ""
-            self.send(asker, failure_of(ControlError("not a request", why=why[:200])))
+            self.send(requester, failure_of(ControlError("not a request", why=why[:200])))
         else:
-            yield asker, request
+            yield requester, request
 
-    def send(self, asker: Asker, reply: SupervisorReply) -> None:
-        """Answer; nothing happens when nobody is there any more."""
-        if asker.router.closed:  # this host has another address since then
+    def send(self, requester: Asker, reply: SupervisorReply) -> None:
+        """Send a reply; drop it if the requester has disconnected."""
+        if requester.router.closed:  # this host's address changed after the request
             return
         body = self._encoder.encode(reply)
         try:
-            asker.router.send_multipart((asker.identity, body), zmq.NOBLOCK)
+            requester.router.send_multipart((requester.identity, body), zmq.NOBLOCK)
         except zmq.ZMQError as error:
             if error.errno not in {zmq.EHOSTUNREACH, zmq.EAGAIN}:
                 raise
 
     def close(self) -> None:
         """Close the sockets after the last answers have left."""
-        self.door.close(LINGER_MS)
+        self.listener.close(LINGER_MS)
         self.router.close(LINGER_MS)
 
 
 def stopped_meanwhile(name: str) -> SupervisorError:
-    """Return the error for a request that was under way when somebody stopped the cluster."""
+    """Return the error for a request that was in progress when the cluster was stopped."""
     return SupervisorError(
         f'cluster "{name}" was stopped in the meantime',
-        why="somebody ran: zraft cluster down",
+        why="another command ran: zraft cluster down",
         try_=f"zraft cluster up -C {name}",
         exit_code=EXIT_LOCKED,
     )
@@ -121,5 +121,5 @@ def stopping(name: str) -> SupervisorError:
     error = SupervisorError(
         f'cluster "{name}" is being stopped', try_="again in a moment", exit_code=EXIT_LOCKED
     )
-    error.code = STOPPING  # type: ignore[misc]  # whoever asked may wait and start a new one
+    error.code = STOPPING  # type: ignore[misc]  # the caller may wait and start a new supervisor
     return error

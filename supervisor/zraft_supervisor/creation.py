@@ -1,4 +1,4 @@
-"""Making a cluster, in an order that can be repeated after a crash between any two steps.
+"""Cluster creation, in steps that can be repeated after a crash between any two of them.
 
     1. host.key                                  with tcp
     2. cluster.toml, every member `new`          identity and member ids exist from here on
@@ -7,8 +7,8 @@
     5. processes
 
 A member that is not `new` never gets a directory again. If its directory is empty, the member has
-lost its memory, and its node ends with exit code 65. The members that `up` makes are the base
-configuration (index 0). It is the same in every directory, also in those of members that come later
+lost its state, and its node exits with code 65. The members that `up` creates are the base
+configuration (index 0). It is the same in every directory, including those of members added later
 (`zraft_supervisor.members`).
 """
 
@@ -50,28 +50,28 @@ COPY_REPORT_MS = 250
 class _CopyingFiles(OsFiles):
     """The real file system. It reports how much of a backup was read for a new member."""
 
-    def __init__(self, name: str, size_bytes: int, tell: Callable[[Progress], None]) -> None:
+    def __init__(self, name: str, size_bytes: int, report: Callable[[Progress], None]) -> None:
         self._name = name
         self._size_bytes = size_bytes
-        self._tell = tell
+        self._report = report
         self._due_ms = clock.now_ms() + COPY_REPORT_MS
 
     def pread(self, fd: int, count: int, offset: int, /) -> bytes:
         if clock.now_ms() >= self._due_ms:
             self._due_ms = clock.now_ms() + COPY_REPORT_MS
             message = f"copying the backup, {100 * offset // self._size_bytes} %"
-            self._tell(Progress(step="recovering", name=self._name, message=message))
+            self._report(Progress(step="recovering", name=self._name, message=message))
         return os.pread(fd, count, offset)
 
 
-def new_cluster(place: Place, up: Up, environ: Mapping[str, str]) -> ClusterFile:
-    """Return the description of a new cluster, still without keys; nothing is written yet.
+def new_cluster(dirs: Place, up: Up, environ: Mapping[str, str]) -> ClusterFile:
+    """Return the cluster file of a new cluster, without keys. Writes nothing.
 
     Raises:
-        ControlError: an impossible number of nodes (exit 2).
-        ConfigError: impossible settings, or a socket path that is too long (exit 78).
+        ControlError: an invalid number of nodes (exit 2).
+        ConfigError: invalid settings, or a socket path that is too long (exit 78).
     """
-    default = 1 if up.host else DEFAULT_NODES  # the others are for the other hosts
+    default = 1 if up.host else DEFAULT_NODES  # with several hosts, each runs one node
     nodes = default if up.nodes is None else up.nodes
     check_nodes(nodes)
     return ClusterFile(
@@ -79,7 +79,7 @@ def new_cluster(place: Place, up: Up, environ: Mapping[str, str]) -> ClusterFile
         name=up.name,
         cluster_id=_random_id(),
         transport=up.transport or "ipc",
-        socket_dir=str(socket_dir(place.directory, environ)),
+        socket_dir=str(socket_dir(dirs.directory, environ)),
         base_port=0,
         ephemeral=up.ephemeral,
         members=[
@@ -93,18 +93,18 @@ def new_cluster(place: Place, up: Up, environ: Mapping[str, str]) -> ClusterFile
 
 
 def with_keys(
-    place: Place, cluster: ClusterFile, host: str = "", port: int = 0, listen: str | None = None
+    dirs: Place, cluster: ClusterFile, host: str = "", port: int = 0, listen: str | None = None
 ) -> ClusterFile:
     """Return the cluster file with what tcp needs: address, ports, and a key of this host.
 
-    With a `host`, a cluster over ipc moves to tcp, and one that is there moves to this address. It
-    is the same file if nothing changes. Clusters from before 0.3.0 have ports in another order and
-    no keys: they get both. Nothing of the cluster may run.
+    With a `host`, an ipc cluster switches to tcp, and a tcp cluster moves to this address. Returns
+    the same object if nothing changes. Clusters from before 0.3.0 have a different port layout and
+    no keys, and are given both. No node of the cluster may be running.
 
     Raises:
         SupervisorError: every port that a cluster may use is taken (exit 75).
-        StorageError: the disk refused (exit 74).
-        ConfigError: there is a key, and it cannot be used (exit 78).
+        StorageError: a disk operation failed (exit 74).
+        ConfigError: the existing key is unusable (exit 78).
     """
     if cluster.transport == "ipc" and not host:
         return cluster
@@ -112,16 +112,16 @@ def with_keys(
     if cluster.key and same and port in {0, cluster.base_port}:
         return cluster
     listen = (cluster.listen if host in {"", cluster.host} else "") if listen is None else listen
-    if (place.directory / KEY_FILE).exists():  # a crash came before the cluster file
-        keys = read_key_pair(place.directory)
+    if (dirs.directory / KEY_FILE).exists():  # we crashed before writing the cluster file
+        keys = read_key_pair(dirs.directory)
     else:
         keys = new_key_pair()
-        with disk_errors(place.directory / KEY_FILE):
-            write_key_pair(place.directory, keys)
+        with disk_errors(dirs.directory / KEY_FILE):
+            write_key_pair(dirs.directory, keys)
     slots = 1 + max(cluster.position(member) for member in cluster.members)
     if not port:
-        # on loopback, many clusters share the ports: each one tends to get the same ones again
-        digest = hashlib.sha256(os.fsencode(os.path.realpath(place.directory))).digest()
+        # many clusters share the loopback ports: give each a stable starting point
+        digest = hashlib.sha256(os.fsencode(os.path.realpath(dirs.directory))).digest()
         first = 0 if host else int.from_bytes(digest[:4], "big")
         port = free_block(listen or host or LOOPBACK, slots, first)
     return msgspec.structs.replace(
@@ -134,10 +134,10 @@ def with_keys(
     )
 
 
-def with_place(place: Place, up: Up, cluster: ClusterFile, *, alive: bool) -> ClusterFile:
-    """Return the cluster file with the address that `up` wants. ControlError when nodes run."""
+def with_place(dirs: Place, up: Up, cluster: ClusterFile, *, alive: bool) -> ClusterFile:
+    """Return the cluster file with the address in `up`. ControlError if nodes are running."""
     if not alive:
-        return with_keys(place, cluster, up.host, up.port, up.listen)
+        return with_keys(dirs, cluster, up.host, up.port, up.listen)
     same = up.host in {"", cluster.host} and up.listen in {None, cluster.listen}
     if same and up.port in {0, cluster.base_port}:
         return cluster
@@ -149,42 +149,43 @@ def with_place(place: Place, up: Up, cluster: ClusterFile, *, alive: bool) -> Cl
     )
 
 
-def moved(place: Place, cluster: ClusterFile, host: str | None, http: str | None) -> ClusterFile:
-    """Return the cluster file, rewritten if this host is somewhere else now. Raises as `with_keys`.
+def moved(dirs: Place, cluster: ClusterFile, host: str | None, http: str | None) -> ClusterFile:
+    """Return the cluster file, rewritten if this host's address changed. Raises as `with_keys`.
 
-    Nodes that start after this tell the others. With `host` None, address and ports stay.
+    Nodes that start afterwards announce the new address to their peers. If `host` is None, address
+    and ports are unchanged.
     """
-    wanted = cluster if host is None else with_keys(place, cluster, host, cluster.base_port)
+    wanted = cluster if host is None else with_keys(dirs, cluster, host, cluster.base_port)
     if http is not None:
         wanted = msgspec.structs.replace(wanted, http=http)
     if wanted != cluster:
-        write_cluster_file(place.directory, wanted)
+        write_cluster_file(dirs.directory, wanted)
     return wanted
 
 
 def checked_settings(settings: Mapping[str, Mapping[str, object]]) -> Settings:
-    """Return every key of the configuration, the given ones checked. ConfigError otherwise."""
+    """Validate settings and fill in the defaults. Raises ConfigError."""
     try:
         return {**to_jsonable(msgspec.convert(settings, Config))}
     except msgspec.ValidationError as error:
-        raise ConfigError("impossible settings", why=str(error)) from error
+        raise ConfigError("invalid settings", why=str(error)) from error
 
 
 def make_members(
-    place: Place,
+    dirs: Place,
     cluster: ClusterFile,
     on_step: Callable[[str], None],
-    tell: Callable[[Progress], None] = lambda _progress: None,
+    report: Callable[[Progress], None] = lambda _progress: None,
 ) -> ClusterFile:
-    """Make the directories of all new members and return the cluster file with none new.
+    """Create the directories of all `new` members; return the cluster file with none `new`.
 
-    Repeatable: what an interrupted call left is completed. `tell` hears how far the copy of a
-    backup is.
+    Idempotent: it completes an interrupted call. `report` receives the progress of copying a
+    backup.
 
     Raises:
-        StorageError: the disk refused (exit 74).
+        StorageError: a disk operation failed (exit 74).
         ForeignDataError: a directory is in the way (exit 65).
-        CorruptLogError: the backup that the cluster begins with is damaged (exit 65).
+        CorruptLogError: the backup to restore is damaged (exit 65).
     """
     fresh = any(member.new for member in cluster.members)
     backup = open_backup(Path(cluster.restored_from)) if fresh and cluster.restored_from else None
@@ -194,14 +195,14 @@ def make_members(
 
         assert backup is not None
         start = in_new_cluster(backup.meta)._replace(configuration=member.configuration)
-        files = _CopyingFiles(member.name, backup.meta.size_bytes, tell)
+        files = _CopyingFiles(member.name, backup.meta.size_bytes, report)
         seed_member(directory, member.identity, start, backup, mark=MARK, files=files)
 
     base = [NamedMember(name, member_id) for name, member_id in cluster.base]
     for member in cluster.members:
         if member.new:
             create_member(
-                place.directory,
+                dirs.directory,
                 member.name,
                 member_id=cluster.member_id(member.name),
                 cluster=cluster.name,
@@ -214,30 +215,30 @@ def make_members(
         return cluster
     known = [msgspec.structs.replace(member, new=False) for member in cluster.members]
     cluster = msgspec.structs.replace(cluster, members=known, restored_from="")
-    write_cluster_file(place.directory, cluster)
+    write_cluster_file(dirs.directory, cluster)
     on_step("members recorded as known")
     return cluster
 
 
 def refresh_sockets(
-    place: Place, cluster: ClusterFile, environ: Mapping[str, str], *, alive: bool
+    dirs: Place, cluster: ClusterFile, environ: Mapping[str, str], *, alive: bool
 ) -> ClusterFile:
     """Return the cluster file with a socket directory that exists.
 
-    When nothing of the cluster runs, it moves to where this environment wants it (another login
-    may have another run directory); living nodes keep theirs.
+    If no node is running, the directory moves to where this environment puts it (another login may
+    have another run directory). Running nodes keep theirs.
     """
     if not alive:
-        wanted = str(socket_dir(place.directory, environ))
+        wanted = str(socket_dir(dirs.directory, environ))
         if wanted != cluster.socket_dir:
             cluster = msgspec.structs.replace(cluster, socket_dir=wanted)
-            write_cluster_file(place.directory, cluster)
+            write_cluster_file(dirs.directory, cluster)
     make_socket_dir(Path(cluster.socket_dir))
     return cluster
 
 
 def write_cluster_file(directory: Path, cluster: ClusterFile) -> None:
-    """Make `cluster.toml` say this, durably. StorageError when the disk refuses."""
+    """Write `cluster.toml` durably. Raises StorageError."""
     path = directory / "cluster.toml"
     with disk_errors(path):
         replace_file(OS_FILES, path, render_cluster_file(cluster).encode())
@@ -248,7 +249,7 @@ def _random_id() -> str:
 
 
 def with_settings(up: Up, cluster: ClusterFile, *, alive: bool) -> ClusterFile:
-    """Return the cluster file with the settings that `up` wants. ControlError when nodes run."""
+    """Return the cluster file with the settings in `up`. ControlError if nodes are running."""
     if up.settings is None:
         return cluster
     wanted = checked_settings(up.settings)

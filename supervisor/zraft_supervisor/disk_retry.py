@@ -1,9 +1,9 @@
-"""When the disk takes no record, the supervisor keeps running and tries again.
+"""Retrying writes of the supervisor's state while the disk fails.
 
-It signals and starts nothing before the record is durable. So a node that ended stays down, and is
-started again once there is room. Meanwhile the supervisor answers requests at once, and does
-everything else once a second. A request that needs a record is refused and ends this supervisor: a
-wish that was refused must not come true later.
+The supervisor signals and starts nothing before its state is durable. So a node that exited stays
+down, and is restarted once the write succeeds. Meanwhile the supervisor answers requests
+immediately, and does everything else once a second. A request that needs a write is refused and
+makes this supervisor exit: a refused request must not take effect later.
 """
 
 from __future__ import annotations
@@ -20,10 +20,10 @@ RETRY_MS = 1_000
 
 
 class Patience:
-    """See the module. The loop's part that writes records runs through `attempt`."""
+    """Runs the part of the loop that writes state, and schedules a retry when a write fails."""
 
     def __init__(self, telemetry: Telemetry, sources: Iterable[zmq.Socket[bytes] | int]) -> None:
-        """Hear `sources` while the disk is waited for."""
+        """`poll` wakes up for `sources` while a retry is pending."""
         self._telemetry = telemetry
         self._poller = zmq.Poller()
         for source in sources:
@@ -33,8 +33,8 @@ class Patience:
         self._reason = ""
 
     @property
-    def waits(self) -> bool:
-        """Whether the last record was refused."""
+    def retrying(self) -> bool:
+        """Whether the last write failed."""
         return self._retry_ms is not None
 
     def poll(self) -> None:
@@ -43,10 +43,10 @@ class Patience:
         self._poller.poll(max(0, self._retry_ms - clock.now_ms()))
 
     def attempt(self, work: Callable[[], None], *, urgent: bool) -> bool:
-        """Do `work`, which may be refused and is then done again later; return whether it was done.
+        """Run `work` and return whether it succeeded. After a disk error, schedule a retry.
 
         Raises:
-            StorageError: somebody waits for it (`urgent`), and the disk refused.
+            StorageError: a write failed while a request is waiting for it (`urgent`).
         """
         try:
             work()
@@ -54,10 +54,10 @@ class Patience:
             if urgent:
                 raise
             now_ms = clock.now_ms()
-            self._since_ms = self._since_ms if self.waits else now_ms
+            self._since_ms = self._since_ms if self.retrying else now_ms
             self._retry_ms, self._reason = now_ms + RETRY_MS, error.why or error.what
             return False
-        if self.waits:  # only now: the log is on the same disk
+        if self.retrying:  # reported only now, because the event log is on the same disk
             elapsed_ms = clock.now_ms() - self._since_ms
             self._telemetry.emit("supervisor.stuck", reason=self._reason, elapsed_ms=elapsed_ms)
             self._retry_ms = None

@@ -1,7 +1,7 @@
-"""Files of this host for commands that run elsewhere: logs, and what a backup is made of.
+"""Remote reads of this host's files: logs, and the snapshots for a backup.
 
-Whoever asks says what it has already, so nothing is kept here between two requests. Only files in
-directories of nodes and of the supervisor can be read: the host's key stands above them.
+The caller states what it already has, so no state is kept between requests. Only files in the
+directories of nodes and of the supervisor can be read; the host's key is outside them.
 """
 
 from __future__ import annotations
@@ -18,10 +18,10 @@ from zraft.protocol.supervisor import MAX_PIECES_BYTES, FileEntry, FilesReply, P
 
 
 def read_files(directory: Path, request: ReadFiles) -> FilesReply:
-    """Return the files and the pieces that are asked for. What is not there is left out.
+    """Return the requested listings and byte ranges. Missing files are omitted.
 
     Raises:
-        ControlError: a name leads out of the directories of nodes.
+        ControlError: a path is outside the directories of nodes.
     """
     below = request.below or [path.name for path in node_directories(directory)]
     for name in (*below, *(str(Path(piece.name).parent) for piece in request.pieces)):
@@ -53,7 +53,7 @@ def _check_inside(directory: Path, name: str) -> None:
     if path.parts and path.parts[0] in tops and ".." not in path.parts:
         return
     raise ControlError(
-        f'"{name}" is no directory of a node', why=f"there are {', '.join(sorted(tops))}"
+        f'"{name}" is not the directory of a node', why=f"there are {', '.join(sorted(tops))}"
     )
 
 
@@ -64,25 +64,25 @@ def _entries(directory: Path, name: str) -> Iterator[FileEntry]:
         return
     for entry in found:
         try:
-            facts = entry.stat(follow_symlinks=False)
+            info = entry.stat(follow_symlinks=False)
         except FileNotFoundError:  # a log that is being rotated
             continue
-        if stat.S_ISREG(facts.st_mode):
-            yield FileEntry(f"{name}/{entry.name}", facts.st_ino, facts.st_size, facts.st_mtime_ns)
+        if stat.S_ISREG(info.st_mode):
+            yield FileEntry(f"{name}/{entry.name}", info.st_ino, info.st_size, info.st_mtime_ns)
 
 
 def _read(directory: Path, piece: Piece, limit: int) -> bytes:
-    """Return a piece; nothing if the file is gone, is no file, or ends before it."""
+    """Read a byte range; empty if the file is missing, not a regular file, or too short."""
     for name in _names(directory, piece):
         try:
             fd = os.open(directory / name, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
         except (OSError, ValueError):
             continue
         try:
-            facts = os.fstat(fd)
-            same = piece.inode in {0, facts.st_ino}
-            there = 0 <= piece.offset < facts.st_size
-            if stat.S_ISREG(facts.st_mode) and same and there and limit > 0:
+            info = os.fstat(fd)
+            same = piece.inode in {0, info.st_ino}
+            in_range = 0 <= piece.offset < info.st_size
+            if stat.S_ISREG(info.st_mode) and same and in_range and limit > 0:
                 return os.pread(fd, limit, piece.offset)
         finally:
             os.close(fd)
@@ -90,7 +90,7 @@ def _read(directory: Path, piece: Piece, limit: int) -> bytes:
 
 
 def _names(directory: Path, piece: Piece) -> Iterator[str]:
-    """Yield where a file may be: under its name, or wherever it was renamed to."""
+    """Yield the file's requested name, then any name that its inode was renamed to."""
     yield piece.name
     if piece.inode:
         for entry in _entries(directory, str(Path(piece.name).parent)):

@@ -1,10 +1,10 @@
-"""All nodes of a cluster: their state machines, their processes, and the order of every action.
+"""The nodes of this host: their state machines, their processes, and the order of actions.
 
-    facts and wishes ──▶ Process ──▶ effects ──▶ state.json written ──▶ effects carried out
+    events and commands ──▶ Process ──▶ effects ──▶ state.json written ──▶ effects executed
 
-Only `commit` acts. It signals and starts nothing before the record that asks for it is on disk. So
-when a supervisor is killed anywhere in between, the next one continues: it watches the processes
-that hold a lock, and starts those that are wanted and missing.
+Only `commit` acts, and it signals and starts nothing before the desired state is on disk. If a
+supervisor is killed at any point, the next one continues: it adopts the processes that hold a lock,
+and starts those that should be running and are not.
 """
 
 from __future__ import annotations
@@ -51,21 +51,21 @@ from zraft_supervisor.process import (
 )
 from zraft_supervisor.state import StateStore
 
-HOLD_MS = 1_000  # after a start without a request, what is wanted and missing is started anyway
-PAUSE_LOOK_MS = 1  # how often a process that was sent SIGSTOP is looked at
-LOAD_POLL_MS = 250  # how often a node that starts is asked how far it is
+HOLD_MS = 1_000  # a new supervisor waits this long for a request before starting missing nodes
+PAUSE_LOOK_MS = 1  # how often to check whether SIGSTOP has taken effect
+LOAD_POLL_MS = 250  # how often to read the progress of a starting node
 _EXITS_WITHOUT_SOCKETS = frozenset({ConfigError.exit_code, StorageError.exit_code})
 
 
 @dataclass(slots=True)
 class Node:
-    """One node: the machine that decides and the process that there is."""
+    """One supervised node: its state machine and its current process, if any."""
 
     process: Process
     directory: Path
     control: str  # the endpoint of its control socket
     child: Child | None = None
-    asker: zmq.Socket[bytes] | None = None  # carries `stop`; closed when the process has ended
+    stop_socket: zmq.Socket[bytes] | None = None  # sends `stop`; closed on exit
     loading: LoadState = field(default_factory=LoadState)  # as last seen, while it starts
 
     @property
@@ -75,7 +75,7 @@ class Node:
 
 
 class Fleet:
-    """The nodes by name, in the order of the cluster file."""
+    """The supervised nodes by name, in the order of the cluster file."""
 
     def __init__(
         self,
@@ -87,19 +87,19 @@ class Fleet:
         telemetry: Telemetry,
         program: NodeProgram,
         parent: int | None,
-        tell: Callable[[Progress], None],
+        report: Callable[[Progress], None],
         on_step: Callable[[str], None],
     ) -> None:
-        """Start empty; `load` brings the nodes.
+        """Create an empty fleet; `load` adds the nodes.
 
         Args:
-            parent: the pid with whose end the nodes shall end (`--foreground`), None for never.
-            tell: gets every step of a node, for whoever waits for it.
-            on_step: is called between the steps that are durable one by one.
+            parent: the nodes exit when this pid exits (`--foreground`); None for never.
+            report: receives each node's progress, for waiting requests.
+            on_step: is called after each durable step.
         """
         self.nodes: dict[str, Node] = {}
-        self.rebuilt = ""  # why the record was made anew
-        self.restarts = True  # what the configuration says about crashed nodes
+        self.rebuilt = ""  # why `state.json` was rebuilt
+        self.restarts = True  # whether the configuration restarts crashed nodes
         self._directory = directory
         self._store = store
         self._context = context
@@ -107,7 +107,7 @@ class Fleet:
         self._telemetry = telemetry
         self._program = program
         self._parent = parent
-        self._tell = tell
+        self._report_progress = report
         self._on_step = on_step
         self._random = random.Random()  # for the jitter of back-off
         self._queue: deque[tuple[Node, Effect]] = deque()
@@ -115,10 +115,10 @@ class Fleet:
         self._hold_until_ms: int | None = None
         self._load_poll_ms = 0
 
-    # --------------------------------------------------------------------------- coming to be
+    # -------------------------------------------------------------------------------- set-up
 
     def load(self, cluster: ClusterFile) -> list[str]:
-        """Take over the cluster's nodes as the record and the locks say; return who lives.
+        """Load the nodes from `state.json` and their locks; return the names of those running.
 
         Raises:
             StorageError: the record cannot be read or set aside.
@@ -129,19 +129,19 @@ class Fleet:
         for name in cluster.names:
             owner = owners[self._directory / name]
             record = records.get(name) or _record_of(owner, restart=self.restarts)
-            self._settle(self._make(cluster, name, record), owner, hold=True)
+            self._attach(self._make(cluster, name, record), owner, hold=True)
         if self._absent:
             self._hold_until_ms = clock.now_ms() + HOLD_MS
         return [node.name for node in self.nodes.values() if node.child is not None]
 
     def add(self, cluster: ClusterFile, name: str) -> Node:
-        """Take in a node that came later; nothing is started. One that is known stays as it is."""
+        """Add a node without starting it; a no-op if it is already present."""
         if name in self.nodes:
             return self.nodes[name]
         return self._make(cluster, name, NodeRecord(desired="down", restart=self.restarts))
 
     def remove(self, name: str) -> None:
-        """Forget a node that has no process."""
+        """Remove a node that has no process."""
         node = self.nodes.pop(name)
         assert node.child is None, f"{name} is removed while it runs"
         self._absent.discard(name)
@@ -160,9 +160,9 @@ class Fleet:
         return {**owners, **find_starting(free, program=program)}
 
     def end_hold(self) -> None:
-        """Start what is wanted and was missing when this supervisor began.
+        """Start the nodes that should be running and were missing when this supervisor started.
 
-        The first verb calls it when it has been understood: `down` then starts nothing.
+        The first request calls this after it has been applied, so `down` starts nothing.
         """
         self._hold_until_ms = None
         absent, self._absent = self._absent, set()
@@ -172,14 +172,14 @@ class Fleet:
                 self.do(self.nodes[name], process.on_absent())
 
     def reopen_logs(self) -> None:
-        """Tell every node to go on in new log files, if somebody has renamed the old ones."""
+        """Make every node reopen its log files, after an external rotation."""
         for node in self.nodes.values():
             if node.child is not None and node.process.state == "running":
                 with contextlib.suppress(ProcessLookupError):
                     signal_pidfd(node.child.pidfd, signal.SIGHUP)
 
     def on_sockets_restored(self) -> None:
-        """Start the nodes that were given up, if a missing run directory may have been why."""
+        """Restart fatal nodes whose failure may have been caused by a missing run directory."""
         for node in self:
             process, last = node.process, node.process.last_exit
             lacked_sockets = last is not None and last.code in _EXITS_WITHOUT_SOCKETS
@@ -187,12 +187,12 @@ class Fleet:
                 self.do(node, process.start())
 
     def leave_absent(self) -> None:
-        """Start nothing of what is wanted and missing: only a verb does."""
+        """Do not start missing nodes automatically; only a request starts them."""
         self._hold_until_ms = None
         self._absent.clear()
 
-    def _settle(self, node: Node, owner: Owner, *, hold: bool = False) -> bool:
-        """Tell the machine who holds the directory; return whether anybody does."""
+    def _attach(self, node: Node, owner: Owner, *, hold: bool = False) -> bool:
+        """Report the directory's lock holder to the state machine; return whether there is one."""
         now_ms = clock.now_ms()
         match owner.kind:
             case "ours":
@@ -221,7 +221,7 @@ class Fleet:
             self._absent.add(node.name)
         return False
 
-    # ------------------------------------------------------------------------ the loop's part
+    # ----------------------------------------------------------------------------- event loop
 
     def next_deadline_ms(self) -> int | None:
         """Return when `run` must be called next, None when only a descriptor can need it."""
@@ -234,7 +234,7 @@ class Fleet:
         return min((time for time in times if time is not None), default=None)
 
     def observe(self, ready: set[int]) -> None:
-        """Take in what happened to the processes.
+        """Handle readiness, stops and exits of the processes.
 
         Args:
             ready: descriptors that the poll found readable.
@@ -243,7 +243,7 @@ class Fleet:
             self._observe(node, ready)
 
     def on_timers(self) -> None:
-        """Do what is due."""
+        """Run the timers that are due."""
         if clock.now_ms() >= self._load_poll_ms:
             self._load_poll_ms = clock.now_ms() + LOAD_POLL_MS
             for node in self:
@@ -269,14 +269,14 @@ class Fleet:
             self._report(node, "recovering", now_ms - node.child.spawned_ms, node.loading.text)
 
     def do(self, node: Node, effects: Iterable[Effect]) -> None:
-        """Note effects for the next `commit`."""
+        """Queue effects for the next `commit`."""
         self._queue.extend((node, effect) for effect in effects)
 
     def commit(self, *, recorded: bool = True) -> None:
-        """Write the record, then carry out what was decided, until nothing is left.
+        """Persist the desired state, then execute queued effects; repeat until none is left.
 
         Args:
-            recorded: False: act though the record is refused; it is about to be deleted.
+            recorded: if False, act even if the write fails; the file is about to be deleted.
 
         Raises:
             StorageError: the record cannot be written; nothing was carried out.
@@ -286,7 +286,7 @@ class Fleet:
             self._on_step("record written")
             queue, self._queue = self._queue, deque()
             for node, effect in queue:
-                self._carry_out(node, effect)
+                self._execute(node, effect)
             self._save(recorded)
 
     def _save(self, recorded: bool) -> None:
@@ -303,8 +303,8 @@ class Fleet:
         if child is None:
             return
         if child.ready_fd in ready:
-            self._take_ready(node, child)
-        if node.process.pausing and child.stands():
+            self._handle_ready(node, child)
+        if node.process.pausing and child.is_stopped():
             self.do(node, node.process.on_stopped())
             until_ms = node.process.until_ms
             wall_ms = clock.wall_time_ns() // 1_000_000
@@ -315,9 +315,9 @@ class Fleet:
                 until_ms=None if until_ms is None else wall_ms + until_ms - clock.now_ms(),
             )
         if child.pidfd in ready:
-            self._take_end(node, child)
+            self._handle_exit(node, child)
 
-    def _take_ready(self, node: Node, child: Child) -> None:
+    def _handle_ready(self, node: Node, child: Child) -> None:
         fd = child.ready_fd
         for event in child.read_ready():
             now_ms = clock.now_ms()
@@ -340,17 +340,17 @@ class Fleet:
         if fd is not None and child.ready_fd is None:
             self._poller.unregister(fd)
 
-    def _take_end(self, node: Node, child: Child) -> None:
+    def _handle_exit(self, node: Node, child: Child) -> None:
         if child.ready_fd is not None:
-            self._take_ready(node, child)  # a line may stand in front of the end
+            self._handle_ready(node, child)  # a readiness line may precede the exit
         last = child.reap()
         if last is None:
             return
-        self._forget(node, child)
+        self._unwatch(node, child)
         if last.code == EXIT_LOCKED:
             owner = find_owner(node.directory, program=self._program.name)
-            if owner.kind != "nobody" and self._settle(node, owner):
-                return  # somebody was faster: that one counts, ours or not
+            if owner.kind != "nobody" and self._attach(node, owner):
+                return  # another process took the lock first; it counts, ours or not
         self.do(node, node.process.on_exit(last, clock.now_ms()))
         last = node.process.last_exit or last
         self._telemetry.emit(
@@ -362,9 +362,9 @@ class Fleet:
             expected=last.expected,
         )
 
-    # ---------------------------------------------------------------------------- carrying out
+    # --------------------------------------------------------------------------------- effects
 
-    def _carry_out(self, node: Node, effect: Effect) -> None:
+    def _execute(self, node: Node, effect: Effect) -> None:
         match effect:
             case Spawn():
                 self._spawn(node)
@@ -374,7 +374,7 @@ class Fleet:
                 self._send(node, number)
             case LookAgain():
                 owner = find_owner(node.directory, program=self._program.name)
-                if not self._settle(node, owner):
+                if not self._attach(node, owner):
                     self.do(node, node.process.on_absent())
             case BackedOff(crashes, delay_ms):
                 self._telemetry.emit(
@@ -387,7 +387,7 @@ class Fleet:
                 self._report(node, "failed", 0, self.why_failed(node))
 
     def _spawn(self, node: Node) -> None:
-        if self._settle(node, find_owner(node.directory, program=self._program.name)):
+        if self._attach(node, find_owner(node.directory, program=self._program.name)):
             if node.process.state == "foreign":
                 self._report(node, "failed", 0, self.why_failed(node))
             return
@@ -404,15 +404,15 @@ class Fleet:
         self._on_step("process spawned")
 
     def _ask_to_stop(self, node: Node) -> None:
-        asker = self._context.socket(zmq.DEALER)
-        asker.set(zmq.LINGER, 0)
-        asker.set(zmq.HANDSHAKE_IVL, 2000)
-        # IMMEDIATE stays 0: the one message waits for the connection. When nobody takes it, the
-        # next step of the ladder comes.
-        asker.connect(node.control)
-        asker.send(msgspec.json.encode(Stop()), zmq.NOBLOCK)
-        self._close_asker(node)
-        node.asker = asker
+        stop_socket = self._context.socket(zmq.DEALER)
+        stop_socket.set(zmq.LINGER, 0)
+        stop_socket.set(zmq.HANDSHAKE_IVL, 2000)
+        # IMMEDIATE stays 0, so the message waits for the connection. If it is never delivered, the
+        # stop escalates to SIGTERM.
+        stop_socket.connect(node.control)
+        stop_socket.send(msgspec.json.encode(Stop()), zmq.NOBLOCK)
+        self._close_stop_socket(node)
+        node.stop_socket = stop_socket
         if node.child is not None:
             node.child.signalled_mono_ns = clock.monotonic_ns()
 
@@ -429,18 +429,18 @@ class Fleet:
         if child.ready_fd is not None:
             self._poller.register(child.ready_fd, zmq.POLLIN)
 
-    def _forget(self, node: Node, child: Child) -> None:
+    def _unwatch(self, node: Node, child: Child) -> None:
         self._poller.unregister(child.pidfd)
         if child.ready_fd is not None:
             self._poller.unregister(child.ready_fd)
         child.close()
         node.child = None
-        self._close_asker(node)
+        self._close_stop_socket(node)
 
-    def _close_asker(self, node: Node) -> None:
-        if node.asker is not None:
-            node.asker.close(0)
-            node.asker = None
+    def _close_stop_socket(self, node: Node) -> None:
+        if node.stop_socket is not None:
+            node.stop_socket.close(0)
+            node.stop_socket = None
 
     def _report(self, node: Node, step: str, elapsed_ms: int, message: str = "") -> None:
         progress = {
@@ -450,21 +450,21 @@ class Fleet:
             "elapsed_ms": elapsed_ms,
             "message": message,
         }
-        self._tell(msgspec.convert(progress, Progress))
+        self._report_progress(msgspec.convert(progress, Progress))
 
-    # ------------------------------------------------------------------------------ questions
+    # -------------------------------------------------------------------------------- queries
 
     def alive(self) -> list[Node]:
         """Return the nodes that have a process of ours."""
         return [node for node in self.nodes.values() if node.process.state in ALIVE]
 
     def is_loading(self, names: Iterable[str]) -> bool:
-        """Return whether one of these nodes loads its data, in its first attempt to start."""
+        """Return whether one of these nodes is loading its data on its first start attempt."""
         nodes = (self.nodes[name] for name in names if name in self.nodes)
         return any(node.loading.text and not node.process.restarts for node in nodes)
 
     def idle(self) -> bool:
-        """Return whether there is nothing to watch and nothing to wait for."""
+        """Return whether there is no process to monitor and no timer pending."""
         return not self._absent and all(
             node.child is None and node.process.next_deadline_ms() is None for node in self
         )
@@ -474,7 +474,7 @@ class Fleet:
         return iter(self.nodes.values())
 
     def rows(self) -> list[NodeRow]:
-        """Return how each node is."""
+        """Return the status of each node."""
         return [self._row(node) for node in self]
 
     def _row(self, node: Node) -> NodeRow:
@@ -518,11 +518,11 @@ class Fleet:
         """Close all descriptors and sockets. The processes are left alone."""
         for node in self:
             if node.child is not None:
-                self._forget(node, node.child)
+                self._unwatch(node, node.child)
 
 
 def _policy(config: SupervisorConfig) -> Policy:
-    """Return how patient the configuration wants the supervisor to be."""
+    """Return the timeouts and restart policy from the configuration."""
     return Policy(
         backoff_min_ms=config.backoff_min_ms,
         backoff_max_ms=config.backoff_max_ms,
@@ -535,9 +535,9 @@ def _policy(config: SupervisorConfig) -> Policy:
 
 
 def _record_of(owner: Owner, *, restart: bool) -> NodeRecord:
-    """Return the record of a node that none was written for: what runs is wanted.
+    """Return the record for a node that has none: the desired state is its current state.
 
-    Nobody has stopped the others by name, so `host run` starts them.
+    A node that is not running was not stopped individually, so `host run` starts it.
     """
     if owner.kind != "ours":
         return NodeRecord(desired="down", halted=True, restart=restart)

@@ -1,9 +1,9 @@
-"""Processes beside the nodes: they serve this host, not the cluster.
+"""Auxiliary processes of a host: the web server and the hostname resolver.
 
-A helper is a child of the supervisor and ends with it; the next supervisor starts a new one. It
-holds nothing that could be lost, so it is simply killed. One that crashes starts again, after a
-second at first and a minute at most, unless its exit code says that this would not help. No node
-waits for a helper, or ends because of one.
+A helper is a child of the supervisor and exits with it; the next supervisor starts a new one. It
+has no state to lose, so it is simply killed. After a crash it is restarted with a back-off of one
+second to one minute, unless its exit code shows that a restart would not help. No node depends on a
+helper.
 """
 
 from __future__ import annotations
@@ -39,14 +39,14 @@ SAID_BYTES = 1000
 
 
 class Helper(NamedTuple):
-    """What should run: a name, and a command to which `--parent` is added."""
+    """The specification of a helper: its name, and a command to which `--parent` is added."""
 
     name: str
     words: tuple[str, ...]
 
 
 def helpers_of(directory: Path, cluster: ClusterFile, names: Iterable[str] = ()) -> list[Helper]:
-    """Return what should run beside the nodes of a cluster; `names`: of hosts, to look up."""
+    """Return the helpers that a cluster needs. `names` are the hostnames to resolve."""
     python, where = (sys.executable, "-P", "-m"), ("--dir", str(directory))
     helpers = []
     if cluster.http_address:
@@ -58,18 +58,18 @@ def helpers_of(directory: Path, cluster: ClusterFile, names: Iterable[str] = ())
 
 
 def web_warning(up: Up) -> str:
-    """Return why what `up --http` asks for will not be there; empty if it will.
+    """Return why `up --http` cannot be honoured; empty if it can.
 
-    Who did not ask for it finds the same in the supervisor's log, once.
+    Without an explicit `--http`, the same problem appears once in the supervisor's log.
     """
     if up.http in {None, "off"} or find_spec("uvicorn") is not None:
         return ""
-    return f"this host does not answer over HTTP: {install_hint('web')}, then restart the cluster"
+    return f"this host does not serve HTTP: {install_hint('web')}, then restart the cluster"
 
 
 @dataclass(slots=True)
-class _Kept:
-    """A helper that is wanted: its process, or when the next one starts (None: never)."""
+class _HelperState:
+    """The state of one helper: its process, or the time of its next start (None: never)."""
 
     start_ms: int | None
     delay_ms: int = FIRST_DELAY_MS
@@ -79,37 +79,37 @@ class _Kept:
 
 
 class Helpers:
-    """See the module."""
+    """Starts, restarts and stops the helper processes."""
 
     def __init__(self, directory: Path, poller: zmq.Poller, report: Report) -> None:
-        """Start nothing yet. `directory`: the cluster's."""
+        """`directory` is the cluster's directory."""
         self._directory = directory
         self._poller = poller
         self._report = report
-        self._kept: dict[Helper, _Kept] = {}
+        self._states: dict[Helper, _HelperState] = {}
 
     def next_deadline_ms(self) -> int | None:
         """Return when the next helper starts."""
-        times = [kept.start_ms for kept in self._kept.values() if kept.start_ms is not None]
+        times = [state.start_ms for state in self._states.values() if state.start_ms is not None]
         return min(times, default=None)
 
     def run(self, wanted: Collection[Helper]) -> None:
-        """Make what runs what is wanted. Call it in every turn: it also notices who has ended."""
+        """Start and stop helpers to match `wanted`, and reap exited ones. Call it every turn."""
         now_ms = clock.now_ms()
-        for helper in self._kept.keys() - {*wanted}:
-            self._end(self._kept.pop(helper))
+        for helper in self._states.keys() - {*wanted}:
+            self._stop(self._states.pop(helper))
         for helper in wanted:
-            kept = self._kept.setdefault(helper, _Kept(start_ms=now_ms))
-            if kept.popen is not None and kept.popen.poll() is not None:
-                self._on_ended(helper, kept, kept.popen, now_ms)
-            if kept.start_ms is not None and kept.start_ms <= now_ms:
-                self._start(helper, kept, now_ms)
+            state = self._states.setdefault(helper, _HelperState(start_ms=now_ms))
+            if state.popen is not None and state.popen.poll() is not None:
+                self._on_exit(helper, state, state.popen, now_ms)
+            if state.start_ms is not None and state.start_ms <= now_ms:
+                self._start(helper, state, now_ms)
 
     def _err_path(self, helper: Helper) -> Path:
         return supervisor_dir(self._directory) / f"{helper.name}.err"
 
-    def _start(self, helper: Helper, kept: _Kept, now_ms: int) -> None:
-        kept.start_ms, kept.started_ms = None, now_ms
+    def _start(self, helper: Helper, state: _HelperState, now_ms: int) -> None:
+        state.start_ms, state.started_ms = None, now_ms
         flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC
         try:
             with open(os.open(self._err_path(helper), flags, PRIVATE_FILE), "wb") as err:
@@ -123,47 +123,47 @@ class Helpers:
                     start_new_session=True,
                 )
         except OSError as error:  # a full disk, too many processes: as if it had crashed
-            self._put_off(helper, kept, now_ms, None, str(error))
+            self._schedule_restart(helper, state, now_ms, None, str(error))
             return
-        kept.popen, kept.pidfd = popen, open_pidfd(popen.pid)
-        self._poller.register(kept.pidfd, zmq.POLLIN)
+        state.popen, state.pidfd = popen, open_pidfd(popen.pid)
+        self._poller.register(state.pidfd, zmq.POLLIN)
         self._report("helper.started", name=helper.name, child_pid=popen.pid)
 
-    def _on_ended(
-        self, helper: Helper, kept: _Kept, popen: subprocess.Popen[bytes], now_ms: int
+    def _on_exit(
+        self, helper: Helper, state: _HelperState, popen: subprocess.Popen[bytes], now_ms: int
     ) -> None:
-        self._forget_process(kept)
-        if now_ms - kept.started_ms > LAST_DELAY_MS:
-            kept.delay_ms = FIRST_DELAY_MS
+        self._unwatch(state)
+        if now_ms - state.started_ms > LAST_DELAY_MS:
+            state.delay_ms = FIRST_DELAY_MS
         try:
-            said = self._err_path(helper).read_bytes()[-SAID_BYTES:].decode(errors="replace")
+            stderr = self._err_path(helper).read_bytes()[-SAID_BYTES:].decode(errors="replace")
         except OSError:
-            said = ""
+            stderr = ""
         code = popen.returncode
         how = f"exit code {code}" if code >= 0 else signal_name(-code)
-        self._put_off(helper, kept, now_ms, code, said.strip() or how)
+        self._schedule_restart(helper, state, now_ms, code, stderr.strip() or how)
 
-    def _put_off(
-        self, helper: Helper, kept: _Kept, now_ms: int, exit_code: int | None, text: str
+    def _schedule_restart(
+        self, helper: Helper, state: _HelperState, now_ms: int, exit_code: int | None, text: str
     ) -> None:
-        delay_ms = None if exit_code in FINAL_EXITS else kept.delay_ms
-        kept.start_ms = None if delay_ms is None else now_ms + delay_ms
-        kept.delay_ms = min(2 * kept.delay_ms, LAST_DELAY_MS)
+        delay_ms = None if exit_code in FINAL_EXITS else state.delay_ms
+        state.start_ms = None if delay_ms is None else now_ms + delay_ms
+        state.delay_ms = min(2 * state.delay_ms, LAST_DELAY_MS)
         self._report(
             "helper.ended", name=helper.name, exit_code=exit_code, delay_ms=delay_ms, text=text
         )
 
-    def _end(self, kept: _Kept) -> None:
-        if kept.popen is not None:
-            kept.popen.send_signal(signal.SIGKILL)
-            kept.popen.wait()
-            self._forget_process(kept)
+    def _stop(self, state: _HelperState) -> None:
+        if state.popen is not None:
+            state.popen.send_signal(signal.SIGKILL)
+            state.popen.wait()
+            self._unwatch(state)
 
-    def _forget_process(self, kept: _Kept) -> None:
-        self._poller.unregister(kept.pidfd)
-        os.close(kept.pidfd)
-        kept.popen = None
+    def _unwatch(self, state: _HelperState) -> None:
+        self._poller.unregister(state.pidfd)
+        os.close(state.pidfd)
+        state.popen = None
 
     def close(self) -> None:
-        """End all of them."""
+        """Stop all helpers."""
         self.run([])

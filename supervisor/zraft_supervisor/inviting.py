@@ -1,8 +1,8 @@
-"""`AskToJoin`: what a new host is told, once this host has reached it at its own address.
+"""Handling of `AskToJoin`: check that the new host is reachable, then send it the join offer.
 
-The new host wants the log to hold its address and key. So this host calls there first. Whoever
-answers has proved the key; whoever does not would be a member that nobody hears. A name is looked
-up by a helper meanwhile (`zraft.topology.hostnames`).
+The new host's address and key will be stored in the log, so this host first connects to that
+address. A reply proves that the host has the key; without one it would become an unreachable
+member. Meanwhile a helper resolves the hostname, if any (`zraft.topology.hostnames`).
 """
 
 from __future__ import annotations
@@ -25,12 +25,12 @@ from zraft.transport.tcp import connect, leads_nowhere
 
 CALL_MS = 4_000  # the new host waits five seconds for its answer
 LOOK_MS = 100
-MAX_OFFERS = 16  # at one time: whoever has an invitation may ask
+MAX_OFFERS = 16  # concurrent ones: any holder of an invitation may ask
 MAX_ANSWER_BYTES = 4096
 
 
 class PendingOffer:
-    """See the module, and `requests.Pending`. Close it when it was answered or is given up."""
+    """A join request that waits for the new host to answer a `Hello`. Close it when done."""
 
     def __init__(
         self,
@@ -42,7 +42,7 @@ class PendingOffer:
         known: Known,
         request: AskToJoin,
     ) -> None:
-        """Call the new host.
+        """Connect to the new host.
 
         Args:
             context: of the supervisor.
@@ -50,11 +50,11 @@ class PendingOffer:
             directory: of the cluster.
             keys: of this host.
             cluster: what the new host joins.
-            known: where the members are.
-            request: where the new host is.
+            known: the members' addresses.
+            request: the new host's address and key.
 
         Raises:
-            ControlError: its address or key is none.
+            ControlError: the address or key is invalid.
         """
         self._give_up_ms = self.deadline_ms = clock.now_ms() + CALL_MS
         self._address = NodeAddress.parse(request.address)
@@ -71,23 +71,23 @@ class PendingOffer:
         )
         self._context = context
         self._poller = poller
-        self._called = ""
+        self._endpoint = ""
         self._dealer: zmq.Socket[bytes] | None = None
-        self._call()
+        self._connect()
 
     @property
     def host(self) -> str:
-        """Return the name or number of the new host."""
+        """Return the hostname or IP address of the new host."""
         return self._address.host
 
-    def _call(self) -> None:
-        """Greet the new host, again if its name leads elsewhere now."""
+    def _connect(self) -> None:
+        """Send `Hello` to the new host, and again if its name now resolves to another address."""
         address = self._address.at(read_numbers(self._directory))
         endpoint = address.supervisor_endpoint(self._key)
-        if endpoint == self._called or leads_nowhere(endpoint):
+        if endpoint == self._endpoint or leads_nowhere(endpoint):
             return
         self.close()
-        self._called = endpoint
+        self._endpoint = endpoint
         self._dealer = self._context.socket(zmq.DEALER)
         self._dealer.set(zmq.LINGER, 0)
         self._dealer.set(zmq.RECONNECT_IVL, 100)
@@ -99,7 +99,7 @@ class PendingOffer:
     def poll(self) -> JoinOffer | None:
         """Return the offer once the new host has answered; ControlError if it does not.
 
-        Nobody knows who that is yet. What is no greeting counts as silence.
+        The peer is not trusted yet: any reply but a `HelloReply` is ignored.
         """
         if self._dealer is not None:
             with contextlib.suppress(zmq.Again, msgspec.MsgspecError, UnicodeDecodeError):
@@ -110,22 +110,22 @@ class PendingOffer:
         if now_ms < self._give_up_ms:
             if is_name(self.host):
                 self.deadline_ms = min(now_ms + LOOK_MS, self._give_up_ms)
-                self._call()
+                self._connect()
             return None
         self.close()
-        if not self._called:
+        if not self._endpoint:
             raise ControlError(
-                f"{self._from} does not know where {self.host} is; nothing was changed",
-                why="no name server that it asks has an answer",
+                f"{self._from} cannot resolve {self.host}; nothing was changed",
+                why="none of its name servers returned an address",
                 try_=(
                     f"there: getent hosts {self.host}",
-                    "zraft cluster join CODE --host ADDRESS    with a number, or another name",
+                    "zraft cluster join CODE --host ADDRESS    with an IP address, or another name",
                 ),
             )
         first = self._address.first_port
-        place = f"{self.host}:{first}"
+        address = f"{self.host}:{first}"
         raise ControlError(
-            f"{self._from} does not reach {place}; nothing was changed",
+            f"{self._from} cannot reach {address}; nothing was changed",
             why="a firewall is in between, or the address only works on the new machine itself",
             try_=(
                 f"open ports {first}–{first + PORTS_PER_CLUSTER - 1} between the hosts",
@@ -134,7 +134,7 @@ class PendingOffer:
         )
 
     def close(self) -> None:
-        """Hang up. Repeatable."""
+        """Close the connection. Idempotent."""
         if self._dealer is not None:
             self._poller.unregister(self._dealer)
             self._dealer.close(0)

@@ -1,12 +1,12 @@
-"""The directories of a cluster. Only this module makes and removes those with data.
+"""The directories of a cluster. Only this module creates and removes those with data.
 
     STATE/<name>              the cluster's directory, or a link to where `--dir` or `--ephemeral`
     STATE/<name>/supervisor   put it
     RUN/zraft/<8 hex>         its sockets
 
-Every directory belongs to the user, is closed to others (0700) and is not a link. Anything else is
-refused (78), because whoever can write there can pretend to be a node. When the disk refuses, that
-is a StorageError (74). Removing deletes only what zraft made: other files in a `--dir` stay.
+Every directory must belong to the user, be private (0700) and not be a link. Anything else is
+refused (78), because write access there is enough to impersonate a node. A disk failure is a
+StorageError (74). Removal deletes only what zraft created: other files in a `--dir` stay.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ EPHEMERAL_PREFIX = "zraft-ephemeral-"
 
 
 class Place(NamedTuple):
-    """Where a cluster is: its entry in STATE and the real directory behind it."""
+    """A cluster's entry in STATE and the real directory behind it."""
 
     link: Path
     directory: Path
@@ -48,7 +48,7 @@ class Place(NamedTuple):
 
 
 def _make_root(path: Path) -> None:
-    """Make STATE, which may be a directory of the user's own making: nobody else may write it."""
+    """Create STATE, or accept an existing one that no other user can write to."""
     with disk_errors(path):
         path.mkdir(mode=PRIVATE_DIRECTORY, parents=True, exist_ok=True)
         seen = path.stat()
@@ -57,15 +57,15 @@ def _make_root(path: Path) -> None:
 
 
 def make_place(link: Path, *, data: Path | None, ephemeral: bool) -> Place:
-    """Return where the cluster is, making what is missing. Repeatable, also after a crash.
+    """Return the cluster's directories, creating what is missing. Idempotent and crash-safe.
 
     Args:
         link: STATE/<name>.
-        data: where the user wants the data (`--dir`), None for right here.
+        data: the data directory (`--dir`); None to keep the data at `link`.
         ephemeral: a new cluster gets a temporary directory.
 
     Raises:
-        ControlError: the cluster is somewhere else already, or `data` holds other things.
+        ControlError: the cluster already exists elsewhere, or `data` contains other files.
         ConfigError, StorageError: see `make_private`.
     """
     check_cluster_name(link.name)
@@ -75,16 +75,16 @@ def make_place(link: Path, *, data: Path | None, ephemeral: bool) -> Place:
             link.unlink()
     if not os.path.lexists(link):
         _make_new(link, data=data, ephemeral=ephemeral)
-    place = Place(link, _target(link))
-    if data is not None and Path(os.path.realpath(data)) != place.directory:
+    dirs = Place(link, _target(link))
+    if data is not None and Path(os.path.realpath(data)) != dirs.directory:
         raise ControlError(
-            f'cluster "{place.name}" is in {place.directory}',
+            f'cluster "{dirs.name}" is in {dirs.directory}',
             why=f"it cannot be in {data} as well",
-            try_=(f"zraft cluster up -C {place.name}", "or another name: zraft cluster up -C NAME"),
+            try_=(f"zraft cluster up -C {dirs.name}", "or another name: zraft cluster up -C NAME"),
         )
-    make_private(place.directory)
-    make_private(supervisor_dir(place.directory))
-    return place
+    make_private(dirs.directory)
+    make_private(supervisor_dir(dirs.directory))
+    return dirs
 
 
 def _make_new(link: Path, *, data: Path | None, ephemeral: bool) -> None:
@@ -105,7 +105,7 @@ def _make_new(link: Path, *, data: Path | None, ephemeral: bool) -> None:
         if ephemeral:
             target.rmdir()
         if not isinstance(error.__cause__, FileExistsError):
-            raise  # somebody else made it in the same moment: theirs counts
+            raise  # but if another process created the link concurrently, use its link
 
 
 def _check_unused(target: Path, name: str) -> None:
@@ -127,7 +127,7 @@ def _target(link: Path) -> Path:
     target = Path(os.path.realpath(link))
     if not target.exists():
         raise StorageError(
-            f"{link} leads to {target}, which is not there",
+            f"{link} points to {target}, which does not exist",
             why="the directory was moved or deleted, or its disk is not mounted",
             try_=("mount it again", f"or forget the cluster: rm {link}"),
         )
@@ -142,9 +142,9 @@ def find_cluster(directory: Path) -> ClusterFile | None:
         return None
 
 
-def write_lock_file(place: Place, content: LockFile) -> None:
-    """Say in the lock file how to reach us. Rewritten in place: its inode carries the lock."""
-    path = supervisor_dir(place.directory) / LOCK_FILE
+def write_lock_file(dirs: Place, content: LockFile) -> None:
+    """Write our pid and endpoint to the lock file, in place: its inode carries the lock."""
+    path = supervisor_dir(dirs.directory) / LOCK_FILE
     write_new_file(OS_FILES, path, msgspec.json.encode(content) + b"\n")
 
 
@@ -166,36 +166,37 @@ def remove_sockets_of(cluster: ClusterFile, name: str) -> None:
             os.unlink(Path(cluster.socket_dir) / f"{name}.{kind}")
 
 
-def remove_data(place: Place, cluster: ClusterFile | None) -> None:
+def remove_data(dirs: Place, cluster: ClusterFile | None) -> None:
     """Delete everything that was made for a cluster, and its entry in STATE.
 
-    Nothing of it may run. The cluster file goes first: what is left by a crash half-way is no
-    cluster any more. With `cluster` None there was none yet, and only what a supervisor needs goes.
+    No node may be running. The cluster file is deleted first, so what a crash leaves behind is no
+    longer a cluster. If `cluster` is None, none was created yet, and only the supervisor's files
+    are deleted.
     """
-    if cluster is None and (place.directory / "cluster.toml").exists():
+    if cluster is None and (dirs.directory / "cluster.toml").exists():
         return
-    with disk_errors(place.directory):
+    with disk_errors(dirs.directory):
         for name in ("cluster.toml", KEY_FILE, KNOWN_FILE, NAMES_FILE, WEB_FILE):
-            (place.directory / name).unlink(missing_ok=True)
-            (place.directory / f"{name}.tmp").unlink(missing_ok=True)
+            (dirs.directory / name).unlink(missing_ok=True)
+            (dirs.directory / f"{name}.tmp").unlink(missing_ok=True)
         names = cluster.names if cluster is not None else []
         names += [member.data for member in cluster.former if member.data] if cluster else []
         for name in [*names, *(f".{name}.new" for name in names)]:
-            if (place.directory / name).is_dir():
-                shutil.rmtree(place.directory / name)
-        shutil.rmtree(supervisor_dir(place.directory), ignore_errors=True)
-        if place.link.is_symlink():
-            place.link.unlink()
+            if (dirs.directory / name).is_dir():
+                shutil.rmtree(dirs.directory / name)
+        shutil.rmtree(supervisor_dir(dirs.directory), ignore_errors=True)
+        if dirs.link.is_symlink():
+            dirs.link.unlink()
         with contextlib.suppress(OSError):  # other files of the user's are in there: they stay
-            place.directory.rmdir()
+            dirs.directory.rmdir()
 
 
-def durability_warning(place: Place, *, ephemeral: bool) -> str | None:
-    """Return why "durable" does not hold there, None when it does or nobody expects it to."""
-    kind = file_system(place.directory, Path("/proc/self/mountinfo").read_text())
+def durability_warning(dirs: Place, *, ephemeral: bool) -> str | None:
+    """Return a warning if the data is on a volatile file system and not `ephemeral`."""
+    kind = file_system(dirs.directory, Path("/proc/self/mountinfo").read_text())
     if ephemeral or kind not in VOLATILE:
         return None
     return (
-        f"{place.directory} is on {kind}: writes survive a crash of processes, "
+        f"{dirs.directory} is on {kind}: writes survive a crash of processes, "
         "not of the machine or its container; --dir DIR puts the data elsewhere"
     )

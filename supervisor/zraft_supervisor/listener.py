@@ -1,12 +1,12 @@
-"""The supervisor's port for other hosts: one ROUTER on tcp, which answers who has a key.
+"""The supervisor's TCP listener for other hosts: one ROUTER, authenticated with CURVE keys.
 
     this host's key, and those of the members' hosts     everything
     administrators                                        everything
     invitations                                           asking to join, nothing else
 
-Before the first node of a host speaks, the supervisor calls itself at the address that the others
-know. If somebody else answers there, this directory is a copy of another host's, or the address is
-wrong; two processes with one identity would harm the cluster more than one that is missing.
+Before a host starts its first node, the supervisor connects to its own advertised address. If
+another process answers, this directory is a copy of another host's, or the address is wrong. Two
+processes with one identity would harm the cluster more than a missing one.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from zraft.transport.tcp import connect, leads_nowhere, receive
 
 MAX_FRAME_BYTES = 64 << 10
 CALL_MS = 2_000
-Frames = tuple[bytes, bytes, Role | None]  # connection, request, and what the sender may do
+Frames = tuple[bytes, bytes, Role | None]  # connection, request, and the sender's role
 
 
 class CopiedHostError(SupervisorError):
@@ -42,17 +42,17 @@ class CopiedHostError(SupervisorError):
 
 
 class KnownKeys:
-    """`gate.Access` of a supervisor: what this host's nodes wrote into `known.json`."""
+    """The supervisor's `gate.Access`: the keys that this host's nodes wrote to `known.json`."""
 
     def __init__(self, directory: Path) -> None:
-        """`directory`: of the cluster."""
-        self.host_key = b""  # this host's public key, known before the log says anything
+        """`directory` is the cluster's directory."""
+        self.host_key = b""  # this host's public key; valid before the log has any keys
         self._directory = directory
         self._stamp = (0, 0)
         self._known: Known | None = None
 
     def role_of(self, key: bytes) -> Role | None:
-        """Return what a key may do; None if it is unknown or revoked."""
+        """Return a key's role; None if it is unknown or revoked."""
         if key == self.host_key:
             return Role.HOST
         known, text = self.known(), key.hex()
@@ -63,8 +63,8 @@ class KnownKeys:
         roles = (one.role for one in known.keys if one.key == text)
         return next((Role(role) for role in roles if role in {*Role}), None)  # or a newer version's
 
-    def is_revoked(self, key: bytes) -> bool:  # a revoked key is unknown here: the same refusal
-        """Return whether a key had a role and will never have one again."""
+    def is_revoked(self, key: bytes) -> bool:
+        """Return False: here a revoked key is simply unknown, and is refused as such."""
         return False
 
     def key_of(self, member: MemberId) -> bytes:
@@ -74,7 +74,7 @@ class KnownKeys:
         return next((bytes.fromhex(m.key) for m in members if int(m.member_id, 16) == member), b"")
 
     def known(self) -> Known | None:
-        """Return the file's content, read again only when there is another file."""
+        """Return the content of `known.json`, cached until the file is replaced."""
         try:
             seen = (self._directory / KNOWN_FILE).stat()
         except FileNotFoundError:
@@ -86,7 +86,7 @@ class KnownKeys:
 
 
 class Door:
-    """See the module. It is shut at first; close it before its context."""
+    """The TCP socket for requests from other hosts. Close it before its context."""
 
     def __init__(
         self,
@@ -95,7 +95,7 @@ class Door:
         directory: Path,
         listeners: Listeners,
     ) -> None:
-        """Listen to nobody yet.
+        """Create the listener unbound; `open` binds it.
 
         Args:
             context: of the supervisor.
@@ -103,7 +103,7 @@ class Door:
             directory: of the cluster.
             listeners: of the supervisor; they limit the connections.
         """
-        self.endpoint = ""  # where others reach it, with its key; empty while it is shut
+        self.endpoint = ""  # the advertised endpoint with its key; empty while unbound
         self.router: zmq.Socket[bytes] | None = None
         self._context = context
         self._poller = poller
@@ -111,31 +111,31 @@ class Door:
         self._listeners = listeners
         self._access = KnownKeys(directory)
         self._gate: Gate | None = None
-        self._early: list[Frames] = []  # what came while we called ourselves
+        self._early: list[Frames] = []  # requests received during the self-check
 
     def known_hosts(self) -> list[str]:
-        """Return the names or numbers of all hosts that are known."""
+        """Return the hostnames or IP addresses of all known hosts."""
         known = self._access.known()
         return [] if known is None else [member.host for member in known.members]
 
     def open(
         self, endpoint: str, keys: KeyPair, greeting: HelloReply | None, bound: str = ""
     ) -> None:
-        """Listen. With a `greeting`, call our own address, and return when the call has come in.
+        """Bind. With a `greeting`, also check that the advertised address reaches this process.
 
         Args:
             endpoint: where the others reach this host, with its key.
             keys: of this host.
-            greeting: what this supervisor answers to `Hello`; its `life` is nobody else's.
+            greeting: this supervisor's reply to `Hello`; its `life` field is unique to it.
             bound: where to listen, if that is another address.
 
         Raises:
-            CopiedHostError: somebody else answers (exit 75).
-            SupervisorError: the port is in use, or nobody answers (exit 75). If we have a name, it
-                may still lead to an old number, so silence is no reason.
-            StorageError: this machine does not have the address, and nobody else has it.
+            CopiedHostError: another process answers (exit 75).
+            SupervisorError: the port is in use, or nothing answers (exit 75). Silence is accepted
+                for a hostname, which may still resolve to an old IP address.
+            StorageError: the address is not local, and nothing answers there.
         """
-        self.shut()
+        self.unbind()
         self._access.host_key = keys.public
         if self._gate is None:
             self._gate = Gate(self._context, self._access, _ignore)
@@ -151,23 +151,23 @@ class Door:
                 listeners=self._listeners,
             )
         except (SupervisorError, StorageError):
-            if self._call(endpoint, keys, None) is not None:
-                raise _somebody_else(endpoint) from None
+            if self._greet(endpoint, keys, None) is not None:
+                raise _copied_host(endpoint) from None
             raise
         self._poller.register(router, zmq.POLLIN)
         self.router, self.endpoint = router, endpoint
         if greeting is None:
             return
-        reply = self._call(endpoint, keys, greeting)
+        reply = self._greet(endpoint, keys, greeting)
         if reply is None and is_number(tcp_address(endpoint)[0]):
-            self.shut()
-            raise _nobody(endpoint)
+            self.unbind()
+            raise _unreachable(endpoint)
         if reply is not None and reply.life != greeting.life:
-            self.shut()
-            raise _somebody_else(endpoint)
+            self.unbind()
+            raise _copied_host(endpoint)
 
     def receive(self) -> Iterator[Frames]:
-        """Let in who waits, and yield what was asked."""
+        """Authenticate pending connections, and yield the requests received."""
         if self._gate is None or self.router is None:
             return
         self._gate.answer()
@@ -181,11 +181,13 @@ class Door:
             if len(parts) == 2:
                 yield parts[0], parts[1], self._access.role_of(key)
 
-    def _call(self, endpoint: str, keys: KeyPair, greeting: HelloReply | None) -> HelloReply | None:
-        """Greet whoever is at an endpoint, which may be us; return the answer, None without one."""
+    def _greet(
+        self, endpoint: str, keys: KeyPair, greeting: HelloReply | None
+    ) -> HelloReply | None:
+        """Send `Hello` to an endpoint, possibly our own; return the reply, or None on timeout."""
         host, port = tcp_address(endpoint)
-        number = read_numbers(self._directory).get(host, host)
-        endpoint = tcp_endpoint(number, port, split_endpoint(endpoint)[1])
+        ip = read_numbers(self._directory).get(host, host)
+        endpoint = tcp_endpoint(ip, port, split_endpoint(endpoint)[1])
         if leads_nowhere(endpoint):
             return None
         dealer = self._context.socket(zmq.DEALER)
@@ -205,15 +207,15 @@ class Door:
                 poller.poll(left_ms)
                 self._listeners.update()
                 if greeting is not None:
-                    self._answer_calls(greeting)
+                    self._answer_greetings(greeting)
                 with contextlib.suppress(zmq.Again):
                     return msgspec.json.decode(dealer.recv(zmq.NOBLOCK), type=HelloReply)
         finally:
             dealer.close(0)
         return None
 
-    def _answer_calls(self, greeting: HelloReply) -> None:
-        """Answer greetings; keep everything else for later."""
+    def _answer_greetings(self, greeting: HelloReply) -> None:
+        """Answer `Hello` requests; queue all others for later."""
         early, self._early = self._early, []
         for identity, body, role in [*early, *self.receive()]:
             try:
@@ -222,11 +224,11 @@ class Door:
                 self._early.append((identity, body, role))
             else:
                 if role is not None and self.router is not None:
-                    with contextlib.suppress(zmq.ZMQError):  # whoever called has hung up
+                    with contextlib.suppress(zmq.ZMQError):  # the sender has disconnected
                         answer = msgspec.json.encode(greeting)
                         self.router.send_multipart((identity, answer), zmq.NOBLOCK)
 
-    def shut(self, linger_ms: int = 0) -> None:
+    def unbind(self, linger_ms: int = 0) -> None:
         """Stop listening; the last answers may take `linger_ms` to leave."""
         if self.router is not None:
             self._poller.unregister(self.router)
@@ -235,15 +237,15 @@ class Door:
         self.router, self.endpoint = None, ""
 
     def close(self, linger_ms: int) -> None:
-        """Shut it for good."""
-        self.shut(linger_ms)
+        """Unbind and release the authenticator permanently."""
+        self.unbind(linger_ms)
         if self._gate is not None:
             self._poller.unregister(self._gate.socket)
             self._gate.close()
 
 
 def _ignore(_why: str) -> None:
-    """Count no strangers: those who come here try the nodes as well, and they count."""
+    """Do not count unknown peers: they also try the nodes, which count them."""
 
 
 def check_role(role: Role | None, request: object) -> None:
@@ -251,16 +253,16 @@ def check_role(role: Role | None, request: object) -> None:
     if role in {Role.HOST, Role.ADMIN} or (role is Role.JOIN and isinstance(request, AskToJoin)):
         return
     raise ControlError(
-        "this key may not do that",
+        "this key is not authorized for this request",
         why=f"its role is {role}" if role is not None else "it is unknown here, or was revoked",
         try_="on a host of the cluster: zraft key add NAME --role admin",
     )
 
 
-def _nobody(endpoint: str) -> SupervisorError:
-    place, _ = split_endpoint(endpoint)
+def _unreachable(endpoint: str) -> SupervisorError:
+    address, _ = split_endpoint(endpoint)
     return SupervisorError(
-        f"this host does not reach itself at {place}",
+        f"this host cannot reach itself at {address}",
         why="a firewall is in between, or the address belongs to another machine;"
         " the others would not reach it either",
         try_=("open that port", "zraft cluster up --host ADDRESS    with an address that works"),
@@ -268,13 +270,13 @@ def _nobody(endpoint: str) -> SupervisorError:
     )
 
 
-def _somebody_else(endpoint: str) -> CopiedHostError:
-    place, _ = split_endpoint(endpoint)
+def _copied_host(endpoint: str) -> CopiedHostError:
+    address, _ = split_endpoint(endpoint)
     return CopiedHostError(
-        f"{place} is somebody else: is this a copy?",
-        why="another process has this host's key and answers at its address",
+        f"another process with this host's key answers at {address}",
+        why="this directory may be a copy of another host's",
         try_=(
-            "delete this directory, if it was copied from there; the original serves on",
+            "delete this directory, if it was copied from there; the original is not affected",
             "zraft cluster join CODE    makes this machine a host of its own",
         ),
         exit_code=EXIT_LOCKED,

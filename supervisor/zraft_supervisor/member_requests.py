@@ -1,9 +1,9 @@
-"""Requests about members: what happens at once, and what the answer waits for.
+"""Handling of the requests that add, replace and drop a member.
 
-    AddMember, ReplaceMember     recorded, directory made, process started; answered when it serves
-    DropMember                   process stopped; then recorded, directory put aside, answered
+    AddMember, ReplaceMember     record, create the directory, start; reply when the node is ready
+    DropMember                   stop the process; then record, set the directory aside, reply
 
-`zraft_supervisor.members` has the order of the steps, and what a crash between them leaves.
+`zraft_supervisor.members` describes the order of the steps and recovery from a crash between them.
 """
 
 from __future__ import annotations
@@ -32,36 +32,35 @@ from zraft_supervisor.requests import PendingAct
 
 
 class MemberRequests:
-    """Takes these requests up, one after the other; `keep` gets every new cluster file."""
+    """Handles member requests one at a time; `on_change` receives every new cluster file."""
 
     def __init__(
         self,
-        place: Place,
+        dirs: Place,
         fleet: Fleet,
         emit: Callable[..., None],
-        keep: Callable[[ClusterFile], None],
+        on_change: Callable[[ClusterFile], None],
         on_step: Callable[[str], None],
     ) -> None:
-        """Do nothing yet."""
-        self._place = place
+        self._dirs = dirs
         self._fleet = fleet
         self._emit = emit
-        self._keep = keep
+        self._on_change = on_change
         self._on_step = on_step
 
     def begin(
         self, cluster: Callable[[], ClusterFile], request: MemberRequest
     ) -> PendingStart | PendingDrop | MemberReply:
-        """Do what can be done at once; return the answer, or what waits for it.
+        """Do the synchronous part of a request; return its reply or a pending request.
 
         Raises:
             ControlError, Conflict, SupervisorError: it is refused; nothing was done.
-            StorageError, ForeignDataError: the disk refused; asking again goes on.
+            StorageError, ForeignDataError: a disk operation failed; a retry resumes.
         """
         match request:
             case AddMember():
                 if not request.name:  # free on all hosts
-                    name = free_name(read_cluster(self._place.directory))
+                    name = free_name(read_cluster(self._dirs.directory))
                     request = msgspec.structs.replace(request, name=name)
                 return self._begin_new(cluster(), with_added(cluster(), request), request)
             case ReplaceMember():
@@ -75,41 +74,43 @@ class MemberRequests:
                     return MemberReply(
                         name=request.name, member_id=request.member_id, changed=False
                     )
-                return PendingDrop(self._fleet, request, lambda: self._forget(cluster(), request))
+                return PendingDrop(
+                    self._fleet, request, lambda: self._record_drop(cluster(), request)
+                )
 
     def _begin_new(
         self, before: ClusterFile, wanted: ClusterFile, request: AddMember | ReplaceMember
     ) -> PendingStart:
         changed = wanted is not before
         if changed:
-            write_cluster_file(self._place.directory, wanted)
-            self._keep(wanted)
+            write_cluster_file(self._dirs.directory, wanted)
+            self._on_change(wanted)
             self._on_step("member recorded")
-        made = settle(self._place, wanted, self._on_step)
-        made = make_members(self._place, made, self._on_step)
-        self._keep(made)
+        made = settle(self._dirs, wanted, self._on_step)
+        made = make_members(self._dirs, made, self._on_step)
+        self._on_change(made)
         member = next(one for one in made.members if one.member_id == request.member_id)
         self._fleet.add(made, member.name)
         if changed:
-            self._tell(request, member)
+            self._emit_change(request, member)
         return PendingStart(self._fleet, member, changed=changed, timeout_ms=request.timeout_ms)
 
-    def _tell(self, request: AddMember | ReplaceMember, member: MemberRecord) -> None:
+    def _emit_change(self, request: AddMember | ReplaceMember, member: MemberRecord) -> None:
         if isinstance(request, AddMember):
             self._emit("supervisor.member_added", name=member.name, member_id=member.member_id)
         else:
             self._emit("supervisor.member_replaced", name=member.name, member_id=member.member_id)
 
-    def _forget(self, cluster: ClusterFile, request: DropMember) -> str:
-        """Record that a member without a process is gone; return what its directory is now."""
+    def _record_drop(self, cluster: ClusterFile, request: DropMember) -> str:
+        """Record that a stopped member is gone; return the new name of its directory."""
         wanted = with_dropped(cluster, request)
-        write_cluster_file(self._place.directory, wanted)
-        self._keep(wanted)
+        write_cluster_file(self._dirs.directory, wanted)
+        self._on_change(wanted)
         self._on_step("member recorded as former")
         remove_sockets_of(cluster, request.name)
         self._fleet.remove(request.name)
-        wanted = settle(self._place, wanted, self._on_step, purge=request.purge)
-        self._keep(wanted)
+        wanted = settle(self._dirs, wanted, self._on_step, purge=request.purge)
+        self._on_change(wanted)
         data = wanted.former[-1].data
         self._emit(
             "supervisor.member_removed", name=request.name, member_id=request.member_id, data=data
@@ -118,12 +119,12 @@ class MemberRequests:
 
 
 class PendingStart:
-    """`AddMember`, `ReplaceMember`: recorded and made already; answered when its process serves."""
+    """An `AddMember` or `ReplaceMember` request that waits for the new node to be ready."""
 
     def __init__(
         self, fleet: Fleet, member: MemberRecord, *, changed: bool, timeout_ms: int
     ) -> None:
-        """State the wish that it runs."""
+        """Request the start of the node."""
         act = Act(action="start", names=[member.name], timeout_ms=timeout_ms)
         self._act = PendingAct(fleet, act)
         self.deadline_ms = self._act.deadline_ms
@@ -131,7 +132,7 @@ class PendingStart:
         self._changed = changed
 
     def poll(self) -> MemberReply | None:
-        """See `requests.Pending`."""
+        """Return the reply, or None while the node is starting."""
         reply = self._act.poll()
         if reply is None:
             return None
@@ -147,24 +148,24 @@ class PendingStart:
 
 
 class PendingDrop:
-    """`DropMember`: answered when it has no process, and is forgotten."""
+    """A `DropMember` request that waits for the process to exit, then records the removal."""
 
-    def __init__(self, fleet: Fleet, request: DropMember, forget: Callable[[], str]) -> None:
-        """State the wish that it stops. `forget` records that it is gone; returns its data."""
+    def __init__(self, fleet: Fleet, request: DropMember, record_drop: Callable[[], str]) -> None:
+        """Request the stop. `record_drop` records the removal and returns the directory's name."""
         act = Act(action="stop", names=[request.name], timeout_ms=request.timeout_ms)
         self._act = PendingAct(fleet, act)
         self.deadline_ms = self._act.deadline_ms
         self._request = request
-        self._forget = forget
+        self._record_drop = record_drop
 
     def poll(self) -> MemberReply | None:
-        """See `requests.Pending`. StorageError: it cannot be recorded."""
+        """Return the reply, or None while the node is stopping. Raises StorageError."""
         reply = self._act.poll()
         if reply is None:
             return None
         assert isinstance(reply, ActReply)
         (result,) = reply.results
-        data = self._forget() if result.failure is None else ""
+        data = self._record_drop() if result.failure is None else ""
         return MemberReply(
             name=self._request.name,
             member_id=self._request.member_id,
@@ -176,11 +177,11 @@ class PendingDrop:
 
 
 def check_down(fleet: Fleet, name: str) -> None:
-    """Refuse to replace a node that runs: ControlError."""
+    """Raise ControlError if the node to be replaced is running."""
     process = fleet.nodes[name].process
     if process.state in ALIVE or process.state == "foreign":
         raise ControlError(
             f"{name} runs (pid {process.pid}); only a node that is down can be replaced",
-            why="its data is in use; what it holds is as good as anybody's",
+            why="its data is in use, and as valid as any other member's",
             try_=f"zraft node stop {name}",
         )

@@ -1,17 +1,17 @@
-"""Nodes that come and go after `up`. A crash between any two steps does no harm.
+"""Adding, replacing and dropping members on disk. A crash between any two steps is safe.
 
     added      1. cluster.toml: the member, `new`       2. its directory   3. not `new`   4. process
     replaced   1. cluster.toml: the old one is former, not yet `moved`; the new one is `new`
                2. the old directory is renamed          3. `moved`         then as above
     dropped    1. no process   2. cluster.toml: former, not yet `moved`    3. rename      4. `moved`
 
-The next supervisor finishes what a step began: `settle` renames what had to be renamed, and a `new`
-member gets its directory with the next `up`, start or add. Directories are renamed, not deleted,
-unless you ask for that: a wiped or corrupt one is evidence. The new name has the member id, which
-no other member ever gets.
+The next supervisor finishes an interrupted change: `archive_former` does the outstanding renames,
+and a `new` member gets its directory with the next `up`, start or add. Directories are renamed
+rather than deleted, unless purging was requested: a wiped or corrupt one is evidence. The new name
+contains the member id, which is never reused.
 
-The log decides who is a member of Raft, not this module. The caller makes sure that the log has the
-node, or no longer has it.
+The log, not this module, defines the Raft membership. The caller ensures that the log has the node,
+or no longer has it.
 """
 
 from __future__ import annotations
@@ -37,14 +37,14 @@ How = Literal["removed", "replaced"]
 _ASIDE: dict[How, str] = {"removed": "removed", "replaced": "quarantine"}
 
 
-# --------------------------------------------------------------------------- what the file says
+# ---------------------------------------------------------------------------- the cluster file
 
 
 def with_added(cluster: ClusterFile, request: AddMember) -> ClusterFile:
     """Return the cluster file with one more member, the same file when it is there already.
 
     Raises:
-        ControlError: there is another node of that name, or there are as many as there may be.
+        ControlError: the name is taken, or the cluster has the maximum number of nodes.
         SupervisorError: no tcp ports are left (exit 75).
     """
     for member in cluster.members:
@@ -68,12 +68,12 @@ def with_added(cluster: ClusterFile, request: AddMember) -> ClusterFile:
 
 
 def with_replaced(cluster: ClusterFile, request: ReplaceMember) -> ClusterFile:
-    """Return the cluster file in which a name belongs to a new member, in place of the old one.
+    """Return the cluster file with a new member under the old member's name.
 
     Raises:
-        Conflict: the name belongs to a third one meanwhile.
+        Conflict: the name now belongs to a third member.
     """
-    cluster.member_id(request.name)  # refuses a name that is none
+    cluster.member_id(request.name)  # raises for an unknown name
     old = cluster.member(request.name)
     assert old is not None
     if old.member_id == request.member_id:
@@ -103,7 +103,7 @@ def with_dropped(cluster: ClusterFile, request: DropMember) -> ClusterFile:
 
 
 def free_name(cluster: ClusterFile) -> str:
-    """Return the first of n1, n2, … that no node has or had: logs of two would look like one's."""
+    """Return the first of n1, n2, … that was never used, so that two nodes' logs never mix."""
     taken = {*cluster.names, *(member.name for member in cluster.former)}
     return next(name for number in range(1, 10_000) if (name := f"n{number}") not in taken)
 
@@ -139,30 +139,30 @@ def _former(cluster: ClusterFile, old: MemberRecord, how: How) -> FormerMember:
 
 def _changed(name: str) -> Conflict:
     return Conflict(
-        f'"{name}" is another member meanwhile; nothing was done',
-        why="somebody else added, removed or replaced a node",
+        f'"{name}" is now a different member; nothing was done',
+        why="another command added, removed or replaced a node",
         try_="zraft cluster status",
     )
 
 
-# ------------------------------------------------------------------------------ what is on disk
+# ---------------------------------------------------------------------------------- directories
 
 
 def settle(
-    place: Place, cluster: ClusterFile, on_step: Callable[[str], None], *, purge: bool = False
+    dirs: Place, cluster: ClusterFile, on_step: Callable[[str], None], *, purge: bool = False
 ) -> ClusterFile:
-    """Put aside what former members left, and return the cluster file that says so.
+    """Set aside the directories of former members, and return the updated cluster file.
 
-    Repeatable. Nothing of these members may run.
+    Idempotent. None of these members may be running.
 
     Args:
-        place: of the cluster.
+        dirs: of the cluster.
         cluster: as it is recorded.
-        on_step: is called between the steps that are durable one by one.
+        on_step: is called after each durable step.
         purge: delete instead.
 
     Raises:
-        StorageError: the disk refused (exit 74).
+        StorageError: a disk operation failed (exit 74).
     """
     if all(member.moved for member in cluster.former):
         return cluster
@@ -171,25 +171,25 @@ def settle(
         if member.moved:
             former.append(member)
             continue
-        kept = _put_aside(place, member)
+        kept = _put_aside(dirs, member)
         on_step(f"directory of {member.name} put aside")
         if purge and kept:
-            with disk_errors(place.directory / member.data):
-                shutil.rmtree(place.directory / member.data)
+            with disk_errors(dirs.directory / member.data):
+                shutil.rmtree(dirs.directory / member.data)
             kept = False
         data = member.data if kept else ""
         former.append(msgspec.structs.replace(member, moved=True, data=data))
     cluster = msgspec.structs.replace(cluster, former=former)
-    write_cluster_file(place.directory, cluster)
+    write_cluster_file(dirs.directory, cluster)
     on_step("directories put aside")
     return cluster
 
 
-def _put_aside(place: Place, member: FormerMember) -> bool:
+def _put_aside(dirs: Place, member: FormerMember) -> bool:
     """Rename a member's directory unless that was done; return whether there is one."""
-    here, there = place.directory / member.name, place.directory / member.data
-    with disk_errors(here):
-        if not there.exists() and here.exists():
-            here.rename(there)
-            sync_directory(OS_FILES, place.directory)
-        return there.exists()
+    source, target = dirs.directory / member.name, dirs.directory / member.data
+    with disk_errors(source):
+        if not target.exists() and source.exists():
+            source.rename(target)
+            sync_directory(OS_FILES, dirs.directory)
+        return target.exists()

@@ -1,9 +1,9 @@
-"""A helper that looks up the names of hosts, every five seconds: see `zraft.topology.hostnames`.
+"""The helper that resolves hostnames every five seconds (see `zraft.topology.hostnames`).
 
     python -m zraft_supervisor.naming --dir STATE/<cluster> --parent PID NAME…
 
-It is a process of its own because a name server may take its time. It does not wait for that: the
-next lookup begins beside one that hangs, and may find the server awake.
+It is a separate process because DNS lookups can block. A lookup that hangs does not delay the next
+one, which may succeed.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ EVERY_MS = 5_000
 
 
 def main() -> int:
-    """Look names up until this process is killed."""
+    """Resolve the names until this process is killed."""
     reset_inherited()
     parser = argparse.ArgumentParser(prog="python -m zraft_supervisor.naming")
     parser.add_argument("--dir", type=Path, required=True)

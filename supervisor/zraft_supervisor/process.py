@@ -1,8 +1,8 @@
-"""One node process as a state machine: what is wanted, what is, and what to do about it.
+"""The state machine of one node process: desired state, actual state, and the effects needed.
 
-It owns no process, clock, file or socket. Facts (`on_ready`, `on_exit`, `on_timer` …) and wishes
+It owns no process, clock, file or socket. Events (`on_ready`, `on_exit`, `on_timer` …) and commands
 (`start`, `stop`, `kill`, `pause`, `resume`) come in, effects come out. The supervisor writes
-`record()` to disk, then carries the effects out: *desired state is durable before anything acts on
+`record()` to disk, then executes the effects: *desired state is durable before anything acts on
 it*. If the supervisor dies between the two, the next one continues.
 
                  start                ready                 SIGSTOP seen
@@ -10,7 +10,7 @@ it*. If the supervisor dies between the two, the next one continues.
           ▲  ▲               │  ▲ due             │                        │
      exit │  └── stop ── backoff ◀── crash ───────┤       stop, kill       │
           └───────────────────────────── stopping ◀────────────────────────┘
-                          fatal ◀── hopeless exit code, or too many crashes
+                          fatal ◀── non-retryable exit code, or too many crashes
 
     foreign: a process that is not our node holds the directory's lock; it is never touched.
 
@@ -44,7 +44,7 @@ class RandomSource(Protocol):
 
 
 class Policy(NamedTuple):
-    """How patient the supervisor is: the section `supervisor` of the configuration, in ms."""
+    """Timeouts and restart policy: the `supervisor` section of the configuration, in ms."""
 
     backoff_min_ms: int = 100
     backoff_max_ms: int = 10_000
@@ -73,18 +73,18 @@ class Send(NamedTuple):
 
 
 class LookAgain(NamedTuple):
-    """See who holds the lock of a directory that a foreign process held."""
+    """Check again which process holds the lock that a foreign process held."""
 
 
 class BackedOff(NamedTuple):
-    """For the log: it crashed and is started again after `delay_ms`."""
+    """For the event log: the node crashed and will be restarted after `delay_ms`."""
 
     crashes: int
     delay_ms: int
 
 
 class GivenUp(NamedTuple):
-    """For the log: it is not started again."""
+    """For the event log: the node will not be restarted."""
 
     reason: str
     exit_code: int | None
@@ -95,7 +95,7 @@ Effect = Spawn | AskToStop | Send | LookAgain | BackedOff | GivenUp
 
 @dataclass(slots=True)
 class Process:
-    """One node's process. See the module for the states; all methods return what to do now."""
+    """The state machine of one node process. Commands and events return the effects to execute."""
 
     name: str
     policy: Policy
@@ -114,7 +114,7 @@ class Process:
     last_exit: LastExit | None = None
     stopping_since_ms: int = 0
     _deadline_ms: int | None = None  # what it means depends on the state
-    _ladder: int = 0  # stopping: 0 asked, 1 SIGTERM sent, 2 SIGKILL sent
+    _stop_stage: int = 0  # stopping: 0 asked, 1 SIGTERM sent, 2 SIGKILL sent
     _pausing: bool = False  # SIGSTOP sent, not yet seen to have worked
     _timed_out: bool = False
 
@@ -122,7 +122,7 @@ class Process:
     def from_record(
         cls, name: str, policy: Policy, random: RandomSource, record: NodeRecord
     ) -> Process:
-        """Return the process as an earlier supervisor left it; whether it lives comes as a fact."""
+        """Restore an earlier supervisor's record. An event then reports whether the node runs."""
         return cls(
             name=name,
             policy=policy,
@@ -139,7 +139,7 @@ class Process:
         )
 
     def record(self) -> NodeRecord:
-        """Return what must be on disk before the effects of the last call are carried out."""
+        """Return what must be on disk before the effects of the last call are executed."""
         return NodeRecord(
             desired=self.desired,
             halted=self.halted,
@@ -154,7 +154,7 @@ class Process:
 
     @property
     def pausing(self) -> bool:
-        """Whether SIGSTOP was sent and nobody has seen yet that the process stands."""
+        """Whether SIGSTOP was sent and has not yet been seen to take effect."""
         return self._pausing
 
     def next_deadline_ms(self) -> int | None:
@@ -162,12 +162,12 @@ class Process:
         times = [time for time in (self._deadline_ms, self.until_ms) if time is not None]
         return min(times, default=None)
 
-    # ---------------------------------------------------------------------------------- wishes
+    # -------------------------------------------------------------------------------- commands
 
     def start(self) -> list[Effect]:
-        """Want it to run. Forget its crashes, and a timed kill or stop.
+        """Set the desired state to up. Reset the crash history and any timed kill or stop.
 
-        A paused process stays paused; `resume` is a separate wish.
+        A paused process stays paused until `resume`.
         """
         if self.desired == "paused":
             return []
@@ -176,12 +176,12 @@ class Process:
         return self._spawn() if self.state in {"down", "backoff", "fatal"} else []
 
     def stop(self, now_ms: int, *, until_ms: int | None = None) -> list[Effect]:
-        """Want it to end in order, and to stay down (until `until_ms`)."""
+        """Stop the process gracefully, and keep it down (until `until_ms`)."""
         self._want_down(until_ms)
         return self._begin_stop(now_ms)
 
     def halt(self, now_ms: int, *, by_force: bool) -> list[Effect]:
-        """Want it to end with all others of its host."""
+        """Stop the process as part of stopping the whole host."""
         halted = self.halted or self.desired != "down"
         effects = self.kill(now_ms) if by_force else self.stop(now_ms)
         self.halted = halted
@@ -190,18 +190,18 @@ class Process:
     def kill(
         self, now_ms: int, *, number: int = signal.SIGKILL, until_ms: int | None = None
     ) -> list[Effect]:
-        """Want it to end by a signal, and to stay down (until `until_ms`)."""
+        """Kill the process with a signal, and keep it down (until `until_ms`)."""
         self._want_down(until_ms)
         if self.state not in ALIVE:
-            return self._settle_down()
+            return self._mark_down()
         effects: list[Effect] = [Send(number)]
         if number != signal.SIGKILL and self.state == "paused":
             effects.append(Send(signal.SIGCONT))  # no other signal reaches a stopped process
-        self._enter_stopping(now_ms, ladder=2 if number == signal.SIGKILL else 1)
+        self._enter_stopping(now_ms, stage=2 if number == signal.SIGKILL else 1)
         return effects
 
     def cycle(self, now_ms: int) -> list[Effect]:
-        """Want it to end in order and run again; start it if it does not run."""
+        """Restart the process gracefully, or start it if it is not running."""
         if self.state not in ALIVE:
             return self.start()
         self.desired, self.until_ms = "up", None
@@ -209,7 +209,7 @@ class Process:
         return self._begin_stop(now_ms)
 
     def pause(self, *, until_ms: int | None = None) -> list[Effect]:
-        """Want it to be paused (until `until_ms`). It must be running or paused."""
+        """Pause the process (until `until_ms`). It must be running or paused."""
         assert self.state in {"running", "paused"}, f"pause of a process that is {self.state}"
         self.desired, self.until_ms = "paused", until_ms
         if self.state == "paused":
@@ -218,7 +218,7 @@ class Process:
         return [Send(signal.SIGSTOP)]
 
     def resume(self, now_ms: int) -> list[Effect]:
-        """Want it to continue after a pause."""
+        """Resume a paused process."""
         if self.desired != "paused":
             return []
         self.desired, self.until_ms = "up", None
@@ -228,59 +228,59 @@ class Process:
         self._become_running(now_ms)
         return [Send(signal.SIGCONT)]
 
-    # ----------------------------------------------------------------------------------- facts
+    # ---------------------------------------------------------------------------------- events
 
     def on_spawned(self, pid: int, now_ms: int) -> list[Effect]:
-        """A process was started; it has `start_timeout_ms` to say that it is ready."""
+        """A process was started; it has `start_timeout_ms` to report readiness."""
         self.pid, self.incarnation, self._timed_out = pid, None, False
-        if self.state != "stopping":  # unwanted again in the same turn
+        if self.state != "stopping":  # "stopping": a stop arrived in the same turn
             self.state = "starting"
             self._deadline_ms = now_ms + self.policy.start_timeout_ms
         return []
 
     def on_progress(self, now_ms: int) -> list[Effect]:
-        """It still loads its data: the deadline is armed anew."""
+        """The node is still loading its data: extend the deadline."""
         if self.state == "starting":
             self._deadline_ms = now_ms + self.policy.start_timeout_ms
         return []
 
     def on_ready(self, incarnation: int | None, now_ms: int) -> list[Effect]:
-        """It serves."""
+        """The node reported readiness."""
         self.incarnation = incarnation
         if self.state == "starting":
             self._become_running(now_ms)
         return []
 
     def on_closed_early(self, now_ms: int) -> list[Effect]:
-        """It closed its readiness pipe without a line: it is ending, or is made to end."""
+        """The node closed its readiness pipe without a line: it is exiting, or will be killed."""
         if self.state == "starting":
             self._deadline_ms = now_ms + CLOSED_EARLY_MS
         return []
 
     def on_stopped(self) -> list[Effect]:
-        """SIGSTOP has worked."""
+        """SIGSTOP has taken effect."""
         if self._pausing and self.state == "running":
             self._pausing = False
             self.state, self._deadline_ms = "paused", None
         return []
 
     def on_exit(self, last: LastExit, now_ms: int) -> list[Effect]:
-        """Its process has ended."""
+        """The process has exited."""
         wanted = self.state == "stopping"
         reason = last.reason
         if self._timed_out:
             reason = f"not ready within {self.policy.start_timeout_ms} ms"
         elif wanted and last.code == 0:
             reason = "stopped"
-        elif wanted and last.code is None and self._ladder == 2:
+        elif wanted and last.code is None and self._stop_stage == 2:
             reason = "killed"  # the signal of an adopted process is unknown: it is not our child
         elif not reason:
             reason = "stopped" if wanted else "crashed"
         self.last_exit = msgspec.structs.replace(last, expected=wanted, reason=reason)
         self.pid, self._pausing, self._timed_out = None, False, False
         if wanted:
-            return self._spawn() if self.desired == "up" else self._settle_down()
-        if self.desired == "paused":  # it ended while it stood: the pause is over
+            return self._spawn() if self.desired == "up" else self._mark_down()
+        if self.desired == "paused":  # it exited while paused, which ends the pause
             self.desired, self.until_ms = "up", None
         return self._after_crash(last.code, now_ms)
 
@@ -292,7 +292,7 @@ class Process:
     def on_adopted(
         self, pid: int, incarnation: int | None, now_ms: int, *, stopped: bool
     ) -> list[Effect]:
-        """A process of an earlier supervisor runs: bring it to the state that is wanted."""
+        """A process of an earlier supervisor was adopted: bring it to the desired state."""
         self.pid, self.incarnation, self.fatal = pid, incarnation, ""
         self._become_running(now_ms)
         if stopped:
@@ -308,7 +308,7 @@ class Process:
         return [] if stopped else self.pause(until_ms=self.until_ms)
 
     def on_absent(self) -> list[Effect]:
-        """Nothing holds the lock of its directory: what an earlier supervisor started has ended."""
+        """The directory is not locked: the process of an earlier supervisor has exited."""
         was_foreign = self.state == "foreign"
         self.state, self.pid, self._deadline_ms = "down", None, None
         if self.desired == "down":
@@ -330,7 +330,7 @@ class Process:
         return []
 
     def on_timer(self, now_ms: int) -> list[Effect]:
-        """Do what is due: undo a timed wish, start again, climb the ladder of a stop, give up."""
+        """Handle due timers: end a timed action, restart, escalate a stop, or abort a start."""
         effects: list[Effect] = []
         if self.until_ms is not None and self.until_ms <= now_ms:
             effects += self._undo(now_ms)
@@ -341,11 +341,11 @@ class Process:
                 self._timed_out = True
                 self._deadline_ms = None
                 effects.append(Send(signal.SIGKILL))
-            case "running":  # long enough to call the trouble over
+            case "running":  # healthy for long enough to reset the crash history
                 self._deadline_ms = None
                 self.attempts, self.crashes_ms = 0, []
             case "stopping":
-                effects += self._climb(now_ms)
+                effects += self._escalate(now_ms)
             case "backoff":
                 self.restarts += 1
                 effects += self._spawn()
@@ -356,7 +356,7 @@ class Process:
                 self._deadline_ms = None
         return effects
 
-    # --------------------------------------------------------------------------------- inside
+    # ------------------------------------------------------------------------------- internal
 
     def _want_down(self, until_ms: int | None) -> None:
         self.desired, self.until_ms, self.halted = "down", until_ms, False
@@ -373,43 +373,43 @@ class Process:
         self.state, self._deadline_ms = "starting", None
         return [Spawn()]
 
-    def _settle_down(self) -> list[Effect]:
+    def _mark_down(self) -> list[Effect]:
         if self.state != "foreign":
             self.state, self._deadline_ms = "down", None
         return []
 
     def _become_running(self, now_ms: int) -> None:
         self.state = "running"
-        troubled = bool(self.attempts or self.crashes_ms)
-        self._deadline_ms = now_ms + self.policy.healthy_after_ms if troubled else None
+        has_crashed = bool(self.attempts or self.crashes_ms)
+        self._deadline_ms = now_ms + self.policy.healthy_after_ms if has_crashed else None
 
     def _begin_stop(self, now_ms: int) -> list[Effect]:
         match self.state:
             case "running":
-                standing = self._pausing
+                suspended = self._pausing
             case "paused":
-                standing = True
+                suspended = True
             case "starting":  # its control socket may not be there yet
-                self._enter_stopping(now_ms, ladder=1)
+                self._enter_stopping(now_ms, stage=1)
                 return [Send(signal.SIGTERM)]
             case "stopping":
                 return []
             case _:
-                return self._settle_down()
-        if standing:  # it wakes up with the wish to end already pending, and does nothing else
-            self._enter_stopping(now_ms, ladder=1)
+                return self._mark_down()
+        if suspended:  # SIGTERM is pending when it resumes, so it does nothing but exit
+            self._enter_stopping(now_ms, stage=1)
             return [Send(signal.SIGTERM), Send(signal.SIGCONT)]
-        self._enter_stopping(now_ms, ladder=0)
+        self._enter_stopping(now_ms, stage=0)
         return [AskToStop()]
 
-    def _enter_stopping(self, now_ms: int, *, ladder: int) -> None:
-        self.state, self._ladder, self._pausing = "stopping", ladder, False
+    def _enter_stopping(self, now_ms: int, *, stage: int) -> None:
+        self.state, self._stop_stage, self._pausing = "stopping", stage, False
         self.stopping_since_ms = now_ms
-        self._deadline_ms = now_ms + self.policy.stop_timeout_ms if ladder < 2 else None
+        self._deadline_ms = now_ms + self.policy.stop_timeout_ms if stage < 2 else None
 
-    def _climb(self, now_ms: int) -> list[Effect]:
-        self._ladder += 1
-        if self._ladder == 1:
+    def _escalate(self, now_ms: int) -> list[Effect]:
+        self._stop_stage += 1
+        if self._stop_stage == 1:
             self._deadline_ms = now_ms + self.policy.stop_timeout_ms
             return [Send(signal.SIGTERM)]
         self._deadline_ms = None
@@ -417,14 +417,14 @@ class Process:
 
     def _after_crash(self, code: int | None, now_ms: int) -> list[Effect]:
         if self.desired == "down":
-            return self._settle_down()
+            return self._mark_down()
         if code in HOPELESS_EXITS:
-            data = "its data cannot be healed by trying again"
-            hint = data if code == EXIT_DATA else "another start would not help"
+            data = "its data is unusable; a restart will not help"
+            hint = data if code == EXIT_DATA else "a restart will not help"
             return self._give_up(f"exit code {code}: {hint}", code)
         if not self.restart:
             self._want_down(None)
-            return self._settle_down()
+            return self._mark_down()
         window_start_ms = now_ms - self.policy.crash_window_ms
         self.crashes_ms = [time for time in self.crashes_ms if time > window_start_ms]
         self.crashes_ms.append(now_ms)

@@ -1,7 +1,7 @@
-"""Requests that take longer than one turn of the loop: what they wait for, and their answers.
+"""Requests that take more than one turn of the loop: what they wait for, and their replies.
 
-A request states its wishes once, when it arrives. Then the loop asks it every turn whether it is
-done. It never blocks. When the client leaves, the wishes stand and the answer is dropped.
+A request sets the desired state once, when it arrives. The loop then polls it every turn; it never
+blocks. If the client disconnects, the desired state remains and the reply is dropped.
 """
 
 from __future__ import annotations
@@ -33,17 +33,17 @@ MAX_FOR_MS = 24 * 3600 * 1000
 
 
 class Pending(Protocol):
-    """A request that waits. `deadline_ms`: when it is answered at the latest."""
+    """A request in progress. It is answered by `deadline_ms` at the latest."""
 
     deadline_ms: int
 
     def poll(self) -> SupervisorReply | None:
-        """Return the answer, None when it has to wait on."""
+        """Return the reply, or None if the request is still waiting."""
         ...
 
 
 def not_running(node: Node) -> ControlFailure:
-    """Return the failure of a verb that needs a process."""
+    """Return the failure for an action that needs a running process."""
     return ControlFailure(
         "not_running",
         f"{node.name} is not running ({node.process.state})",
@@ -53,7 +53,7 @@ def not_running(node: Node) -> ControlFailure:
 
 
 def foreign(fleet: Fleet, node: Node) -> ControlFailure:
-    """Return the failure of a verb on a directory that somebody else uses."""
+    """Return the failure for an action on a directory that a foreign process has locked."""
     return ControlFailure(
         "storage.locked",
         f"the directory of {node.name} is in use by a process that is not ours",
@@ -64,38 +64,38 @@ def foreign(fleet: Fleet, node: Node) -> ControlFailure:
 
 
 @dataclass(slots=True)
-class _Watch:
-    """One node of an `Act`: what was done to it, and when that counts as done."""
+class _Target:
+    """One node's part of an `Act`: its previous process, and the test for completion."""
 
     node: Node
     before: Child | None
-    done: Callable[[_Watch], ActionResult | None]
+    done: Callable[[_Target], ActionResult | None]
     result: ActionResult | None = None
 
 
 class PendingAct:
-    """`Act`: every node gets its wish at once, the answer comes when all are done."""
+    """An `Act` request: applied to all its nodes immediately, answered when all are done."""
 
     def __init__(self, fleet: Fleet, act: Act) -> None:
-        """State the wishes. ControlError: an unknown node or signal, an impossible option."""
+        """Apply the action. ControlError: an unknown node or signal, or an invalid option."""
         self.deadline_ms = clock.now_ms() + act.timeout_ms
         self._fleet = fleet
         self._act = act
         self._number = check_act(act, [*fleet.nodes])
-        self._watches = [self._begin(fleet.nodes[name]) for name in act.names]
+        self._targets = [self._begin(fleet.nodes[name]) for name in act.names]
 
     def poll(self) -> SupervisorReply | None:
-        """See `Pending`."""
+        """Return the reply once every node has a result."""
         if self._act.extends and self._fleet.is_loading(self._act.names):
             self.deadline_ms = clock.now_ms() + self._act.timeout_ms
         late = clock.now_ms() >= self.deadline_ms
-        for watch in self._watches:
-            if watch.result is None:
-                watch.result = watch.done(watch) or (self._late(watch) if late else None)
-        results = [watch.result for watch in self._watches if watch.result is not None]
-        return ActReply(results) if len(results) == len(self._watches) else None
+        for target in self._targets:
+            if target.result is None:
+                target.result = target.done(target) or (self._timed_out(target) if late else None)
+        results = [target.result for target in self._targets if target.result is not None]
+        return ActReply(results) if len(results) == len(self._targets) else None
 
-    def _begin(self, node: Node) -> _Watch:
+    def _begin(self, node: Node) -> _Target:
         begin = {
             "kill": self._kill,
             "stop": self._stop,
@@ -108,15 +108,15 @@ class PendingAct:
         if node.process.state == "foreign":
             if self._act.action in {"start", "restart"}:
                 self._fleet.do(node, node.process.start())  # as soon as the lock is free
-            return _Watch(
+            return _Target(
                 node, None, self._ended, self._result(node, failure=foreign(self._fleet, node))
             )
         outcome = begin(node)
         if isinstance(outcome, ActionResult):
-            return _Watch(node, before, self._ended, outcome)
-        return _Watch(node, before, outcome)
+            return _Target(node, before, self._ended, outcome)
+        return _Target(node, before, outcome)
 
-    # Each of these states the wish and returns the result, or how to see that it is done.
+    # Each of these sets the desired state, and returns a result or a test for completion.
 
     def _kill(self, node: Node) -> _Outcome:
         process = node.process
@@ -161,7 +161,7 @@ class PendingAct:
         self._fleet.do(node, process.pause(until_ms=self._until_ms()))
         if was_paused:
             return self._result(node, pid=process.pid, message="already paused")
-        return self._stands
+        return self._paused
 
     def _resume(self, node: Node) -> _Outcome:
         process = node.process
@@ -173,56 +173,56 @@ class PendingAct:
             return self._result(node, pid=process.pid, message="was not paused")
         return self._signalled
 
-    # Each of these returns the result once it is so.
+    # Tests for completion: each returns the result, or None while the action is in progress.
 
-    def _ended(self, watch: _Watch) -> ActionResult | None:
-        child = watch.before
+    def _ended(self, target: _Target) -> ActionResult | None:
+        child = target.before
         if child is None:  # it was being started in the same turn
-            gone = watch.node.process.state not in ALIVE
-            return self._result(watch.node, changed=True) if gone else None
+            gone = target.node.process.state not in ALIVE
+            return self._result(target.node, changed=True) if gone else None
         if child.ended_mono_ns is None:
             return None
-        last = watch.node.process.last_exit
+        last = target.node.process.last_exit
         return self._result(
-            watch.node,
+            target.node,
             changed=True,
             child=child,
             exit_code=last.code if last is not None else None,
         )
 
-    def _signalled(self, watch: _Watch) -> ActionResult | None:
-        child = watch.before
+    def _signalled(self, target: _Target) -> ActionResult | None:
+        child = target.before
         if child is None or child.signal_number != signal.SIGCONT:
             return None
-        return self._result(watch.node, changed=True, child=child)
+        return self._result(target.node, changed=True, child=child)
 
-    def _stands(self, watch: _Watch) -> ActionResult | None:
-        if watch.node.process.state == "paused":
-            return self._result(watch.node, changed=True, child=watch.before)
-        if watch.node.child is not watch.before:
-            return self._result(watch.node, failure=not_running(watch.node))
+    def _paused(self, target: _Target) -> ActionResult | None:
+        if target.node.process.state == "paused":
+            return self._result(target.node, changed=True, child=target.before)
+        if target.node.child is not target.before:
+            return self._result(target.node, failure=not_running(target.node))
         return None
 
-    def _restarted(self, watch: _Watch) -> ActionResult | None:
-        if watch.before is not None and watch.before.ended_mono_ns is None:
+    def _restarted(self, target: _Target) -> ActionResult | None:
+        if target.before is not None and target.before.ended_mono_ns is None:
             return None
-        return self._started(watch)
+        return self._started(target)
 
-    def _started(self, watch: _Watch) -> ActionResult | None:
-        process = watch.node.process
+    def _started(self, target: _Target) -> ActionResult | None:
+        process = target.node.process
         match process.state:
             case "running" | "paused":
                 return self._result(
-                    watch.node,
+                    target.node,
                     changed=True,
                     pid=process.pid,
-                    child=watch.node.child,
+                    child=target.node.child,
                     incarnation=process.incarnation,
                 )
             case "foreign":
-                return self._result(watch.node, failure=foreign(self._fleet, watch.node))
+                return self._result(target.node, failure=foreign(self._fleet, target.node))
             case "backoff" | "fatal" | "down":
-                return self._result(watch.node, failure=self._start_failure(watch.node))
+                return self._result(target.node, failure=self._start_failure(target.node))
             case _:
                 return None
 
@@ -238,15 +238,15 @@ class PendingAct:
             exit_code=code,
         )
 
-    def _late(self, watch: _Watch) -> ActionResult:
+    def _timed_out(self, target: _Target) -> ActionResult:
         failure = ControlFailure(
             "supervisor.timeout",
-            f"{self._act.action} of {watch.node.name} was not done in {self._act.timeout_ms} ms",
-            why=f"the node is {watch.node.process.state}; the wish stands",
+            f"{self._act.action} of {target.node.name} was not done in {self._act.timeout_ms} ms",
+            why=f"the node is {target.node.process.state}; the request remains in effect",
             try_=["zraft node list"],
             exit_code=1,
         )
-        return self._result(watch.node, child=watch.before, failure=failure)
+        return self._result(target.node, child=target.before, failure=failure)
 
     def _until_ms(self) -> int | None:
         return None if self._act.for_ms is None else clock.now_ms() + self._act.for_ms
@@ -279,11 +279,11 @@ class PendingAct:
         )
 
 
-_Outcome = ActionResult | Callable[[_Watch], ActionResult | None]
+_Outcome = ActionResult | Callable[[_Target], ActionResult | None]
 
 
 def check_act(act: Act, names: list[str]) -> int:
-    """Return the number of the signal that `kill` sends; ControlError for an impossible request."""
+    """Validate an `Act` and return the signal that `kill` sends. Raises ControlError."""
     for name in act.names:
         if name not in names:
             raise ControlError(
@@ -311,10 +311,10 @@ def check_act(act: Act, names: list[str]) -> int:
 
 
 class PendingUp:
-    """`Up`: every node shall run; the answer comes when each one is ready or given up."""
+    """An `Up` request: answered when every node is ready or has failed permanently."""
 
     def __init__(self, fleet: Fleet, up: Up, *, created: bool, warnings: list[str]) -> None:
-        """State the wishes."""
+        """Request the start of every node."""
         self.deadline_ms = clock.now_ms() + up.timeout_ms
         self._fleet = fleet
         self._up = up
@@ -329,7 +329,7 @@ class PendingUp:
             fleet.do(node, node.process.start())
 
     def poll(self) -> SupervisorReply | None:
-        """See `Pending`."""
+        """Return the reply once every node has settled, or on timeout."""
         if self._up.extends and self._fleet.is_loading(self._fleet.nodes):
             self.deadline_ms = clock.now_ms() + self._up.timeout_ms
         settled = SETTLED | {"running", "paused"}
@@ -349,23 +349,23 @@ class PendingUp:
 
 
 class PendingDown:
-    """`Down`: no node shall run; the answer comes when none does, and is followed by the end."""
+    """A `Down` request: answered when no node is running, after which the supervisor exits."""
 
     def __init__(self, fleet: Fleet, *, now: bool) -> None:
-        """State the wishes."""
-        self.deadline_ms = 2**62  # the ladder ends with SIGKILL: it needs no other end
+        """Request the stop of every node."""
+        self.deadline_ms = 2**62  # no timeout is needed: a stop escalates to SIGKILL
         self._fleet = fleet
         self._children = {node.name: node.child for node in fleet if node.child is not None}
-        self.hurry(now=now)
+        self.stop_nodes(now=now)
 
-    def hurry(self, *, now: bool) -> None:
-        """Wish it again, by force if `now`."""
+    def stop_nodes(self, *, now: bool) -> None:
+        """Request the stop again; with SIGKILL if `now`."""
         now_ms = clock.now_ms()
         for node in self._fleet:
             self._fleet.do(node, node.process.halt(now_ms, by_force=now))
 
     def poll(self) -> DownReply | None:
-        """See `Pending`."""
+        """Return the reply once no node is running."""
         if self._fleet.alive():
             return None
         killed = [name for name, child in self._children.items() if child.killed]

@@ -1,7 +1,8 @@
-"""`supervisor/state.json`: what is wanted of each node. It is on disk before anything acts on it.
+"""`supervisor/state.json`: the desired state of each node, durable before anything acts on it.
 
-It is written whole: write, sync, rename. An unreadable file is set aside and rebuilt from the
-locks: what runs is wanted, what does not run is not. So a lost record starts and ends nothing.
+It is replaced atomically: write, sync, rename. An unreadable file is set aside and rebuilt from the
+locks, with each node's current state as its desired state. So losing the file starts and stops
+nothing.
 """
 
 from __future__ import annotations
@@ -20,10 +21,9 @@ from zraft.system import procfs
 
 
 class StateStore:
-    """The file of one cluster. It writes only what changed."""
+    """Loads and saves a cluster's `state.json`, skipping writes that would change nothing."""
 
     def __init__(self, directory: Path) -> None:
-        """Touch nothing yet."""
         self.path = supervisor_dir(directory) / "state.json"
         self._directory = directory
         self._saved: dict[str, NodeRecord] | None = None
@@ -31,10 +31,10 @@ class StateStore:
     def load(self) -> tuple[dict[str, NodeRecord], str]:
         """Return the records by name, and why they had to be rebuilt (empty: they had not).
 
-        A file that cannot be understood is kept as `state.json.broken`.
+        A file that cannot be decoded is kept as `state.json.broken`.
 
         Raises:
-            StorageError: the disk refused.
+            StorageError: a disk operation failed.
         """
         try:
             state = read_state(self._directory)
@@ -48,7 +48,7 @@ class StateStore:
         """Make the records durable, if they differ from the last ones.
 
         Raises:
-            StorageError: the disk refused; nothing may be acted on.
+            StorageError: the write failed; the caller must not act on the records.
         """
         if nodes == self._saved:
             return

@@ -1,11 +1,11 @@
 """The supervisor of one cluster: one loop, one lock, one control socket, no threads.
 
-It starts nodes, watches them through pidfds, restarts them after a crash, and carries out requests.
-The cluster serves without it: killing it stops no node, and the next supervisor continues from
-`state.json` and the locks. It holds `supervisor/lock` for life. It never touches a process unless
-the lock proves that the process is a node of this cluster.
+It starts nodes, monitors them through pidfds, restarts them after a crash, and executes requests.
+The cluster does not depend on it: killing it stops no node, and the next supervisor continues from
+`state.json` and the locks. It holds `supervisor/lock` until it exits. It never touches a process
+unless the lock proves that the process is a node of this cluster.
 
-It ends by itself when there is nothing to watch, so a stopped cluster leaves no process behind.
+It exits when there is nothing to supervise, so a stopped cluster leaves no process behind.
 """
 
 from __future__ import annotations
@@ -97,29 +97,29 @@ from zraft_supervisor.state import StateStore
 
 IDLE_EXIT_MS = 10_000
 LOOK_MS = 2_000
-"""How long it may take to notice a host that joined elsewhere: nodes write its name down."""
+"""How often to check `known.json`, where nodes record hosts that joined through another host."""
 EXIT_LEFT = 128 + signal.SIGTERM
-"""Tells whoever keeps a supervisor running to start the next one; after `down` it ends with 0."""
+"""Tells a service manager to start a new supervisor. After `down` the exit code is 0."""
 
 
 def no_step(_step: str) -> None:
-    """Ignore the steps: what a supervisor outside tests does between them."""
+    """The default `on_step` hook. Tests use the hook to crash between durable steps."""
 
 
 @dataclass(slots=True)
 class Waiting:
-    """A request that is not answered yet, and who asked."""
+    """A request in progress, with the destination of its reply."""
 
-    asker: Asker
+    requester: Asker
     pending: Pending
 
 
 class Supervisor:
-    """See the module. Made while the lock is held; `run` returns the exit code."""
+    """The supervisor's event loop. Create it while holding the lock, then call `run`."""
 
     def __init__(
         self,
-        place: Place,
+        dirs: Place,
         lock_fd: int,
         environ: Mapping[str, str],
         *,
@@ -137,17 +137,16 @@ class Supervisor:
         Args:
             lock_fd: descriptor that holds the lock; it stays open until the end.
             foreground: the nodes end with this process.
-            parent_fd: becomes readable when the process ends that this one shall end with.
-            stay: start all nodes but those that were stopped by name, and do not end while there is
-                nothing to watch.
-            host, http: as in `Up`, for whatever cluster is or will be here.
+            parent_fd: this process exits when the descriptor becomes readable.
+            stay: start all nodes except those stopped individually, and never exit when idle.
+            host, http: as in `Up`; they apply to an existing cluster or one created later.
             program: how nodes are started.
-            on_step: is called between the steps that are durable one by one.
+            on_step: is called after each durable step.
 
         Raises:
             ZraftError: the cluster's files cannot be used, or the socket cannot be bound.
         """
-        self.place = place
+        self.dirs = dirs
         self._lock_fd = lock_fd
         self._environ = environ
         self._foreground = foreground
@@ -155,15 +154,15 @@ class Supervisor:
         self._stay = stay
         self._host = host
         self._http = http
-        self._guests: deque[str] = deque(maxlen=MAX_OFFERS)
-        """Names of the last hosts that asked to join; the log has them later."""
+        self._joining_hosts: deque[str] = deque(maxlen=MAX_OFFERS)
+        """Hostnames from recent join requests, which are not in the log yet."""
         self._version = version
-        self._life = secrets.token_hex(8)
+        self._instance_id = secrets.token_hex(8)
         self._on_step = on_step
-        self._cluster = find_cluster(place.directory)
-        self._ended: int | None = None
-        self._leave = ""
-        self._is_copy = False  # as far as we know
+        self._cluster = find_cluster(dirs.directory)
+        self._exit_code: int | None = None
+        self._exit_reason = ""
+        self._is_copy = False  # as of the last self-check
         self._waiting: list[Waiting] = []
         self._downs: list[Asker] = []
         self._down: PendingDown | None = None
@@ -175,42 +174,44 @@ class Supervisor:
             self._poller.register(parent_fd, zmq.POLLIN)
         logging = _logging(self._cluster)
         self._telemetry = Telemetry(
-            supervisor_dir(place.directory),
+            supervisor_dir(dirs.directory),
             node="supervisor",
-            cluster=place.name,
+            cluster=dirs.name,
             trace="off",
             rotate_bytes=logging.rotate_bytes,
             rotate_files=logging.rotate_files,
         )
         self._fleet = Fleet(
-            directory=place.directory,
-            store=StateStore(place.directory),
+            directory=dirs.directory,
+            store=StateStore(dirs.directory),
             context=self._context,
             poller=self._poller,
             telemetry=self._telemetry,
             program=program,
             parent=os.getpid() if foreground else None,
-            tell=self._tell,
+            report=self._report_progress,
             on_step=on_step,
         )
-        self._faults = FaultBook(place.directory, self._context, self._poller, self._telemetry.emit)
-        self._helpers = Helpers(place.directory, self._poller, self._telemetry.emit)
+        self._faults = FaultBook(dirs.directory, self._context, self._poller, self._telemetry.emit)
+        self._helpers = Helpers(dirs.directory, self._poller, self._telemetry.emit)
         self._members = MemberRequests(
-            place, self._fleet, self._telemetry.emit, keep=self._keep_cluster, on_step=on_step
+            dirs, self._fleet, self._telemetry.emit, on_change=self._set_cluster, on_step=on_step
         )
         names = self._take_over()
         self._listeners = Listeners(
             raise_limit(), self._poller, self._telemetry.emit, make_socket_dir
         )
-        door = Door(self._context, self._poller, place.directory, self._listeners)
-        self._control = ControlSocket(self._context, self._prepare_sockets(), door, self._listeners)
+        listener = Door(self._context, self._poller, dirs.directory, self._listeners)
+        self._control = ControlSocket(
+            self._context, self._prepare_sockets(), listener, self._listeners
+        )
         self._poller.register(self._control.router, zmq.POLLIN)
         self._signals = Signals()
         self._poller.register(self._signals.fd, zmq.POLLIN)
         router = self._control.router
         sources = (router, self._listeners[router].monitor, self._signals.fd)
-        self._patience = Patience(self._telemetry, sources)
-        write_lock_file(place, LockFile(os.getpid(), self.endpoint, version))
+        self._disk_retry = Patience(self._telemetry, sources)
+        write_lock_file(dirs, LockFile(os.getpid(), self.endpoint, version))
         self._announce(names)
         if stay:
             self._listen()
@@ -221,19 +222,19 @@ class Supervisor:
             self._try_to_listen()
 
     def _take_over(self) -> list[str]:
-        """Finish what an earlier supervisor began, watch what it started; return who lives."""
+        """Finish interrupted changes and adopt running nodes; return their names."""
         if self._cluster is None:
             return []
-        self._cluster = settle(self.place, self._cluster, self._on_step)
+        self._cluster = settle(self.dirs, self._cluster, self._on_step)
         names = self._fleet.load(self._cluster)
         if self._host or self._http:
             host = None if self._fleet.alive() else self._host  # no node has to stop for --http
-            self._cluster = creation.moved(self.place, self._cluster, host, self._http)
+            self._cluster = creation.moved(self.dirs, self._cluster, host, self._http)
         return names
 
-    def _look_again(self) -> None:
-        """Take over the cluster that `join` may have made here since we began."""
-        self._cluster = find_cluster(self.place.directory)
+    def _load_joined_cluster(self) -> None:
+        """Load a cluster that `join` may have created since this supervisor started."""
+        self._cluster = find_cluster(self.dirs.directory)
         if self._cluster is not None:
             self._take_over()
             self._prepare_sockets()
@@ -247,12 +248,12 @@ class Supervisor:
         if self._cluster is not None:
             alive = bool(self._fleet.alive())
             self._cluster = creation.refresh_sockets(
-                self.place, self._cluster, self._environ, alive=alive
+                self.dirs, self._cluster, self._environ, alive=alive
             )
             for node in self._fleet:
                 node.control = self._cluster.endpoint(node.name, "ctl")
             return self._cluster.supervisor_endpoint()
-        directory = socket_dir(self.place.directory, self._environ)
+        directory = socket_dir(self.dirs.directory, self._environ)
         make_socket_dir(directory)
         return f"ipc://{directory}/s.ctl"
 
@@ -271,14 +272,14 @@ class Supervisor:
             self._version,
             SUPERVISOR_CONTROL_VERSION,
             os.getpid(),
-            str(self.place.directory),
+            str(self.dirs.directory),
             self._foreground,
             clock.monotonic_ns(),
-            self._life,
+            self._instance_id,
         )
 
     def _try_to_listen(self) -> None:
-        """Let other hosts in. If that fails, start no node before somebody asks for it."""
+        """Open the TCP listener. If that fails, start nodes only on request."""
         try:
             self._listen()
         except ZraftError as error:
@@ -286,92 +287,92 @@ class Supervisor:
             self._telemetry.emit("supervisor.unreachable", reason=f"{error.what}: {error.why}")
             self._fleet.leave_absent()
 
-    def _check_alone(self) -> None:
+    def _check_not_copy(self) -> None:
         """Raise CopiedHostError if we are a copy, and the original still answers at our address."""
         if self._is_copy:
             try:
                 self._listen()
             except CopiedHostError:
                 raise
-            except ZraftError:  # the address is of no use, which is why we leave it
+            except ZraftError:  # the old address is unusable, which is why it is changing
                 self._is_copy = False
 
     def _listen(self) -> None:
-        """Let other hosts in, if this one has an address. Call it before a node is started.
+        """Open the TCP listener, if this host has an address. Call it before starting a node.
 
         Raises:
-            SupervisorError: the port is in use, or the address leads to somebody else (exit 75).
+            SupervisorError: the port is in use, or another process answers there (exit 75).
             StorageError: this machine does not have the address.
             ConfigError: the host's key cannot be used (exit 78).
         """
-        cluster, door = self._cluster, self._control.door
-        keys = read_keys(self.place.directory, cluster) if cluster and cluster.key else None
+        cluster, listener = self._cluster, self._control.listener
+        keys = read_keys(self.dirs.directory, cluster) if cluster and cluster.key else None
         if cluster is None or keys is None:
             return
         endpoint = tcp_endpoint(cluster.host, cluster.base_port, cluster.key)
-        if door.endpoint != endpoint:
-            speaks = bool(self._fleet.alive())  # then it is too late to ask who we are
+        if listener.endpoint != endpoint:
+            running = bool(self._fleet.alive())  # then it is too late for the self-check
             bound = cluster.bound(tcp_endpoint(cluster.host, cluster.base_port))
-            door.open(endpoint, keys, None if speaks else self._greeting(), bound)
+            listener.open(endpoint, keys, None if running else self._greeting(), bound)
 
     # ---------------------------------------------------------------------------------- the loop
 
     def run(self) -> int:
-        """Serve until the end and return the exit code.
+        """Run the event loop and return the exit code.
 
         Raises:
-            StorageError: somebody waits for a record that cannot be written; the nodes go on
-                without a supervisor.
+            StorageError: a state write failed while a request was waiting for it. The nodes
+                continue without a supervisor.
         """
         try:
-            while self._ended is None:
+            while self._exit_code is None:
                 self._run_helpers()
                 ready = self._poll()
-                self._take_signals()
+                self._handle_signals()
                 if self._parent_fd in ready:
                     self._end_with_parent()
-                self._take_requests()
+                self._handle_requests()
                 if self._work(ready):
                     self._answer()
                     self._maybe_end()
                 self._telemetry.flush(clock.now_ms())
         except ZraftError as error:
-            for asker in [*(waiting.asker for waiting in self._waiting), *self._downs]:
-                self._control.send(asker, failure_of(error))
+            for requester in [*(waiting.requester for waiting in self._waiting), *self._downs]:
+                self._control.send(requester, failure_of(error))
             raise
         finally:
             self._close()
-        return self._ended
+        return self._exit_code
 
     def _work(self, ready: set[int]) -> bool:
-        """Take in what happened and do what follows from it; False: the disk is waited for."""
+        """Handle process events and timers, and commit; return False if a state write failed."""
         self._fleet.observe(ready)
-        if not self._patience.waits:  # nothing that is due can be done before what was decided
+        if not self._disk_retry.retrying:  # timers must wait for the uncommitted effects
             self._fleet.on_timers()
 
         def act() -> None:
             self._fleet.commit(recorded=self._down is None or not self._purges)
             self._faults.run(ready, self._fleet)
 
-        urgent = bool(self._waiting or self._leave) or self._down is not None
-        return self._patience.attempt(act, urgent=urgent)
+        urgent = bool(self._waiting or self._exit_reason) or self._down is not None
+        return self._disk_retry.attempt(act, urgent=urgent)
 
     def _run_helpers(self) -> None:
-        """Keep helpers as long as there is something to watch; while nodes start, start none."""
+        """Run helpers while there are nodes to supervise; start none while nodes are starting."""
         is_idle = self._fleet.idle() and not self._stay
         if self._cluster is None or self._down is not None or is_idle:
             self._helpers.run([])
         elif not self._is_starting():
             names = self._host_names() if self._cluster.key else []
-            self._helpers.run(helpers_of(self.place.directory, self._cluster, names))
+            self._helpers.run(helpers_of(self.dirs.directory, self._cluster, names))
 
     def _is_starting(self) -> bool:
         return any(not isinstance(waiting.pending, PendingOffer) for waiting in self._waiting)
 
     def _host_names(self) -> set[str]:
-        """Return the names of hosts, which have to be looked up."""
+        """Return the hostnames that need resolving."""
         assert self._cluster is not None, "checked"
-        hosts = {self._cluster.host, *self._guests, *self._control.door.known_hosts()}
+        hosts = {self._cluster.host, *self._joining_hosts, *self._control.listener.known_hosts()}
         return {host for host in hosts if is_name(host)}
 
     def _poll(self) -> set[int]:
@@ -385,8 +386,8 @@ class Supervisor:
         if self._is_idle():
             times.append(self._last_request_ms + IDLE_EXIT_MS)
         timeout_ms = min(time for time in times if time is not None) - clock.now_ms()
-        if self._patience.waits:
-            self._patience.poll()
+        if self._disk_retry.retrying:
+            self._disk_retry.poll()
             timeout_ms = 0
         found = dict(self._poller.poll(max(timeout_ms, 0)))
         restored = self._listeners.restored
@@ -395,7 +396,7 @@ class Supervisor:
             self._fleet.on_sockets_restored()
         return {item for item in found if isinstance(item, int)}
 
-    def _take_signals(self) -> None:
+    def _handle_signals(self) -> None:
         for number in self._signals.take():
             match number:
                 case signal.SIGHUP if self._stay or not self._foreground:
@@ -404,85 +405,85 @@ class Supervisor:
                 case signal.SIGTERM | signal.SIGINT | signal.SIGHUP:
                     if self._foreground:
                         self._begin_down(now=self._down is not None, purge=False)
-                        self._leave = signal.Signals(number).name
+                        self._exit_reason = signal.Signals(number).name
                     else:
                         self._end_timed_pauses()
-                        self._leave = signal.Signals(number).name
+                        self._exit_reason = signal.Signals(number).name
                 case _:
                     pass
 
     def _end_with_parent(self) -> None:
         assert self._parent_fd is not None, "it is ready"
         self._poller.unregister(self._parent_fd)
-        self._leave = "the program that it belongs to has ended"
+        self._exit_reason = "its parent process has exited"
         self._begin_down(now=False, purge=False)
 
     def _end_timed_pauses(self) -> None:
-        """Nobody will be there to end them in time."""
+        """Resume nodes in a timed pause, because no supervisor will be left to do it."""
         for node in self._fleet:
             if node.process.until_ms is not None and node.process.desired == "paused":
                 self._fleet.do(node, node.process.resume(clock.now_ms()))
 
-    def _take_requests(self) -> None:
-        for asker, request in self._control.receive():
+    def _handle_requests(self) -> None:
+        for requester, request in self._control.receive():
             self._last_request_ms = clock.now_ms()
             try:
                 if self._cluster is None:
-                    self._look_again()
-                reply = self._take(asker, request)
+                    self._load_joined_cluster()
+                reply = self._dispatch(requester, request)
             except ZraftError as error:
                 reply = failure_of(error)
             if reply is not None:
-                self._control.send(asker, reply)
+                self._control.send(requester, reply)
 
-    def _take(self, asker: Asker, request: SupervisorRequest) -> SupervisorReply | None:
+    def _dispatch(self, requester: Asker, request: SupervisorRequest) -> SupervisorReply | None:
         match request:
             case Hello():
                 return self._greeting()
             case GetTable():
                 return TableReply(self._fleet.rows())
             case ReadFiles():
-                return read_files(self.place.directory, request)
+                return read_files(self.dirs.directory, request)
             case Down(now=now, purge=purge):
-                self._downs.append(asker)
+                self._downs.append(requester)
                 self._begin_down(now=now, purge=purge)
                 return None
-            case _ if self._down is not None or self._leave:
-                raise stopping(self.place.name)
+            case _ if self._down is not None or self._exit_reason:
+                raise stopping(self.dirs.name)
             case Up():
-                self._waiting.append(Waiting(asker, self._up(asker, request)))
+                self._waiting.append(Waiting(requester, self._up(requester, request)))
             case AddMember() | ReplaceMember() | DropMember():
                 if not isinstance(request, DropMember):
                     self._listen()
-                outcome = self._members.begin(self._known_cluster, request)
+                outcome = self._members.begin(self._require_cluster, request)
                 self._fleet.end_hold()
                 if isinstance(outcome, MemberReply):
                     return outcome
-                self._waiting.append(Waiting(asker, outcome))
+                self._waiting.append(Waiting(requester, outcome))
             case Act():
                 if request.action in {"start", "restart"}:
                     self._listen()
-                # an addition that a crash cut short may lack its directory
+                # an addition interrupted by a crash may lack its directory
                 self._cluster = creation.make_members(
-                    self.place,
-                    self._known_cluster(),
+                    self.dirs,
+                    self._require_cluster(),
                     self._on_step,
-                    partial(self._control.send, asker),
+                    partial(self._control.send, requester),
                 )
-                self._waiting.append(Waiting(asker, PendingAct(self._fleet, request)))
+                self._waiting.append(Waiting(requester, PendingAct(self._fleet, request)))
                 self._fleet.end_hold()
             case PutFault() | HealFaults():
-                self._begin_fault(asker, request)
+                self._begin_fault(requester, request)
             case GetFaults():
                 return self._faults.all_faults()
             case RenewFaults(lease):
                 return self._faults.renew(lease)
             case AskToJoin():
-                self._waiting.append(Waiting(asker, self._offer(request)))
+                self._waiting.append(Waiting(requester, self._offer(request)))
             case Serve(http=http):
-                if http != self._known_cluster().http_address:
-                    wanted = msgspec.structs.replace(self._known_cluster(), http=http)
-                    creation.write_cluster_file(self.place.directory, wanted)
+                if http != self._require_cluster().http_address:
+                    wanted = msgspec.structs.replace(self._require_cluster(), http=http)
+                    creation.write_cluster_file(self.dirs.directory, wanted)
                     self._cluster = wanted
                 return TableReply(self._fleet.rows())
             case Retire():
@@ -491,7 +492,7 @@ class Supervisor:
 
     # ---------------------------------------------------------------------------------- requests
 
-    def _up(self, asker: Asker, up: Up) -> PendingUp:
+    def _up(self, requester: Asker, up: Up) -> PendingUp:
         created = changed = False
         up = msgspec.structs.replace(up, host=up.host or self._host, http=up.http or self._http)
         try:
@@ -499,33 +500,33 @@ class Supervisor:
                 self._cluster = self._create(up)
                 created = True
             else:
-                check_same(up, read_cluster(self.place.directory))
+                check_same(up, read_cluster(self.dirs.directory))
                 alive = bool(self._fleet.alive())
                 wanted = creation.with_settings(up, self._cluster, alive=alive)
                 if up.host not in {"", wanted.host}:
-                    self._check_alone()
-                wanted = creation.with_place(self.place, up, wanted, alive=alive)
+                    self._check_not_copy()
+                wanted = creation.with_place(self.dirs, up, wanted, alive=alive)
                 changed = wanted is not self._cluster
                 if up.http not in {None, wanted.http}:  # no node has to stop for this
                     wanted = msgspec.structs.replace(wanted, http=up.http)
                 if wanted is not self._cluster:
-                    creation.write_cluster_file(self.place.directory, wanted)
+                    creation.write_cluster_file(self.dirs.directory, wanted)
                     self._cluster = wanted
             fresh = any(member.new for member in self._cluster.members)
             self._cluster = creation.make_members(
-                self.place, self._cluster, self._on_step, partial(self._control.send, asker)
+                self.dirs, self._cluster, self._on_step, partial(self._control.send, requester)
             )
         except ZraftError:
             if self._cluster is None:
-                self._leave = "" if self._stay else "nothing was created"
+                self._exit_reason = "" if self._stay else "nothing was created"
             raise
         self._listen()
         if created or changed:
             self._fleet.load(self._cluster)
         if created or fresh:
-            self._control.send(asker, Progress(step="created", name=self._cluster.name))
+            self._control.send(requester, Progress(step="created", name=self._cluster.name))
         warnings = [
-            durability_warning(self.place, ephemeral=self._cluster.ephemeral),
+            durability_warning(self.dirs, ephemeral=self._cluster.ephemeral),
             web_warning(up),
         ]
         pending = PendingUp(self._fleet, up, created=created, warnings=[*filter(None, warnings)])
@@ -533,85 +534,85 @@ class Supervisor:
         return pending
 
     def _create(self, up: Up) -> ClusterFile:
-        cluster = creation.new_cluster(self.place, up, self._environ)
-        cluster = creation.with_keys(self.place, cluster, up.host, up.port, up.listen)
+        cluster = creation.new_cluster(self.dirs, up, self._environ)
+        cluster = creation.with_keys(self.dirs, cluster, up.host, up.port, up.listen)
         self._on_step("before the cluster file")
-        creation.write_cluster_file(self.place.directory, cluster)
+        creation.write_cluster_file(self.dirs.directory, cluster)
         self._on_step("cluster file written")
         return cluster
 
     def _offer(self, request: AskToJoin) -> PendingOffer:
         if sum(isinstance(one.pending, PendingOffer) for one in self._waiting) >= MAX_OFFERS:
-            raise Unavailable("too many hosts want to join at once", try_="again in a moment")
-        cluster = self._known_cluster()
-        keys = read_keys(self.place.directory, cluster)
-        known = read_known(self.place.directory)
+            raise Unavailable("too many concurrent join requests", try_="again in a moment")
+        cluster = self._require_cluster()
+        keys = read_keys(self.dirs.directory, cluster)
+        known = read_known(self.dirs.directory)
         if keys is None or known is None:
             raise Unavailable(
                 f'cluster "{cluster.name}" is not ready for other hosts',
-                why="its log does not say yet where its nodes are",
+                why="its log does not contain the addresses of its nodes yet",
                 try_="the same command again in a moment",
             )
         offer = PendingOffer(
-            self._context, self._poller, self.place.directory, keys, cluster, known, request
+            self._context, self._poller, self.dirs.directory, keys, cluster, known, request
         )
-        if is_name(offer.host) and offer.host not in self._guests:
-            self._guests.append(offer.host)
+        if is_name(offer.host) and offer.host not in self._joining_hosts:
+            self._joining_hosts.append(offer.host)
         return offer
 
-    def _begin_fault(self, asker: Asker, request: PutFault | HealFaults) -> None:
+    def _begin_fault(self, requester: Asker, request: PutFault | HealFaults) -> None:
         reply: FaultsReply
         if isinstance(request, HealFaults):
             reply = self._faults.heal(request)
         else:
-            if recorded_config(self._known_cluster()).testing.faults == "refused":
+            if recorded_config(self._require_cluster()).testing.faults == "refused":
                 raise ControlError(
-                    f'the nodes of "{self.place.name}" refuse faults',
+                    f'the nodes of "{self.dirs.name}" refuse faults',
                     why='they were started with testing.faults = "refused" (--no-faults)',
                     try_="zraft cluster down, then zraft cluster up --faults",
                 )
             reply = self._faults.put(request)
         self._waiting.append(
-            Waiting(asker, PendingFault(self._faults, lambda: [*self._fleet], reply))
+            Waiting(requester, PendingFault(self._faults, lambda: [*self._fleet], reply))
         )
         self._fleet.end_hold()
 
-    def _keep_cluster(self, cluster: ClusterFile) -> None:
+    def _set_cluster(self, cluster: ClusterFile) -> None:
         self._cluster = cluster
 
-    def _known_cluster(self) -> ClusterFile:
+    def _require_cluster(self) -> ClusterFile:
         if self._cluster is None:
-            self._leave = "" if self._stay else "no such cluster"
-            raise NotRunning(f'no cluster "{self.place.name}"', try_="zraft cluster up -n 5")
+            self._exit_reason = "" if self._stay else "no such cluster"
+            raise NotRunning(f'no cluster "{self.dirs.name}"', try_="zraft cluster up -n 5")
         return self._cluster
 
     def _retire(self) -> SupervisorReply:
         if self._foreground:
             raise SupervisorError(
-                f'cluster "{self.place.name}" is tied to the terminal of process {os.getpid()}',
+                f'cluster "{self.dirs.name}" is tied to the terminal of process {os.getpid()}',
                 why="its nodes end with that supervisor",
                 try_="stop it there with Ctrl-C",
                 exit_code=EXIT_LOCKED,
             )
         if self._waiting:
             raise SupervisorError("the supervisor is busy", try_="again", exit_code=EXIT_LOCKED)
-        self._leave = "a newer supervisor takes over"
+        self._exit_reason = "a newer supervisor takes over"
         return RetireReply()
 
     def _begin_down(self, *, now: bool, purge: bool) -> None:
         self._purge |= purge
-        for waiting in self._waiting:  # not `stopping`: asking again would undo this
-            self._control.send(waiting.asker, failure_of(stopped_meanwhile(self.place.name)))
-        self._hang_up()
+        for waiting in self._waiting:  # not `stopping`: a retry would undo the stop
+            self._control.send(waiting.requester, failure_of(stopped_meanwhile(self.dirs.name)))
+        self._close_offers()
         self._waiting.clear()
         if self._down is None:
             self._down = PendingDown(self._fleet, now=now)
         else:
-            self._down.hurry(now=now)
+            self._down.stop_nodes(now=now)
         self._fleet.end_hold()
 
-    def _hang_up(self) -> None:
-        """End calls to new hosts: a connection that is left would keep the context from ending."""
+    def _close_offers(self) -> None:
+        """Close connections to joining hosts; an open socket would block `Context.term`."""
         for waiting in self._waiting:
             if isinstance(waiting.pending, PendingOffer):
                 waiting.pending.close()
@@ -624,14 +625,14 @@ class Supervisor:
                 reply = failure_of(error)
             if reply is not None:
                 self._waiting.remove(waiting)
-                self._control.send(waiting.asker, reply)
+                self._control.send(waiting.requester, reply)
 
-    def _tell(self, progress: Progress) -> None:
+    def _report_progress(self, progress: Progress) -> None:
         for waiting in self._waiting:
             if isinstance(waiting.pending, PendingUp | PendingAct):
-                self._control.send(waiting.asker, progress)
+                self._control.send(waiting.requester, progress)
 
-    # ------------------------------------------------------------------------------- the end
+    # ------------------------------------------------------------------------------ shutdown
 
     def _is_idle(self) -> bool:
         return not self._stay and not self._waiting and self._down is None and self._fleet.idle()
@@ -641,11 +642,12 @@ class Supervisor:
             reply = self._down.poll()
             if reply is not None:
                 self._end_cluster(reply)
-        elif self._leave:
-            self._end(self._leave)
+        elif self._exit_reason:
+            self._end(self._exit_reason)
         elif self._is_idle() and clock.now_ms() - self._last_request_ms >= IDLE_EXIT_MS:
-            if self._cluster is not None and read_cluster(self.place.directory).hosts:
-                self._last_request_ms = clock.now_ms()  # other hosts could not start the next one
+            if self._cluster is not None and read_cluster(self.dirs.directory).hosts:
+                # other hosts could not restart this supervisor
+                self._last_request_ms = clock.now_ms()
             else:
                 self._end("nothing to supervise")
 
@@ -656,9 +658,9 @@ class Supervisor:
     def _end_cluster(self, reply: DownReply) -> None:
         purge = self._purges and not reply.foreign
         self._faults.forget(recorded=not purge)
-        if self._stay and not self._leave and not purge:  # for the next `up`, from whatever host
-            for asker in self._downs:
-                self._control.send(asker, msgspec.structs.replace(reply, stays=True))
+        if self._stay and not self._exit_reason and not purge:  # for the next `up`, from any host
+            for requester in self._downs:
+                self._control.send(requester, msgspec.structs.replace(reply, stays=True))
             self._downs.clear()
             self._down = None
             return
@@ -669,21 +671,21 @@ class Supervisor:
         else:
             self._remove_own_socket()
         if purge or self._cluster is None:
-            remove_data(self.place, self._cluster)
+            remove_data(self.dirs, self._cluster)
         reply = msgspec.structs.replace(reply, purged=purge)
-        for asker in self._downs:
-            self._control.send(asker, reply)
-        self._ended = 0
+        for requester in self._downs:
+            self._control.send(requester, reply)
+        self._exit_code = 0
 
     def _end(self, reason: str) -> None:
         self._telemetry.emit("supervisor.stopped", reason=reason)
         self._telemetry.close()
         if self._cluster is None:
             self._remove_own_socket()
-            remove_data(self.place, None)
+            remove_data(self.dirs, None)
         elif not self._fleet.alive() and not any(n.process.pid for n in self._fleet):
             remove_sockets(self._cluster)
-        self._ended = EXIT_LEFT if self._stay else 0
+        self._exit_code = EXIT_LEFT if self._stay else 0
 
     def _remove_own_socket(self) -> None:
         path = Path(self.endpoint.removeprefix("ipc://"))
@@ -693,10 +695,10 @@ class Supervisor:
 
     def _close(self) -> None:
         """Close everything; the nodes are left alone, the lock goes last."""
-        for asker, request in self._control.receive():  # it came too late to be taken up
+        for requester, request in self._control.receive():  # these arrived too late to be handled
             if not isinstance(request, Hello):
-                self._control.send(asker, failure_of(stopping(self.place.name)))
-        self._hang_up()
+                self._control.send(requester, failure_of(stopping(self.dirs.name)))
+        self._close_offers()
         self._telemetry.close()
         self._helpers.close()
         self._faults.close()

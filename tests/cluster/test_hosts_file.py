@@ -63,7 +63,7 @@ def cluster_id(host: Machine) -> str:
 def test_a_cluster_has_one_birth(fleet: Fleet) -> None:
     """Whoever lost its disk is let in again, the first host included."""
     a, b, c = fleet.hosts
-    assert "the cluster begins on" in fleet.up(b, expect=2)
+    assert "the cluster must be created on" in fleet.up(b, expect=2)
     assert 'Created cluster "default"' in fleet.up(a)
     born = cluster_id(a)
     assert "is already running" in fleet.up(a)

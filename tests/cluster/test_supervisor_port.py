@@ -96,7 +96,7 @@ def test_whoever_has_an_invitation_can_neither_end_a_supervisor_nor_fill_it(plac
         answers: list[str] = []
         while len(answers) < len(requests) and dealer.poll(10_000):
             answers.append(msgspec.json.decode(dealer.recv(), type=ControlFailure).message)
-    assert answers[:2] == ["not a request", "too many hosts want to join at once"]
+    assert answers[:2] == ["not a request", "too many concurrent join requests"]
     assert len(answers) == len(requests)
 
 
@@ -106,7 +106,7 @@ def test_a_copy_finds_the_original_and_starts_nothing(place: Home, tmp_path: Pat
     other = Home(Path(os.path.realpath(tmp_path)))
     shutil.move(place.state / "copy", other.directory)
     try:
-        with pytest.raises(SupervisorError, match="is this a copy") as caught:
+        with pytest.raises(SupervisorError, match="with this host's key answers") as caught:
             other.up()
         assert caught.value.exit_code == EXIT_LOCKED
         assert [row.pid for row in other.cluster().table().values()] == [None]

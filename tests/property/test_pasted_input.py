@@ -118,13 +118,13 @@ def by_flag(text):
 def by_host_keys(text):
     """Return them as `host keys` prints them, read back."""
     (host,) = parse_hosts_file(render_hosts_file(new_entries([text])), "f").hosts
-    return host.place, host.port
+    return host.address, host.port
 
 
 def by_file(text):
     """Return them from a hosts file that was edited."""
     (host,) = parse_hosts_file(render_hosts_file(hosts_file(text)), "f").hosts
-    return host.place, host.port
+    return host.address, host.port
 
 
 def by_code(text):
@@ -164,7 +164,7 @@ def test_places_to_listen_take_the_same_spellings():
     assert parse_http("LocalHost:8080") == "127.0.0.1:8080"
     assert parse_http("[0:0::0]:8080") == "[::]:8080"
     assert parse_address("a", "[::]") == parse_address("a", "::") == ("a", 0, "::")
-    with pytest.raises(ControlError, match="no place to listen"):
+    with pytest.raises(ControlError, match="not a valid listen address"):
         parse_http("9" * 5000)
 
 

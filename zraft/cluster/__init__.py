@@ -1,1 +1,27 @@
-"""Starting, driving and watching clusters: what the command line and the supervisor share."""
+"""Cluster operations: the library behind the CLI, the test fixtures and `zraft.start`.
+
+control        `Cluster`: the entry point for every operation
+view           `ClusterView`: read-only queries and waits
+up             the `up` operation: start the nodes and wait for a leader
+readiness      waiting for started nodes to apply their logs
+failures       explanations of why a node is not serving
+refusals       validation of requests before anything is started
+conditions     the conditions of `cluster wait`, evaluated on node statuses
+quorum         whether a majority of the voters can communicate
+targets        resolving targets such as `leader` or `random:2` to node names
+membership     adding, removing, replacing, promoting and demoting members
+catchup        waiting until started nodes have caught up with the leader
+leadership     leadership transfer, step-down and campaign
+failover       measuring a failover: the write probe and the timings
+restarts       rolling and full restarts
+faults         injecting and healing network faults
+renewal        the process that renews a program's faults on other hosts
+backups        saving and verifying backups
+disks          access to a node's directory, on this host or another
+contexts       local entries for clusters that run elsewhere
+listing        the list of a user's clusters
+environment    the checks of `zraft doctor` for this machine
+supervisors/   finding, starting and querying supervisors
+provision/     setting up clusters on several hosts: bootstrap, join, keys, services
+logs/          reading, merging and filtering event logs
+"""

@@ -1,9 +1,9 @@
-"""Making a backup from a member's disk, and checking one by loading it.
+"""Saving a backup from a member's disk, and verifying one by loading it.
 
-    save     commits a barrier first, so the backup has everything that was acknowledged before.
-             Then it reads the disk of the node that led: the newest snapshot and the log after it,
-             up to the barrier, go into a fresh state machine in this process. The node keeps
-             serving; it only gets the barrier.
+    save     commits a barrier first, so the backup contains every acknowledged write. It then
+             reads the leader's disk, and loads the newest snapshot and the log up to the barrier
+             into a fresh state machine in this process. The node keeps serving; its only extra
+             work is the barrier.
     verify   checks every byte, loads all of it into a fresh state machine, and compares the digest
              with the one in the backup.
 
@@ -31,10 +31,10 @@ from zraft.storage.segment import corrupt
 from zraft.storage.snapshots.format import parse_snapshot_name
 from zraft.storage.snapshots.reader import read_chunks, read_snapshot_meta
 
-LOOKS = 5  # at a disk on which snapshots are taken meanwhile
+LOOKS = 5  # snapshots may be replaced while they are read
 
 Progress = Callable[[str], None]
-"""Takes a few words on how far the work is."""
+"""Receives a short progress message."""
 
 
 def _silent(text: str) -> None:
@@ -59,8 +59,8 @@ def save_backup(
         skip: indices of commands that count as refused, and are not run.
 
     Raises:
-        StorageError: the disk does not hold it all, is damaged, or refused; `path` exists.
-        ConfigError: the state machine cannot be had.
+        StorageError: the data is incomplete or damaged, a disk operation failed, or `path` exists.
+        ConfigError: the state machine cannot be loaded.
     """
     member = open_member(directory)
 
@@ -81,12 +81,12 @@ def save_backup(
 
 
 def verify_backup(path: Path, progress: Progress = _silent) -> Backup:
-    """Read all of a backup and load it; return what it says of itself.
+    """Read and load a whole backup; return its metadata.
 
     Raises:
-        CorruptLogError: it is not what was written, or what it holds is not what it says (exit 65).
+        CorruptLogError: it is damaged, or its content does not match its digest (exit 65).
         ForeignDataError: a newer format (exit 65).
-        ConfigError: its state machine cannot be had (exit 78).
+        ConfigError: its state machine cannot be loaded (exit 78).
     """
     backup = open_backup(path)
     meta = backup.meta
@@ -106,11 +106,11 @@ def replay(
     before: Callable[[int], None] | None = None,
     progress: Progress = _silent,
 ) -> tuple[Replica, Configuration]:
-    """Return the state after entry `index`, and the configuration that counts there.
+    """Return the state after entry `index`, and the configuration in effect there.
 
     The commands at `skip` count as refused. `before` gets each index before its entry is applied.
     """
-    for look in range(LOOKS):
+    for attempt in range(LOOKS):
         path = _snapshot_before(member, index)
         try:
             replica = Replica(load_machine(note.machine, note.directory))
@@ -123,13 +123,13 @@ def replay(
         except StorageError:
             if path is None or path.exists():
                 raise
-            continue  # a newer one took its place
+            continue  # a newer snapshot replaced it
         if replica.applied.index >= log.entries.first_index - 1:
             return replica, _apply(replica, log, member, configuration, index, skip, before)
-        if look == LOOKS - 1 or not writing:
+        if attempt == LOOKS - 1 or not writing:
             raise _hole(member, replica.applied.index, log)
     raise StorageError(
-        f"{member.directory} cannot be read as of one moment",
+        f"{member.directory} cannot be read consistently",
         why="snapshots came faster than they could be read",
         try_=f"pause the node for it: zraft node pause {member.name}",
     )
@@ -156,12 +156,12 @@ def _snapshot_before(member: Member, index: int) -> Path | None:
 def _restore(
     replica: Replica, meta: SnapshotMeta, sections: Iterator[tuple[str, bytes]], path: Path
 ) -> None:
-    """Load a state, all of it, and check that it is the one that was saved."""
+    """Restore a whole snapshot and check its digest."""
     try:
         replica.restore(Ctx(meta.index, meta.term, meta.log_time_ms), sections)
     except DecodeError as error:
         raise corrupt("its state machine cannot load it", path, 0, str(error)) from error
-    for _ in sections:  # what a machine left unread is checked, too
+    for _ in sections:  # also verify the sections that the machine did not read
         pass
     if replica.digest() != meta.digest:
         why = f"it has {replica.digest():016x}, and {meta.digest:016x} was saved"
@@ -202,7 +202,7 @@ def _apply(
 class _Refusing:
     """A state machine's stand-in for a skipped command.
 
-    The command's session keeps the refusal, so the copies that its client sent are not run either.
+    The session caches the refusal, so the client's retries of the command are not run either.
     """
 
     def __init__(self, machine: StateMachine) -> None:
@@ -228,5 +228,5 @@ def _too_short(member: Member, log: LogFacts, index: int) -> StorageError:
     return StorageError(
         f"{member.directory} does not hold entry {index}",
         why=f"its log ends at {log.entries.last_index}",
-        try_="zraft backup save again; it asks the leader anew",
+        try_="zraft backup save again; it uses the current leader",
     )

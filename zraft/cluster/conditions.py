@@ -1,7 +1,7 @@
-"""What the nodes' views say together: is there a leader, do all agree. Pure functions.
+"""Conditions over the nodes' statuses, such as "has a leader" or "converged". Pure functions.
 
-The leader's configuration says who votes. A majority is one of those voters, or of both sets while
-the members change. A view without a configuration counts every node as a voter.
+The leader's configuration defines the voters. During a joint configuration, a majority is needed in
+both sets. A status without a configuration counts every node as a voter.
 """
 
 from __future__ import annotations
@@ -68,25 +68,25 @@ def leadership(statuses: Statuses) -> Leadership | None:
 
 
 def who_leads(statuses: Statuses) -> NodeStatus | None:
-    """Return what the leader says that a majority of its voters follows, None without one."""
+    """Return the status of the leader that a majority of its voters follows, or None."""
     found = leadership(statuses)
     return statuses[found.leader] if found is not None else None
 
 
 def members(leader: NodeStatus, statuses: Statuses) -> set[str]:
-    """Return the names of all nodes that get the log."""
+    """Return the names of all nodes that receive the log."""
     if not leader.voters:
         return set(statuses)
     return {*leader.voters, *leader.outgoing, *leader.learners}
 
 
 def is_settled(leader: NodeStatus) -> bool:
-    """Return whether no change of membership is under way."""
+    """Return whether no membership change is in progress."""
     return leader.config_committed and not leader.outgoing
 
 
 def comes_back(row: NodeRow, within_ms: int) -> bool:
-    """Return whether a node that does not answer may answer in time without help."""
+    """Return whether an unresponsive node may recover within `within_ms` without intervention."""
     if row.until_ms is not None:  # a timed kill, stop or pause is undone
         return row.until_ms < within_ms
     coming: set[ProcessState] = {"starting", "running", "stopping", "backoff", "unknown"}
@@ -94,7 +94,7 @@ def comes_back(row: NodeRow, within_ms: int) -> bool:
 
 
 def last_heard(name: str, statuses: Statuses) -> str:
-    """Return who heard a node last, and how long ago; empty if nobody who answers did."""
+    """Describe the most recent contact of any peer with a node; empty if none reports one."""
     heard = [
         (peer.contact_ms, other)
         for other, status in statuses.items()
@@ -111,11 +111,11 @@ def last_heard(name: str, statuses: Statuses) -> str:
 
 
 def check_conditions(conditions: Sequence[str], nodes: int) -> None:
-    """Refuse what `unmet` does not know: ControlError (exit 2)."""
+    """Raise ControlError (exit 2) for a condition that is unknown or can never hold."""
     for condition in conditions:
         match = _UP.fullmatch(condition)
         if match is not None and int(match[1]) > nodes:
-            raise ControlError(f"{condition} can never be: there are {nodes} nodes")
+            raise ControlError(f"{condition} can never hold: there are {nodes} nodes")
         if not any(pattern.fullmatch(condition) for pattern, _ in _CONDITIONS):
             raise ControlError(
                 f'"{condition}" is not a condition',
@@ -126,9 +126,9 @@ def check_conditions(conditions: Sequence[str], nodes: int) -> None:
 
 def unmet(condition: str, statuses: Statuses) -> str:
     """Return why a condition does not hold, empty when it does."""
-    for pattern, look in _CONDITIONS:
+    for pattern, evaluate in _CONDITIONS:
         if match := pattern.fullmatch(condition):
-            return look(statuses, match[1] if match.re.groups else "")
+            return evaluate(statuses, match[1] if match.re.groups else "")
     raise AssertionError(condition)  # `check_conditions` refused it
 
 
@@ -168,13 +168,13 @@ def _quorum(statuses: Statuses, _wanted: str) -> str:
 
 
 def lost_quorum(statuses: Statuses, up: Collection[str]) -> str:
-    """Return why the nodes in `up` are no quorum, empty when they are one."""
+    """Return why the nodes in `up` are not a quorum; empty if they are."""
     answering = _answering(statuses).values()
     newest = max(answering, key=lambda s: (s.term, s.config_index), default=None)
     for voters in electorates(newest, statuses) if newest is not None else [[*statuses]]:
-        here = [name for name in voters if name in up]
-        if len(here) < majority(voters):
-            return f"{len(here)} of {len(voters)} voters answer"
+        available = [name for name in voters if name in up]
+        if len(available) < majority(voters):
+            return f"{len(available)} of {len(voters)} voters answer"
     return ""
 
 
@@ -200,8 +200,8 @@ def _converged(statuses: Statuses, _wanted: str) -> str:
             continue
         if (status.leader, status.term) != (leader.name, leader.term):
             return f"{name} follows {status.leader or 'no leader'} in term {status.term}"
-        place = (status.commit, status.applied, status.last_index)
-        if place != (leader.last_index,) * 3:
+        indices = (status.commit, status.applied, status.last_index)
+        if indices != (leader.last_index,) * 3:
             return (
                 f"{name} has commit {status.commit}, applied {status.applied}, last "
                 f"{status.last_index}; the leader's last is {leader.last_index}"

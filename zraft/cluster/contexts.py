@@ -1,10 +1,10 @@
-"""A context: a cluster that runs elsewhere, as a directory of a cluster without nodes of its own.
+"""Contexts: local entries for remote clusters, stored as cluster directories without nodes.
 
     STATE/prod/cluster.toml   no members, tcp
     STATE/prod/known.json     where the members are, their keys, and the role of our key
     STATE/prod/host.key       the key of the access file
 
-So whatever opens a cluster by its name opens this one as well: commands, `Client("prod")`.
+Anything that opens a cluster by name can therefore open a context: commands, `Client("prod")`.
 """
 
 from __future__ import annotations
@@ -52,11 +52,11 @@ def may_ask_supervisors(directory: Path, cluster: ClusterFile) -> bool:
 
 
 def use_access(name: str, access: AccessFile, environ: Mapping[str, str]) -> Path:
-    """Make the context `name` of an access file, or renew it; return its directory.
+    """Create or update the context `name` from an access file; return its directory.
 
     Raises:
         ControlError: `name` is another cluster, or one with nodes here; nothing was done (exit 2).
-        StorageError: the disk refused (exit 74).
+        StorageError: a disk operation failed (exit 74).
     """
     directory = cluster_dir(name, environ)
     try:
@@ -83,13 +83,13 @@ def use_access(name: str, access: AccessFile, environ: Mapping[str, str]) -> Pat
         directory.mkdir(mode=PRIVATE_DIRECTORY, parents=True, exist_ok=True)
         write_key_pair(directory, keys)
         replace_file(OS_FILES, directory / KNOWN_FILE, msgspec.json.encode(known))
-        text = render_cluster_file(cluster)  # last: with it, there is a cluster
+        text = render_cluster_file(cluster)  # written last: it marks the context as complete
         replace_file(OS_FILES, directory / "cluster.toml", text.encode())
     return directory
 
 
 def is_old(directory: Path) -> bool:
-    """Return whether what a context knows should be looked at again. It has no node to do that."""
+    """Return whether a context's member list is due for a refresh. No local node updates it."""
     try:
         written_ns = (directory / KNOWN_FILE).stat().st_mtime_ns
     except OSError:
@@ -98,7 +98,7 @@ def is_old(directory: Path) -> bool:
 
 
 def learn(directory: Path, answers: Iterable[KnownReply]) -> None:
-    """Keep the newest of what several nodes know. A disk that refuses changes nothing."""
+    """Store the newest of the member lists that nodes returned. Disk errors are ignored."""
     newest = max((answer.known for answer in answers), key=lambda known: known.index, default=None)
     before = read_known(directory)
     if newest is None or (before is not None and newest.index < before.index):
@@ -110,7 +110,7 @@ def learn(directory: Path, answers: Iterable[KnownReply]) -> None:
 def _check_same(cluster: ClusterFile, access: AccessFile, name: str) -> None:
     if is_context(cluster) and cluster.cluster_id == access.cluster_id:
         return
-    why = "it is another cluster than the one of this file"
+    why = "it is not the cluster that this file is for"
     if cluster.members:
         why = f"it has nodes on this machine: {', '.join(m.name for m in cluster.members)}"
     raise ControlError(
@@ -121,7 +121,7 @@ def _check_same(cluster: ClusterFile, access: AccessFile, name: str) -> None:
 
 
 def _check_unused(directory: Path) -> None:
-    """Refuse to write into a directory that holds something else than a half-made context."""
+    """Refuse a directory that contains anything but an incomplete context."""
     mine = {KNOWN_FILE, "host.key", "supervisor"}
     try:
         others = {name for name in os.listdir(directory) if name.removesuffix(".tmp") not in mine}

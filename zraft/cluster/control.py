@@ -1,13 +1,13 @@
-"""Starting, driving and watching clusters: what the command line and the tests use.
+"""Starting, controlling and observing clusters: the API behind the CLI and the tests.
 
-A `Cluster` is a name and a directory; it holds no process. Verbs that change something (`up`,
-`down`, `act`, `restart`) go to the supervisors of the hosts that own the nodes, all at once. On
-this host they start one if none runs; elsewhere nobody can. Questions have no side effect:
-`statuses` and `ask` go to each node's own control socket, never through a supervisor, and `table`
-reads the supervisor's record and the locks when no supervisor answers.
+A `Cluster` is a name and a directory; it owns no process. Operations that change something (`up`,
+`down`, `act`, `restart`) go concurrently to the supervisors of the nodes' hosts. A supervisor is
+started on this host if none is running; on other hosts that is not possible. Queries have no side
+effects: `statuses` and `ask` go to each node's own control socket, never through a supervisor, and
+`table` reads `state.json` and the locks when no supervisor answers.
 
-Nothing here makes a directory of a cluster, signals a node or touches its files: only the
-supervisor does. Nobody imports the supervisor; it is started as `python -m zraft_supervisor`.
+Only the supervisor creates a cluster's directories, signals nodes or changes their files. It is
+never imported; it is started as `python -m zraft_supervisor`.
 """
 
 from __future__ import annotations
@@ -92,20 +92,20 @@ __all__ = [
 
 MEMBERS_TIMEOUT_MS = IdleTimeout(120_000)
 ROLLING_TIMEOUT_MS = IdleTimeout(120_000)
-ENDING_MS = 5_000  # how long the supervisor may take to end after its last answer
+ENDING_MS = 5_000  # how long the supervisor may take to exit after its last reply
 
 
 class DownResult(msgspec.Struct, frozen=True, kw_only=True):
-    """What `down` found and did. Afterwards there is no process and no socket.
+    """The result of `down`. Afterwards no process or socket remains.
 
-    `failures` has the hosts on which that is not so, or not known, by their names.
+    `failures` lists, by name, the hosts where stopping failed or could not be confirmed.
     """
 
     name: str
     directory: str
     was_running: bool
     stopped: list[str]
-    killed: list[str]  # did not end in order
+    killed: list[str]  # did not stop gracefully
     foreign: list[str]  # directories in use by processes that are not ours: left alone
     purged: bool
     elapsed_ms: int
@@ -113,7 +113,7 @@ class DownResult(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Cluster(ClusterView):
-    """One cluster, found by its name on this host. See the module; questions: `ClusterView`."""
+    """A handle for controlling one cluster, found by name. Queries come from `ClusterView`."""
 
     owned = False
     """Whether a supervisor that this object has to start ends with this process."""
@@ -127,13 +127,13 @@ class Cluster(ClusterView):
     ) -> UpResult:
         """Create the cluster or start it again; return when there is a leader.
 
-        You can repeat it, also after an interruption. It starts the nodes that were killed or
-        stopped on purpose, and gives crashed ones another chance. Paused nodes stay paused.
+        It is idempotent, also after an interruption. It starts nodes that were killed or stopped on
+        purpose, and retries crashed ones. Paused nodes stay paused.
 
         Raises:
-            ControlError: the request contradicts the cluster that is there (exit 2).
+            ControlError: the request conflicts with the existing cluster (exit 2).
             ConfigError: directories or settings that cannot be used (exit 78).
-            StorageError: the disk refused (exit 74).
+            StorageError: a disk operation failed (exit 74).
             SupervisorError: no supervisor in time, its lock is held (exit 75).
             UpFailed: some node did not start, or no leader appeared in `timeout_ms`.
         """
@@ -144,7 +144,7 @@ class Cluster(ClusterView):
         """The network faults between the nodes; see `zraft.cluster.faults`."""
         return Faults(self, self._ask_owners, self._environ)
 
-    # ------------------------------------------------------------------------- verbs: they act
+    # ------------------------------------------------------------------------------ operations
 
     def act(
         self,
@@ -156,15 +156,15 @@ class Cluster(ClusterView):
         timeout_ms: int = DEFAULT_TIMEOUT_MS,
         progress: Callable[[Progress], None] | None = None,
     ) -> list[ActionResult]:
-        """Act on the processes of several nodes at once; return one result per name, in order.
+        """Act on the processes of several nodes concurrently; return a result per name, in order.
 
-        `kill` sends SIGKILL (or `signal`), and `stop` ends the node in order. Both return when the
-        process is gone, and the node stays down until you start it. `start` and `restart` return
-        when the node is ready. `pause` sends SIGSTOP, `resume` SIGCONT. With `for_ms`, kill, stop
-        and pause are undone after that time. If the action fails for a node, its result has a
+        `kill` sends SIGKILL (or `signal`), and `stop` stops the node gracefully. Both return when
+        the process has exited, and the node stays down until you start it. `start` and `restart`
+        return when the node is ready. `pause` sends SIGSTOP, `resume` SIGCONT. With `for_ms`, kill,
+        stop and pause are undone after that time. If the action fails for a node, its result has a
         `failure`; the other nodes are not affected. A failure with exit code 7 means that the
-        supervisor of another host took the request and did not answer in time. `progress` hears the
-        steps of this host's nodes.
+        supervisor of another host received the request and did not answer in time. `progress`
+        receives the steps of this host's nodes.
 
         Raises:
             ControlError: an unknown node or signal, an option that the action does not take, or a
@@ -172,7 +172,7 @@ class Cluster(ClusterView):
             SupervisorError: no supervisor in time (exit 75).
         """
         for name in names:
-            self.file.member_id(name)  # refuses a name that is none, before anything is started
+            self.file.member_id(name)  # reject unknown names before starting anything
         if action == "restart":
             check_restartable(self.file)
         owners: dict[Host | None, list[str]] = {}
@@ -197,7 +197,7 @@ class Cluster(ClusterView):
     def restart(
         self, *, rolling: bool = True, timeout_ms: int = DEFAULT_TIMEOUT_MS
     ) -> RestartResult:
-        """Restart all nodes: one after another, the leader last, or all at once by SIGKILL."""
+        """Restart all nodes: one after another, the leader last, or all together by SIGKILL."""
         if rolling:
             return self.rolling_restart(timeout_ms=timeout_ms)
         return all_at_once(self, self.act, timeout_ms)
@@ -210,8 +210,8 @@ class Cluster(ClusterView):
     ) -> RestartResult:
         """Restart one node after the other. The leader comes last, and transfers leadership first.
 
-        A node stops only while the others are a majority, and the next one stops only when the last
-        one has caught up. A `failure` ends the restart; `left` has the nodes that remain.
+        A node stops only while the others are a majority, and only after the previous one has
+        caught up. A `failure` ends the restart; `left` lists the nodes that were not restarted.
 
         Raises:
             Unavailable: no leader, no quorum without the next node, or not in time (exit 6).
@@ -219,7 +219,7 @@ class Cluster(ClusterView):
         """
         return Rolling(self, self.act, timeout_ms, progress).run()
 
-    # ---------------------------------------------------------------------------- who is a member
+    # --------------------------------------------------------------------------------- membership
 
     def add_node(
         self,
@@ -232,12 +232,12 @@ class Cluster(ClusterView):
     ) -> MemberResult:
         """Add a node. It joins as a learner, and is promoted once it has caught up.
 
-        Without a name, the node gets the first free one of n1, n2, … To continue an interrupted
+        Without a name, the node gets the first free one of n1, n2, … To resume an interrupted
         addition, give its name. A `learner` is never promoted. Without `wait`, the call returns
-        when the log has the node; the promotion still follows by itself.
+        when the node is in the configuration; it is still promoted automatically.
 
         Raises:
-            ControlError: the name is taken or impossible, or there are too many nodes (exit 2).
+            ControlError: the name is taken or invalid, or there are too many nodes (exit 2).
             MembershipRefused: the leader refuses it (exit 5).
             Unavailable: no leader, or not in time; the same call continues from there (exit 6).
         """
@@ -254,8 +254,8 @@ class Cluster(ClusterView):
     ) -> MemberResult:
         """Remove a node from the log's configuration, then stop it. It may be the leader.
 
-        Its directory is put aside, or deleted with `purge`. Without `force`, the call waits until
-        the remaining voters are a quorum, and refuses if they need help for that. Raises as
+        Its directory is set aside, or deleted with `purge`. Without `force`, the call waits until
+        the remaining voters are a quorum, and refuses if that needs intervention. Raises as
         `add_node`.
         """
         return self._members(timeout_ms, progress).remove(name, purge=purge, force=force)
@@ -271,9 +271,9 @@ class Cluster(ClusterView):
     ) -> MemberResult:
         """Give a node that lost its data a new directory and member id, under the old name.
 
-        The node must be down. Its old directory is put aside, never deleted. One change removes the
-        old member and adds the new one as a learner, which catches up and is promoted. So no member
-        votes that has forgotten its votes. Raises as `add_node`.
+        The node must be down. Its old directory is set aside, never deleted. One change removes the
+        old member and adds the new one as a learner, which catches up and is promoted. So a member
+        that has lost its voting record never votes. Raises as `add_node`.
         """
         return self._members(timeout_ms, progress).replace(name, force=force, wait=wait)
 
@@ -296,7 +296,8 @@ class Cluster(ClusterView):
 
         Raises:
             ControlError: no such node, or the leader refuses it (exit 2).
-            Unavailable: no leader, or the transfer was given up and the old one stays (exit 6).
+            Unavailable: no leader, or the transfer was aborted and the leader is unchanged (exit
+                6).
         """
         return transfer(self, to, timeout_ms, wait=wait)
 
@@ -316,12 +317,12 @@ class Cluster(ClusterView):
         self, timeout_ms: int, progress: Callable[[MemberEvent], None] | None = None
     ) -> Members:
         owners = {name: host_of(self.file, name) for name in self.file.names}
-        return Members(self, partial(self._member_verb, owners), timeout_ms, progress)
+        return Members(self, partial(self._ask_member_host, owners), timeout_ms, progress)
 
-    def _member_verb(
+    def _ask_member_host(
         self, owners: Mapping[str, Host | None], request: MemberRequest, timeout_ms: int
     ) -> MemberReply:
-        """Ask the host that owned the node before the change: afterwards nobody may know it."""
+        """Ask the host that owned the node before the change; afterwards it may be unrecorded."""
         owner = owners.get(request.name)
         reply = self._ask_owners({owner: request}, timeout_ms)[owner]
         if isinstance(reply, ControlFailure):
@@ -339,9 +340,9 @@ class Cluster(ClusterView):
     ) -> DownResult:
         """Stop every node and the supervisors. `now` kills them; `purge` also deletes the data.
 
-        A supervisor that the system keeps running (`zraft host run`) stays, for the next `up`. The
-        data of an ephemeral cluster is always deleted. It is no error if nothing runs. With
-        `here`, the nodes on other hosts go on.
+        A supervisor that runs as a service (`zraft host run`) stays, for the next `up`. The data of
+        an ephemeral cluster is always deleted. It is not an error if nothing is running. With
+        `here`, the nodes on other hosts keep running.
         """
         began_ms = clock.now_ms()
         was_running = self._anything_runs()
@@ -371,14 +372,14 @@ class Cluster(ClusterView):
         )
 
     def serve(self, http: str) -> None:
-        """Let this host answer over HTTP at HOST:PORT from now on. No node is touched.
+        """Serve HTTP on this host at HOST:PORT from now on, without affecting any node.
 
         Raises:
             SupervisorError: no supervisor in time (exit 75).
         """
         self._ask_owners({None: Serve(http)}, DEFAULT_TIMEOUT_MS)
 
-    # ------------------------------------------------------------------------------- inside
+    # ----------------------------------------------------------------------------- internal
 
     def _ask_owners(
         self,
@@ -386,25 +387,25 @@ class Cluster(ClusterView):
         timeout_ms: int,
         progress: Callable[[Progress], None] | None = None,
     ) -> dict[Host | None, SupervisorReply]:
-        """Ask the supervisors of several hosts, all at once; None is this host.
+        """Send requests to several hosts' supervisors concurrently; None is this host.
 
-        A failure is an answer. Only if this host alone was asked, it is raised.
+        Failures are returned as replies, and raised only if this host alone was asked.
         """
         deadline = Deadline(timeout_ms)
         others = {host: request for host, request in requests.items() if host is not None}
-        asked = ask_hosts(self._sockets, others)
+        pending = ask_hosts(self._sockets, others)
         own: dict[Host | None, SupervisorReply] = {}
         if None in requests:
             try:
-                own[None] = self._verb(requests[None], timeout_ms, progress)
+                own[None] = self._ask_local(requests[None], timeout_ms, progress)
             except ZraftError as error:
                 if not others:
                     raise
                 own[None] = failure_of(error)
-        own.update(asked.finish(deadline.step_ms).items())
+        own.update(pending.finish(deadline.step_ms).items())
         return own
 
-    def _verb(
+    def _ask_local(
         self,
         request: SupervisorRequest,
         timeout_ms: int,
@@ -420,8 +421,8 @@ class Cluster(ClusterView):
                 progress(step)
 
         while True:
-            wish = Wish(self.link, owned=self.owned)
-            found = ensure_supervisor(self._sockets, wish, self._environ)
+            options = Wish(self.link, owned=self.owned)
+            found = ensure_supervisor(self._sockets, options, self._environ)
             try:
                 reply = self._sockets.ask_supervisor(
                     found.running,
@@ -440,7 +441,7 @@ class Cluster(ClusterView):
             if reply is None:
                 raise SupervisorError(
                     f"the supervisor (pid {found.running.pid}) was not done in {timeout_ms} ms",
-                    why="what was asked for goes on",
+                    why="the request is still in progress",
                     try_="zraft node list",
                     exit_code=EXIT_LOCKED,
                 )
@@ -450,7 +451,7 @@ class Cluster(ClusterView):
 
     @staticmethod
     def _may_repeat(request: SupervisorRequest, error: ZraftError) -> bool:
-        """Return whether the next supervisor may get the same request: it has no second effect."""
+        """Return whether the supervisor died and the request is safe to send to the next one."""
         if not isinstance(error, SupervisorGone):
             return False
         return not isinstance(request, Act) or request.action not in {"kill", "restart"}

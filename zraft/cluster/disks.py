@@ -1,7 +1,7 @@
-"""A node's directory, wherever the node is: that of another host is copied, as far as it is needed.
+"""Access to a node's directory. For a node on another host, the needed parts are copied.
 
-The node keeps serving, and writing, while it is copied. That is as safe as reading its disk on its
-own host (`zraft.storage.inspection`): what was committed before is complete in the copy.
+The node keeps serving and writing during the copy. That is as safe as reading its disk locally
+(`zraft.storage.inspection`): everything committed beforehand is complete in the copy.
 """
 
 from __future__ import annotations
@@ -20,15 +20,15 @@ from zraft.storage.directory import BOOT_FILE, MEMBER_FILE, SNAPSHOT_DIRECTORY, 
 from zraft.storage.snapshots.format import END_BYTES, MAX_START_BYTES
 
 Part = Literal["heads", "snapshots", "everything"]
-"""The first and last records of snapshots, all of them, or these and the log."""
+"""What to copy: the first and last records of snapshots, whole snapshots, or these and the log."""
 
 WAIT_MS = 5_000
-LOOKS = 5  # at a disk on which files are replaced meanwhile
+LOOKS = 5  # files may be replaced while they are copied
 
 
 @contextlib.contextmanager
 def disk_of(cluster: ClusterView, name: str, part: Part) -> Iterator[Path]:
-    """Yield a node's directory, or a copy that is gone afterwards.
+    """Yield a node's directory, or a temporary copy of it.
 
     Raises:
         ControlError: no such node, or this machine's key may not read there (exit 2).
@@ -37,11 +37,11 @@ def disk_of(cluster: ClusterView, name: str, part: Part) -> Iterator[Path]:
     if cluster.file.member(name) is not None:
         yield cluster.directory / name
         return
-    cluster.file.member_id(name)  # refuses a name that is none
+    cluster.file.member_id(name)  # raises for an unknown name
     (files,) = (host for host in cluster.files_elsewhere() if name in host.nodes)
     with tempfile.TemporaryDirectory(prefix="zraft-") as parent:
-        for look in range(LOOKS):
-            directory = Path(parent) / str(look) / name
+        for attempt in range(LOOKS):
+            directory = Path(parent) / str(attempt) / name
             if _copy(files, name, directory, part):
                 yield directory
                 return
@@ -55,26 +55,26 @@ def disk_of(cluster: ClusterView, name: str, part: Part) -> Iterator[Path]:
 def _copy(files: HostFiles, name: str, directory: Path, part: Part) -> bool:
     """Copy a node's files; False if one of them was replaced before it was complete.
 
-    Snapshots come first: what the log lacks by then is in them. A host that names files elsewhere
-    does not get them written here.
+    Snapshots come first: they cover whatever the log lacks by then. File names outside the
+    requested directories are ignored, so a remote host cannot write elsewhere on this one.
     """
-    places = [f"{name}/{SNAPSHOT_DIRECTORY}", f"{name}/{WAL_DIRECTORY}", name]
-    for place in places:
-        (directory.parent / place).mkdir(parents=True, exist_ok=True)
-    for entry in files.ask(ReadFiles(below=places), WAIT_MS).files:
-        place, _, file = entry.name.rpartition("/")
-        wanted = place in places and (place != name or file in {MEMBER_FILE, BOOT_FILE})
-        if place == places[1]:
+    folders = [f"{name}/{SNAPSHOT_DIRECTORY}", f"{name}/{WAL_DIRECTORY}", name]
+    for folder in folders:
+        (directory.parent / folder).mkdir(parents=True, exist_ok=True)
+    for entry in files.ask(ReadFiles(below=folders), WAIT_MS).files:
+        folder, _, file = entry.name.rpartition("/")
+        wanted = folder in folders and (folder != name or file in {MEMBER_FILE, BOOT_FILE})
+        if folder == folders[1]:
             wanted = part == "everything"
         if wanted:
-            heads = part == "heads" and place == places[0]
+            heads = part == "heads" and folder == folders[0]
             if not _copy_file(files, entry, directory.parent / entry.name, heads=heads):
                 return False
     return True
 
 
 def _copy_file(files: HostFiles, entry: FileEntry, path: Path, *, heads: bool) -> bool:
-    """Copy a file of a known size; with `heads`, only where snapshots say what they are."""
+    """Copy a file of a known size; with `heads`, only a snapshot's first and last records."""
     spans = [(0, entry.size)]
     if heads and entry.size > MAX_START_BYTES + END_BYTES:
         spans = [(0, MAX_START_BYTES), (entry.size - END_BYTES, entry.size)]

@@ -1,4 +1,4 @@
-"""What zraft needs from this machine: Python, kernel, sockets, disk and limits; and leftovers.
+"""Checks of this machine: Python, kernel, sockets, disk, limits, and leftovers of clusters.
 
 Each check is one line with a verdict: `ok`, `warn` (zraft works, but something will be worse) or
 `error` (zraft will not work). The checks change nothing, except for one file in STATE that measures
@@ -58,7 +58,7 @@ Verdict = Literal["ok", "warn", "error"]
 
 
 class Check(msgspec.Struct, frozen=True, kw_only=True):
-    """One line: what was looked at, the verdict, what was seen, and what to do about it."""
+    """The result of one check: its name, verdict, finding (`says`) and advice."""
 
     name: str
     verdict: Verdict
@@ -67,7 +67,7 @@ class Check(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def check_environment(environ: Mapping[str, str]) -> list[Check]:
-    """Look at everything that has nothing to do with one cluster."""
+    """Run the checks that do not depend on a particular cluster."""
     return [
         _python(),
         _libraries(),
@@ -136,11 +136,11 @@ _NEEDS: Mapping[str, Callable[[], object]] = {
     "cannot read /proc": _try_proc,
     "cannot read the clock": clock.now_ns,
 }
-"""What is tried, because versions prove nothing: sandboxes filter calls, and builds lack some."""
+"""Features are probed, not inferred from versions: sandboxes filter calls, and builds lack some."""
 
 
 def _open_files() -> Check:
-    """Judge the hard limit: nodes raise the soft one themselves."""
+    """Check the hard limit; nodes raise the soft limit themselves."""
     limit = attainable_limit()
     says = (
         f"open files: at most {limit} a process, for {Budget(limit).clients.regular} clients a node"
@@ -157,26 +157,26 @@ def _open_files() -> Check:
 
 
 def _state(environ: Mapping[str, str]) -> Iterator[Check]:
-    """Look at the directory of all clusters, or at the one in which it will be made."""
+    """Check the STATE directory, or its nearest existing parent."""
     root = state_root(environ)
-    there = _nearest_existing(root)
-    if not there.is_dir() or not os.access(there, os.W_OK | os.X_OK):
-        says = f"{there} is not writable, and clusters live in {root}"
+    existing = _nearest_existing(root)
+    if not existing.is_dir() or not os.access(existing, os.W_OK | os.X_OK):
+        says = f"{existing} is not writable, and clusters live in {root}"
         yield Check(name="state", verdict="error", says=says, try_="set ZRAFT_HOME")
         return
-    free = free_bytes(there)
+    free = free_bytes(existing)
     says = f"{root}: free space unknown" if free is None else f"{root}: {free >> 20} MiB free"
     verdict: Verdict = "ok"
     advice = ""
     if free is not None and free < SPACE_WARN_BYTES:
         advice = "free some space, or use another disk: zraft cluster up --dir DIR"
         verdict = "error" if free < SPACE_ERROR_BYTES else "warn"
-    elif (kind := file_system(there, Path("/proc/self/mountinfo").read_text())) in VOLATILE:
+    elif (kind := file_system(existing, Path("/proc/self/mountinfo").read_text())) in VOLATILE:
         verdict = "warn"
         says += f", on {kind}: writes survive a crash of processes, not of the machine"
         advice = "keep the data on a disk: zraft cluster up --dir DIR"
     yield Check(name="state", verdict=verdict, says=says, try_=advice)
-    yield _sync_latency(there)
+    yield _sync_latency(existing)
 
 
 def _nearest_existing(path: Path) -> Path:
@@ -206,7 +206,7 @@ def _sync_latency(directory: Path) -> Check:
 
 
 def measure_syncs(directory: Path, count: int) -> list[int]:
-    """Return how long `count` synced writes took, in µs, sorted. OSError as the disk says."""
+    """Return the sorted durations of `count` synced writes, in µs. Raises OSError."""
     block = b"\xa5" * SYNC_BYTES
     times_us = []
     with tempfile.NamedTemporaryFile(dir=directory, prefix=".zraft-doctor-") as file:
@@ -236,15 +236,15 @@ def _run_directory(environ: Mapping[str, str]) -> Iterator[Check]:
     try:
         seen = root.lstat()
     except OSError:
-        there = _nearest_existing(root)
-        if there.is_dir() and os.access(there, os.W_OK | os.X_OK):
+        existing = _nearest_existing(root)
+        if existing.is_dir() and os.access(existing, os.W_OK | os.X_OK):
             yield Check(name="sockets", verdict="ok", says=says)
         else:
             says = f"{root} cannot be made, and the sockets live there"
             yield Check(name="sockets", verdict="error", says=says, try_="unset XDG_RUNTIME_DIR")
         return
     if not stat.S_ISDIR(seen.st_mode) or seen.st_uid != os.getuid() or seen.st_mode & 0o077:
-        says = f"{root} is not a directory of yours alone"
+        says = f"{root} is not a private directory owned by you"
         yield Check(name="sockets", verdict="error", says=says, try_=f"chmod 700 {quoted(root)}")
         return
     yield Check(name="sockets", verdict="ok", says=says)
@@ -254,7 +254,7 @@ def _run_directory(environ: Mapping[str, str]) -> Iterator[Check]:
 
 
 def check_clusters(environ: Mapping[str, str]) -> list[Check]:
-    """Look at what each cluster of this user has left behind: processes, sockets, files."""
+    """Check each of this user's clusters for leftover processes, sockets and files."""
     root = state_root(environ)
     names = sorted(os.listdir(root)) if root.is_dir() else []
     checks: list[Check] = []
@@ -278,41 +278,41 @@ def _leftovers(directory: Path, cluster: ClusterFile, name: str) -> Iterator[Che
     owners = {node: find_owner(directory / node) for node in cluster.names}
     running = {node: owner for node, owner in owners.items() if owner.kind == "ours"}
     alive = bool(running) or find_supervisor(directory) is not None
-    told = False
+    reported = False
     for node, owner in owners.items():
         if owner.kind == "foreign":
-            told = True
+            reported = True
             says = f"process {owner.pid}, which is not a node, holds the lock of {node}"
             yield Check(name=title, verdict="error", says=says, try_=f"look at {owner.pid}")
         if not (directory / node).is_dir():
-            told = True
+            reported = True
             says = f"the data of {node} is gone"
             yield Check(name=title, verdict="error", says=says, try_="replace that member")
     if running and find_supervisor(directory) is None:
-        told = True
+        reported = True
         pids = ", ".join(f"{node} (pid {owner.pid})" for node, owner in running.items())
         says = f"nodes without a supervisor: {pids}"
         try_ = f"zraft cluster up -C {name}, which takes them over, or cluster down"
         yield Check(name=title, verdict="warn", says=says, try_=try_)
-    free = free_bytes(directory)  # with --dir, it is another disk than that of STATE
+    free = free_bytes(directory)  # with --dir, this can be another disk than STATE's
     if owners and free is not None and free < FULL_DISK_BYTES:
-        told = True
+        reported = True
         says = f"the disk of {directory} is full"
         yield Check(name=title, verdict="error", says=says, try_="free some space")
     with contextlib.suppress(ZraftError):
         state = read_state(directory)
         for node, record in (state.nodes if state is not None else {}).items():
             if record.fatal and owners.get(node) is not None:
-                told = True
+                reported = True
                 says = f"{node} was given up: {record.fatal}"
                 yield Check(name=title, verdict="error", says=says, try_=f"node inspect {node}")
     files = [] if alive else [*_sockets(cluster), *_interrupted(directory, cluster)]
     if files:
-        told = True
+        reported = True
         says = f"left behind: {', '.join(map(str, files[:4]))}{' …' if len(files) > 4 else ''}"
         try_ = f"zraft cluster up -C {name} clears them away"
         yield Check(name=title, verdict="warn", says=says, try_=try_)
-    if not told:
+    if not reported:
         state_text = f"{len(running)} of {len(owners)} nodes run" if alive else "stopped"
         if not owners:
             state_text = "runs on other machines"
@@ -327,7 +327,7 @@ def _sockets(cluster: ClusterFile) -> list[Path]:
 
 
 def _interrupted(directory: Path, cluster: ClusterFile) -> list[Path]:
-    """Return what a crash half-way leaves: temporary names of our own making."""
+    """Return the temporary files that an interrupted write left behind."""
     found = [path for path in directory.glob("*.tmp") if path.is_file()]
     found += [directory / f".{name}.new" for name in cluster.names]
     for name in cluster.names:

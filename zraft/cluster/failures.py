@@ -1,4 +1,4 @@
-"""Why nodes do not serve, in their own words: what a wait adds to "there was no leader"."""
+"""Explanations of why nodes are not serving, for errors such as "there was no leader"."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from zraft.protocol.supervisor import NodeRow
 
 
 def has_failed(row: NodeRow) -> bool:
-    """Return whether a node ended by itself, or cannot be started, and does not run now."""
+    """Return whether a node is down because it crashed or cannot be started."""
     if row.state in {"running", "paused", "unknown"}:
         return False
     crashed = row.last_exit is not None and not row.last_exit.expected
@@ -16,21 +16,21 @@ def has_failed(row: NodeRow) -> bool:
 
 
 def why_not_serving(row: NodeRow) -> str:
-    """Return a node's name and state, followed by the last words of its process, if it failed."""
+    """Describe a node's state, followed by the end of its stderr if it failed."""
     if row.progress:
         return f"{row.name} is {row.progress}"
     why = f"{row.name}: {row.message or row.state}"
     last = row.last_exit
     if last is not None and last.signal and not last.expected and row.state != "foreign":
-        why += f"; its last process ended with {last.signal}"  # which leaves no last words
+        why += f"; its last process ended with {last.signal}"  # a signal leaves no error message
     if row.disk_is_full:
-        why += "; its disk is full"  # then it could not write its last words
+        why += "; its disk is full"  # so it could not write an error message
     if last is not None and last.stderr_tail and not last.expected and row.state != "foreign":
         why += f"\n{last.stderr_tail}"
     return why
 
 
 def with_reason(why: str, rows: Iterable[NodeRow]) -> str:
-    """Return `why`, and what holds up the first node that has failed or still loads its data."""
+    """Return `why`, followed by the state of the first node that failed or is still loading."""
     first = next((row for row in rows if row.progress or has_failed(row)), None)
     return why if first is None else f"{why}\n{why_not_serving(first)}"

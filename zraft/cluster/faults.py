@@ -1,16 +1,17 @@
-"""Breaking a cluster's network from a program, and healing it: `Cluster.faults`.
+"""Injecting and healing network faults from a program: `Cluster.faults`.
 
     fault = cluster.faults.partition([["n1", "n2"]], for_ms=2_000, owner="check")
     cluster.faults.drop([("n1", "n3")], 0.3)
     cluster.faults.list()
     cluster.faults.heal(fault.id)          # or kind="partition", or nothing: all of them
 
-When the call returns, every living node has the fault. It belongs to your process and ends with it;
-`owner` is a name for people. A fault with owner "cli" belongs to no process: it stays until you
-heal it or its time is up. All names are those of the cluster file; links are pairs (from, to).
+When the call returns, the fault is in effect in every running node. It belongs to your process and
+ends with it; `owner` is a label for display. A fault with owner "cli" belongs to no process: it
+lasts until it is healed or expires. Node names are those of the cluster file; links are pairs
+(from, to).
 
-In a cluster on several hosts, each supervisor holds the same fault for its own nodes. A host that
-is silent does not know of it; `silent` names its nodes.
+On several hosts, each supervisor applies the same fault to its own nodes. An unreachable host does
+not get it; `silent` lists that host's nodes.
 """
 
 from __future__ import annotations
@@ -49,9 +50,10 @@ AskOwners = Callable[
 
 
 class FaultView(FaultSpec, frozen=True, kw_only=True):
-    """A fault as it is now. `missed`: running nodes that have not heard of it (or its end) yet.
+    """The current state of a fault.
 
-    `silent`: nodes that may never hear of it, because the supervisors of their hosts do not answer.
+    `missed`: running nodes that have not acknowledged the fault (or its end) yet. `silent`: nodes
+    that may never receive it, because the supervisors of their hosts do not answer.
     """
 
     id: str
@@ -76,7 +78,7 @@ class Options(TypedDict, total=False):
 
 
 class Faults:
-    """The network faults of one cluster. Verbs start a supervisor if none runs here."""
+    """The network faults of one cluster. Changes start a local supervisor if none is running."""
 
     def __init__(
         self, cluster: ClusterView, ask_owners: AskOwners, environ: Mapping[str, str]
@@ -224,8 +226,8 @@ class Faults:
             seed: repeats what the fault does to the same messages.
             groups: the sides that `partition` and `isolate` show to people.
             for_ms: how long it lasts; None: until healed.
-            owner: see the module.
-            add: keep the partitions that there are.
+            owner: a label for display. With "cli", the fault outlives this process.
+            add: keep existing partitions.
 
         Raises:
             ControlError: an unknown node or message, an impossible number, or no link (exit 2).
@@ -235,7 +237,7 @@ class Faults:
         if not pairs or any(one == other for one, other in pairs):
             raise ControlError(
                 "there is no link to break",
-                why="a link leads from one node to another, and here is none",
+                why="a link needs two different nodes",
                 try_="n1:n2",
             )
         request = PutFault(
@@ -253,10 +255,10 @@ class Faults:
             for_ms=for_ms,
             add=add,
         )
-        (view,) = self._verb(request)
+        (view,) = self._send(request)
         return view
 
-    # --------------------------------------------------------------------------- heal and look
+    # --------------------------------------------------------------------------- heal and list
 
     def heal(self, *ids: str, kind: FaultKind | None = None) -> Views:
         """End the faults with these ids, of this kind, or, with neither, all; return them.
@@ -264,12 +266,12 @@ class Faults:
         Raises:
             NotFound: there is no such id (exit 4).
         """
-        return self._verb(HealFaults(ids=[*ids], kind=kind))
+        return self._send(HealFaults(ids=[*ids], kind=kind))
 
     def list(self) -> Views:
         """Return the faults that are in force. Starts nothing.
 
-        Without any supervisor, what the nodes say is put together.
+        If no supervisor answers, the list is built from the nodes' statuses.
         """
         replies = self._cluster.ask_supervisors(GetFaults())
         held = [reply for reply in replies if isinstance(reply, FaultsReply)]
@@ -279,17 +281,17 @@ class Faults:
         """Return every pair of two nodes, both ways."""
         return [(one, other) for one in self._names for other in self._names if one != other]
 
-    def _verb(self, request: PutFault | HealFaults) -> Views:
-        """Have the supervisors of all hosts do it; return the faults that it was about.
+    def _send(self, request: PutFault | HealFaults) -> Views:
+        """Send the request to the supervisors of all hosts; return the affected faults.
 
         Raises:
-            ZraftError: a host refused it, or none could be reached: it is nowhere in force.
+            ZraftError: a host refused it, or none was reachable; it is in effect nowhere.
         """
         hosts = other_hosts(self._cluster.file)
-        there: SupervisorRequest = request
+        remote: SupervisorRequest = request
         if hosts and isinstance(request, PutFault):
-            request, there = _shared(request)
-        requests: dict[Host | None, SupervisorRequest] = dict.fromkeys(hosts, there)
+            request, remote = _shared(request)
+        requests: dict[Host | None, SupervisorRequest] = dict.fromkeys(hosts, remote)
         if self._cluster.file.members:
             requests[None] = request
         replies = self._ask_owners(requests, VERB_MS)
@@ -302,7 +304,7 @@ class Faults:
             if done and isinstance(request, PutFault):
                 self._ask_owners(dict.fromkeys(requests, HealFaults(ids=[request.id])), VERB_MS)
             raise error_of((refused or [*failures.values()])[0])
-        if isinstance(there, PutFault) and there.lease:
+        if isinstance(remote, PutFault) and remote.lease:
             keep_renewing(self._cluster.link, self._environ)
         silent = [name for host in failures if host is not None for name in host.nodes]
         views = _views(done)
@@ -320,18 +322,18 @@ class Faults:
 
 def _shared(request: PutFault) -> tuple[PutFault, PutFault]:
     """Return the request for this host and that for others: one fault, with one id and one seed."""
-    dice = random.SystemRandom()
-    here = msgspec.structs.replace(
+    rng = random.SystemRandom()
+    local = msgspec.structs.replace(
         request,
-        id=f"f{dice.randrange(10_000, 100_000)}",
-        seed=request.seed or dice.randrange(1, 1 << 31),
+        id=f"f{rng.randrange(10_000, 100_000)}",
+        seed=request.seed or rng.randrange(1, 1 << 31),
     )
     lease = lease_of_this_process() if request.owner_pid else ""
-    return here, msgspec.structs.replace(here, owner_pid=0, lease=lease)
+    return local, msgspec.structs.replace(local, owner_pid=0, lease=lease)
 
 
 def _views(replies: Iterable[FaultsReply]) -> list[FaultView]:
-    """Return every fault once, with what all hosts say about it."""
+    """Merge the hosts' replies into one view per fault."""
     found: dict[str, FaultView] = {}
     for reply in replies:
         for fault in reply.faults:
@@ -360,9 +362,9 @@ def _view(fault: HeldFault, reply: FaultsReply) -> FaultView:
 
 
 def faults_of(statuses: dict[str, NodeStatus | None]) -> list[FaultView]:
-    """Return the faults that the nodes say are in force, hits added up, by id.
+    """Return the faults that the nodes report, sorted by id, with their hits summed.
 
-    One that only a single node was told (`own1` of n3) has the id `n3-own1`.
+    A fault set directly on one node (`own1` of n3) has the id `n3-own1`.
     """
     found: dict[str, FaultView] = {}
     for name, status in statuses.items():
@@ -381,7 +383,7 @@ def faults_of(statuses: dict[str, NodeStatus | None]) -> list[FaultView]:
 
 
 def _own_view(name: str, fault: FaultStatus) -> FaultView:
-    """Return a fault that only this node was told: `Isolate` of its control socket."""
+    """Return a fault set directly on this node, by `Isolate` on its control socket."""
     return FaultView(
         id=f"{name}-{fault.id}",
         kind="isolate",

@@ -1,4 +1,4 @@
-"""Changing the leader: transfer, step down, campaign, each with its outcome.
+"""Leadership changes: transfer, step-down and campaign, and waiting for their outcome.
 
 A node answers such a request as soon as it has started. The outcome shows in the terms that follow:
 either a majority follows a leader of a higher term, or the old leader continues in its term.
@@ -29,19 +29,19 @@ NOT_LEADER = "not_leader"
 
 
 class LeadershipChange(msgspec.Struct, frozen=True, kw_only=True):
-    """The outcome: who led before, and who leads now."""
+    """The outcome of a leadership change: the previous and the current leader."""
 
     old_leader: str | None
     old_term: int
     leader: str | None
     term: int
-    changed: bool  # another term than before
+    changed: bool  # the term has increased
     handover_ms: int | None  # by the new leader's own clock; None when nothing changed
     started_mono_ns: int
-    message: str = ""  # what the node that was asked said
+    message: str = ""  # the reply of the node that was asked
 
 
-class _Begun(NamedTuple):
+class _StartedTransfer(NamedTuple):
     """A leader that was asked to transfer leadership. `accepted`: its answer, if there was one."""
 
     leader: NodeStatus
@@ -55,26 +55,26 @@ def transfer(cluster: ClusterView, to: str, timeout_ms: int, *, wait: bool) -> L
 
     Raises:
         ControlError: no such node; the leader refuses it (exit 2 or its own).
-        Unavailable: no leader, or it went on leading: the transfer was given up (exit 6).
+        Unavailable: no leader, or the transfer was aborted (exit 6).
     """
     if to:
-        cluster.file.member_id(to)  # refuses a name that is none
+        cluster.file.member_id(to)  # raises for an unknown name
     deadline = Deadline(timeout_ms)
 
-    def begin(statuses: Statuses) -> _Begun | NotYet:
+    def begin(statuses: Statuses) -> _StartedTransfer | NotYet:
         leader = who_leads(statuses)
         if leader is None:
             return NotYet(unmet("leader", statuses))
         started_ns = clock.monotonic_ns()
         if leader.name == to:
-            return _Begun(leader, started_ns, f"{to} leads already")
+            return _StartedTransfer(leader, started_ns, f"{to} leads already")
         request = TransferLeadership(to=to)
         reply = cluster.ask_all([leader.name], request)[leader.name]
         if isinstance(reply, ControlFailure):
             if reply.code == NOT_LEADER or reply.passes:
                 return NotYet(reply.message)
             raise error_of(reply)
-        return _Begun(leader, started_ns, getattr(reply, "message", "") or "begun", reply)
+        return _StartedTransfer(leader, started_ns, getattr(reply, "message", "") or "begun", reply)
 
     leader, started_ns, message, accepted = cluster.watch(
         begin, deadline, "leadership was not transferred"
@@ -95,7 +95,7 @@ def force_election(
     """Make a node step down or campaign; with `wait`, return the leader of a later term.
 
     Raises:
-        ControlError, NotRunning, Unavailable: as `ClusterView.ask`; or nobody led in time.
+        ControlError, NotRunning, Unavailable: as `ClusterView.ask`; or no leader in time.
     """
     deadline = Deadline(timeout_ms)
     before = who_leads(cluster.statuses())
@@ -115,10 +115,10 @@ def _next_leader(
     *,
     may_give_up: bool,
 ) -> LeadershipChange:
-    """Return the leader of a later term; a transfer may also be given up by the old one."""
+    """Wait for a leader of a later term; with `may_give_up`, fail if the transfer is aborted."""
     term = before.term if before is not None else 0
 
-    def led_anew(statuses: Statuses) -> LeadershipChange | NotYet:
+    def has_new_leader(statuses: Statuses) -> LeadershipChange | NotYet:
         leader = who_leads(statuses)
         if leader is None:
             return NotYet(unmet("leader", statuses))
@@ -127,12 +127,12 @@ def _next_leader(
         if may_give_up and leader.transfer_to is None:
             raise Unavailable(
                 f"leadership was not transferred: {leader.name} leads term {term}",
-                why="the transfer was given up: its target was not up to date in time, or is down",
+                why="the transfer was aborted: its target was not up to date in time, or is down",
                 try_=("zraft cluster status", "the same command again"),
             )
         return NotYet(f"{leader.name} leads term {term}")
 
-    return cluster.watch(led_anew, deadline, "there was no leader of a later term")
+    return cluster.watch(has_new_leader, deadline, "there was no leader of a later term")
 
 
 def _outcome(

@@ -19,9 +19,9 @@ ClusterState = Literal["running", "degraded", "stopped", "elsewhere", "broken"]
 
 
 class ClusterSummary(msgspec.Struct, frozen=True, kw_only=True):
-    """One line of `cluster list`. `up` counts living processes, by their locks.
+    """One line of `cluster list`. `up` counts running processes, by their locks.
 
-    `broken`: see `error`.
+    If the state is `broken`, `error` has the reason.
     """
 
     name: str
@@ -40,7 +40,7 @@ class ClusterSummary(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def list_clusters(environ: Mapping[str, str]) -> list[ClusterSummary]:
-    """Return every cluster of this user, by name. Starts nothing, asks nobody, reads only."""
+    """Return every cluster of this user, sorted by name. It only reads files."""
     root = state_root(environ)
     names = sorted(os.listdir(root)) if root.is_dir() else []
     found = []

@@ -1,13 +1,14 @@
-"""Changing the members: the supervisor runs the node, the leader changes the log.
+"""Membership changes: the supervisor runs the node, the leader changes the configuration.
 
-    add       node made and started ─▶ the log says: joining ─▶ it catches up ─▶ promoted
-    remove    the log says: no member ─▶ node stopped, its directory put aside
+    add       node created and started ─▶ configured as joining ─▶ catches up ─▶ promoted
+    remove    removed from the configuration ─▶ node stopped, its directory set aside
     replace   a new directory and id under the old name ─▶ one change: old id out, new id joining
 
-The supervisor and the log each keep what they were told, so a caller may die between any two steps:
-the same verb continues, and `cluster status` shows what is unfinished. A change is sent until the
-leader's newest configuration has it, and is done when that is committed. Each time, the
-configuration is checked first, so a lost answer or a new leader never makes a change happen twice.
+The supervisor and the log each persist their part, so the caller may die between any two steps:
+repeating the operation resumes it, and `cluster status` shows what is unfinished. A change is
+resent until the leader's newest configuration contains it, and is done when that is committed. The
+configuration is checked before each attempt, so a lost reply or a new leader never applies a change
+twice.
 """
 
 from __future__ import annotations
@@ -42,22 +43,22 @@ from zraft.transport.control import error_of
 from zraft.transport.deadlines import Deadline
 
 REFUSED = "membership_refused"
-REFUSED_MS = 1_000  # how long a leader has to refuse before it is believed: it may know more
+REFUSED_MS = 1_000  # a refusal must persist this long: the leader's view may be about to change
 
 MemberAction = Literal["add", "remove", "replace", "promote", "demote"]
 Progress = Callable[["MemberEvent"], None]
 
 
 class MemberEvent(msgspec.Struct, frozen=True, kw_only=True):
-    """One step of a change, as it happens."""
+    """A progress event of a membership change."""
 
     kind: Literal[
-        "started",  # the node's process serves
+        "started",  # the node's process is ready
         "waiting",  # for another change, or a leader; `message` says which
-        "joined",  # the log has it; it listens
+        "joined",  # it is in the configuration, without a vote
         "catching-up",  # it holds `match` of `last`, or so many bytes of a snapshot
         "promoted",
-        "out",  # the log is without it
+        "out",  # it is no longer in the configuration
         "stopped",
     ]
     name: str
@@ -69,7 +70,7 @@ class MemberEvent(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class MemberResult(msgspec.Struct, frozen=True, kw_only=True):
-    """What a change did. `data`: the name of a directory that was put aside."""
+    """The result of a membership change. `data`: the name of a directory that was set aside."""
 
     action: MemberAction
     name: str
@@ -86,71 +87,71 @@ class MemberResult(msgspec.Struct, frozen=True, kw_only=True):
     term: int = 0
     caught_up_ms: int | None = None  # from joining to promotion; learners: to holding everything
     data: str = ""
-    message: str = ""  # what is left to know, for people
+    message: str = ""  # a remark for the operator
     elapsed_ms: int = 0
 
 
 def ignore(_event: MemberEvent) -> None:
-    """Ignore a step."""
+    """Discard a progress event."""
 
 
 class Named(NamedTuple):
-    """A member as the leader's configuration has it."""
+    """A member's name and id in the leader's configuration."""
 
     name: str
     member_id: str
 
 
 def configured(leader: NodeStatus) -> set[Named]:
-    """Return everybody in the leader's newest configuration, by name and id."""
+    """Return all members of the leader's newest configuration."""
     names = {*leader.voters, *leader.outgoing, *leader.learners}
     found = {Named(peer.name, peer.member_id) for peer in leader.peers if peer.name in names}
     return found | ({Named(leader.name, leader.member_id)} if leader.name in names else set())
 
 
 def has(leader: NodeStatus, member_id: str) -> bool:
-    """Return whether a member id stands in the leader's newest configuration."""
+    """Return whether a member id is in the leader's newest configuration."""
     return any(member.member_id == member_id for member in configured(leader))
 
 
 def would_lose_quorum(name: str, leader: NodeStatus, up: Collection[str]) -> str:
-    """Return why the voters in `up` cannot decide anything without `name`; empty when they can."""
+    """Return why the voters in `up` are not a quorum without `name`; empty if they are."""
     left = [voter for voter in leader.voters if voter != name]
     if not left:
         return f"{name} is the last voter"
-    here = [voter for voter in left if voter in up]
-    if len(here) >= majority(left):
+    available = [voter for voter in left if voter in up]
+    if len(available) >= majority(left):
         return ""
     return (
-        f"of the voters that are left ({', '.join(left)}) only {', '.join(here) or 'none'} "
+        f"of the voters that are left ({', '.join(left)}) only {', '.join(available) or 'none'} "
         f"answer, and {majority(left)} have to"
     )
 
 
 class Members:
-    """The verbs, for one cluster and one call. Use `Cluster.add_node` and its like."""
+    """One membership operation on one cluster. Use `Cluster.add_node` and its siblings."""
 
     def __init__(
         self,
         cluster: ClusterView,
-        verb: Callable[[MemberRequest, int], MemberReply],
+        ask_supervisor: Callable[[MemberRequest, int], MemberReply],
         timeout_ms: int,
         progress: Progress | None = None,
     ) -> None:
-        """`verb` asks the node's supervisor; the other parts are those of `Cluster.add_node`."""
+        """`ask_supervisor` reaches the node's supervisor; see `Cluster.add_node` for the rest."""
         self._cluster = cluster
-        self._verb = verb
+        self._ask_supervisor = ask_supervisor
         self._deadline = Deadline(timeout_ms)
-        self._tell = progress or ignore
-        self._leader = cluster.wait_for_leader(self._deadline)  # nothing is begun without one
+        self._report = progress or ignore
+        self._leader = cluster.wait_for_leader(self._deadline)  # start nothing without a leader
         self._before = self._leader
         self._pid: int | None = None
         self._data = ""
         self._changed = False
-        self._owner: Host | None = None  # whose node it is; None: this host's
+        self._owner: Host | None = None  # the node's host; None: this host
         self._message = ""
 
-    # ------------------------------------------------------------------------------------- verbs
+    # -------------------------------------------------------------------------------- operations
 
     def add(self, name: str, *, learner: bool, wait: bool) -> MemberResult:
         """See `Cluster.add_node`."""
@@ -158,7 +159,7 @@ class Members:
         if file.transport == "tcp" and not file.members:
             raise ControlError(
                 f"no node of {file.name} is on this machine",
-                why="a node is added on the host that shall run it",
+                why="a node is added on the host that will run it",
                 try_=(
                     "zraft node add    on a host of the cluster",
                     "zraft cluster invite    prints what makes another machine a host",
@@ -172,7 +173,7 @@ class Members:
                 try_="zraft node add    (takes the first free name)",
             )
         known = file.member(name) if name else None
-        if known is not None and self._is(known.name, known.member_id, learner=learner):
+        if known is not None and self._has_role(known.name, known.member_id, learner=learner):
             raise ControlError(
                 f'there is a node "{name}" already',
                 why=f"it is a {'learner' if learner else 'voter'} of cluster {file.name}",
@@ -192,7 +193,7 @@ class Members:
         self._owner = host_of(file, name)
         current = f"{file.member_id(name):016x}"
         lost = [one.member_id for one in configured(self._leader) if one.name == name]
-        if current in lost or not lost:  # otherwise an earlier call came so far
+        if current in lost or not lost:  # otherwise an earlier call got this far
             self._check_quorum("replace", name, force=force)
             member_id, old = f"{new_id():016x}", current
         else:
@@ -215,14 +216,14 @@ class Members:
             self._check_quorum("remove", name, force=force)
             spec = ChangeSpec(kind="remove", name=name, member_id=member_id)
             self._change([spec], lambda leader: not has(leader, member_id))
-        self._tell(MemberEvent(kind="out", name=name))
+        self._report(MemberEvent(kind="out", name=name))
         config = self._leader
         request = DropMember(
             name=name, member_id=member_id, purge=purge, timeout_ms=self._deadline.left_ms
         )
         self._drop(request)
         self._cluster.reload()
-        if config.name == name:  # it led to the end; another one does now
+        if config.name == name:  # the removed node was the leader
             self._leader = self._cluster.wait_for_leader(self._deadline)
         return self._result("remove", name, member_id, "gone")
 
@@ -267,16 +268,16 @@ class Members:
         caught_up_ms = None
         while True:
             self._change(specs, is_in)
-            self._tell(MemberEvent(kind="joined", name=name))
+            self._report(MemberEvent(kind="joined", name=name))
             if not wait:
                 break
-            caught_up_ms = self._watch(name, member_id, learner=learner)
+            caught_up_ms = self._wait_for_catch_up(name, member_id, learner=learner)
             if caught_up_ms is not None:
                 break
         role: Literal["voter", "learner", "joining"] = "joining"
         if learner:
             role = "learner"
-        elif self._is(name, member_id, learner=False):
+        elif self._has_role(name, member_id, learner=False):
             role = "voter"
         result = self._result(action, name, member_id, role)
         return msgspec.structs.replace(result, caught_up_ms=caught_up_ms)
@@ -285,7 +286,7 @@ class Members:
         """Send a change until the newest configuration has it, and that is committed.
 
         Raises:
-            MembershipRefused: the leader refuses it, and not because another one is under way.
+            MembershipRefused: the leader refuses it, and not because another change is in progress.
             Unavailable: not in time; whether it happens later is not known.
         """
         refused_ms: int | None = None  # since when the leader refuses
@@ -318,12 +319,12 @@ class Members:
             done,
             self._deadline,
             f"{' and '.join(f'{spec.kind} {spec.name}' for spec in specs)}: not done",
-            try_=("zraft cluster status", "the same command again: it goes on from there"),
-            waiting=lambda why: self._wait(specs[-1].name, why),
+            try_=("zraft cluster status", "the same command again: it resumes the change"),
+            waiting=lambda why: self._report_waiting(specs[-1].name, why),
         )
 
     def _send(self, leader: NodeStatus, specs: Sequence[ChangeSpec]) -> ControlFailure | None:
-        """Ask the leader; None when it accepted, or said nothing: the next look tells."""
+        """Send the change; return a refusal, else None. The next poll shows the outcome."""
         request = ChangeMembers(changes=[*specs])
         reply = self._cluster.ask_all([leader.name], request)[leader.name]
         if not isinstance(reply, ControlFailure):
@@ -333,11 +334,11 @@ class Members:
             return reply if reply.code == REFUSED else None
         raise error_of(reply)
 
-    def _watch(self, name: str, member_id: str, *, learner: bool) -> int | None:
-        """Watch a member catch up; return how long it took, None when the log lost it again.
+    def _wait_for_catch_up(self, name: str, member_id: str, *, learner: bool) -> int | None:
+        """Wait for a member to catch up; return the duration, or None if it was removed.
 
         Raises:
-            Unavailable: not in time; it goes on by itself.
+            Unavailable: timed out; catching up continues in the background.
         """
         began_ms = self._deadline.elapsed_ms
         goal: int | None = None
@@ -353,12 +354,12 @@ class Members:
                 return None
             peer = _peer(leader, member_id)
             goal = leader.commit if goal is None else goal
-            if self._done(leader, name, peer, goal, learner=learner):
-                self._tell(MemberEvent(kind="promoted", name=name))
+            if self._is_caught_up(leader, name, peer, goal, learner=learner):
+                self._report(MemberEvent(kind="promoted", name=name))
                 return self._deadline.elapsed_ms - began_ms
             event = _catching_up(name, peer, leader)
             if event != shown:
-                self._tell(event)
+                self._report(event)
                 shown = event
             return NotYet(f"{name} {progress_text(event)}")
 
@@ -367,12 +368,12 @@ class Members:
             self._deadline,
             f"{name} has joined, but {'did not catch up' if learner else 'was not promoted'}",
             try_=(
-                f"zraft cluster wait --for learner-caught-up={name}    (it goes on)",
+                f"zraft cluster wait --for learner-caught-up={name}    (it continues)",
                 f"zraft node remove {name}    undoes it",
             ),
         )
 
-    def _done(
+    def _is_caught_up(
         self, leader: NodeStatus, name: str, peer: PeerStatus | None, goal: int, *, learner: bool
     ) -> bool:
         if not is_settled(leader):
@@ -381,15 +382,15 @@ class Members:
             return peer is None or (peer.match_index or 0) >= goal
         return name in leader.voters and name not in leader.joining
 
-    # ----------------------------------------------------------------------------------- inside
+    # --------------------------------------------------------------------------------- internal
 
-    def _wait(self, name: str, why: str) -> None:
-        self._tell(MemberEvent(kind="waiting", name=name, message=why))
+    def _report_waiting(self, name: str, why: str) -> None:
+        self._report(MemberEvent(kind="waiting", name=name, message=why))
 
     def _addition(
         self, kind: Literal["add", "add-learner"], name: str, member_id: str
     ) -> ChangeSpec:
-        """Return the step that adds a node; with tcp, it says where the node is."""
+        """Return the change that adds a node; with tcp, it includes the address and key."""
         file = self._cluster.file
         address = key = ""
         if (remote := file.remote(name)) is not None:
@@ -399,16 +400,16 @@ class Members:
         return ChangeSpec(kind=kind, name=name, member_id=member_id, address=address, key=key)
 
     def _drop(self, request: DropMember) -> None:
-        """Have its host forget a node. A host that is silent keeps the directory: it is out."""
+        """Have the node's host drop it. An unreachable host keeps the node's directory."""
         try:
             self._data = self._ask(request).data
         except (Unavailable, OutcomeUnknown):
             if self._owner is None:
                 raise
-            self._message = f"{self._owner.name} is silent, and may still hold its directory"
+            self._message = f"{self._owner.name} does not answer, and may still hold its directory"
 
     def _ask(self, request: MemberRequest) -> MemberReply:
-        reply = self._verb(request, self._deadline.left_ms + 5_000)
+        reply = self._ask_supervisor(request, self._deadline.left_ms + 5_000)
         self._cluster.reload()
         if reply.failure is not None:
             raise error_of(reply.failure)
@@ -417,11 +418,11 @@ class Members:
         kind: Literal["started", "stopped"] = (
             "stopped" if isinstance(request, DropMember) else "started"
         )
-        self._tell(MemberEvent(kind=kind, name=reply.name))
+        self._report(MemberEvent(kind=kind, name=reply.name))
         return reply
 
-    def _is(self, name: str, member_id: str, *, learner: bool) -> bool:
-        """Return whether a member is what is wanted already."""
+    def _has_role(self, name: str, member_id: str, *, learner: bool) -> bool:
+        """Return whether a member already has the requested role."""
         if not has(self._leader, member_id):
             return False
         if learner:
@@ -440,8 +441,8 @@ class Members:
                 try_=f"zraft node add {name}",
             )
 
-    def _check_quorum(self, verb: str, name: str, *, force: bool) -> None:
-        """Return when the other voters are a quorum. Wait for those that come back by themselves.
+    def _check_quorum(self, action: str, name: str, *, force: bool) -> None:
+        """Wait until the other voters are a quorum, allowing for nodes that recover unaided.
 
         Raises:
             MembershipRefused: there is no quorum without `name`, and there will be none in time.
@@ -457,21 +458,23 @@ class Members:
                 return None
             up = {*statuses} - self._cluster.need_help(statuses, self._deadline)
             if would_lose_quorum(name, self._leader, up):
-                raise self._no_quorum(verb, name, why, up)
+                raise self._no_quorum(action, name, why, up)
             return NotYet(why)
 
         self._cluster.watch(
             can_go,
             self._deadline,
             f"without {name} there was no quorum",
-            waiting=lambda why: self._wait(name, why),
+            waiting=lambda why: self._report_waiting(name, why),
         )
 
-    def _no_quorum(self, verb: str, name: str, why: str, up: Collection[str]) -> MembershipRefused:
+    def _no_quorum(
+        self, action: str, name: str, why: str, up: Collection[str]
+    ) -> MembershipRefused:
         down = [voter for voter in self._leader.voters if voter not in {*up, name}]
         suffix = f"-C {self._cluster.name}"
         start = (f"zraft node start {','.join(down)} {suffix}",) if down else ()
-        force_it = f"zraft node {verb} {name} --force {suffix}"
+        force_it = f"zraft node {action} {name} --force {suffix}"
         return MembershipRefused(
             f"without {name} there would be no quorum; nothing was changed",
             why=why,
@@ -537,7 +540,7 @@ def _catching_up(name: str, peer: PeerStatus | None, leader: NodeStatus) -> Memb
 
 
 def progress_text(event: MemberEvent) -> str:
-    """Return how far a member is: a sentence whose subject is the member."""
+    """Describe a member's progress, as a phrase that follows its name."""
     if event.snapshot_bytes:
         return f"holds {event.snapshot_offset or 0} of {event.snapshot_bytes} bytes of a snapshot"
     if event.last is None:

@@ -1,14 +1,14 @@
-"""Whether a majority of the voters can talk, judged from the nodes' answers. Pure functions.
+"""Whether a majority of the voters can communicate, from the nodes' statuses. Pure functions.
 
-That a node answers an operator says nothing about its links to other nodes. So there are three
-verdicts, and only evidence leads to the first two:
+A node that answers an operator may still be cut off from other nodes. So there are three verdicts,
+and the first two require evidence:
 
-    ok            a leader and a majority of the voters have heard each other lately
+    ok            a leader and a majority of the voters have been in contact recently
     lost          no voter has a link in both directions to enough others that answer
     unconfirmed   neither: an election is under way, or messages get lost or arrive too late
 
-Links do not add up over other nodes, because Raft forwards nothing. But one voter that reaches a
-majority is enough, even if those cannot reach each other: it can lead them.
+Links are not transitive, because Raft does not forward messages. But one voter that reaches a
+majority is enough, even if those nodes cannot reach each other: it can lead them.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ Verdict = Literal["ok", "lost", "unconfirmed"]
 
 
 class Quorum(NamedTuple):
-    """A verdict, and its numbers: with two sets of voters, those of the set that is worse off."""
+    """A quorum verdict and its counts; in a joint configuration, those of the weaker set."""
 
     verdict: Verdict
     group: list[str]  # the voters that are in contact with the leader, or at best could be with one
@@ -88,7 +88,7 @@ def judge_quorum(statuses: Statuses, leader: NodeStatus | None) -> Quorum:
 
 
 def is_in_contact(status: NodeStatus) -> bool:
-    """Return whether a node hears its leader, or leads and hears a majority: its own view alone."""
+    """Return whether a node reports contact with its leader or, as leader, with a majority."""
     if status.role != "leader":
         return status.leader is not None and not _is_overdue(status, status.last_contact_ms)
     silent = _silent_peers(status)
@@ -102,7 +102,7 @@ def is_in_contact(status: NodeStatus) -> bool:
 def _is_overdue(status: NodeStatus, silence_ms: int | None) -> bool:
     """Return whether a silence is longer than a node's longest election timeout.
 
-    A node before 0.5.0 does not report that timeout; it is left to give up on its own.
+    Nodes before 0.5.0 do not report that timeout, and never count as overdue.
     """
     return silence_ms is not None and 0 < status.election_max_ms < silence_ms
 
@@ -112,7 +112,7 @@ def _silent_peers(leader: NodeStatus) -> set[str]:
 
 
 def _followers(leader: NodeStatus, answers: Mapping[str, NodeStatus]) -> set[str]:
-    """Return the leader, and the followers that hear it and that it hears."""
+    """Return the leader, and the followers that are in contact with it in both directions."""
     followers = {
         name
         for name, status in answers.items()
@@ -123,14 +123,14 @@ def _followers(leader: NodeStatus, answers: Mapping[str, NodeStatus]) -> set[str
 
 
 def _broken_links(status: NodeStatus) -> Iterator[tuple[str, str]]:
-    """Yield the links that a node knows to carry nothing, in at least one direction.
+    """Yield the links that a node reports as down in at least one direction.
 
     A real cut shows as a missing connection: a node drops one whose frames are not acknowledged.
     """
     yield from ((status.name, peer.name) for peer in status.peers if not peer.connected)
     for fault in status.faults:
         rule = fault.rule
-        if rule is None:  # an `Isolate` that only this node was told
+        if rule is None:  # an `Isolate` set directly on this node
             peers = fault.peers or [peer.name for peer in status.peers]
             yield from ((status.name, peer) for peer in peers)
         elif rule.kind in CUTS or (rule.kind == "drop" and rule.rate >= 1 and not rule.messages):

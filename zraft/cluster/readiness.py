@@ -1,4 +1,4 @@
-"""What a start still waits for once its nodes are ready: applied logs, and the newest level.
+"""Waiting for started nodes to apply their logs, and for the level to reach the newest.
 
 A node takes part in elections before it has applied its log, but serves no request until then. And
 a state machine that no longer fits its log stops its node only during that replay.
@@ -17,7 +17,7 @@ from zraft.protocol.node import NodeStatus
 from zraft.transport.deadlines import Deadline
 
 LEVEL_MS = 2_000
-ELECTIONS = 5  # how many a restarted node gets to learn what is committed
+ELECTIONS = 5  # election timeouts that a restarted node gets to learn the commit index
 
 
 def wait_for_replay(
@@ -27,9 +27,9 @@ def wait_for_replay(
     deadline: Deadline,
     progress: Callable[[NodeStatus, str], None],
 ) -> Statuses:
-    """Wait until the nodes that answer have applied what the leader's log had; return their views.
+    """Wait until all responding nodes have applied the leader's log; return their statuses.
 
-    This also returns if the leader is lost, and some nodes will not come back without help.
+    This also returns if the leader is lost and a started node cannot recover unaided.
 
     Raises:
         Unavailable: the time is up.
@@ -54,8 +54,9 @@ def wait_for_replay(
 def wait_for_restarted(view: ClusterView, names: Collection[str], deadline: Deadline) -> None:
     """Wait until these nodes have applied the logs that they started with, as far as they can.
 
-    A node applies only what a leader says is committed. So this does not wait for one that has no
-    majority, and only for a few elections for one that hears of no leader: it may be cut off.
+    A node applies only entries that a leader reports as committed. So this does not wait if there
+    is no majority, and waits only a few election timeouts for a node without a leader: it may be
+    partitioned.
 
     Raises:
         Unavailable: one of them stopped and will not come back, or the time is up.
@@ -92,7 +93,7 @@ def _is_replaying(status: NodeStatus, *, has_majority: bool) -> bool:
 def wait_for_level(view: ClusterView, statuses: Statuses, timeout_ms: int) -> None:
     """Give the leader a moment to raise the level, so that first commands get the newest rules.
 
-    It does that when it has heard from every member. With one missing, waiting is useless.
+    The leader does that once every member has responded, so there is no wait if one is down.
     """
     if _level_may_rise(statuses):
         with contextlib.suppress(Unavailable):

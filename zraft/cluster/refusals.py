@@ -1,6 +1,6 @@
-"""Requests that are refused before anything starts, each with a way to go on.
+"""Validation of requests before anything is started. Each error suggests what to do instead.
 
-The supervisor has the same rules: a client may be older, and two clients may ask at once.
+The supervisor applies the same rules: a client may be older, and two clients may race.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ def check_platform(system: str = sys.platform, release: str = platform.release()
 
 
 def check_nodes(nodes: int) -> None:
-    """Refuse an impossible size of a new cluster: ControlError (exit 2)."""
+    """Refuse an invalid size for a new cluster: ControlError (exit 2)."""
     if not 1 <= nodes <= MAX_NODES:
         raise ControlError(
             f"a cluster cannot have {nodes} nodes",
@@ -41,12 +41,12 @@ def check_nodes(nodes: int) -> None:
 
 
 def check_place(link: Path, data: Path | None, *, ephemeral: bool) -> None:
-    """Refuse a place that contradicts the cluster's: ControlError (exit 2).
+    """Refuse an unusable or conflicting data directory: ControlError (exit 2).
 
     Args:
         link: STATE/<name>.
-        data: what `--dir` says.
-        ephemeral: what `--ephemeral` says.
+        data: the value of `--dir`.
+        ephemeral: the value of `--ephemeral`.
     """
     directory = os.path.realpath(data or link)
     if any("\udc80" <= character <= "\udcff" for character in directory):
@@ -87,7 +87,7 @@ def check_host(cluster: ClusterFile) -> None:
 
 
 def check_same(up: Up, cluster: ClusterFile) -> None:
-    """Refuse an `up` that asks for another cluster than the one that is there (exit 2)."""
+    """Refuse an `up` that conflicts with the existing cluster: ControlError (exit 2)."""
     check_host(cluster)
     have, name = len(cluster.names), cluster.name
     if up.nodes is not None and up.nodes != have:

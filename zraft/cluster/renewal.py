@@ -1,9 +1,9 @@
-"""Renewing a program's faults on other hosts, where nobody can watch the program.
+"""Renewal of a program's faults on other hosts, whose supervisors cannot monitor the program.
 
     program ──starts──▶ python -m zraft.cluster.renewal ──RenewFaults, twice a second──▶ supervisors
 
-It is a process, because the program may be busy for longer than a fault may last without its owner.
-It ends with the program, or when no host holds any of its faults.
+The renewer is a separate process, because the program may be busy for longer than a fault's lease.
+It exits with the program, or when no host has any of its faults.
 """
 
 from __future__ import annotations
@@ -30,20 +30,20 @@ _names: dict[int, str] = {}
 
 
 def lease_of_this_process() -> str:
-    """Return the name under which supervisors know the faults of this process."""
+    """Return the lease id that identifies this process's faults to supervisors."""
     return _names.setdefault(os.getpid(), f"{os.getpid()}-{os.urandom(4).hex()}")
 
 
 def keep_renewing(link: Path, environ: Mapping[str, str]) -> None:
-    """Have the faults of this process renewed. Call it when the supervisors hold a new one."""
+    """Ensure that a renewer is running for this process. Call it after injecting a fault."""
     key = (os.getpid(), link)
-    renewing = _started.get(key)
-    if renewing is not None and renewing.stdin is not None:
+    renewer = _started.get(key)
+    if renewer is not None and renewer.stdin is not None:
         with contextlib.suppress(BrokenPipeError):  # it is about to end: start another one
-            renewing.stdin.write(b".")
-            renewing.stdin.flush()
+            renewer.stdin.write(b".")
+            renewer.stdin.flush()
             return
-        _end(renewing)
+        _end(renewer)
     words = [sys.executable, "-P", "-m", "zraft.cluster.renewal"]
     words += [str(link.absolute()), str(os.getpid()), lease_of_this_process()]
     _started[key] = subprocess.Popen(
@@ -58,24 +58,24 @@ def keep_renewing(link: Path, environ: Mapping[str, str]) -> None:
 
 
 def stop_renewing(link: Path) -> None:
-    """End it for this process and a cluster whose hosts hold no faults any more."""
-    renewing = _started.pop((os.getpid(), link), None)
-    if renewing is not None:
-        _end(renewing)
+    """Stop this process's renewer for a cluster that has no faults any more."""
+    renewer = _started.pop((os.getpid(), link), None)
+    if renewer is not None:
+        _end(renewer)
 
 
-def _end(renewing: subprocess.Popen[bytes]) -> None:
-    renewing.kill()
+def _end(renewer: subprocess.Popen[bytes]) -> None:
+    renewer.kill()
     with contextlib.suppress(BrokenPipeError):
-        renewing.communicate()
+        renewer.communicate()
 
 
 @atexit.register
 def _end_all() -> None:
-    """End what this process started; not in a fork of it."""
-    for (owner, _), renewing in _started.items():
+    """Stop the renewers that this process started, but not those inherited through a fork."""
+    for (owner, _), renewer in _started.items():
         if owner == os.getpid():
-            _end(renewing)
+            _end(renewer)
 
 
 def main(link: Path, owner: int, lease: str) -> None:
@@ -96,7 +96,7 @@ def main(link: Path, owner: int, lease: str) -> None:
                 continue
             if not open_:
                 return
-            # A fault that comes now either finds the pipe closed, or is there when we ask again.
+            # A concurrent new fault either finds the pipe closed, or shows in the next reply.
             os.close(sys.stdin.fileno())
             open_ = False
 

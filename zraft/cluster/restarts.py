@@ -1,12 +1,11 @@
-"""Restarting all nodes of a cluster: one after the other without an outage, or all at once.
+"""Restarting all nodes of a cluster: rolling, without an outage, or simultaneously.
 
-Rolling: followers come first. The leader comes last, and hands leadership over before it stops. A
-node stops only while the others are a majority of the voters. The next one stops only when the last
-one follows the leader again and has applied what was committed when it came back. If you press
-Ctrl-C, every node runs or is being started.
+Rolling: followers restart first. The leader is last, and transfers leadership before it stops. A
+node stops only while the others are a majority of the voters, and only after the previous one
+follows the leader again and has applied what was committed when it came back. After Ctrl-C, every
+node is running or starting.
 
-All at once: every node gets SIGKILL, then all are started. Whatever was acknowledged must still be
-there.
+Simultaneous: every node gets SIGKILL, then all are started. Every acknowledged write must survive.
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ KILLED_FOR_MS = 1  # the supervisor undoes a timed kill, even if this process is
 
 
 class RestartEvent(msgspec.Struct, frozen=True, kw_only=True):
-    """One step of a restart, as it happens. `handover_ms`: from the request to the new leader."""
+    """A progress event of a restart. `handover_ms`: from the request to the new leader."""
 
     kind: Literal["waiting", "transferred", "not-transferred", "stopping", "caught-up"]
     name: str
@@ -43,7 +42,7 @@ class RestartEvent(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RestartResult(msgspec.Struct, frozen=True, kw_only=True):
-    """What a restart did. `left`: nodes that it did not come to."""
+    """The result of a restart. `left`: the nodes that were not restarted."""
 
     results: list[ActionResult]
     handovers_ms: list[int]
@@ -57,7 +56,7 @@ Progress = Callable[[RestartEvent], None]
 
 
 class Act(Protocol):
-    """`Cluster.act`: does something to processes."""
+    """The signature of `Cluster.act`."""
 
     def __call__(
         self,
@@ -72,7 +71,7 @@ class Act(Protocol):
 
 
 def ignore(_event: RestartEvent) -> None:
-    """Ignore a step."""
+    """Discard a progress event."""
 
 
 class Rolling:
@@ -85,7 +84,7 @@ class Rolling:
         timeout_ms: int,
         progress: Progress | None = None,
     ) -> None:
-        """Restart what is wanted to run; what was stopped on purpose stays down.
+        """Select the nodes to restart; those that were stopped on purpose stay down.
 
         Raises:
             ControlError: see `check_restartable`.
@@ -94,7 +93,7 @@ class Rolling:
         self._cluster = cluster
         self._act = act
         self._deadline = Deadline(timeout_ms)
-        self._tell = progress or ignore
+        self._report = progress or ignore
         self.left = [name for name, row in cluster.table().items() if row.desired != "down"]
         self.results: list[ActionResult] = []
         self.handovers_ms: list[int] = []
@@ -109,13 +108,13 @@ class Rolling:
         while self.left:
             name = self._next()
             self._wait_until_dispensable(name)
-            self._tell(RestartEvent(kind="stopping", name=name))
+            self._report(RestartEvent(kind="stopping", name=name))
             (result,) = self._act("restart", [name], timeout_ms=self._deadline.step_ms)
             self._deadline.on_progress()
             self.results.append(result)
             self.left.remove(name)
             if result.failure is not None:
-                break  # one that does not come back must not be followed by another
+                break  # do not take down a second node
             self._wait_until_caught_up(name)
         leader = who_leads(self._cluster.statuses())
         return RestartResult(
@@ -143,11 +142,11 @@ class Rolling:
         try:
             done = transfer(self._cluster, "", timeout_ms, wait=True)
         except ZraftError as error:
-            self._tell(RestartEvent(kind="not-transferred", name=leader.name, message=error.what))
+            self._report(RestartEvent(kind="not-transferred", name=leader.name, message=error.what))
             return
         if done.handover_ms is not None:
             self.handovers_ms.append(done.handover_ms)
-        self._tell(
+        self._report(
             RestartEvent(
                 kind="transferred",
                 name=leader.name,
@@ -166,15 +165,15 @@ class Rolling:
             if found is None or leader is None:
                 return NotYet(unmet("leader", statuses))
             voters = leader.voters or self._cluster.file.names
-            here = {found.leader, *found.followers} & {*voters} - {name}
-            if name not in voters or len(voters) == 1 or len(here) >= majority(voters):
+            available = {found.leader, *found.followers} & {*voters} - {name}
+            if name not in voters or len(voters) == 1 or len(available) >= majority(voters):
                 return None
-            return NotYet(f"without {name} only {_names(here)} of {len(voters)} voters")
+            return NotYet(f"without {name} only {_names(available)} of {len(voters)} voters")
 
-        def tell(why: str) -> None:
-            self._tell(RestartEvent(kind="waiting", name=name, message=why))
+        def report_waiting(why: str) -> None:
+            self._report(RestartEvent(kind="waiting", name=name, message=why))
 
-        self._watch(name, dispensable, tell)
+        self._watch(name, dispensable, report_waiting)
 
     def _wait_until_caught_up(self, name: str) -> None:
         began_ms = self._deadline.elapsed_ms
@@ -195,7 +194,7 @@ class Rolling:
 
         self._watch(name, caught_up)
         elapsed_ms = self._deadline.elapsed_ms - began_ms
-        self._tell(RestartEvent(kind="caught-up", name=name, elapsed_ms=elapsed_ms))
+        self._report(RestartEvent(kind="caught-up", name=name, elapsed_ms=elapsed_ms))
 
     def _watch(
         self,
@@ -218,7 +217,7 @@ def _names(names: Iterable[str]) -> str:
 
 
 def all_at_once(cluster: ClusterView, act: Act, timeout_ms: int) -> RestartResult:
-    """Kill -9 every node that shall run, start them all, and wait for a leader.
+    """SIGKILL every node that should be running, start them all, and wait for a leader.
 
     Raises:
         ControlError: see `check_restartable`.

@@ -1,11 +1,11 @@
-"""Targets: nodes by name and by role, resolved against what the nodes say right now.
+"""Resolving targets, which select nodes by name or role, against the nodes' current statuses.
 
     n1 · n1,n3 · leader · follower · followers · candidate · up · down · all · random[:K]
     minority · majority · leader+K · !WORD (all but those)
 
-This module is pure: it takes what is known about the nodes and a random generator, and returns
-names. "leader" may be another node a moment later, so callers always report the names, and
-`check_term` makes an action depend on the term.
+This module is pure: it takes the nodes' states and a random generator, and returns names. "leader"
+may be another node a moment later, so callers always report the names, and `check_term` makes an
+action conditional on the term.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ GRAMMAR = "n1  n1,n3  leader  follower(s)  candidate  up  down  all  random:2  m
 
 
 class NodeView(NamedTuple):
-    """What a target needs to know about a node. `alive`: it has a process, even if paused."""
+    """A node's state for target resolution. `alive`: it has a process, even if paused."""
 
     name: str
     up: bool
@@ -44,7 +44,7 @@ class NodeView(NamedTuple):
 
 
 def views(statuses: Mapping[str, NodeStatus | None], rows: Mapping[str, NodeRow]) -> list[NodeView]:
-    """Return what is known about every node, in the order of the cluster."""
+    """Return the state of every node, in cluster order."""
     result = []
     for name, status in statuses.items():
         row = rows.get(name)
@@ -81,13 +81,13 @@ def resolve(words: Sequence[str], nodes: Sequence[NodeView], rng: random.Random)
 
 
 def needs_roles(words: Sequence[str], names: Sequence[str]) -> bool:
-    """Return whether the words are more than names of nodes, so that the nodes must be asked."""
+    """Return whether resolving the targets needs the nodes' statuses, not just their names."""
     parts = [part.strip() for word in words for part in word.split(",")]
     return any(part and part not in names for part in parts)
 
 
 def current_term(nodes: Sequence[NodeView]) -> int:
-    """Return the highest term that any node knows; 0 if no node answers."""
+    """Return the highest term that any node reports; 0 if no node answers."""
     return max((node.term for node in nodes), default=0)
 
 

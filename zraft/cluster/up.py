@@ -1,8 +1,8 @@
-"""`up`: from a request to a leader.
+"""The `up` operation: create or start a cluster, and wait for a leader.
 
-The supervisor makes what is missing and starts the nodes. Supervisors of other hosts start theirs
-at the same time. Then `up` asks every node until a majority follows a leader. If a node does not
-start, the others still do; the failure comes at the end and says what runs.
+The supervisor creates what is missing and starts the nodes. Supervisors of other hosts start theirs
+concurrently. Then `up` polls every node until a majority follows a leader. If a node does not
+start, the others still do; the failure is raised at the end and lists what is running.
 """
 
 from __future__ import annotations
@@ -50,17 +50,17 @@ from zraft.topology.paths import ClusterFile, cluster_dir, read_cluster
 from zraft.transport.control import ControlSockets, SupervisorGone
 from zraft.transport.deadlines import Deadline, with_margin
 
-SILENT_MS = 5_000  # how long there may be no leader while other hosts are silent
+SILENT_MS = 5_000  # how long to wait for a leader while other hosts are unreachable
 
 Settings = dict[str, dict[str, int | bool | str]]
 
 
 class UpSpec(msgspec.Struct, frozen=True, kw_only=True):
-    """What `up` is asked for. None means: as it is recorded, or the default for a new cluster.
+    """The arguments of `up`. None means the recorded value, or the default for a new cluster.
 
-    `settings` is `config.to_jsonable(config)`. Give None when the user named no file, flag or
-    variable: then the recorded settings stay. Other settings than the recorded ones are taken
-    when nothing runs and refused when something does.
+    `settings` is `config.to_jsonable(config)`. Pass None if the user gave no file, flag or
+    variable, to keep the recorded settings. Different settings are accepted while no node is
+    running, and refused otherwise.
     """
 
     name: str
@@ -75,21 +75,21 @@ class UpSpec(msgspec.Struct, frozen=True, kw_only=True):
     restore: str | None = None  # the path of a backup: a new cluster begins with its state
     host: str = ""  # the address at which other hosts reach this one; a new cluster has one node
     port: int = 0  # the first of its ports
-    listen: str | None = None  # the address to listen on, if it is another one
-    http: str | None = None  # where this host answers over HTTP, HOST:PORT or "off"
+    listen: str | None = None  # the address to listen on, if it differs from `host`
+    http: str | None = None  # the HTTP listen address: HOST:PORT or "off"
     timeout_ms: int = DEFAULT_TIMEOUT_MS
 
 
 class UpEvent(msgspec.Struct, frozen=True, kw_only=True):
-    """One step of `up`, as it happens. `elapsed_ms` counts from the call."""
+    """A progress event of `up`. `elapsed_ms` counts from the call."""
 
     kind: Literal[
         "supervisor",  # started (pid)
         "created",  # a new cluster
         "spawned",  # node `name` as `pid`
         "recovering",  # node `name` loads its data; `message` says how far
-        "ready",  # node `name` serves
-        "failed",  # node `name` was given up; `message` says why
+        "ready",  # node `name` is ready
+        "failed",  # node `name` failed permanently; `message` has the reason
         "leader",  # `name` leads `term`
         "warning",  # `message`
     ]
@@ -103,7 +103,7 @@ class UpEvent(msgspec.Struct, frozen=True, kw_only=True):
 
 @dataclass(slots=True, kw_only=True)
 class UpResult:
-    """What `up` did, and what there is now."""
+    """The result of `up`: what it did, and the state of the cluster."""
 
     name: str
     directory: str
@@ -123,7 +123,7 @@ class UpResult:
 
 
 class UpFailed(SupervisorError):
-    """`up` started what could be started, but not everything; `result` has the rest.
+    """`up` could not start every node, or found no leader; `result` describes what is running.
 
     `exit_code` is that of the first node that failed (65, 70, 74, 75, 78), 1 when the reason is
     another, 6 when all nodes run and no leader appeared in time.
@@ -148,7 +148,7 @@ class OwnSupervisor:
     """A supervisor that this process started with `owned=True`: it ends with this process."""
 
     def __init__(self, popen: subprocess.Popen[bytes]) -> None:
-        """Take over the child."""
+        """Take ownership of the child process."""
         self.pid = popen.pid
         self._popen = popen
 
@@ -159,7 +159,7 @@ class OwnSupervisor:
         return status
 
     def stop(self) -> None:
-        """Stop the nodes in order and wait for the end: what `up` does when it fails."""
+        """Stop the nodes gracefully and wait for the supervisor to exit."""
         self._popen.terminate()
         self.wait()
 
@@ -167,15 +167,15 @@ class OwnSupervisor:
 class Foreground(OwnSupervisor):
     """A supervisor that this process started with `foreground=True`, and must wait for.
 
-    As long as it is there, SIGINT, SIGTERM and SIGHUP are passed on to it: the first one stops the
-    nodes in order, the second one kills them. Main thread only.
+    While it runs, SIGINT, SIGTERM and SIGHUP are forwarded to it: the first signal stops the nodes
+    gracefully, the second kills them. Main thread only.
     """
 
     def __init__(self, popen: subprocess.Popen[bytes]) -> None:
-        """Take over the child and the signals."""
+        """Take ownership of the child process and install the signal handlers."""
         super().__init__(popen)
         self._before = {
-            number: signal.signal(number, self._pass_on)
+            number: signal.signal(number, self._forward)
             for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
         }
 
@@ -186,13 +186,13 @@ class Foreground(OwnSupervisor):
             signal.signal(number, handler)
         return status
 
-    def _pass_on(self, number: int, _frame: FrameType | None) -> None:
+    def _forward(self, number: int, _frame: FrameType | None) -> None:
         with contextlib.suppress(ProcessLookupError):
-            os.kill(self.pid, number)  # our child, not reaped yet: the pid is its own
+            os.kill(self.pid, number)  # our child, not reaped yet, so the pid cannot be reused
 
 
 class ComingUp:
-    """One call of `up`. `run` does it."""
+    """One execution of `Cluster.up`."""
 
     def __init__(
         self,
@@ -200,7 +200,7 @@ class ComingUp:
         environ: Mapping[str, str],
         progress: Callable[[UpEvent], None] | None,
     ) -> None:
-        """Refuse what can be refused without starting anything.
+        """Validate the request, without starting anything.
 
         Raises:
             ControlError, ConfigError: see `Cluster.up`.
@@ -239,18 +239,18 @@ class ComingUp:
             self._others = cluster if cluster.elsewhere else None
 
     def run(self) -> UpResult:
-        """Bring it up; see `Cluster.up`."""
+        """Start the cluster and wait for a leader; see `Cluster.up`."""
         with self._sockets:
             directory = Path(os.path.realpath(self._link))
             if self._owned and greet(self._sockets, directory) is not None:
                 raise self._not_ours()
-            asked = self._ask_others()
-            reply, own = self._ask()
+            pending = self._start_remote()
+            reply, own = self._start_local()
             with _stopped_if_it_fails(own):
-                return self._finish(self._with_others(reply, asked), own)
+                return self._finish(self._with_others(reply, pending), own)
 
-    def _ask_others(self) -> Asked | None:
-        """Have the supervisors of other hosts start their nodes; it goes on meanwhile."""
+    def _start_remote(self) -> Asked | None:
+        """Ask the supervisors of other hosts to start their nodes, without waiting for replies."""
         if self._others is None:
             return None
         starts = {
@@ -264,12 +264,12 @@ class ComingUp:
         }
         return ask_hosts(self._sockets, starts)
 
-    def _with_others(self, reply: UpReply, asked: Asked | None) -> UpReply:
-        """Return the answer of this host's supervisor with what the others have done."""
-        if asked is None or self._others is None:
+    def _with_others(self, reply: UpReply, pending: Asked | None) -> UpReply:
+        """Merge the replies of the other hosts into that of the local supervisor."""
+        if pending is None or self._others is None:
             return reply
         started, warnings = [*reply.started], [*reply.warnings]
-        answers = asked.finish(self._deadline.step_ms)
+        answers = pending.finish(self._deadline.step_ms)
         self._deadline.on_progress()
         for host, answer in answers.items():
             if isinstance(answer, ActReply):
@@ -277,7 +277,7 @@ class ComingUp:
             elif isinstance(answer, ControlFailure) and answer.code == SILENT:
                 self._silent.append(host.name)
                 warnings.append(
-                    f"{host.name} is silent; to start its nodes, there: zraft cluster up"
+                    f"{host.name} does not answer; to start its nodes, run there: zraft cluster up"
                 )
             elif isinstance(answer, ControlFailure):
                 warnings.append(f"{host.name}: {answer.message}")
@@ -287,18 +287,18 @@ class ComingUp:
             reply, started=started, warnings=warnings, rows=[*reply.rows, *rows]
         )
 
-    def _ask(self) -> tuple[UpReply, OwnSupervisor | None]:
-        """Let a supervisor start the nodes; once more with another one if it ended meanwhile."""
+    def _start_local(self) -> tuple[UpReply, OwnSupervisor | None]:
+        """Have the local supervisor start the nodes; retry with a new one if it exits."""
         if self._others is not None and not self._others.members:
             nothing = UpReply(
                 created=False, started=[], already_running=[], left_paused=[], rows=[]
             )
             return nothing, None
-        wish = Wish(self._link, self._data, self._spec.ephemeral, self._owned)
+        options = Wish(self._link, self._data, self._spec.ephemeral, self._owned)
         while True:
-            found = ensure_supervisor(self._sockets, wish, self._environ)
+            found = ensure_supervisor(self._sockets, options, self._environ)
             if found.popen is not None:
-                self._tell("supervisor", pid=found.running.pid)
+                self._report("supervisor", pid=found.running.pid)
             if self._owned and found.popen is None:
                 raise self._not_ours()
             own = None
@@ -342,7 +342,7 @@ class ComingUp:
         )
 
     def _wait_if_nothing_is_left(self, found: Found) -> None:
-        """A supervisor that refused to make a cluster ends at once: leave nothing behind."""
+        """Wait for a supervisor that refused to create the cluster to exit and clean up."""
         if not (self._link / "cluster.toml").exists():
             wait_for_end(found.running.pid, 2_000)
 
@@ -368,7 +368,7 @@ class ComingUp:
         if leader is None:
             raise self._no_leader(result, why)
         if not result.already_running:
-            self._tell("leader", name=leader.name, term=leader.term, elected_ms=result.elected_ms)
+            self._report("leader", name=leader.name, term=leader.term, elected_ms=result.elected_ms)
         return result
 
     def _wait_until_serving(
@@ -382,12 +382,12 @@ class ComingUp:
         if not reply.started:
             return leader, ""
 
-        def tell(status: NodeStatus, text: str) -> None:
-            self._tell("recovering", name=status.name, pid=status.pid, message=text)
+        def report_replay(status: NodeStatus, text: str) -> None:
+            self._report("recovering", name=status.name, pid=status.pid, message=text)
 
         deadline = Deadline(self._deadline.step_ms)
         try:
-            statuses = wait_for_replay(view, leader, reply.started, deadline, tell)
+            statuses = wait_for_replay(view, leader, reply.started, deadline, report_replay)
         except Unavailable as error:
             reply.warnings.append(error.why)
             return who_leads(view.statuses()), error.why
@@ -396,7 +396,7 @@ class ComingUp:
 
     def _result(self, cluster: ClusterFile, reply: UpReply, leader: NodeStatus | None) -> UpResult:
         for warning in reply.warnings:
-            self._tell("warning", message=warning)
+            self._report("warning", message=warning)
         return UpResult(
             name=cluster.name,
             directory=os.path.realpath(self._link),
@@ -458,11 +458,11 @@ class ComingUp:
     def _on_progress(self, progress: Progress) -> None:
         self._deadline.on_progress()
         if progress.step != "adopted":
-            self._tell(
+            self._report(
                 progress.step, name=progress.name, pid=progress.pid, message=progress.message
             )
 
-    def _tell(
+    def _report(
         self,
         kind: Literal[
             "supervisor", "created", "spawned", "recovering", "ready", "failed", "leader", "warning"
@@ -490,7 +490,7 @@ class ComingUp:
 
 @contextlib.contextmanager
 def _stopped_if_it_fails(own: OwnSupervisor | None) -> Iterator[None]:
-    """Leave nothing in the background of a program whose `up` failed, if it would end with it."""
+    """Stop an owned supervisor if the block raises, so that a failed `up` leaves no process."""
     done = False
     try:
         yield

@@ -1,8 +1,8 @@
-"""Questions to a cluster, and waiting for a condition. Nothing here starts or changes anything.
+"""Read-only queries to a cluster, and waiting for conditions.
 
-Questions go to each node's own control socket, on whatever host it is, never through a supervisor.
-Only the table of processes comes from the hosts' supervisors. When none runs on this host, its part
-comes from the supervisor's record and the locks.
+Queries go to each node's own control socket, on any host, never through a supervisor. Only the
+process table comes from the hosts' supervisors. If none is running on this host, its rows come from
+`state.json` and the locks.
 """
 
 from __future__ import annotations
@@ -66,20 +66,20 @@ from zraft.transport.deadlines import Deadline, IdleTimeout, ProgressMeter
 
 DEFAULT_TIMEOUT_MS = IdleTimeout(30_000)
 TABLE_TIMEOUT_MS = 2_000
-ASK_MS = 500  # how long a node may take to answer before the others' answers are looked at
-LOOK_MS = 20  # between two looks
+ASK_MS = 500  # how long one poll waits for a node's status
+LOOK_MS = 20  # the interval between polls
 
 T = TypeVar("T")
 
 
 class NotYet(NamedTuple):
-    """What `ClusterView.watch` waits for is not so; `why` tells people what is missing."""
+    """The result of a `ClusterView.watch` predicate that does not hold yet, with the reason."""
 
     why: str
 
 
 class WaitResult(msgspec.Struct, frozen=True, kw_only=True):
-    """The moment in which all conditions held."""
+    """The state of the cluster at the moment when all conditions held."""
 
     elapsed_ms: int
     leader: str | None
@@ -88,13 +88,11 @@ class WaitResult(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ClusterView:
-    """One cluster, found by its name on this host. It holds no process.
+    """A read-only handle for one cluster, found by name on this host. It owns no process.
 
-    Its nodes may be on several hosts, and need not be on this one: a directory without members is
-    enough to reach those of others.
+    The nodes may be on several hosts, and none needs to be on this one: a context is enough.
 
-    The first question to a process connects to it, and the connection is kept for the next one,
-    until `close` or the end of this object.
+    Connections are opened on first use, and kept until `close` or until this object is collected.
     """
 
     def __init__(self, link: Path, file: ClusterFile, environ: Mapping[str, str]) -> None:
@@ -108,11 +106,11 @@ class ClusterView:
 
     @classmethod
     def open(cls, name: str, environ: Mapping[str, str]) -> Self:
-        """Return the cluster `name`; whether anything of it runs is another question.
+        """Return the cluster `name`, whether or not it is running.
 
         Raises:
             NotRunning: there is no such cluster (exit 3).
-            ControlError: that is no name (exit 2).
+            ControlError: the name is invalid (exit 2).
             ForeignDataError, StorageError: its file is not readable (exit 65, 74).
         """
         link = cluster_dir(name, environ)
@@ -121,13 +119,13 @@ class ClusterView:
         return view
 
     def close(self) -> None:
-        """End all connections. The next question makes new ones."""
+        """Close all connections. The next query opens new ones."""
         self._sockets.close()
 
     def refresh(self, *, now: bool = False) -> None:
-        """Learn where the members are, if this machine has no node that knows it.
+        """Refresh the members' addresses, if this machine has no node that tracks them.
 
-        Without `now`, only if that was a while ago.
+        Without `now`, only if the last refresh is more than a minute old.
         """
         if is_context(self.file) and (now or is_old(self.directory)):
             answers = self.ask_all(self.file.names, GetKnown(), timeout_ms=ASK_MS)
@@ -139,16 +137,16 @@ class ClusterView:
         self.file = read_cluster(self.link)
         return self.file
 
-    # ---------------------------------------------------------------- questions, no side effect
+    # ---------------------------------------------------------------------------------- queries
 
     def statuses(self, *, timeout_ms: int = 1_000) -> dict[str, NodeStatus | None]:
-        """Ask every node at once, directly; None for one that does not answer in time.
+        """Query all nodes concurrently; the status is None for one that does not answer in time.
 
         Returns as soon as all have answered. A node whose socket refuses connections (no process)
         does not use up the time. Every member has a key, in the order of the cluster file.
 
         Raises:
-            ControlError: this machine's key may not ask (exit 2).
+            ControlError: this machine's key is not authorized (exit 2).
         """
         answers = self.ask_all(self.file.names, GetStatus(), timeout_ms=timeout_ms)
         refusals = [answer for answer in answers.values() if isinstance(answer, ControlFailure)]
@@ -163,7 +161,7 @@ class ClusterView:
         """Return a node's identity. Raises as `ask` does."""
         reply = self.ask(name, Whoami(), timeout_ms=timeout_ms)
         if not isinstance(reply, WhoamiReply):
-            raise ControlError(f"{name} gave another answer than was asked for: {reply}")
+            raise ControlError(f"{name} sent an unexpected reply: {reply}")
         return reply
 
     def ask(self, name: str, request: NodeRequest, *, timeout_ms: int = 5_000) -> NodeReply:
@@ -174,7 +172,7 @@ class ClusterView:
             NotRunning: no process holds the node's directory (exit 3).
             Unavailable: the process is there and does not answer in time (exit 6).
         """
-        self.file.member_id(name)  # refuses a name that is none
+        self.file.member_id(name)  # raises for an unknown name
         reply = self.ask_all([name], request, timeout_ms=timeout_ms)[name]
         if isinstance(reply, ControlFailure):
             raise error_of(reply)
@@ -183,14 +181,14 @@ class ClusterView:
         raise self._why_silent(name, timeout_ms)
 
     def _why_silent(self, name: str, timeout_ms: int) -> Unavailable | NotRunning:
-        """Return what there is to say about a node that did not answer in time."""
+        """Return the error for a node that did not answer in time."""
         host = host_of(self.file, name)
         if host is not None:
             row = self.table()[name]
-            lives, pid, stopped = row.state in ALIVE, row.pid, row.state == "paused"
+            alive, pid, stopped = row.state in ALIVE, row.pid, row.state == "paused"
         else:
             owner = find_owner(self.directory / name)
-            lives, pid, stopped = owner.kind == "ours", owner.pid, owner.stopped
+            alive, pid, stopped = owner.kind == "ours", owner.pid, owner.stopped
             row = rows_without_supervisor(self.directory, self.file)[name]
         if row.state == "unknown":
             others = last_heard(name, self.statuses())
@@ -199,7 +197,7 @@ class ClusterView:
                 why=row.message + (f"; {others}" if others else ""),
                 try_="zraft cluster status",
             )
-        if lives:
+        if alive:
             return Unavailable(
                 f"{name} (pid {pid}) did not answer within {timeout_ms} ms",
                 why="it is paused" if stopped else "it is busy, starting or stopping",
@@ -212,7 +210,7 @@ class ClusterView:
     def ask_all(
         self, names: Sequence[str], request: NodeRequest, *, timeout_ms: int = 1_000
     ) -> dict[str, NodeReply | None]:
-        """Send one control request to several nodes at once; a refusal is a `ControlFailure`."""
+        """Send one request to several nodes concurrently; a refusal is a `ControlFailure`."""
         endpoints = {name: self.file.endpoint(name, "ctl") for name in names}
         return self._sockets.ask_nodes(endpoints, request, timeout_ms)
 
@@ -223,11 +221,11 @@ class ClusterView:
     def overview(
         self, *, timeout_ms: int = 1_000
     ) -> tuple[dict[str, NodeStatus | None], dict[str, NodeRow]]:
-        """Return `statuses` and `table`, asked at once: a silent host is waited for only once."""
+        """Return `statuses` and `table` together, waiting only once for an unreachable host."""
         deadline, hosts = Deadline(TABLE_MS), self._hosts_to_ask()
-        question = self._ask_elsewhere(hosts, GetTable())
+        pending = self._ask_elsewhere(hosts, GetTable())
         statuses = self.statuses(timeout_ms=timeout_ms)
-        return statuses, self._rows(hosts, question.finish(deadline.left_ms).values())
+        return statuses, self._rows(hosts, pending.finish(deadline.left_ms).values())
 
     def table(self) -> dict[str, NodeRow]:
         """Return the processes' rows, from the supervisors of all hosts.
@@ -242,7 +240,7 @@ class ClusterView:
         return other_hosts(self.file) if may_ask_supervisors(self.directory, self.file) else []
 
     def _rows(self, asked: list[Host], replies: Iterable[SupervisorReply]) -> dict[str, NodeRow]:
-        """Return the rows in the answers of other hosts, with those of this one."""
+        """Combine the rows from other hosts' replies with the local ones."""
         rows: dict[str, NodeRow] = {}
         own = self._ask_supervisor(GetTable())
         for reply in (*replies, own):
@@ -271,15 +269,15 @@ class ClusterView:
         return found.hello if found is not None else None
 
     def ask_supervisors(self, request: GetTable | GetFaults) -> list[SupervisorReply]:
-        """Ask the supervisors of all hosts; return what those say who answer. Starts nothing."""
-        question = self._ask_elsewhere(other_hosts(self.file), request)
+        """Query the supervisors of all hosts; return the replies that arrive. Starts nothing."""
+        pending = self._ask_elsewhere(other_hosts(self.file), request)
         reply = self._ask_supervisor(request)
-        return [*([] if reply is None else [reply]), *question.finish(TABLE_MS).values()]
+        return [*([] if reply is None else [reply]), *pending.finish(TABLE_MS).values()]
 
     def _ask_elsewhere(
         self, hosts: list[Host], request: GetTable | GetFaults
     ) -> Question[SupervisorReply]:
-        """Ask the supervisors of other hosts, and return at once."""
+        """Send a request to the supervisors of other hosts, without waiting for replies."""
         return self._sockets.ask_supervisors({host.supervisor: request for host in hosts})
 
     def _ask_supervisor(self, request: GetTable | GetFaults) -> SupervisorReply | None:
@@ -324,13 +322,13 @@ class ClusterView:
         return self.watch(all_hold, deadline, f"{' and '.join(conditions)} did not hold")
 
     def wait_for_leader(self, deadline: Deadline) -> NodeStatus:
-        """Return what the leader says, once a majority follows one.
+        """Wait until a majority follows a leader, and return the leader's status.
 
         Raises:
-            Unavailable: not in time; or, at once, there can be none until somebody starts nodes.
+            Unavailable: timed out; or, immediately, a quorum is impossible until nodes are started.
         """
 
-        def led(statuses: Statuses) -> NodeStatus | NotYet:
+        def has_leader(statuses: Statuses) -> NodeStatus | NotYet:
             leader = who_leads(statuses)
             if leader is not None:
                 return leader
@@ -345,15 +343,15 @@ class ClusterView:
                 )
             return NotYet(unmet("leader", statuses))
 
-        return self.watch(led, deadline, "there was no leader")
+        return self.watch(has_leader, deadline, "there was no leader")
 
     def need_help(self, statuses: Statuses, deadline: Deadline) -> set[str]:
-        """Return the nodes that do not answer, and will not in time without help."""
-        away = {name for name, status in statuses.items() if status is None}
-        rows = self.table() if away else {}
+        """Return the unresponsive nodes that cannot recover unaided before the deadline."""
+        unresponsive = {name for name, status in statuses.items() if status is None}
+        rows = self.table() if unresponsive else {}
         return {
             name
-            for name in away
+            for name in unresponsive
             if name not in rows or not comes_back(rows[name], deadline.left_ms)
         }
 
@@ -366,20 +364,20 @@ class ClusterView:
         try_: Sequence[str] = (),
         waiting: Callable[[str], None] | None = None,
     ) -> T:
-        """Ask all nodes, again and again, until `until` accepts what they say; return its result.
+        """Poll all nodes until `until` returns something other than `NotYet`; return that.
 
         Args:
-            until: gets each node's status, None for one that does not answer. It may act, too.
-            failure: what to say when the time is up; " within N ms" follows it.
-            try_: what to try then; the status of the cluster if nothing is given.
-            waiting: is told each time why it goes on.
+            until: gets each node's status, None for one that does not answer. May have effects.
+            failure: the error message for a timeout; " within N ms" is appended.
+            try_: the suggestions for a timeout; by default, `zraft cluster status`.
+            waiting: is called with the reason after each unsuccessful poll.
 
         Raises:
             Unavailable: the time is up (exit 6).
         """
         meter = ProgressMeter(deadline, self.table)
         while True:
-            self.reload()  # nodes come and go
+            self.reload()  # the membership may have changed
             statuses = self.statuses(timeout_ms=min(ASK_MS, max(50, deadline.left_ms)))
             found = until(statuses)
             if not isinstance(found, NotYet):

@@ -1,17 +1,15 @@
-"""What a cluster's supervisor and its users say to each other: values, no bytes, no sockets.
+"""The supervisor's control protocol: request and reply types, without encoding or sockets.
 
-One request is one frame of JSON, sent by a DEALER that asks one thing at a time; so is an answer.
-Nodes' control sockets (`zraft.protocol.node`) work the same way. A request to a node has one
-answer. A request to the supervisor has any number of `Progress` answers, followed by exactly one
-other answer. A request that takes long (start, stop, kill) is answered when it is done, not when it
-was accepted.
+Each request and reply is one frame of JSON, sent over a DEALER with one request in flight. The
+nodes' control sockets (`zraft.protocol.node`) work the same way. A request to a node has one reply.
+A request to the supervisor has any number of `Progress` replies, followed by exactly one other
+reply. A long request (start, stop, kill) is answered when it completes, not when it is accepted.
 
 The supervisor writes `StateFile` to `supervisor/state.json` *before* it acts. The next supervisor
 continues from there, and `table` reads it when no supervisor runs.
 
-The supervisor does not trust the shape of a request: if one does not decode, the answer is a
-`ControlFailure`. Unknown fields are ignored, so that either side can be newer. `Hello` and its
-answer carry the versions.
+A request that does not decode is answered with a `ControlFailure`. Unknown fields are ignored, so
+that either side can be newer. `Hello` and its reply carry the versions.
 """
 
 from __future__ import annotations
@@ -26,24 +24,24 @@ from zraft.topology.addresses import Known
 SUPERVISOR_CONTROL_VERSION = 1
 
 MAX_PIECES_BYTES = 64 << 10
-"""The limit for all pieces of files in one answer."""
+"""The limit on the file data in one reply."""
 
 FULL_DISK_BYTES = 4 << 20
-"""A disk with less room counts as full: the log keeps that much filled ahead of its writes."""
+"""A disk with less free space counts as full: the log preallocates that much."""
 
 STOPPING = "supervisor.stopping"
-"""The code of a refusal: this supervisor is about to end, and the next one takes the request."""
+"""The error code of a supervisor that is about to exit; retry with the next one."""
 
 Action = Literal["kill", "stop", "start", "restart", "pause", "resume"]
 Desired = Literal["up", "down", "paused"]
 ProcessState = Literal[
     "down",  # no process, and none wanted
-    "starting",  # spawned, but has not said that it is ready
+    "starting",  # spawned, but has not reported readiness
     "running",
-    "stopping",  # told to end, but still there
+    "stopping",  # asked to stop, but still running
     "paused",  # SIGSTOP confirmed
     "backoff",  # crashed; the next start is at a known time
-    "fatal",  # not started again until someone asks for it
+    "fatal",  # not restarted until an operator starts it
     "foreign",  # a process that is not our node holds the lock of its directory
     "unknown",  # on another host, whose supervisor does not answer
 ]
@@ -58,14 +56,14 @@ class LastExit(msgspec.Struct, frozen=True, kw_only=True):
     pid: int
     code: int | None = None
     signal: str | None = None  # "SIGKILL"
-    reason: str = ""  # "killed", "stopped", "crashed", what exit.json says, …
-    expected: bool = False  # someone had asked for it
-    wall_ms: int = 0  # wall clock, ms since the epoch: for people
+    reason: str = ""  # "killed", "stopped", "crashed", the reason in exit.json, …
+    expected: bool = False  # the exit was requested
+    wall_ms: int = 0  # wall clock, ms since the epoch; for display only
     stderr_tail: str = ""  # what this process wrote to its err file, at most the last 2 KiB
 
 
 class NodeRow(msgspec.Struct, frozen=True, kw_only=True):
-    """A node as the supervisor sees it: the process, not its part in Raft."""
+    """The status of a node's process as the supervisor sees it, without any Raft state."""
 
     name: str
     desired: Desired
@@ -78,13 +76,13 @@ class NodeRow(msgspec.Struct, frozen=True, kw_only=True):
     retry_ms: int | None = None  # ms left until the next start (backoff)
     message: str = ""  # why fatal or foreign
     last_exit: LastExit | None = None
-    progress: str = ""  # what it does while it loads its data: "loading its snapshot, 40 %"
-    progress_mark: int = 0  # grows while that advances
+    progress: str = ""  # while it loads its data: "loading its snapshot, 40 %"
+    progress_mark: int = 0  # increases while loading advances
     disk_free_bytes: int | None = None  # on the disk of its directory; None if unknown
 
     @property
     def disk_is_full(self) -> bool:
-        """Whether its disk has less room than a node needs to go on writing its log."""
+        """Whether its disk has less free space than a node needs to keep writing its log."""
         return self.disk_free_bytes is not None and self.disk_free_bytes < FULL_DISK_BYTES
 
 
@@ -94,7 +92,7 @@ class ActionResult(msgspec.Struct, frozen=True, kw_only=True):
     name: str
     action: Action
     changed: bool  # False: it was not necessary, or it failed
-    pid: int | None = None  # the process that it was done to; for start and restart, the new one
+    pid: int | None = None  # the affected process; for start and restart, the new one
     signal: str | None = None  # "SIGKILL", when a signal was sent
     mono_ns: int | None = None  # CLOCK_MONOTONIC just before the signal or request was sent
     ended_mono_ns: int | None = None  # when the end of the process was seen
@@ -105,9 +103,9 @@ class ActionResult(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class NodeRecord(msgspec.Struct, frozen=True, kw_only=True):
-    """What the next supervisor must know about a node. Times are CLOCK_BOOTTIME, ms.
+    """The persisted state of one node, for the next supervisor. Times are CLOCK_BOOTTIME, ms.
 
-    `halted`: it is down because all of its host are (`cluster down`), so `host run` starts it.
+    `halted`: it was stopped with its whole host (`cluster down`), so `host run` starts it.
     """
 
     desired: Desired
@@ -133,14 +131,14 @@ class StateFile(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Hello(msgspec.Struct, tag="hello", frozen=True):
-    """Ask who holds this socket, and which version it is."""
+    """Request the identity and version of the supervisor behind this socket."""
 
     version: str
     control_version: int = SUPERVISOR_CONTROL_VERSION
 
 
 class GetTable(msgspec.Struct, tag="table", frozen=True):
-    """The rows of all nodes."""
+    """Request the process status of all nodes."""
 
 
 class Up(msgspec.Struct, tag="up", frozen=True, kw_only=True):
@@ -153,8 +151,8 @@ class Up(msgspec.Struct, tag="up", frozen=True, kw_only=True):
     ephemeral: bool = False
     restart: bool | None = None
     restore: str | None = None
-    host: str = ""  # the address of this host for others; empty: as it is recorded
-    port: int = 0  # the first one; 0: as it is recorded, or free
+    host: str = ""  # this host's advertised address; empty: as recorded
+    port: int = 0  # the first port; 0: as recorded, or a free one
     listen: str | None = None  # where to listen, if not at `host`; None: as it is recorded
     http: str | None = None  # HOST:PORT or "off"; None: as it is recorded
     timeout_ms: int = 30_000
@@ -162,7 +160,7 @@ class Up(msgspec.Struct, tag="up", frozen=True, kw_only=True):
 
 
 class Act(msgspec.Struct, tag="act", frozen=True, kw_only=True):
-    """Do something to processes. `for_ms`: undo it after that time (kill, stop, pause)."""
+    """Apply an action to node processes. `for_ms`: undo a kill, stop or pause after that time."""
 
     action: Action
     names: list[str]
@@ -173,27 +171,27 @@ class Act(msgspec.Struct, tag="act", frozen=True, kw_only=True):
 
 
 class Down(msgspec.Struct, tag="down", frozen=True, kw_only=True):
-    """Stop every node, remove the sockets, end. `now`: SIGKILL; `purge`: delete all data."""
+    """Stop every node, remove the sockets, exit. `now`: SIGKILL; `purge`: delete all data."""
 
     now: bool = False
     purge: bool = False
 
 
 class Serve(msgspec.Struct, tag="serve", frozen=True):
-    """Answer over HTTP at HOST:PORT from now on, as `Up.http` says it; no node is touched.
+    """Serve HTTP at HOST:PORT from now on, as with `Up.http`, without affecting any node.
 
-    The answer is the table.
+    The reply is a `TableReply`.
     """
 
     http: str
 
 
 class Retire(msgspec.Struct, tag="retire", frozen=True):
-    """End the supervisor and leave the nodes alone: a newer supervisor takes over."""
+    """Exit and leave the nodes running, so that a newer supervisor can take over."""
 
 
 class AddMember(msgspec.Struct, tag="add-member", frozen=True, kw_only=True):
-    """Create a node and start it: record, directory, process. Raft does not know it yet.
+    """Record a node, create its directory and start it. It is not a Raft member yet.
 
     The sender chooses the id, so that repeating the request continues with the same node. Without a
     `name`, the node gets the first free one of n1, n2, …
@@ -226,12 +224,12 @@ class DropMember(msgspec.Struct, tag="drop-member", frozen=True, kw_only=True):
 
 
 class PutFault(FaultSpec, tag="put-fault", frozen=True, kw_only=True):
-    """Hold a network fault. Answered when it is in force in every running node.
+    """Inject a network fault. Answered when it is in effect in every running node.
 
     With an `owner_pid`, it ends with that process, and within two seconds after the supervisor
-    ends. Processes on other hosts can't be watched: their faults have a `lease` that the owner
-    renews. A partition replaces existing ones, unless `add` is set. Without an `id` it gets the
-    next one; if several hosts hold the same fault, whoever asks them chooses it.
+    exits. Processes on other hosts cannot be monitored, so their faults have a `lease` that the
+    owner renews. A partition replaces existing ones, unless `add` is set. Without an `id` it gets
+    the next one; for a fault that spans several hosts, the sender chooses the id.
     """
 
     id: str = ""
@@ -249,20 +247,20 @@ class HealFaults(msgspec.Struct, tag="heal-faults", frozen=True, kw_only=True):
 
 
 class RenewFaults(msgspec.Struct, tag="renew-faults", frozen=True):
-    """Prolong the faults of an owner on another host. The answer has those that are still held."""
+    """Renew the faults of an owner on another host. The reply lists those still active."""
 
     lease: str
 
 
 class GetFaults(msgspec.Struct, tag="get-faults", frozen=True):
-    """Ask which faults are held."""
+    """Request the active faults."""
 
 
 class AskToJoin(msgspec.Struct, tag="ask-to-join", frozen=True, kw_only=True):
-    """Ask, with the key of an invitation, what a new host needs to know. It changes nothing.
+    """Request, with an invitation's key, what a new host needs in order to join. Changes nothing.
 
-    The supervisor first connects back: to the first port of `address`, where the new host has to
-    answer a `Hello` under its `key`. So an address that others can't reach never gets into the log.
+    The supervisor first connects back to the first port of `address`, where the new host must
+    answer a `Hello` using its `key`. So an unreachable address never enters the log.
     """
 
     address: str
@@ -270,9 +268,9 @@ class AskToJoin(msgspec.Struct, tag="ask-to-join", frozen=True, kw_only=True):
 
 
 class Piece(msgspec.Struct, frozen=True, array_like=True):
-    """A part of a file: `name` is below the cluster's directory, as `n1/log.jsonl`.
+    """A byte range of a file. `name` is relative to the cluster's directory: `n1/log.jsonl`.
 
-    With an `inode` it is the part of that file, even if it was renamed meanwhile.
+    With an `inode` it refers to that file, even if the file was renamed.
     """
 
     name: str
@@ -282,7 +280,7 @@ class Piece(msgspec.Struct, frozen=True, array_like=True):
 
 
 class ReadFiles(msgspec.Struct, tag="read-files", frozen=True, kw_only=True):
-    """Ask which files there are, and for pieces of them: `MAX_PIECES_BYTES` altogether.
+    """Request directory listings and byte ranges, up to `MAX_PIECES_BYTES` in total.
 
     `below` names directories, as `n1/wal`; without any, those of all nodes and the supervisor.
     """
@@ -310,7 +308,7 @@ SupervisorRequest = (
 )
 
 
-# ------------------------------------------------------------------------------------- answers
+# ------------------------------------------------------------------------------------- replies
 
 
 class HelloReply(msgspec.Struct, tag="hello-reply", frozen=True):
@@ -321,8 +319,8 @@ class HelloReply(msgspec.Struct, tag="hello-reply", frozen=True):
     pid: int
     directory: str  # real path; empty: this host has no cluster yet
     foreground: bool = False
-    mono_ns: int = 0  # what its clock shows, for whoever asks from another host
-    life: str = ""  # random: no other process ever says the same
+    mono_ns: int = 0  # its monotonic clock, for callers on other hosts
+    life: str = ""  # a random id, unique to this process
 
 
 class TableReply(msgspec.Struct, tag="table-reply", frozen=True):
@@ -342,7 +340,7 @@ class Progress(msgspec.Struct, tag="progress", frozen=True, kw_only=True):
 
 
 class UpReply(msgspec.Struct, tag="up-reply", frozen=True, kw_only=True):
-    """Every node is ready or was given up. Only the nodes know whether there is a leader."""
+    """Every node is ready or has failed permanently. There may not be a leader yet."""
 
     created: bool
     started: list[str]
@@ -359,7 +357,7 @@ class ActReply(msgspec.Struct, tag="act-reply", frozen=True):
 
 
 class MemberReply(msgspec.Struct, tag="member-reply", frozen=True, kw_only=True):
-    """The node is there and runs (or the reason why not), or it is gone."""
+    """The outcome of adding, replacing or dropping a node."""
 
     name: str
     member_id: str
@@ -372,7 +370,7 @@ class MemberReply(msgspec.Struct, tag="member-reply", frozen=True, kw_only=True)
 class DownReply(msgspec.Struct, tag="down-reply", frozen=True, kw_only=True):
     """No node process is left; the supervisor ends right after this, unless it `stays`."""
 
-    stopped: list[str]  # ended in order
+    stopped: list[str]  # stopped gracefully
     killed: list[str]  # had to be killed
     foreign: list[str] = []  # not ours: left alone
     purged: bool = False
@@ -380,11 +378,11 @@ class DownReply(msgspec.Struct, tag="down-reply", frozen=True, kw_only=True):
 
 
 class RetireReply(msgspec.Struct, tag="retire-reply", frozen=True):
-    """The supervisor ends right after this; its nodes stay."""
+    """The supervisor exits right after this reply; its nodes keep running."""
 
 
 class HeldFault(msgspec.Struct, frozen=True):
-    """A fault that the supervisor holds; `hits` of all nodes, at most half a second old."""
+    """An active fault, with the `hits` of all nodes as of at most half a second ago."""
 
     rule: FaultRule
     hits: int = 0
@@ -397,7 +395,7 @@ class FaultsReply(msgspec.Struct, tag="faults-reply", frozen=True, kw_only=True)
     faults: list[HeldFault]  # put: the new one; heal: those that ended; get: all of them
     replaced: list[HeldFault] = []
     missed: list[str] = []
-    now_ms: int = 0  # what the host's clock shows, which the times of the rules are of
+    now_ms: int = 0  # the host's clock, to which the rules' times refer
 
 
 class JoinOffer(msgspec.Struct, tag="join-offer", frozen=True, kw_only=True):
@@ -411,7 +409,7 @@ class JoinOffer(msgspec.Struct, tag="join-offer", frozen=True, kw_only=True):
 
 
 class FileEntry(msgspec.Struct, frozen=True, array_like=True):
-    """A file as it is now."""
+    """One file in a directory listing."""
 
     name: str
     inode: int
@@ -420,10 +418,10 @@ class FileEntry(msgspec.Struct, frozen=True, array_like=True):
 
 
 class FilesReply(msgspec.Struct, tag="files-reply", frozen=True, kw_only=True):
-    """The files, and the pieces in the order of the request. A piece is shorter than asked for
-    where the file ends, or the answer is full.
+    """The listings, and the byte ranges in the order of the request.
 
-    The clocks let whoever asks place lines of this host among those of others.
+    A range is shorter than requested if the file ends or the reply is full. The clock readings let
+    the caller order this host's log lines among those of other hosts.
     """
 
     files: list[FileEntry]

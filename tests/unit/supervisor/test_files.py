@@ -83,7 +83,7 @@ def test_an_answer_is_bounded(host: Path) -> None:
 )
 def test_nothing_else_can_be_read(host: Path, name: str) -> None:
     """Not even with the key of an admin: the host's own key is there."""
-    with pytest.raises(ControlError, match="no directory of a node"):
+    with pytest.raises(ControlError, match="not the directory of a node"):
         read(host, name)
 
 

@@ -98,7 +98,7 @@ def test_a_lost_ephemeral_directory_is_replaced_and_a_lost_disk_is_not(
     assert make_place(link, data=None, ephemeral=False).directory == link
     lost = link.with_name("lost")
     lost.symlink_to(tmp_path / "disk")
-    with pytest.raises(StorageError, match="not there"):
+    with pytest.raises(StorageError, match="does not exist"):
         make_place(lost, data=None, ephemeral=False)
 
 

@@ -146,9 +146,9 @@ def test_a_name_that_is_another_members_meanwhile_is_refused(tmp_path: Path) -> 
     old_id = f"{made.file.member_id('n2'):016x}"
     replaced = with_replaced(made.file, ReplaceMember(name="n2", old_id=old_id, member_id=NEW_ID))
     late = ReplaceMember(name="n2", old_id=old_id, member_id="00000000000000bb")
-    with pytest.raises(Conflict, match="another member meanwhile"):
+    with pytest.raises(Conflict, match="now a different member"):
         with_replaced(replaced, late)
-    with pytest.raises(Conflict, match="another member meanwhile"):
+    with pytest.raises(Conflict, match="now a different member"):
         with_dropped(replaced, DropMember(name="n2", member_id=old_id))
 
 

@@ -1,22 +1,15 @@
-"""Setting up hosts: bootstrap, joining, keys, ports, and running under systemd or in a container.
+"""Setting up hosts: bootstrap, joining, keys, ports, and running under systemd or in containers.
 
-bootstrap      Hosts from a hosts file: one gives birth, the others are let in, and nobody does
-               it twice.
-container      What differs in a container: volumes that the platform prepares, and signals to
-               PID 1.
-credentials    Texts that carry a secret key: a code for one more host, a file for a laptop.
-hosts_file     A hosts file: machines that are known in advance, with keys that were made in
-               advance.
-join           `join`: a machine becomes a host of a cluster that runs elsewhere.
-join_listener  The first port of a new host while it joins: it answers whoever calls, and calls
-               others.
-keyring        Keys of clients, operators and invitations: who has one, who gets one, who loses
-               it.
-locate         Finding members that have new addresses, when none of them knows where another
-               one is.
-pasted         Text that zraft printed and a person brings back, through a terminal, a mail or a
-               chat.
-ports          Which address and which ports of this machine a cluster over tcp gets.
-rekey          A new key for this host: `host rekey`.
-service        The systemd unit that keeps this host's nodes running, also after a reboot.
+ports           parsing addresses and choosing free TCP ports
+credentials     join codes and access files
+pasted          parsing those and hosts files after a trip through mail or chat
+keyring         adding, listing and revoking the keys of clients, operators and invitations
+join            joining this machine to an existing cluster
+join_listener   the temporary listener of a host that is joining
+hosts_file      the hosts file: a static list of machines with pre-generated keys
+bootstrap       creating a cluster exactly once from a hosts file
+locate          finding members after all of them have changed address
+rekey           rotating this host's key
+service         the systemd user unit
+container       volume permissions and PID 1 signal handling in containers
 """

@@ -1,11 +1,11 @@
-"""Hosts from a hosts file: one gives birth, the others are let in, and nobody does it twice.
+"""Bootstrap from a hosts file. The first host creates the cluster once; the others join it.
 
-A host without a cluster stands by: it answers the others that it has none, and asks them whether
-they have. As soon as one does, it joins there. If the cluster knows its key already, it has lost
-its disk, and takes the place of its former node.
+A host without a cluster waits to join: it reports that it has none, and polls the other hosts. As
+soon as one has a cluster, it joins through that host. If its key already belongs to a member, it
+has lost its disk, and replaces its former node.
 
-Only the first host gives birth, only when somebody says `cluster up`, and only after every other
-one has said that it has no cluster. A host that is silent might have one.
+Only the first host creates the cluster, only on `cluster up`, and only after every other host has
+reported that it has none. A host that does not answer might have one.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ ASK_EVERY_MS = 1_000
 
 
 class StandingBy:
-    """A host that waits for a cluster."""
+    """Waits until a host of the hosts file has a cluster, then joins it."""
 
     def __init__(
         self,
@@ -48,75 +48,75 @@ class StandingBy:
         hosts: HostsFile,
         address: str,
         environ: Mapping[str, str],
-        tell: Callable[[str], None],
+        report: Callable[[str], None],
         port: int = 0,
     ) -> None:
-        """Do nothing yet. Others reach this host at `address` and `port`; `tell` gets progress."""
+        """Others reach this host at `address` and `port`. `report` receives progress messages."""
         self._name = name
         self._me = hosts.find(address, port)
         self._others = [host for host in hosts.hosts if host is not self._me]
-        self._address = address or self._me.place
+        self._address = address or self._me.address
         self._environ = environ
-        self._tell = tell
+        self._report = report
         self._directory = cluster_dir(name, environ)
 
     def wait(self) -> None:
         """Return when there is a cluster on this host."""
         take_key(self._directory, self._me)
         while not (self._directory / "cluster.toml").exists():
-            if self._has_supervisor():  # `cluster up` is at work
+            if self._has_supervisor():  # `cluster up` is in progress
                 clock.pause(LOOK_MS)
                 continue
             try:
-                host = self._stand()
+                host = self._find_cluster()
                 if host is not None:
                     self._join(host)
             except ZraftError as error:
-                self._tell(f"not yet: {error.what}" + (f" ({error.why})" if error.why else ""))
+                self._report(f"not yet: {error.what}" + (f" ({error.why})" if error.why else ""))
                 clock.pause(ASK_EVERY_MS)
 
     def _has_supervisor(self) -> bool:
         return find_supervisor(self._directory) is not None
 
-    def _stand(self) -> HostEntry | None:
-        """Answer and ask; return a host that has a cluster, None if somebody begins one here.
+    def _find_cluster(self) -> HostEntry | None:
+        """Poll for a host that has a cluster; return None if a local supervisor starts first.
 
-        Its supervisor then needs our port at once, so no silent host or name server may hold us up.
+        That supervisor needs our port immediately, so this must not block on a host or on DNS.
         """
-        numbers = {host.place: [host.place] for host in self._others if is_number(host.place)}
-        names = {host.place for host in self._others} - numbers.keys()
+        ips = {host.address: [host.address] for host in self._others if is_number(host.address)}
+        names = {host.address for host in self._others} - ips.keys()
         lookups = Lookups()
         lookups.begin(names)
         callers = {host.key_pair.public for host in self._others}
-        with Doorstep(self._address, self._me.port, self._me.key_pair, callers) as door:
+        with Doorstep(self._address, self._me.port, self._me.key_pair, callers) as listener:
             ask_ms = 0
             while not self._has_supervisor():
-                door.serve(LOOK_MS)
+                listener.serve(LOOK_MS)
                 if clock.now_ms() < ask_ms:
                     continue
                 ask_ms = clock.now_ms() + ASK_EVERY_MS
-                numbers.update(lookups.finish(clock.now_ms()))
+                ips.update(lookups.finish(clock.now_ms()))
                 lookups.begin(names)  # for the next round
-                places = supervisors_of(self._others, numbers)
-                greetings = dict.fromkeys(places, Hello(__version__))
-                answers = door.ask(
+                endpoints = supervisors_of(self._others, ips)
+                greetings = dict.fromkeys(endpoints, Hello(__version__))
+                answers = listener.ask(
                     greetings, self._me.key_pair, ASK_EVERY_MS, give_up=self._has_supervisor
                 )
                 for endpoint, answer in answers.items():
                     if has_cluster(msgspec.json.decode(answer, type=SupervisorReply)):
-                        return places[endpoint]
+                        return endpoints[endpoint]
         return None
 
     def _join(self, host: HostEntry) -> None:
-        code = JoinCode(host.place, host.port, host.key_pair.public, self._me.key_pair.secret)
+        code = JoinCode(host.address, host.port, host.key_pair.public, self._me.key_pair.secret)
         spec = JoinSpec(self._name, code, host=self._address, port=self._me.port)
-        self._tell(f"joining the cluster on {host.name}")
+        self._report(f"joining the cluster on {host.name}")
         result = Joining(spec, self._environ, lambda _event: None).run()
-        self._tell(f"{result.node} joined and votes")
+        self._report(f"{result.node} joined and votes")
 
 
 def take_key(directory: Path, me: HostEntry) -> None:
-    """Give this host its key from the hosts file, unless it has a cluster. The others expect it."""
+    """Install this host's key from the hosts file, unless it already has a cluster."""
     with DiskStep("write", directory):
         directory.mkdir(mode=PRIVATE_DIRECTORY, parents=True, exist_ok=True)
         if not (directory / "cluster.toml").exists():
@@ -124,7 +124,7 @@ def take_key(directory: Path, me: HostEntry) -> None:
 
 
 def has_cluster(reply: SupervisorReply) -> bool:
-    """Return whether a greeting was answered by a supervisor of a cluster, refusals included."""
+    """Return whether a reply to `Hello`, even a refusal, came from a host with a cluster."""
     return not (isinstance(reply, HelloReply) and not reply.directory)
 
 
@@ -140,28 +140,28 @@ def may_give_birth(
         absent: hosts that never existed: they are not asked.
 
     Raises:
-        ControlError: clusters begin on another host (exit 2).
+        ControlError: this is not the first host of the file (exit 2).
         Unavailable: a host does not answer, and might have the cluster (exit 6).
     """
     if me is not hosts.hosts[0]:
         raise ControlError(
-            f"the cluster begins on {hosts.hosts[0].name}",
-            why="if two hosts could begin, there could be two clusters",
+            f"the cluster must be created on {hosts.hosts[0].name}",
+            why="if two hosts could create it, there could be two clusters",
             try_=f"there: zraft cluster up -C {environ_name}",
         )
     others = [host for host in hosts.without(absent) if host is not me]
-    places = supervisors_of(others, look_up((host.place for host in others), ASK_MS))
+    endpoints = supervisors_of(others, look_up((host.address for host in others), ASK_MS))
     with ControlSockets(keys=me.key_pair) as sockets:
-        question = sockets.ask_supervisors(dict.fromkeys(places, Hello(__version__)))
-        answers = question.finish(ASK_MS)
+        pending = sockets.ask_supervisors(dict.fromkeys(endpoints, Hello(__version__)))
+        answers = pending.finish(ASK_MS)
     if any(has_cluster(answer) for answer in answers.values()):
         return False
-    answered = [places[endpoint] for endpoint in answers]
+    answered = [endpoints[endpoint] for endpoint in answers]
     silent = [host.name for host in others if host not in answered]
     if silent:
         raise Unavailable(
             f"{', '.join(silent)} does not answer, and might have the cluster; nothing was created",
-            why="a cluster begins only when every host of the file says that it has none",
+            why="a cluster is created only if every host of the file reports that it has none",
             try_=(
                 "start it: zraft host run --hosts FILE",
                 f"zraft cluster up --absent {quoted(silent[0])}    only if that host never existed",
@@ -171,7 +171,7 @@ def may_give_birth(
 
 
 def let_in(cluster: ClusterView, hosts: HostsFile, timeout_ms: int) -> None:
-    """Let the hosts of a file join, each with its own key. Repeatable. Raises as `add_key`."""
+    """Authorize each host of the file to join with its own key. Idempotent; raises as `add_key`."""
     known = known_keys(cluster, timeout_ms)
     have = {member.key for member in known.members} | {key.key for key in known.keys}
     new = [

@@ -1,9 +1,9 @@
-"""What differs in a container: volumes that the platform prepares, and signals to PID 1.
+"""Container support: volumes prepared by the platform, and signal handling as PID 1.
 
-zraft keeps its files closed to other users. Kubernetes does not: for a pod with `fsGroup`, the
-kubelet gives the volume to that group, sets the setgid bit on its directories, and lets the group
-read and write everything. Other provisioners hand out a directory of root's with mode 0777. Only
-the pod can reach such a volume, so neither lets another user in.
+zraft keeps its files private. Kubernetes does not: for a pod with `fsGroup`, the kubelet gives the
+volume to that group, sets the setgid bit on its directories, and lets the group read and write
+everything. Other provisioners create a root-owned directory with mode 0777. Only the pod can reach
+such a volume, so neither gives another user access.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ def _is_zraft_container() -> bool:
 
 
 def close_to_group(directory: Path) -> None:
-    """Undo what the kubelet did to a directory of zraft's that lies directly in a volume.
+    """Remove the group permissions that the kubelet added to a directory directly in a volume.
 
     The kubelet repeats its change whenever it mounts a volume whose root does not match. Files that
     cannot be changed stay as they are: the code that needs them private reports them.

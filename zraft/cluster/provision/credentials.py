@@ -1,9 +1,9 @@
-"""Texts that carry a secret key: a code for one more host, a file for a laptop.
+"""Join codes and access files: the text formats that carry a secret key.
 
-    zr1:10.0.0.1:21000:Jq3…   a join code: whom to ask, whose key must answer there, a secret key
+    zr1:10.0.0.1:21000:Jq3…   a join code: a host's address and public key, and a secret key
     prod.zraft                an access file: a secret key, its role, and where the members are
 
-Whoever has one of them can do what its key may do, until that key is revoked or expires.
+The holder of either has the permissions of its key, until the key is revoked or expires.
 """
 
 from __future__ import annotations
@@ -25,8 +25,9 @@ from zraft.topology.paths import HexId, toml_pairs
 CODE_PREFIX = "zr1"
 ACCESS_FORMAT = 1
 
-# A blank may stand wherever a line was wrapped. Two keys are 86 characters of base64, and only four
-# characters can be the last: that tells most codes that lost their end from the words after them.
+# A space may appear wherever a line was wrapped. Two keys are 86 characters of base64, and only
+# four characters can be the last one. That catches most truncated codes that are followed by other
+# words.
 _CODE = re.compile(
     r"[zZ] ?[rR] ?1 ?:([][\w.: -]{1,400}?:(?: ?[\w+/-]){85} ?[AQgw])(?![\w+/-])", re.ASCII
 )
@@ -34,11 +35,11 @@ _JOIN_FLAG = re.compile(r"(?<!\S)(?:--(?:host|listen|replace|cluster)|-C)\b")
 
 
 class JoinCode(NamedTuple):
-    """What `cluster invite` prints, and `cluster join` takes."""
+    """An invitation for a new host, printed by `cluster invite` and passed to `cluster join`."""
 
     host: str
     port: int  # of the supervisor there
-    key: bytes  # the public key that has to answer
+    key: bytes  # the public key of that host
     secret: bytes  # of a key with the role `join`
 
     @classmethod
@@ -46,7 +47,7 @@ class JoinCode(NamedTuple):
         """Return the code in a text, which may be wrapped, quoted, or a whole command.
 
         Raises:
-            ControlError: there is none, not all of one, or more than one (exit 2).
+            ControlError: the text has no code, a truncated one, or several (exit 2).
         """
         words = re.sub(r"[\s\\]+", " ", unquoted(text))
         found = {code[1].replace(" ", "") for code in _CODE.finditer(words)}
@@ -63,9 +64,9 @@ class JoinCode(NamedTuple):
                 f"the text with the join code also has {flag[0]}, which would have no effect there",
                 try_=f"zraft cluster join CODE {flag[0]} …",
             )
-        place, _, keys = found.pop().rpartition(":")
+        address, _, keys = found.pop().rpartition(":")
         try:
-            host, port = split_host(place, HIGHEST_STORED_PORT)
+            host, port = split_host(address, HIGHEST_STORED_PORT)
         except ValueError as error:
             raise _no_code(str(error)) from None
         if not port:
@@ -75,8 +76,8 @@ class JoinCode(NamedTuple):
 
     def __str__(self) -> str:
         keys = base64.urlsafe_b64encode(self.key + self.secret).decode().rstrip("=")
-        place = tcp_endpoint(self.host, self.port).removeprefix("tcp://")
-        return f"{CODE_PREFIX}:{place}:{keys}"
+        address = tcp_endpoint(self.host, self.port).removeprefix("tcp://")
+        return f"{CODE_PREFIX}:{address}:{keys}"
 
     @property
     def endpoint(self) -> str:
@@ -98,7 +99,10 @@ def _no_code(why: str) -> ControlError:
 
 
 class AccessFile(msgspec.Struct, frozen=True, kw_only=True):
-    """What `key add` prints, and `cluster use` takes. `index` is that of `addresses.Known`."""
+    """A client's credentials, printed by `key add` and passed to `cluster use`.
+
+    `index` is that of `addresses.Known`.
+    """
 
     format: int = ACCESS_FORMAT
     cluster: str
@@ -127,8 +131,8 @@ def render_access_file(access: AccessFile) -> str:
     plain = msgspec.to_builtins(access)
     members = plain.pop("members")
     lines = [
-        f'# Access to the zraft cluster "{access.cluster}". Whoever has this file has it, too.',
-        f"# End it: {revoke_command(access.label)}",
+        f'# Access to the zraft cluster "{access.cluster}". Keep this file secret.',
+        f"# To revoke it: {revoke_command(access.label)}",
         *toml_pairs(plain),
     ]
     for member in members:
@@ -137,10 +141,10 @@ def render_access_file(access: AccessFile) -> str:
 
 
 def parse_access_file(text: str, source: str) -> AccessFile:
-    """Return what an access file says, also a pasted one.
+    """Parse an access file, which may have been pasted.
 
     Raises:
-        ForeignDataError: `source` is no access file, or one of a newer version (exit 65).
+        ForeignDataError: `source` is not an access file, or has a newer format (exit 65).
     """
     again = "on a host of the cluster: zraft key add LABEL > prod.zraft"
     if not text.strip():

@@ -1,9 +1,9 @@
-"""A hosts file: machines that are known in advance, with keys that were made in advance.
+"""The hosts file: a static list of machines with pre-generated keys.
 
     $ zraft host keys zraft-0.zraft zraft-1.zraft zraft-2.zraft > hosts.toml
 
-It is for whatever starts machines by itself: Kubernetes, Nomad, Ansible. Each host has the whole
-file and finds itself by its name. Whoever has the file can be each of them.
+It is meant for tools that start machines automatically: Kubernetes, Nomad, Ansible. Each host has
+the whole file and finds its entry by name. Anyone with the file can impersonate any of the hosts.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ _KEY = re.compile(f"[0-9a-fA-F]{{{2 * KEY_BYTES}}}")
 
 
 class HostEntry(msgspec.Struct, frozen=True):
-    """A host: its name or number, with `:PORT` if it is not the usual one, and its key pair."""
+    """One host: its name or IP address, with an optional `:PORT`, and its key pair."""
 
     name: str
     key: str
@@ -41,9 +41,14 @@ class HostEntry(msgspec.Struct, frozen=True):
         return KeyPair(bytes.fromhex(self.key), bytes.fromhex(self.secret))
 
     @property
-    def place(self) -> str:
+    def address(self) -> str:
         """Return its name or IP address, as `split_host` spells it."""
         return split_host(self.name, HIGHEST_STORED_PORT)[0]
+
+    @property
+    def place(self) -> str:
+        """Return `address`."""
+        return self.address
 
     @property
     def port(self) -> int:
@@ -52,28 +57,28 @@ class HostEntry(msgspec.Struct, frozen=True):
 
 
 class HostsFile(msgspec.Struct, frozen=True):
-    """The file. The cluster begins on the first host."""
+    """The content of a hosts file. The first host creates the cluster."""
 
     format: int
     hosts: list[HostEntry]
 
     def find(self, address: str, port: int = 0) -> HostEntry:
-        """Return the entry of this machine, which others reach at `address`, if that is known.
+        """Return this machine's entry, matched by `address` if given, else by its hostname.
 
         Raises:
             ControlError: there is none, or its host name fits several (exit 2).
         """
         own = socket.gethostname().lower()
         hosts = [host for host in self.hosts if port in {0, host.port}]
-        for place in (address, own):
+        for wanted in (address, own):
             for host in hosts:
-                if host.place == place:
+                if host.address == wanted:
                     return host
-        named = [host for host in hosts if is_name(host.place)]
-        found = [host for host in named if address.startswith(f"{host.place}.")] or [
-            host for host in named if host.place.partition(".")[0] == own.partition(".")[0]
+        named = [host for host in hosts if is_name(host.address)]
+        found = [host for host in named if address.startswith(f"{host.address}.")] or [
+            host for host in named if host.address.partition(".")[0] == own.partition(".")[0]
         ]
-        if len({host.place for host in found}) == 1:
+        if len({host.address for host in found}) == 1:
             return found[0]
         problem = "fits several hosts of" if found else "is not in"
         raise ControlError(
@@ -94,10 +99,12 @@ class HostsFile(msgspec.Struct, frozen=True):
         left_out = []
         for name in absent:
             try:
-                place, port = split_host(name, HIGHEST_STORED_PORT)
+                address, port = split_host(name, HIGHEST_STORED_PORT)
             except ValueError:
-                place, port = "", 0
-            found = [host for host in self.hosts if host.place == place and port in {0, host.port}]
+                address, port = "", 0
+            found = [
+                host for host in self.hosts if host.address == address and port in {0, host.port}
+            ]
             if not found:
                 raise ControlError(
                     f'--absent: "{printable(name)}" is not in the hosts file',
@@ -108,13 +115,13 @@ class HostsFile(msgspec.Struct, frozen=True):
 
 
 def supervisors_of(
-    hosts: Iterable[HostEntry], numbers: Mapping[str, list[str]]
+    hosts: Iterable[HostEntry], ips: Mapping[str, list[str]]
 ) -> dict[str, HostEntry]:
-    """Return where the supervisors of hosts listen; a host without numbers is left out."""
+    """Return the hosts by their supervisors' endpoints, omitting those with no IP address."""
     return {
-        tcp_endpoint(numbers[host.place][0], host.port, host.key): host
+        tcp_endpoint(ips[host.address][0], host.port, host.key): host
         for host in hosts
-        if numbers.get(host.place)
+        if ips.get(host.address)
     }
 
 
@@ -124,14 +131,14 @@ def new_entries(
     """Return a hosts file with these hosts, after those of another one.
 
     Raises:
-        ControlError: a name is none, or stands there twice (exit 2).
+        ControlError: a name is invalid or repeated (exit 2).
     """
     hosts = [] if known is None else [*known.hosts]
-    taken = {(host.place, host.port) for host in hosts}
+    taken = {(host.address, host.port) for host in hosts}
     for name in names:
         try:
-            place, port = split_host(name, highest_port)
-            if (place, port or FIRST_PORT) in taken:
+            address, port = split_host(name, highest_port)
+            if (address, port or FIRST_PORT) in taken:
                 raise ValueError("it is there already")
         except ValueError as error:
             raise ControlError(
@@ -139,9 +146,9 @@ def new_entries(
                 why=f"{error}; {HOST_FORMS}, one in each argument",
                 try_="zraft host keys zraft-0.zraft zraft-1.zraft zraft-2.zraft",
             ) from None
-        taken.add((place, port or FIRST_PORT))
+        taken.add((address, port or FIRST_PORT))
         keys = new_key_pair()
-        spelled = host_and_port(place, port) if port else place
+        spelled = host_and_port(address, port) if port else address
         hosts.append(HostEntry(spelled, keys.public.hex(), keys.secret.hex()))
     return HostsFile(FORMAT, hosts)
 
@@ -149,7 +156,7 @@ def new_entries(
 def render_hosts_file(file: HostsFile) -> str:
     """Return the text that `read_hosts_file` reads back."""
     lines = [
-        "# The hosts of a zraft cluster, with their keys. Whoever has this can be each of them.",
+        "# The hosts of a zraft cluster, with their keys. Keep this file secret.",
         f"format = {file.format}",
     ]
     for host in file.hosts:
@@ -158,13 +165,13 @@ def render_hosts_file(file: HostsFile) -> str:
 
 
 def read_hosts_file(path: Source) -> HostsFile:
-    """Return what a hosts file says; ConfigError if it cannot be read or is none (exit 78)."""
+    """Read and parse a hosts file. ConfigError if it is unreadable or invalid (exit 78)."""
     text = read_text(path, what="the hosts file", limit_bytes=LIMIT_BYTES, error=ConfigError)
     return parse_hosts_file(text, name_of(path))
 
 
 def parse_hosts_file(text: str, source: str) -> HostsFile:
-    """Return what the text of a hosts file says, also a pasted one; ConfigError if it is none."""
+    """Parse a hosts file, which may have been pasted. ConfigError if it is invalid."""
     try:
         fields = load_toml(text)
         _check_outline(fields)
@@ -197,17 +204,17 @@ def _checked_hosts(hosts: Iterable[HostEntry], text: str) -> list[HostEntry]:
     seen: set[object] = set()
     for number, host in enumerate(hosts, 1):
         try:
-            place = (host.place, host.port)
+            location = (host.address, host.port)
             if not (_KEY.fullmatch(host.key) and _KEY.fullmatch(host.secret)):
                 raise ValueError(f"key and secret are {2 * KEY_BYTES} hex digits each")
             keys = host.key_pair
             if pair_of(keys.secret) != keys:
                 raise ValueError("its key does not belong to its secret")
-            if place in seen or keys in seen:
+            if location in seen or keys in seen:
                 raise ValueError("an earlier host has the same name or key")
         except ValueError as error:
             raise ValueError(f"{_position(text, number)}: {error}") from None
-        seen |= {place, keys}
+        seen |= {location, keys}
         checked.append(HostEntry(host.name.strip(), keys.public.hex(), keys.secret.hex()))
     return checked
 

@@ -1,13 +1,13 @@
-"""`join`: a machine becomes a host of a cluster that runs elsewhere.
+"""The `join` operation: make this machine a host of a cluster that runs elsewhere.
 
     1. host.key, joining.json    this host's key, and the id that its node will have
-    2. AskToJoin                 the inviting host calls back, then says what the cluster is
-    3. Join                      the leader adds the node to the log; it listens and does not vote
+    2. AskToJoin                 the inviting host connects back, then describes the cluster
+    3. Join                      the leader adds the node to the configuration, without a vote
     4. known.json, cluster.toml  from here on there is a cluster on this machine
     5. the node starts, catches up, votes
 
-It may end between any two steps: the same call goes on. The key and the id from the first step
-make sure that the log never gets a second member for it.
+It may be interrupted between any two steps; repeating the call resumes it. The key and the id from
+the first step ensure that a retry never adds a second member.
 """
 
 from __future__ import annotations
@@ -58,15 +58,18 @@ from zraft.transport.deadlines import Deadline
 
 JOINING_FILE = "joining.json"
 ASK_MS = 5_000
-AGAIN_MS = 100  # between two questions to a leader that can't say yes yet
+AGAIN_MS = 100  # the interval between retries while the leader cannot accept the join
 INVITATION_MS = 3_600_000
 INVITATION = "invitation"
 """The label of invitations among the keys."""
 
 
 class JoinSpec(NamedTuple):
-    """What `join` is asked for. `host`: this machine's address; empty: the one that leads there.
-    `listen`: the address to listen on, if it is another one."""
+    """The arguments of `join`.
+
+    `host`: this machine's address; if empty, the one with a route to the inviting host. `listen`:
+    the address to listen on, if it differs.
+    """
 
     name: str
     code: JoinCode
@@ -78,14 +81,14 @@ class JoinSpec(NamedTuple):
 
 
 class JoinEvent(NamedTuple):
-    """One step, as it happens."""
+    """A progress event of `join`."""
 
     kind: str  # reached, joined, catching-up
     text: str
 
 
 class JoinResult(msgspec.Struct, frozen=True, kw_only=True):
-    """This host's node votes."""
+    """The result of `join`, returned once this host's node is a voter."""
 
     cluster: str
     node: str
@@ -100,13 +103,13 @@ class JoinResult(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class _Intent(msgspec.Struct, frozen=True):
-    """`joining.json`: the id that the log may know already."""
+    """`joining.json`: the new member's id, which may already be in the log."""
 
     member_id: str
 
 
 def invite(cluster: ClusterView, *, for_ms: int, uses: int, timeout_ms: int) -> JoinCode:
-    """Let a new key of the role `join` in, and return the code that has it. Raises as `add_key`."""
+    """Authorize a new key with the role `join`, and return its code. Raises as `add_key`."""
     keys = new_key_pair()
     new = NewKey(key=keys.public.hex(), role=Role.JOIN, label=INVITATION, for_ms=for_ms, uses=uses)
     known = let_in(cluster, keys, new, timeout_ms)
@@ -119,7 +122,7 @@ def invite(cluster: ClusterView, *, for_ms: int, uses: int, timeout_ms: int) -> 
 
 
 class Joining:
-    """One call of `join`. `run` does it."""
+    """One execution of `join`."""
 
     def __init__(
         self,
@@ -127,17 +130,16 @@ class Joining:
         environ: Mapping[str, str],
         progress: Callable[[JoinEvent], None],
     ) -> None:
-        """Do nothing yet."""
         self._spec = spec
         self._environ = environ
-        self._tell = progress
+        self._report = progress
         self._deadline = Deadline(spec.timeout_ms)
         self._directory = cluster_dir(spec.name, environ)
         self._reached: list[str] = []
-        self._numbers: dict[str, str] = {}  # of all hosts that were looked up
+        self._ips: dict[str, str] = {}  # the IP addresses of all resolved hosts
 
     def run(self) -> JoinResult:
-        """Join, or go on where an earlier call ended; return when this host's node votes.
+        """Join, or resume an interrupted join; return when this host's node is a voter.
 
         Raises:
             ControlError: this machine has another cluster, or others can't reach its address
@@ -146,20 +148,20 @@ class Joining:
             Unavailable: the inviting host or the leader does not answer, or not in time (exit 6).
             SupervisorError: ports are in use, or a process does not start (exit 75).
         """
-        changed = not self._is_in()
+        changed = not self._has_joined()
         if changed:
-            self._get_in()
+            self._become_member()
         cluster = Cluster.open(self._spec.name, self._environ)
         (node,) = cluster.file.members[:1]
         (started,) = cluster.act("start", [node.name], timeout_ms=self._deadline.left_ms)
         if started.failure is not None:
             raise error_of(started.failure)
-        return self._watch(cluster, node, changed=changed)
+        return self._wait_until_voter(cluster, node, changed=changed)
 
-    # ----------------------------------------------------------------------- before the log has it
+    # --------------------------------------------- before the node is in the configuration
 
-    def _is_in(self) -> bool:
-        """Return whether an earlier call came so far that there is a cluster here."""
+    def _has_joined(self) -> bool:
+        """Return whether an earlier call already created the cluster's files here."""
         try:
             file = read_cluster_file(self._directory)
         except NotRunning:
@@ -167,7 +169,7 @@ class Joining:
         known = read_known(self._directory)
         key = self._spec.code.key.hex()
         if file.members and known is not None and any(m.key == key for m in known.members):
-            self._check_still_in(file, known)
+            self._check_still_member(file, known)
             return True
         count = len(file.members)
         raise ControlError(
@@ -179,10 +181,10 @@ class Joining:
             ),
         )
 
-    def _check_still_in(self, file: ClusterFile, known: Known) -> None:
-        """Refuse to go on with a node that was removed: the others do not know it any more.
+    def _check_still_member(self, file: ClusterFile, known: Known) -> None:
+        """Refuse to resume with a node that has been removed from the cluster.
 
-        Its own key would get no answer, but the one of the invitation does.
+        The query uses the invitation's key, because the removed host's key is refused.
         """
         with ControlSockets(keys=self._spec.code.key_pair) as sockets:
             endpoints = self._control_endpoints(known)
@@ -203,33 +205,33 @@ class Joining:
                 ),
             )
 
-    def _get_in(self) -> None:
+    def _become_member(self) -> None:
         keys, member_id = self._identity()
         host = self._spec.host or self._own_address()
         listen = self._spec.listen
         port = self._spec.port or free_block(listen or host, slots=1)
         address = NodeAddress(host, port, 0)
-        number = self._number_of(host)
-        with Doorstep(host, port, keys, [self._spec.code.key], listen) as door:
-            if not door.reaches_itself(number, ASK_MS):
+        ip = self._resolve(host)
+        with Doorstep(host, port, keys, [self._spec.code.key], listen) as listener:
+            if not listener.reaches_itself(ip, ASK_MS):
                 raise SupervisorError(
-                    f"{host} is not this process: nothing was changed",
-                    why="it called its own address, and somebody else or nobody answered",
+                    f"cannot reach this process at {host}; nothing was changed",
+                    why="another process answered at that address, or none did",
                     try_=(
                         "zraft cluster join CODE --host ADDRESS    with an address of this machine",
                         f"if {self._directory} is a copy of another host's: delete it",
                     ),
                     exit_code=75,
                 )
-            offer = self._ask_to_join(door, str(address), keys)
+            offer = self._ask_to_join(listener, str(address), keys)
             request = Join(
                 member_id=member_id,
                 address=str(address),
                 key=keys.public.hex(),
                 replace=self._spec.replace or self._former(offer.known, keys, member_id),
             )
-            name = self._join(door, offer.known, request)
-            self._tell(JoinEvent("joined", f"{name} joined; it does not vote yet"))
+            name = self._join(listener, offer.known, request)
+            self._report(JoinEvent("joined", f"{name} joined; it does not vote yet"))
         self._write(offer, name, member_id, address, keys)
 
     @staticmethod
@@ -242,43 +244,43 @@ class Joining:
         """Return the address of this machine from which it reaches the inviting host."""
         code = self._spec.code
         try:
-            return address_towards(self._number_of(code.host), code.port)
+            return address_towards(self._resolve(code.host), code.port)
         except OSError as error:
             raise Unavailable(
-                f"there is no way to {code.host}",
+                f"there is no route to {code.host}",
                 why=error.strerror or str(error),
                 try_="check the network, then the same command again",
             ) from error
 
-    def _number_of(self, host: str) -> str:
-        """Return the number of a host. Unavailable: its name leads nowhere from here."""
+    def _resolve(self, host: str) -> str:
+        """Return a host's IP address. Raises Unavailable if its name cannot be resolved."""
         self._look_up([host])
-        if host in self._numbers:
-            return self._numbers[host]
+        if host in self._ips:
+            return self._ips[host]
         raise Unavailable(
-            f"no name server says where {host} is; nothing was changed",
+            f"cannot resolve {host}; nothing was changed",
             why="it may be misspelt, or the name server does not answer",
-            try_=(f"getent hosts {host}", "the same command again, or with a number"),
+            try_=(f"getent hosts {host}", "the same command again, or with an IP address"),
         )
 
     def _look_up(self, hosts: Iterable[str]) -> None:
-        found = look_up({*hosts} - self._numbers.keys(), FIRST_MS)
-        self._numbers |= {host: numbers[0] for host, numbers in found.items() if numbers}
+        found = look_up({*hosts} - self._ips.keys(), FIRST_MS)
+        self._ips |= {host: numbers[0] for host, numbers in found.items() if numbers}
 
     def _control_endpoints(self, known: Known) -> dict[str, str]:
-        """Return where the nodes take requests, by name; without those that nobody can find."""
-        places = {
+        """Return the nodes' control endpoints by name, omitting unresolvable hosts."""
+        addresses = {
             member: NodeAddress.parse(member.address) for member in known.members if member.key
         }
-        self._look_up(address.host for address in places.values())
+        self._look_up(address.host for address in addresses.values())
         return {
-            member.name: address.at(self._numbers).endpoint("ctl", member.key)
-            for member, address in places.items()
-            if address.host in self._numbers
+            member.name: address.at(self._ips).endpoint("ctl", member.key)
+            for member, address in addresses.items()
+            if address.host in self._ips
         }
 
     def _identity(self) -> tuple[KeyPair, str]:
-        """Return this host's key and the id of its node, the same at every try."""
+        """Return this host's key and its node's id, which stay the same across retries."""
         directory = self._directory
         with DiskStep("write", directory):
             directory.mkdir(mode=PRIVATE_DIRECTORY, parents=True, exist_ok=True)
@@ -291,15 +293,15 @@ class Joining:
             intent = msgspec.json.decode(path.read_bytes(), type=_Intent)
         return read_key_pair(directory), intent.member_id
 
-    def _ask_to_join(self, door: Doorstep, address: str, keys: KeyPair) -> JoinOffer:
+    def _ask_to_join(self, listener: Doorstep, address: str, keys: KeyPair) -> JoinOffer:
         code = self._spec.code
         request = AskToJoin(address=address, key=keys.public.hex())
-        endpoint = code._replace(host=self._number_of(code.host)).endpoint
-        answer = door.ask({endpoint: request}, code.key_pair, ASK_MS).get(endpoint)
+        endpoint = code._replace(host=self._resolve(code.host)).endpoint
+        answer = listener.ask({endpoint: request}, code.key_pair, ASK_MS).get(endpoint)
         if answer is None:
             raise Unavailable(
                 f"{code.host} does not answer; nothing was changed",
-                why=f"it is down, port {code.port} is closed, or the invitation is over",
+                why=f"it is down, port {code.port} is closed, or the invitation is no longer valid",
                 try_=(
                     "on a host of the cluster: zraft cluster invite",
                     "then the command that it prints",
@@ -311,13 +313,13 @@ class Joining:
         assert isinstance(reply, JoinOffer), f"no offer: {reply}"
         return reply
 
-    def _join(self, door: Doorstep, known: Known, request: Join) -> str:
-        """Ask every member until the leader has taken us in; return the name of our node."""
+    def _join(self, listener: Doorstep, known: Known, request: Join) -> str:
+        """Send `Join` to every member until the leader accepts it; return our node's name."""
         names = {endpoint: name for name, endpoint in self._control_endpoints(known).items()}
         why = "no member answered"
         while not self._deadline.over:
             requests = dict.fromkeys(names, request)
-            answers = door.ask(requests, self._spec.code.key_pair, min(ASK_MS, 1_000))
+            answers = listener.ask(requests, self._spec.code.key_pair, min(ASK_MS, 1_000))
             self._reached = [name for endpoint, name in names.items() if endpoint in answers]
             for answer in answers.values():
                 reply: object = msgspec.json.decode(answer, type=NodeReply)
@@ -329,7 +331,7 @@ class Joining:
                     why = reply.message
             clock.pause(AGAIN_MS)
         raise Unavailable(
-            f"no leader took this host in within {self._spec.timeout_ms} ms",
+            f"no leader accepted this host within {self._spec.timeout_ms} ms",
             why=why,
             try_=("on a host of the cluster: zraft cluster status", "the same command again"),
         )
@@ -337,7 +339,7 @@ class Joining:
     def _write(
         self, offer: JoinOffer, name: str, member_id: str, address: NodeAddress, keys: KeyPair
     ) -> None:
-        """Make this machine a host: with the cluster file, there is a cluster here."""
+        """Write this host's files. `cluster.toml` is last: it marks the join as recorded."""
         directory = self._directory
         file = ClusterFile(
             format=FORMAT,
@@ -356,18 +358,20 @@ class Joining:
         )
         with DiskStep("write", directory):
             replace_file(OS_FILES, directory / KNOWN_FILE, msgspec.json.encode(offer.known))
-            keep_numbers(directory, {n: [at] for n, at in self._numbers.items() if is_name(n)})
+            keep_numbers(directory, {n: [at] for n, at in self._ips.items() if is_name(n)})
             text = render_cluster_file(file).encode()
             replace_file(OS_FILES, directory / "cluster.toml", text)
             (directory / JOINING_FILE).unlink(missing_ok=True)
 
-    # ------------------------------------------------------------------------ after the log has it
+    # --------------------------------------------- after the node is in the configuration
 
-    def _watch(self, cluster: Cluster, node: MemberRecord, *, changed: bool) -> JoinResult:
+    def _wait_until_voter(
+        self, cluster: Cluster, node: MemberRecord, *, changed: bool
+    ) -> JoinResult:
         """Wait until this host's node votes.
 
         Raises:
-            Unavailable: not in time; it goes on by itself.
+            Unavailable: timed out; catching up continues in the background.
         """
         began_ms = self._deadline.elapsed_ms
         goal = caught_up_ms = 0
@@ -384,7 +388,7 @@ class Joining:
             if node.name in leader.voters and node.name not in leader.joining:
                 return leader
             holds = peers[0].match_index if peers else None
-            self._tell(
+            self._report(
                 JoinEvent("catching-up", f"{node.name} holds {holds or 0} of {goal} entries")
             )
             return NotYet(f"{node.name} does not vote yet")
@@ -393,7 +397,7 @@ class Joining:
             votes,
             self._deadline,
             f"{node.name} has joined, but does not vote",
-            try_=("zraft cluster status", "the same command again: it goes on"),
+            try_=("zraft cluster status", "the same command again: it resumes the join"),
         )
         return JoinResult(
             cluster=cluster.name,

@@ -1,9 +1,9 @@
-"""The first port of a new host while it joins: it answers whoever calls, and calls others.
+"""The temporary listener on a new host's first port while it joins.
 
-Nothing of the cluster runs here yet. But a cluster lets a host in only if others reach it, so
-somebody has to answer at its address, and prove its key. That is this process, until a supervisor
-takes over. It also calls itself: if somebody else answers, the address is wrong, or this directory
-is a copy of another host's.
+No supervisor or node runs here yet. But a cluster accepts a host only if it is reachable, so a
+process has to answer at its address and prove its key. This one does, until a supervisor takes
+over. It also connects to its own address: if another process answers, the address is wrong, or this
+directory is a copy of another host's.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ _encoder = msgspec.json.Encoder()
 
 
 class _Callers:
-    """`gate.Access`: this host itself, and those that may call it."""
+    """The listener's `gate.Access`: this host's key and those of the hosts that may connect."""
 
     def __init__(self, keys: set[bytes]) -> None:
         self._keys = keys
@@ -54,7 +54,7 @@ class _Callers:
 
 
 class Doorstep:
-    """See the module. Use it in a `with` block, which ends all connections."""
+    """Answers `Hello` for a joining host, and sends its requests. Use it as a context manager."""
 
     def __init__(
         self, host: str, port: int, keys: KeyPair, callers: Iterable[bytes], listen: str = ""
@@ -65,7 +65,7 @@ class Doorstep:
             host: the address at which others reach this machine.
             port: the first one of the cluster here.
             keys: of this host.
-            callers: the public keys of the hosts that may call.
+            callers: the public keys of the hosts that may connect.
             listen: the address to listen on, if it is another one.
 
         Raises:
@@ -74,7 +74,9 @@ class Doorstep:
         """
         self._keys = keys
         self._port = port
-        self._heard: set[str] = set()  # what callers said their version is
+        self._received: set[str] = (
+            set()
+        )  # the version fields received; the self-check sends a nonce
         with interrupt_later():
             self._context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
         self._gate = Gate(self._context, _Callers({keys.public, *callers}), lambda _why: None)
@@ -85,7 +87,7 @@ class Doorstep:
                 self._context,
                 tcp_endpoint(listen or host, port),
                 max_frame_bytes=MAX_FRAME_BYTES,
-                mandatory=False,  # a caller may have hung up: then its answer is dropped
+                mandatory=False,  # drop replies to peers that have disconnected
                 now_ms=clock.now_ms,
                 keys=keys,
                 listeners=self._listeners,
@@ -104,12 +106,12 @@ class Doorstep:
         self._gate.close()
         self._context.destroy(0)  # also a socket that an interrupt kept from being closed
 
-    def reaches_itself(self, number: str, timeout_ms: int) -> bool:
-        """Call the number that others call, and return whether the call came in here."""
+    def reaches_itself(self, ip: str, timeout_ms: int) -> bool:
+        """Connect to the advertised IP address; return whether that reaches this listener."""
         nonce = secrets.token_hex(8)
-        endpoint = tcp_endpoint(number, self._port, self._keys.public.hex())
+        endpoint = tcp_endpoint(ip, self._port, self._keys.public.hex())
         self.ask({endpoint: Hello(nonce)}, self._keys, timeout_ms)
-        return nonce in self._heard
+        return nonce in self._received
 
     def ask(
         self,
@@ -119,13 +121,13 @@ class Doorstep:
         *,
         give_up: Callable[[], bool] = lambda: False,
     ) -> dict[str, bytes]:
-        """Ask several endpoints at once, with a key; return the answers that came in time.
+        """Send requests concurrently, using `keys`; return the replies that arrive in time.
 
-        It returns early if `give_up`, which it calls at least every `LOOK_MS`, says so.
+        Returns early once `give_up` is true; it is polled at least every `POLL_MS`.
         """
         answers: dict[str, bytes] = {}
         with contextlib.ExitStack() as calls:
-            waiting = {calls.enter_context(self._dial(place, keys)): place for place in requests}
+            waiting = {calls.enter_context(self._dial(target, keys)): target for target in requests}
             for dealer, endpoint in waiting.items():
                 dealer.send(_encoder.encode(requests[endpoint]), zmq.NOBLOCK)
             deadline_ms = clock.now_ms() + timeout_ms
@@ -138,7 +140,7 @@ class Doorstep:
         return answers
 
     def serve(self, wait_ms: int, wake: Sequence[zmq.Socket[bytes]] = ()) -> None:
-        """Answer whoever calls, and return after a while; sooner, if one of `wake` is ready."""
+        """Answer pending greetings, waiting up to `wait_ms` or until a `wake` socket is ready."""
         sockets = (self._router, self._gate.socket, *wake)
         for socket in sockets:
             self._poller.register(socket, zmq.POLLIN)
@@ -163,5 +165,5 @@ class Doorstep:
             while True:
                 caller, *frames = self._router.recv_multipart(zmq.NOBLOCK)
                 with contextlib.suppress(msgspec.MsgspecError, ValueError):
-                    self._heard.add(msgspec.json.decode(frames[-1], type=Hello).version)
+                    self._received.add(msgspec.json.decode(frames[-1], type=Hello).version)
                     self._router.send_multipart((caller, _encoder.encode(reply)), zmq.NOBLOCK)

@@ -1,7 +1,7 @@
-"""Keys of clients, operators and invitations: who has one, who gets one, who loses it.
+"""Adding, listing and revoking the keys of clients, operators and invitations.
 
-The log has them. A change is sent until the leader knows it as applied, so a lost answer or a new
-leader does no harm: adding the same key twice, or revoking it twice, changes nothing.
+The keys are stored in the log. A change is resent until the leader has applied it. A lost reply or
+a new leader is harmless, because adding and revoking a key are idempotent.
 """
 
 from __future__ import annotations
@@ -35,12 +35,12 @@ SHORTEST_KEY = 8  # hex digits that select one
 
 
 def known_keys(cluster: ClusterView, timeout_ms: int) -> Known:
-    """Return what the leader knows of members and keys. Raises as `add_key`."""
+    """Return the leader's table of members and keys. Raises as `add_key`."""
     return change_keys(cluster, None, lambda _known: True, timeout_ms)
 
 
 def add_key(cluster: ClusterView, label: str, role: Role, timeout_ms: int) -> AccessFile:
-    """Let a new key in, and return the file that gives it to somebody.
+    """Authorize a new key, and return its access file.
 
     Raises:
         ControlError: the label is taken, or the cluster has no keys: it runs over ipc (exit 2).
@@ -67,7 +67,7 @@ def add_key(cluster: ClusterView, label: str, role: Role, timeout_ms: int) -> Ac
 
 
 def let_in(cluster: ClusterView, keys: KeyPair, new: NewKey, timeout_ms: int) -> Known:
-    """Put a key into the log; return what is known once it is there."""
+    """Add a key to the log; return the table of members and keys once it is applied."""
     public = keys.public.hex()
     return change_keys(
         cluster,
@@ -94,7 +94,7 @@ def revoke_keys(cluster: ClusterView, which: str, timeout_ms: int) -> list[Known
     if hosts:
         raise ControlError(
             f"{digits} is the key of the host of {', '.join(hosts)}",
-            why="a host's key goes with its last node",
+            why="a host's key is revoked when its last node is removed",
             try_=(f"zraft node remove {hosts[0]}", "on that machine: zraft host rekey"),
         )
     if not found:
@@ -115,7 +115,7 @@ def change_keys(
     reached: Callable[[Known], bool],
     timeout_ms: int,
 ) -> Known:
-    """Send a change until the leader knows it as applied; return what it knows then."""
+    """Resend a change until the leader has applied it; return its table of members and keys."""
     if cluster.file.transport == "ipc":
         raise ControlError(
             f'cluster "{cluster.name}" has no keys',
@@ -125,8 +125,8 @@ def change_keys(
     sent: tuple[str, int] | None = None  # to which leader of which term
     index = 0  # of its entry
 
-    def ask(name: str, question: NodeRequest) -> NodeReply | None:
-        reply = cluster.ask_all([name], question)[name]
+    def ask(name: str, query: NodeRequest) -> NodeReply | None:
+        reply = cluster.ask_all([name], query)[name]
         lasting = isinstance(reply, ControlFailure) and not reply.passes
         if isinstance(reply, ControlFailure) and lasting and reply.code != NOT_LEADER:
             raise error_of(reply)

@@ -1,8 +1,9 @@
-"""Finding members that have new addresses, when none of them knows where another one is.
+"""Finding members after all of them have changed address.
 
-One member that moves tells the others, which stayed. If all of them move at once, as pods do after
-a power failure, somebody has to say where to look. Nobody is believed there: only a member's host
-has its key. One that is found is enough, because it then learns where this host is.
+A single member that moves announces its new address to the others. If all move at the same time, as
+pods do after a power failure, the operator has to supply candidate addresses. These are not
+trusted: a member must prove its host's key. Finding one member is enough, because it then learns
+this host's address.
 """
 
 from __future__ import annotations
@@ -20,30 +21,29 @@ ASK_MS = 1000
 
 
 def find_members(cluster: ClusterView, places: Iterable[str]) -> dict[str, str]:
-    """Look for members of other hosts, and tell this host's nodes; return name → address.
+    """Probe addresses for remote members, and inform the local nodes; return name → address.
 
     Args:
         cluster: its file says which members there are, and their keys.
-        places: where they may be: numbers, or names that lead to some. A name that leads nowhere
-            is passed over.
+        places: candidate IP addresses or hostnames. Names that do not resolve are skipped.
     """
     others = {member.name: member for member in cluster.file.elsewhere}
     found: dict[str, str] = {}
-    numbers = {number for several in look_up(places, FIRST_MS).values() for number in several}
+    ips = {ip for several in look_up(places, FIRST_MS).values() for ip in several}
     with ControlSockets(cluster.directory) as sockets:
-        for number in numbers:
+        for ip in ips:
             addresses = {
-                name: NodeAddress.parse(member.address)._replace(host=number)
+                name: NodeAddress.parse(member.address)._replace(host=ip)
                 for name, member in others.items()
             }
             calls = {name: at.endpoint("ctl", others[name].key) for name, at in addresses.items()}
-            answers = sockets.ask_nodes(calls, Whoami(), ASK_MS)  # only who has the key answers
+            answers = sockets.ask_nodes(calls, Whoami(), ASK_MS)  # only the key's owner can answer
             found |= {name: str(addresses[name]) for name, answer in answers.items() if answer}
-    here = [member.name for member in cluster.file.members]
+    local = [member.name for member in cluster.file.members]
     for name, address in found.items():
         host = others[name].host
         if is_name(host):  # the log keeps the name
             keep_numbers(cluster.directory, {host: [NodeAddress.parse(address).host]})
         else:
-            cluster.ask_all(here, Locate(name=name, address=address), timeout_ms=ASK_MS)
+            cluster.ask_all(local, Locate(name=name, address=address), timeout_ms=ASK_MS)
     return found

@@ -1,8 +1,8 @@
-"""Text that zraft printed and a person brings back, through a terminal, a mail or a chat.
+"""Parsing text that zraft printed and a user pasted back through a terminal, mail or chat.
 
-On the way it gets indented, wrapped and quoted, and gains the prompt and the command before it.
-None of the values that zraft prints contains white space, so all of that can be undone without
-guessing. Damage inside the text is never passed over: it could hide a host or change a key.
+Such text may be indented, wrapped and quoted, and include the prompt and the command. No value that
+zraft prints contains white space, so all of that can be undone without guessing. Damage inside the
+text is never ignored: it could hide a host or change a key.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Any
 from zraft.inputs.files import parse_toml
 
 LIMIT_BYTES = 64 * 1024
-"""Of a join code, an access file or a hosts file; the last holds more than 300 hosts."""
+"""The size limit of a join code, access file or hosts file; enough for more than 300 hosts."""
 
 QUOTES = "'\"`‘’“”"
 

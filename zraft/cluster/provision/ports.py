@@ -1,4 +1,4 @@
-"""Which address and which ports of this machine a cluster over tcp gets."""
+"""Parsing this machine's addresses, and choosing free ports for a tcp cluster."""
 
 from __future__ import annotations
 
@@ -26,25 +26,25 @@ LAST_FIRST_PORT = FIRST_PORT + (BLOCKS - 1) * PORTS_PER_CLUSTER
 LOWEST_PORT = 1024  # below it, only root may listen
 HIGHEST_PORT = 65535
 HIGHEST_STORED_PORT = HIGHEST_PORT + 1 - PORTS_PER_CLUSTER
-"""For first ports in files and codes: `host keys` took ephemeral ports before 0.5.0."""
+"""For first ports in files and codes: before 0.5.0, `host keys` allowed ephemeral ports."""
 HOST_FORMS = "a host is NAME, ADDRESS, NAME:PORT, ADDRESS:PORT or [IPv6]:PORT"
 
 
 def parse_address(text: str, listen: str | None) -> tuple[str, int, str | None]:
-    """Return address and first port of `--host`, and what `--listen` says.
+    """Parse `--host` and `--listen`; return the address, first port and listen address.
 
-    With a `listen`, this machine need not have the address: packets are passed on to it.
+    With a `listen`, the address need not be local: it may be forwarded, as with NAT.
 
     Raises:
         ControlError: see `parse_host`.
     """
     if listen is None:
         return *parse_host(text, "--host"), None
-    bound = _number(listen.strip().removeprefix("[").removesuffix("]"))
+    bound = _canonical_ip(listen.strip().removeprefix("[").removesuffix("]"))
     if bound is None:
         raise ControlError(
-            f'--listen: "{printable(listen)}" is no place to listen',
-            why="it is an IP address of this machine, without a port",
+            f'--listen: "{printable(listen)}" is not a valid listen address',
+            why="it must be an IP address of this machine, without a port",
             try_="--listen 0.0.0.0    listens on all of them",
         )
     if not _is_ours(bound):
@@ -55,8 +55,8 @@ def parse_address(text: str, listen: str | None) -> tuple[str, int, str | None]:
 def split_host(text: str, highest_port: int = LAST_FIRST_PORT) -> tuple[str, int]:
     """Return host and first port of `HOST`, `HOST:PORT` or `[IPv6]:PORT`; 0 without a port.
 
-    These are the rules for every host that a person names. The host comes back in its one spelling:
-    lower case, IPv6 compressed and without brackets, a name without its final dot.
+    These rules apply to every host that a user names. The host is returned in canonical form: lower
+    case, IPv6 compressed and without brackets, a name without its final dot.
 
     Raises:
         ValueError: others could not connect to it; the message says why.
@@ -67,7 +67,7 @@ def split_host(text: str, highest_port: int = LAST_FIRST_PORT) -> tuple[str, int
         given, port = bracketed[1], bracketed[2] or "0"
     elif text.count(":") == 1:
         given, _, port = text.partition(":")
-    host = _number(given)
+    host = _canonical_ip(given)
     if host is None:
         if not is_name(given.removesuffix(".")):
             raise ValueError(
@@ -89,8 +89,8 @@ def split_host(text: str, highest_port: int = LAST_FIRST_PORT) -> tuple[str, int
     return host, number
 
 
-def _number(text: str) -> str | None:
-    """Return an IP address in its one spelling; None if the text is none."""
+def _canonical_ip(text: str) -> str | None:
+    """Return an IP address in canonical form; None if the text is not one."""
     try:
         address = ipaddress.ip_address(text)
     except ValueError:
@@ -108,7 +108,7 @@ def parse_host(text: str, flag: str, *, ours: bool = True) -> tuple[str, int]:
     With `ours`, this machine must have the address.
 
     Raises:
-        ControlError: it is no address of this machine that others could reach (exit 2).
+        ControlError: it is not an address of this machine that others could reach (exit 2).
     """
     try:
         host, port = split_host(text)
@@ -124,38 +124,38 @@ def parse_host(text: str, flag: str, *, ours: bool = True) -> tuple[str, int]:
 
 
 def check_own_name(host: str, *, ours: bool) -> None:
-    """Look up the name that this machine is to have, if it is one.
+    """Check that this machine's hostname resolves; a no-op for an IP address.
 
     Raises:
-        ControlError: with `ours`, it leads to another machine (exit 2).
-        Unavailable: it leads nowhere (exit 6).
+        ControlError: with `ours`, it resolves to another machine (exit 2).
+        Unavailable: it does not resolve (exit 6).
     """
     if not is_name(host):
         return
-    numbers = look_up([host], FIRST_MS)[host]
-    if not numbers:
+    ips = look_up([host], FIRST_MS)[host]
+    if not ips:
         raise Unavailable(
-            f"no name server says where {host} is",
+            f"cannot resolve {host}",
             why="the others would not find this machine, either",
-            try_=(f"getent hosts {host}", f"--host {_example()}    with a number instead"),
+            try_=(f"getent hosts {host}", f"--host {_example()}    with an IP address instead"),
         )
-    if ours and not any(map(_is_ours, numbers)):
-        raise _not_ours("--host", f"{numbers[0]} ({host})")
+    if ours and not any(map(_is_ours, ips)):
+        raise _not_ours("--host", f"{ips[0]} ({host})")
 
 
 def parse_listen(text: str, flag: str) -> tuple[str, int]:
     """Return address and port of `ADDR:PORT`, or of a port of the loopback.
 
     Raises:
-        ControlError: that is no place to listen (exit 2).
+        ControlError: it is not a valid listen address (exit 2).
     """
     given, _, digits = text.strip().rpartition(":")
-    host = _number(given.removeprefix("[").removesuffix("]") or LOOPBACK)
+    host = _canonical_ip(given.removeprefix("[").removesuffix("]") or LOOPBACK)
     port = _port(digits)
     if host is None or port is None:
         raise ControlError(
-            f'{flag}: "{printable(text)}" is no place to listen',
-            why="it is PORT, ADDRESS:PORT or [IPv6]:PORT, with an address of this machine",
+            f'{flag}: "{printable(text)}" is not a valid listen address',
+            why="it must be PORT, ADDRESS:PORT or [IPv6]:PORT, with an address of this machine",
             try_=f"{flag} {LOOPBACK}:{FIRST_PORT + WEB_PORT}",
         )
     if not _is_ours(host):
@@ -164,12 +164,12 @@ def parse_listen(text: str, flag: str) -> tuple[str, int]:
 
 
 def parse_http(text: str | None) -> str | None:
-    """Return what `--http` says as the cluster file has it: `ADDR:PORT`, `off`, or None.
+    """Parse `--http` into its form in the cluster file: `ADDR:PORT`, `off`, or None.
 
-    A name stands for the address of this machine to which it leads now.
+    A hostname is replaced by the local address that it currently resolves to.
 
     Raises:
-        ControlError: that is no place to listen (exit 2).
+        ControlError: it is not a valid listen address (exit 2).
     """
     if text is None:
         return None
@@ -177,7 +177,7 @@ def parse_http(text: str | None) -> str | None:
         return "off"
     name, _, port = text.strip().rpartition(":")
     name = name.removesuffix(".")
-    if name.lower() == "localhost":  # it may lead to ::1 first, and clients try both
+    if name.lower() == "localhost":  # it may resolve to ::1 first; clients try both
         text = f"{LOOPBACK}:{port}"
     elif is_name(name):
         number = next(filter(_is_ours, look_up([name], FIRST_MS)[name]), None)
@@ -188,7 +188,7 @@ def parse_http(text: str | None) -> str | None:
 
 
 def _is_ours(number: str) -> bool:
-    return _refusal(number, 0) != errno.EADDRNOTAVAIL
+    return _bind_errno(number, 0) != errno.EADDRNOTAVAIL
 
 
 def _not_ours(flag: str, host: str) -> ControlError:
@@ -200,7 +200,7 @@ def _not_ours(flag: str, host: str) -> ControlError:
 
 
 def address_towards(host: str, port: int) -> str:
-    """Return the address from which this machine reaches another one. OSError: there is no way."""
+    """Return the local address that routes to a host. Raises OSError if there is no route."""
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     with socket.socket(family, socket.SOCK_DGRAM) as probe:  # it sends nothing
         probe.connect((host, port))
@@ -209,18 +209,18 @@ def address_towards(host: str, port: int) -> str:
 
 def _example() -> str:
     try:
-        return address_towards("192.0.2.1", 9)  # reserved for documentation: nobody is there
+        return address_towards("192.0.2.1", 9)  # an address reserved for documentation
     except OSError:
         return "10.0.0.1"
 
 
 def free_block(host: str, slots: int, first: int = 0) -> int:
-    """Return the first port of a free block, below the range that connections take theirs from.
+    """Return the first port of a free block, below the ephemeral port range.
 
     Args:
         host: the address to listen on.
         slots: how many nodes need ports.
-        first: the block to begin with; those in use are passed over.
+        first: the block to try first; blocks in use are skipped.
 
     Raises:
         SupervisorError: all of them are in use (exit 75).
@@ -228,8 +228,8 @@ def free_block(host: str, slots: int, first: int = 0) -> int:
     for step in range(BLOCKS):
         base = FIRST_PORT + (first + step) % BLOCKS * PORTS_PER_CLUSTER
         ports = [base, *(port for slot in range(slots) for port in ports_of(base, slot))]
-        places = [(port, host) for port in ports] + [(base + WEB_PORT, loopback_of(host))]
-        if all(can_bind(*place) for place in places):
+        addresses = [(port, host) for port in ports] + [(base + WEB_PORT, loopback_of(host))]
+        if all(can_bind(*address) for address in addresses):
             return base
     raise SupervisorError(
         "no free tcp ports",
@@ -246,12 +246,12 @@ def ports_of(base_port: int, slot: int) -> list[int]:
 
 
 def can_bind(port: int, host: str = LOOPBACK) -> bool:
-    """Return whether nobody listens on a port of this machine."""
-    return not _refusal(host, port)
+    """Return whether a port of this machine is free."""
+    return not _bind_errno(host, port)
 
 
-def _refusal(host: str, port: int) -> int:
-    """Return the errno of an attempt to listen there, with a name everywhere; 0 if it works."""
+def _bind_errno(host: str, port: int) -> int:
+    """Try to bind (for a hostname, on all addresses); return the errno, or 0 on success."""
     host = "" if is_name(host) else host
     with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)

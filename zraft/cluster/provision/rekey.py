@@ -1,13 +1,13 @@
-"""A new key for this host: `host rekey`.
+"""Rotation of this host's key: `host rekey`.
 
-    1. rekey/{host.key,old}   the new key, and the old public one, until all is done
-    2. the log                has it for the members of this host, and the old one is refused
-    3. the nodes stop
-    4. host.key, cluster.toml have it, too; the nodes start again
-    5. the log                revokes the old one, so that it can't even ask to join
+    1. rekey/{host.key,old}   store the new key and the old public key until the end
+    2. the log                gives this host's members the new key; the old one is refused
+    3. the nodes              stop
+    4. host.key, cluster.toml get the new key; the nodes start again
+    5. the log                revokes the old key, so that it cannot even request a join
 
-It may end between any two steps: the same call goes on. The host is cut off between 2 and 4, which
-takes as long as a restart.
+It may be interrupted between any two steps; repeating the call resumes it. The host is cut off
+between steps 2 and 4, for the duration of a restart.
 """
 
 from __future__ import annotations
@@ -54,21 +54,21 @@ def rekey(
     Raises:
         ControlError: this machine has no node of a cluster over tcp (exit 2).
         MembershipRefused: the leader refuses it (exit 5).
-        Unavailable: no leader, or not in time; the same call goes on (exit 6).
+        Unavailable: no leader, or not in time; repeating the call resumes it (exit 6).
     """
     deadline = Deadline(timeout_ms)
     cluster = Cluster.open(name, environ)
     if cluster.file.transport == "ipc" or not cluster.file.members:
         raise ControlError(
             "this machine has no key of a host",
-            why="it reaches the cluster as a guest, or nobody else reaches it",
+            why="it has no node of this cluster, or the cluster does not use tcp",
             try_="on a host of the cluster: zraft key revoke LABEL, then zraft key add LABEL",
         )
     aside = cluster.directory / ASIDE
     keys = _next_keys(aside, cluster.file.key)
     if cluster.file.key != keys.public.hex():
         if cluster.file.elsewhere:
-            progress("telling the others")
+            progress("announcing the new key")
             _Announcement(cluster, keys).wait(deadline)
         progress("restarting the nodes of this machine")
         cluster.down(here=True, timeout_ms=deadline.left_ms)
@@ -83,7 +83,7 @@ def rekey(
 
 
 def _next_keys(aside: Path, old: str) -> KeyPair:
-    """Return the new key, the same one at every try."""
+    """Return the new key, which stays the same across retries."""
     with DiskStep("write", aside):
         aside.mkdir(mode=PRIVATE_DIRECTORY, exist_ok=True)
         if not (aside / KEY_FILE).exists():
@@ -93,7 +93,7 @@ def _next_keys(aside: Path, old: str) -> KeyPair:
 
 
 def _install(directory: Path, keys: KeyPair) -> None:
-    """Use a key from the next start on. Nothing of this host may run."""
+    """Install a key for the next start. No node of this host may be running."""
     file = msgspec.structs.replace(read_cluster_file(directory), key=keys.public.hex())
     with DiskStep("write", directory):
         write_key_pair(directory, keys)
@@ -106,14 +106,14 @@ class _Announcement:
     def __init__(self, cluster: Cluster, keys: KeyPair) -> None:
         self._cluster = cluster
         self._keys = keys
-        self._here = {member.name: member.member_id for member in cluster.file.members}
+        self._local = {member.name: member.member_id for member in cluster.file.members}
         self._others = {
             member.name: cluster.file.reach(member).endpoint("ctl", member.key)
             for member in cluster.file.elsewhere
         }
 
     def wait(self, deadline: Deadline) -> None:
-        """Return when a majority of the other members knows the new key.
+        """Wait until a majority of the other members has the new key.
 
         Raises:
             MembershipRefused: the leader refuses it.
@@ -126,32 +126,37 @@ class _Announcement:
                     raise Unavailable(
                         f"the others do not know the new key after {deadline.timeout_ms} ms",
                         why=why,
-                        try_=("zraft cluster status", "the same command again: it goes on"),
+                        try_=(
+                            "zraft cluster status",
+                            "the same command again: it resumes the change",
+                        ),
                     )
-                why = self._go_on()
+                why = self._advance()
                 clock.pause(LOOK_MS)
 
     def _is_known(self, sockets: ControlSockets) -> bool:
         answers = sockets.ask_nodes(self._others, GetKnown(), ASK_MS).values()
-        knowing = [one for one in answers if isinstance(one, KnownReply) and self._is_in(one.known)]
+        knowing = [
+            one for one in answers if isinstance(one, KnownReply) and self._has_new_key(one.known)
+        ]
         return len(knowing) >= majority(self._others)
 
-    def _go_on(self) -> str:
-        """Ask the leader, if there is one; return why it takes longer."""
+    def _advance(self) -> str:
+        """Send the change to the leader, if there is one; return why it is not done yet."""
         try:
             statuses = self._cluster.statuses()
-        except ControlError:  # some refuse the old key: they know the new one
+        except ControlError:  # some nodes refuse the old key, so they have the new one
             return "the change is not committed yet"
         leader = who_leads(statuses)
         return unmet("leader", statuses) if leader is None else self._ask(leader)
 
-    def _is_in(self, known: Known) -> bool:
+    def _has_new_key(self, known: Known) -> bool:
         new = self._keys.public.hex()
-        return any(m.member_id in self._here.values() and m.key == new for m in known.members)
+        return any(m.member_id in self._local.values() and m.key == new for m in known.members)
 
     def _ask(self, leader: NodeStatus) -> str:
-        """Ask the leader, which must be elsewhere; return why it takes longer."""
-        if leader.name in self._here:
+        """Send the change to the leader, moving leadership off this host first; return a status."""
+        if leader.name in self._local:
             others = [voter for voter in leader.voters if voter in self._others]
             if not others:
                 raise ControlError(
@@ -167,4 +172,4 @@ class _Announcement:
             if not reply.passes:
                 raise error_of(reply)
             return reply.message
-        return "the change is on its way"
+        return "the change is in progress"

@@ -1,9 +1,9 @@
 """The systemd unit that keeps this host's nodes running, also after a reboot.
 
-It runs as you, in your own systemd. The supervisor is the service, the nodes are not: they outlive
-it. A reload replaces the supervisor only, a stop ends the nodes in order. Whatever else happens to
-the supervisor, systemd starts it again, and it takes its nodes over. Only deleting the cluster
-(`zraft cluster down --purge`) ends the service.
+It is a user unit. The service is the supervisor, not the nodes, which outlive it. A reload replaces
+only the supervisor; a stop shuts the nodes down gracefully. If the supervisor exits for any other
+reason, systemd restarts it, and it adopts its nodes. Only deleting the cluster (`zraft cluster down
+--purge`) ends the service.
 
 The rules for quoting are those of systemd.syntax(7), systemd.service(5) and systemd.exec(5).
 """
@@ -39,7 +39,7 @@ _NOT_IN_EXECUTABLE = re.compile(r"""['"\\$]""")  # systemd refuses these there, 
 
 
 class Unit(NamedTuple):
-    """A unit file: where it belongs, and what it says."""
+    """A systemd unit file: its path and content."""
 
     path: Path
     text: str

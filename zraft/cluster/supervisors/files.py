@@ -1,4 +1,4 @@
-"""Files of other hosts, through their supervisors: logs, and what a backup is made of."""
+"""Reading other hosts' logs and snapshots through their supervisors."""
 
 from __future__ import annotations
 
@@ -10,18 +10,17 @@ from zraft.transport.control import ControlSockets, Question, error_of
 
 
 class HostFiles:
-    """The files of one host: one question at a time, and nobody has to wait for the answer."""
+    """A reader of one remote host's files, with at most one request in flight."""
 
     def __init__(self, sockets: ControlSockets, host: Host) -> None:
-        """Ask nothing yet."""
         self.name = host.name
         self.nodes = host.nodes
         self._sockets = sockets
         self._host = host
-        self._question: Question[SupervisorReply] | None = None
+        self._pending: Question[SupervisorReply] | None = None
 
     def ask(self, request: ReadFiles, timeout_ms: int) -> FilesReply:
-        """Ask and wait; Unavailable if there is no answer in time."""
+        """Send a request and wait for the reply. Raises Unavailable on timeout."""
         self.begin(request)
         reply = self.take(timeout_ms)
         if reply is None:
@@ -33,17 +32,17 @@ class HostFiles:
         return reply
 
     def begin(self, request: ReadFiles) -> None:
-        """Ask, and forget the question before, if it was not answered."""
-        self._question = self._sockets.ask_supervisors({self._host.supervisor: request})
+        """Send a request without waiting, abandoning any unanswered one."""
+        self._pending = self._sockets.ask_supervisors({self._host.supervisor: request})
 
     def take(self, wait_ms: int) -> FilesReply | None:
-        """Return the answer once it is there; None: not within this time.
+        """Return the reply, or None if it does not arrive within `wait_ms`.
 
         Raises:
-            ZraftError: the host refuses: this key may not read there.
+            ZraftError: the host refused, because this key may not read its files.
         """
-        assert self._question is not None, "nothing was asked"
-        answers = self._question.finish(wait_ms) if wait_ms else self._question.look()
+        assert self._pending is not None, "nothing was asked"
+        answers = self._pending.finish(wait_ms) if wait_ms else self._pending.look()
         answer = answers.get(self._host.supervisor)
         if isinstance(answer, ControlFailure):
             raise error_of(answer)

@@ -1,9 +1,9 @@
-"""Finding the supervisor of a cluster, and starting one when a verb needs it.
+"""Finding a cluster's local supervisor, and starting one when an operation needs it.
 
-The lock decides: the process that holds `supervisor/lock` is the supervisor. When two start at
-once, the loser ends and its caller talks to the winner. A supervisor that holds the lock and does
-not answer is left alone; the verb names it and ends with 75. An older supervisor is asked to
-retire: it ends without touching its nodes, and the new one takes them over.
+The process that holds `supervisor/lock` is the supervisor. If two start concurrently, the loser
+exits and its caller uses the winner. A supervisor that holds the lock and does not answer is left
+alone; the operation reports its pid and fails with exit code 75. An older supervisor is asked to
+retire: it exits without touching its nodes, and the new one adopts them.
 """
 
 from __future__ import annotations
@@ -34,12 +34,12 @@ from zraft.transport.control import ControlSockets, Running, SupervisorGone, err
 
 START_TIMEOUT_MS = 10_000
 HELLO_TIMEOUT_MS = 1_000
-_LOOK_MS = 20
+_POLL_MS = 20
 _started: list[subprocess.Popen[bytes]] = []  # supervisors to reap when they have ended
 
 
 class Wish(NamedTuple):
-    """How to start a supervisor if none runs."""
+    """The options for starting a supervisor if none is running."""
 
     link: Path  # STATE/<name>
     data: Path | None = None
@@ -48,7 +48,7 @@ class Wish(NamedTuple):
 
 
 class Found(NamedTuple):
-    """A supervisor that answers; `popen` when this call started it."""
+    """A responsive supervisor. `popen` is set if this call started it."""
 
     running: Running
     hello: HelloReply | None
@@ -81,20 +81,20 @@ def greet(sockets: ControlSockets, directory: Path) -> Found | None:
     return None if hello_reply is None else Found(running, hello_reply)
 
 
-def ensure_supervisor(sockets: ControlSockets, wish: Wish, environ: Mapping[str, str]) -> Found:
-    """Return a supervisor that serves, starting or replacing one if need be.
+def ensure_supervisor(sockets: ControlSockets, options: Wish, environ: Mapping[str, str]) -> Found:
+    """Return a responsive supervisor, starting or replacing one if necessary.
 
     Raises:
-        SupervisorError: its lock is held and nobody answers, or it does not start (exit 75).
-        ZraftError: it cannot start; the error is its own.
+        SupervisorError: the lock's holder does not answer, or none starts in time (exit 75).
+        ZraftError: the supervisor failed to start, with this error.
     """
     deadline_ms = clock.now_ms() + START_TIMEOUT_MS
     while True:
         reap()
-        directory = Path(os.path.realpath(wish.link))
+        directory = Path(os.path.realpath(options.link))
         holder = find_supervisor(directory)
         if holder is None:
-            found = _start(wish, environ, deadline_ms)
+            found = _start(options, environ, deadline_ms)
         else:
             found = greet(sockets, directory)
             if found is not None and _is_older(found):
@@ -104,8 +104,8 @@ def ensure_supervisor(sockets: ControlSockets, wish: Wish, environ: Mapping[str,
             _check_version(found)
             return found
         if clock.now_ms() >= deadline_ms:
-            raise _does_not_answer(wish, holder.pid if holder is not None else 0)
-        clock.pause(_LOOK_MS)
+            raise _does_not_answer(options, holder.pid if holder is not None else 0)
+        clock.pause(_POLL_MS)
 
 
 def become_supervisor(
@@ -115,22 +115,22 @@ def become_supervisor(
     host: str = "",
     http: str | None = None,
 ) -> NoReturn:
-    """Turn this process into the cluster's supervisor, in place of one that runs.
+    """Exec the cluster's supervisor in this process, replacing any that is running.
 
-    It starts this host's nodes and stays until it is told to end, also while there is nothing to
-    do. They outlive it, unless it is the first process of a container: then it stops them.
+    It starts this host's nodes and does not exit when idle. The nodes outlive it, unless it is PID
+    1 of a container, in which case it stops them.
 
     Args:
         link: the cluster's directory.
         environ: the environment of the supervisor.
-        host: this host's address, where it may have changed; empty: as it is recorded.
-        http: where it answers over HTTP; None: as it is recorded.
+        host: this host's current address; empty: as recorded.
+        http: the HTTP listen address; None: as recorded.
 
     Raises:
-        SupervisorError: the other supervisor does not make room (exit 75).
+        SupervisorError: the other supervisor does not retire (exit 75).
     """
     make_room(link, clock.now_ms() + START_TIMEOUT_MS)
-    words = [
+    argv = [
         sys.executable,
         "-P",
         "-m",
@@ -139,15 +139,15 @@ def become_supervisor(
         str(link.absolute()),
         "--stay",
     ]
-    words += ["--host", host] if host else []
-    words += ["--http", http] if http else []
-    words += ["--foreground"] if os.getpid() == 1 else []
+    argv += ["--host", host] if host else []
+    argv += ["--http", http] if http else []
+    argv += ["--foreground"] if os.getpid() == 1 else []
     os.chdir("/")
-    os.execve(words[0], words, child_environment(environ))
+    os.execve(argv[0], argv, child_environment(environ))
 
 
 def make_room(link: Path, deadline_ms: int) -> None:
-    """Have the supervisor of a cluster retire, if there is one. Its nodes go on.
+    """Make the cluster's supervisor retire, if there is one. Its nodes keep running.
 
     Raises:
         SupervisorError: it does not answer, or does not retire (exit 75).
@@ -160,7 +160,7 @@ def make_room(link: Path, deadline_ms: int) -> None:
             elif clock.now_ms() >= deadline_ms:
                 raise _does_not_answer(Wish(link), holder.pid)
             else:
-                clock.pause(_LOOK_MS)  # it is still starting
+                clock.pause(_POLL_MS)  # it is still starting
 
 
 def wait_for_end(pid: int, timeout_ms: int) -> bool:
@@ -179,16 +179,16 @@ def wait_for_end(pid: int, timeout_ms: int) -> bool:
 
 
 def reap() -> None:
-    """Take the exit status of supervisors that this process started and that have ended."""
+    """Reap the supervisors that this process started and that have exited."""
     _started[:] = [popen for popen in _started if popen.poll() is None]
 
 
-def _start(wish: Wish, environ: Mapping[str, str], deadline_ms: int) -> Found | None:
+def _start(options: Wish, environ: Mapping[str, str], deadline_ms: int) -> Found | None:
     """Start a supervisor; None when another one was faster."""
     ready_read, ready_write = os.pipe2(os.O_CLOEXEC)
     with _error_file() as err, open(ready_read, "rb", buffering=0) as ready:
         try:
-            popen = _spawn(wish, environ, ready_write, err.fileno())
+            popen = _spawn(options, environ, ready_write, err.fileno())
         finally:
             os.close(ready_write)
         _started.append(popen)
@@ -198,18 +198,18 @@ def _start(wish: Wish, environ: Mapping[str, str], deadline_ms: int) -> Found | 
             popen.wait()
             raise SupervisorError(
                 "the supervisor did not start in time",
-                why=f"it said nothing within {START_TIMEOUT_MS} ms",
+                why=f"it did not report readiness within {START_TIMEOUT_MS} ms",
                 try_="the same command again",
                 exit_code=EXIT_LOCKED,
             )
-        said = _decode(line)
-        if said is not None and said.endpoint:
-            return Found(Running(said.pid, said.endpoint), None, popen)
+        message = _decode(line)
+        if message is not None and message.endpoint:
+            return Found(Running(message.pid, message.endpoint), None, popen)
         status = popen.wait()
-        if said is not None and said.busy is not None:
+        if message is not None and message.busy is not None:
             return None
-        if said is not None and said.error is not None:
-            raise error_of(said.error)
+        if message is not None and message.error is not None:
+            raise error_of(message.error)
         err.seek(0)
         raise SupervisorError(
             f"the supervisor ended at its start (exit code {status})",
@@ -227,18 +227,18 @@ def _error_file() -> IO[bytes]:
 
 
 def _spawn(
-    wish: Wish, environ: Mapping[str, str], ready_write: int, err: int
+    options: Wish, environ: Mapping[str, str], ready_write: int, err: int
 ) -> subprocess.Popen[bytes]:
-    words = [sys.executable, "-P", "-m", "zraft_supervisor", "--dir", str(wish.link.absolute())]
-    if wish.data is not None:
-        words += ["--data", str(wish.data.absolute())]
-    if wish.ephemeral:
-        words.append("--ephemeral")
-    if wish.owned:
-        words += ["--foreground", "--parent", str(os.getpid())]
-    words += ["--ready-fd", str(ready_write)]
+    argv = [sys.executable, "-P", "-m", "zraft_supervisor", "--dir", str(options.link.absolute())]
+    if options.data is not None:
+        argv += ["--data", str(options.data.absolute())]
+    if options.ephemeral:
+        argv.append("--ephemeral")
+    if options.owned:
+        argv += ["--foreground", "--parent", str(os.getpid())]
+    argv += ["--ready-fd", str(ready_write)]
     return subprocess.Popen(
-        words,
+        argv,
         stdin=subprocess.DEVNULL,
         stdout=err,
         stderr=err,
@@ -251,7 +251,7 @@ def _spawn(
 
 
 def _read_line(ready: object, deadline_ms: int) -> bytes | None:
-    """Return what the pipe says until its end or a whole line; None when the time is up."""
+    """Read from the pipe until a newline or EOF; return None on timeout."""
     assert hasattr(ready, "fileno")
     fd: int = ready.fileno()
     poll = select.poll()
@@ -277,15 +277,19 @@ def _decode(line: bytes) -> _ReadyLine | None:
 
 def _is_older(found: Found) -> bool:
     hello = found.hello
-    return hello is not None and not hello.foreground and _numbers(hello.version) < _numbers()
+    return (
+        hello is not None
+        and not hello.foreground
+        and _version_tuple(hello.version) < _version_tuple()
+    )
 
 
-def _numbers(version: str = __version__) -> tuple[int, ...]:
+def _version_tuple(version: str = __version__) -> tuple[int, ...]:
     return tuple(int(part) for part in version.split(".") if part.isdigit())
 
 
 def _retire(sockets: ControlSockets, found: Found, deadline_ms: int) -> None:
-    """Ask a supervisor to make room, again while it is busy, and wait until it has ended."""
+    """Ask a supervisor to retire, retrying while it is busy, and wait for it to exit."""
     with contextlib.suppress(SupervisorGone):
         while True:
             try:
@@ -294,7 +298,7 @@ def _retire(sockets: ControlSockets, found: Found, deadline_ms: int) -> None:
             except SupervisorError as refusal:
                 if isinstance(refusal, SupervisorGone) or clock.now_ms() >= deadline_ms:
                     raise
-                clock.pause(_LOOK_MS)
+                clock.pause(_POLL_MS)
     wait_for_end(found.running.pid, max(1, deadline_ms - clock.now_ms()))
     if clock.now_ms() >= deadline_ms:
         raise SupervisorError(
@@ -309,23 +313,23 @@ def _check_version(found: Found) -> None:
     if hello is not None and hello.control_version != SUPERVISOR_CONTROL_VERSION:
         raise SupervisorError(
             f"the supervisor (pid {hello.pid}) is zraft {hello.version}",
-            why=f"this is zraft {__version__}, and the two do not understand each other",
+            why=f"this is zraft {__version__}, and their control protocols are incompatible",
             try_="use the zraft that started the cluster",
             exit_code=EXIT_LOCKED,
         )
 
 
-def _does_not_answer(wish: Wish, pid: int) -> SupervisorError:
+def _does_not_answer(options: Wish, pid: int) -> SupervisorError:
     return SupervisorError(
-        f'the supervisor of cluster "{wish.link.name}" (pid {pid}) does not answer',
-        why=f"it holds its lock and said nothing for {START_TIMEOUT_MS // 1000} s",
+        f'the supervisor of cluster "{options.link.name}" (pid {pid}) does not answer',
+        why=f"it holds its lock and has not answered for {START_TIMEOUT_MS // 1000} s",
         try_=(f"look at process {pid}; ending it does not stop the nodes: kill -9 {pid}",),
         exit_code=EXIT_LOCKED,
     )
 
 
 def child_environment(environ: Mapping[str, str]) -> dict[str, str]:
-    """Return the environment in which a child finds the same zraft, whatever it works in.
+    """Return an environment in which a child imports the same zraft, in any working directory.
 
     Relative entries of PYTHONPATH are made absolute. A checkout that is not installed is added;
     the directories of installed packages are not, they are found anyway.

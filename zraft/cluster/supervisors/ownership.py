@@ -1,9 +1,9 @@
-"""Which process holds a node's directory: the lock proves it, /proc names it.
+"""Identifying the process that owns a node's directory, from its lock and /proc.
 
-A node holds an flock on `lock` for life, also while it is paused; the kernel frees it when the
-process ends. So the holder of the lock is the node, whatever pid files say. The process is ours
-when `node.json` has the same pid, start time and boot, or, before that file is written, when its
-command line runs our node program on this directory. Every other process is foreign and is left
+A node holds an flock on `lock` for as long as it lives, even while paused; the kernel releases it
+on exit. So the holder of the lock is the node, regardless of pid files. The process is ours if
+`node.json` has the same pid, start time and boot id, or, before that file is written, if its
+command line runs our node program on this directory. Any other process is foreign and is left
 alone.
 """
 
@@ -26,7 +26,7 @@ NODE_PROGRAM = "zraft.node"
 
 
 class Owner(NamedTuple):
-    """Who holds a directory. `nobody`: it is free; `foreign`: not a node of ours."""
+    """The holder of a directory's lock. Kind `nobody`: unlocked; `foreign`: not our node."""
 
     kind: Literal["nobody", "ours", "foreign"]
     pid: int = 0
@@ -39,7 +39,7 @@ NOBODY = Owner("nobody")
 
 
 class NodeFile(msgspec.Struct, frozen=True):
-    """The part of `node.json` that says which process wrote it."""
+    """The fields of `node.json` that identify the process that wrote it."""
 
     pid: int
     start_ticks: int
@@ -48,7 +48,7 @@ class NodeFile(msgspec.Struct, frozen=True):
 
 
 class ExitFile(msgspec.Struct, frozen=True):
-    """The part of `exit.json`, which a node writes when it ends in order, that we use."""
+    """The fields that we use of `exit.json`, which a node writes on a controlled exit."""
 
     pid: int = 0
     code: int | None = None
@@ -79,12 +79,12 @@ def read_load_state(directory: Path, pid: int | None) -> LoadState:
 
 
 def find_owner(directory: Path, *, program: str = NODE_PROGRAM) -> Owner:
-    """Return who holds the lock of a member's directory. Disturbs nobody."""
+    """Return the holder of a member directory's lock, without taking the lock."""
     pid = lock_holder(directory / LOCK_FILE)
     if pid is None:
         return NOBODY
     stat = procfs.read_stat(pid)
-    if stat is None or stat.ended:  # it ended between two looks, and its locks with it
+    if stat is None or stat.ended:  # it exited just now, releasing its locks
         return NOBODY
     node = _read_json(directory / "node.json", NodeFile)
     if (
@@ -101,8 +101,8 @@ def find_owner(directory: Path, *, program: str = NODE_PROGRAM) -> Owner:
 def find_starting(directories: Iterable[Path], *, program: str = NODE_PROGRAM) -> dict[Path, Owner]:
     """Return processes of ours that were started for a directory and do not hold its lock yet.
 
-    A supervisor that is killed right after it started a node leaves such a process: for a few
-    hundred milliseconds only the command line says whose it is.
+    A supervisor that is killed right after spawning a node leaves such a process: for a few hundred
+    milliseconds only its command line identifies it.
     """
     wanted = {str(directory): directory for directory in directories}
     found: dict[Path, Owner] = {}
@@ -129,19 +129,19 @@ def _node_directory(command: list[str], program: str) -> str:
 
 
 def read_exit(directory: Path, pid: int) -> ExitFile | None:
-    """Return what a node wrote when it ended, None when it did not (a crash) or it was another."""
+    """Return the `exit.json` of process `pid`; None if it crashed without writing one."""
     exit_file = _read_json(directory / "exit.json", ExitFile)
     return exit_file if exit_file is not None and exit_file.pid == pid else None
 
 
 def last_exit_noted(directory: Path) -> LastExit | None:
-    """Return how the last process ended by its own note, which the next one takes away."""
+    """Return the exit recorded in `exit.json`, which the node's next process removes."""
     found = _read_json(directory / "exit.json", ExitFile)
     return None if found is None else LastExit(pid=found.pid, code=found.code, reason=found.reason)
 
 
 def last_exit_of(directory: Path, pid: int) -> LastExit:
-    """Return how a process ended that nobody could wait for (not a child of ours)."""
+    """Return how a process exited that is not our child, and so cannot be waited for."""
     written = read_exit(directory, pid)
     if written is None:
         return LastExit(pid=pid)
@@ -152,4 +152,4 @@ def _read_json(path: Path, shape: type[T]) -> T | None:
     try:
         return msgspec.json.decode(path.read_bytes(), type=shape)
     except (OSError, msgspec.MsgspecError, UnicodeDecodeError):
-        return None  # says nothing, then: the lock and the command line decide
+        return None  # fall back on the lock and the command line

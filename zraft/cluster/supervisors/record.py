@@ -1,8 +1,8 @@
-"""The supervisor's files: `state.json`, `lock`, and what they say together about each node.
+"""Reading the supervisor's `state.json` and `lock`, and deriving node status from them.
 
-Reading them has no side effect and needs no supervisor. The record says what is wanted, and the
-locks say what runs; `NodeRow` has both. Only a running supervisor knows more, for instance when it
-will next try to start a node.
+Reading has no side effects and needs no supervisor. `state.json` has the desired state, and the
+locks show what is running; `NodeRow` combines both. Only a running supervisor has more, for
+instance the time of a node's next restart.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ STATE_FORMAT = 1
 
 
 class LockFile(msgspec.Struct, frozen=True):
-    """`supervisor/lock`: written by the holder once it serves. The lock is the flock, not this."""
+    """The content of `supervisor/lock`, written by its holder once ready. The lock is the flock."""
 
     pid: int
     endpoint: str
@@ -34,7 +34,7 @@ class LockFile(msgspec.Struct, frozen=True):
 
 
 class Holder(NamedTuple):
-    """Who holds a cluster's supervisor lock; `endpoint` is empty until it serves."""
+    """The holder of a cluster's supervisor lock; `endpoint` is empty until it is ready."""
 
     pid: int
     endpoint: str
@@ -65,7 +65,7 @@ def recorded_config(cluster: ClusterFile) -> Config:
 
 
 def find_supervisor(directory: Path) -> Holder | None:
-    """Return who holds the supervisor's lock, None when nobody does."""
+    """Return the holder of the supervisor's lock, or None if it is unlocked."""
     path = supervisor_dir(directory) / LOCK_FILE
     pid = lock_holder(path)
     if pid is None:
@@ -80,7 +80,7 @@ def find_supervisor(directory: Path) -> Holder | None:
 def read_state(directory: Path) -> StateFile | None:
     """Return the supervisor's record, None when none was written yet.
 
-    Times of another boot are made "now": what was to be undone then is due.
+    Deadlines from an earlier boot are treated as due.
 
     Raises:
         ForeignDataError: it is not such a record.
@@ -115,7 +115,7 @@ def rows_without_supervisor(directory: Path, cluster: ClusterFile) -> dict[str, 
     """Return the row of every node of this host as record and locks show it."""
     try:
         state = read_state(directory)
-    except ZraftError:  # unreadable: the next supervisor sets it aside; the locks still speak
+    except ZraftError:  # unreadable: use the locks alone; the next supervisor sets it aside
         state = None
     records = state.nodes if state is not None else {}
     return {
@@ -127,7 +127,7 @@ def rows_without_supervisor(directory: Path, cluster: ClusterFile) -> dict[str, 
 
 
 def row_without_supervisor(name: str, directory: Path, record: NodeRecord | None) -> NodeRow:
-    """Return what record and lock say about a node when no supervisor runs.
+    """Return a node's row from its record and lock, for when no supervisor is running.
 
     Args:
         directory: the member's directory.
@@ -159,7 +159,7 @@ def row_without_supervisor(name: str, directory: Path, record: NodeRecord | None
 
 
 def free_bytes(directory: Path) -> int | None:
-    """Return the room that this user has on a directory's disk; None if that is unknown."""
+    """Return the free bytes available to this user on a directory's disk; None if unknown."""
     try:
         disk = os.statvfs(directory)
     except OSError:

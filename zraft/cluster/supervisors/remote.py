@@ -1,12 +1,12 @@
-"""The other hosts of a cluster: whom to ask about nodes elsewhere, and what silence means.
+"""Requests to the supervisors of a cluster's other hosts.
 
-This host's nodes have a lock and a record to look at. What runs on another host only shows in
-answers: those of the node, and those of the supervisor that keeps it. A supervisor elsewhere is
-never started from here.
+Local nodes can be inspected through their locks and `state.json`. The state of a remote node is
+known only from its replies and those of its supervisor. A remote supervisor is never started from
+here.
 
-A request that acts is preceded by a greeting. So there are two kinds of silence: whoever did not
-even return the greeting got no request, and nothing was done there. Whoever fell silent afterwards
-may have done it.
+Every request with side effects is preceded by a `Hello`, which separates two kinds of timeout. A
+host that did not answer the `Hello` was sent no request, so nothing happened there. A host that
+stopped answering afterwards may have executed it.
 """
 
 from __future__ import annotations
@@ -36,17 +36,17 @@ GREETING_MS = 1_000
 TABLE_MS = 1_000
 
 SILENT = Unavailable.code
-"""The code of a failure that means: nothing was asked of this host, because it does not answer."""
+"""The failure code for a host that did not answer `Hello`, and so was sent no request."""
 UNKNOWN = OutcomeUnknown.code
-"""The code of a failure that means: the host took the request and fell silent."""
+"""The failure code for a host that was sent the request and did not reply."""
 
-NOWHERE = "no name server says where"
+NOWHERE = "cannot resolve"
 
 
 class Host(NamedTuple):
     """Another host with members of the cluster."""
 
-    name: str  # its address, for people
+    name: str  # its address, for display
     supervisor: str  # the endpoint of its supervisor
     nodes: tuple[str, ...]
 
@@ -70,43 +70,45 @@ def silent_row(host: Host, name: str) -> NodeRow:
     """Return the row of a node whose supervisor does not answer."""
     message = f"the supervisor of {host.name} does not answer"
     if leads_nowhere(host.supervisor):
-        message = f"{NOWHERE} {host.name} is"
+        message = f"{NOWHERE} {host.name}"
     return NodeRow(
         name=name,
-        desired="up",  # as far as anybody here knows
+        desired="up",  # an assumption: the record is on that host
         state="unknown",
         message=message,
     )
 
 
 class Asked:
-    """Requests to the supervisors of several hosts that are under way."""
+    """Requests in flight to the supervisors of several hosts."""
 
     def __init__(
         self,
-        question: Question[SupervisorReply],
+        pending: Question[SupervisorReply],
         ahead_ns: Mapping[Host, int],
         failures: Mapping[Host, ControlFailure],
     ) -> None:
         """Use `ask_hosts`."""
-        self._question = question
-        self._ahead_ns = ahead_ns  # our clock is ahead of theirs
+        self._pending = pending
+        self._ahead_ns = ahead_ns  # how far our clock is ahead of each host's
         self._failures = failures
 
     def finish(self, timeout_ms: int) -> dict[Host, SupervisorReply]:
-        """Return what every host answered. Silence is a `ControlFailure`, too."""
-        answers = self._question.finish(timeout_ms)
+        """Return every host's reply; a timeout becomes a `ControlFailure`."""
+        answers = self._pending.finish(timeout_ms)
         found: dict[Host, SupervisorReply] = {**self._failures}
         for host, ahead_ns in self._ahead_ns.items():
             answer = answers.get(host.supervisor)
-            found[host] = _fell_silent(host) if answer is None else _in_our_time(answer, ahead_ns)
+            found[host] = (
+                _outcome_unknown(host) if answer is None else _in_our_time(answer, ahead_ns)
+            )
         return found
 
 
 def ask_hosts(sockets: ControlSockets, requests: Mapping[Host, SupervisorRequest]) -> Asked:
-    """Ask supervisors elsewhere, all at once, and return before they answer.
+    """Send requests to remote supervisors concurrently, without waiting for the replies.
 
-    Whoever does not return a greeting within a second is asked nothing.
+    A host that does not answer `Hello` within a second is sent no request.
     """
     greeting = sockets.ask_supervisors({host.supervisor: Hello(__version__) for host in requests})
     greeted = greeting.finish(GREETING_MS)
@@ -119,12 +121,12 @@ def ask_hosts(sockets: ControlSockets, requests: Mapping[Host, SupervisorRequest
             failures[host] = failure
         elif isinstance(reply, HelloReply):
             ahead_ns[host] = greeting.heard_ns[host.supervisor] - reply.mono_ns
-    question = sockets.ask_supervisors({host.supervisor: requests[host] for host in ahead_ns})
-    return Asked(question, ahead_ns, failures)
+    pending = sockets.ask_supervisors({host.supervisor: requests[host] for host in ahead_ns})
+    return Asked(pending, ahead_ns, failures)
 
 
 def _in_our_time(reply: SupervisorReply, ahead_ns: int) -> SupervisorReply:
-    """Translate the moments in an answer, which are those of another host's clock."""
+    """Convert the timestamps in a reply from the remote host's clock to ours."""
     if not isinstance(reply, ActReply):
         return reply
     results = [
@@ -139,14 +141,14 @@ def _in_our_time(reply: SupervisorReply, ahead_ns: int) -> SupervisorReply:
 
 
 def _not_greeted(host: Host, reply: SupervisorReply | None) -> ControlFailure | None:
-    """Return why a host is asked nothing, None when it may be asked."""
+    """Return why a host cannot be sent the request, or None if it can."""
     if isinstance(reply, ControlFailure):
         return reply
     if not isinstance(reply, HelloReply):
         return ControlFailure(
             SILENT,
             f"the supervisor of {host.name} does not answer; nothing was done there",
-            why=f"{NOWHERE} it is"
+            why=f"{NOWHERE} its name"
             if leads_nowhere(host.supervisor)
             else "the host is down or cut off, or no supervisor runs on it",
             try_=[f"on {host.name}: zraft cluster up", "zraft cluster status"],
@@ -156,18 +158,18 @@ def _not_greeted(host: Host, reply: SupervisorReply | None) -> ControlFailure | 
         return ControlFailure(
             "supervisor",
             f"the supervisor of {host.name} is zraft {reply.version}; nothing was done there",
-            why=f"this is zraft {__version__}, and the two do not understand each other",
+            why=f"this is zraft {__version__}, and their control protocols are incompatible",
             try_=["use the same version on all hosts"],
             exit_code=EXIT_LOCKED,
         )
     return None
 
 
-def _fell_silent(host: Host) -> ControlFailure:
+def _outcome_unknown(host: Host) -> ControlFailure:
     return ControlFailure(
         UNKNOWN,
-        f"the supervisor of {host.name} did not say whether it was done",
-        why="it took the request and fell silent: it may be done, or done later",
+        f"the supervisor of {host.name} did not report the outcome",
+        why="it stopped answering after the request was sent; the request may still take effect",
         try_=["zraft cluster status", "then the same command again"],
         exit_code=OutcomeUnknown.exit_code,
     )

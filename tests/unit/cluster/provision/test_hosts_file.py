@@ -20,7 +20,7 @@ def test_a_hosts_file_is_read_back_and_grows(tmp_path: Path) -> None:
     more = new_entries(["zraft-2.zraft"], file)
     assert more.hosts[:2] == file.hosts
     assert len({host.key for host in more.hosts}) == 3
-    assert [(host.place, host.port) for host in file.hosts] == [
+    assert [(host.address, host.port) for host in file.hosts] == [
         ("zraft-0.zraft", 21000),
         ("10.0.0.2", 21100),
     ]
