@@ -1,10 +1,10 @@
-"""`scripts/compare`: zraft beside its peers, its earlier commits, and itself at other sizes.
+"""`scripts/compare`: zraft against etcd, PySyncObj and other commits, and how it scales.
 
-contenders   what all have in common; zraft at any commit, and the bare loop
-holder       holds the cluster of a commit
-etcd         etcd under h2load
+contenders   the interface of a system under test; zraft at any commit, and the bare loop
+holder       a process that runs the cluster of a given commit
+etcd         etcd, driven by h2load
 syncobj      PySyncObj
-parts        what is measured, in alternating rounds
-page         aims, verdicts, tables and pictures for docs/PERFORMANCE.md
+parts        the measurements, in alternating rounds
+page         tables and charts for docs/PERFORMANCE.md; aims and their verdicts
 command      the command line
 """

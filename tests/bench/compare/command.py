@@ -13,12 +13,12 @@ import zmq
 from tests.bench.command import positive, write
 from tests.bench.compare import page
 from tests.bench.compare.contenders import ROOT, git
-from tests.bench.compare.parts import PARTS, Plan, Result
+from tests.bench.compare.parts import PAGE_PARTS, PARTS, Plan, Result
 from tests.bench.machine import Machine
 from tests.bench.place import Place, describe_host, open_place
 from tests.releases.programs import RELEASES
 
-BEFORE = "c70d56a"  # the last commit before the work on speed, to which the aims refer
+BEFORE = "c70d56a"  # the baseline of the aim for `before`
 PAGE = "PERFORMANCE.md"
 DATA = "performance"
 
@@ -29,10 +29,11 @@ def _part(name: str) -> str:
     return name
 
 
-def parser(words: argparse.ArgumentParser) -> None:
-    """Add the words of `compare`."""
-    add, release = words.add_argument, RELEASES[-1].commit
-    add("parts", nargs="*", type=_part, metavar="PART", help=f"{', '.join(PARTS)} (all)")
+def parser(arguments: argparse.ArgumentParser) -> None:
+    """Add the arguments of `compare`."""
+    add, release = arguments.add_argument, RELEASES[-1].commit
+    parts = f"{', '.join(PARTS)} (all but before and cost, which are only printed)"
+    add("parts", nargs="*", type=_part, metavar="PART", help=parts)
     add("--rounds", type=int, choices=range(1, 100), metavar="N", default=5, help="(5)")
     add("--seconds", type=positive, default=1.5, help="of each load (1.5)")
     add("--before", default=BEFORE, metavar="COMMIT", help=f"to compare with ({BEFORE})")
@@ -44,7 +45,8 @@ def parser(words: argparse.ArgumentParser) -> None:
 def main(options: argparse.Namespace) -> int:
     """Measure, write the page, and print the aims. A missed aim is a result, not a failure."""
     (options.out / DATA).mkdir(parents=True, exist_ok=True)
-    for part in options.parts or PARTS:
+    measured: dict[str, Result] = {}
+    for part in options.parts or PAGE_PARTS:
         with open_place(options.dir) as place:
             duration_ms = round(1000 * options.seconds)
             plan = Plan(place, options.rounds, duration_ms, options.before, options.release)
@@ -52,16 +54,18 @@ def main(options: argparse.Namespace) -> int:
             notes = [f"`{command}`, {datetime.now(UTC):%Y-%m-%d}.", _describe(place)]
             result = PARTS[part](plan)
         result.notes[:0] = notes
-        (options.out / DATA / f"{part}.json").write_bytes(msgspec.json.encode(result) + b"\n")
-        write_page(options.out)
+        measured[part] = result
+        if part in PAGE_PARTS:
+            (options.out / DATA / f"{part}.json").write_bytes(msgspec.json.encode(result) + b"\n")
+            write_page(options.out)
         write(page.section(part, result) + "\n")
-    write(page.aims(read_results(options.out)))
+    write(page.aims(read_results(options.out) | measured))
     return 0
 
 
 def read_results(directory: Path) -> dict[str, Result]:
-    """Return all parts that were ever measured into a directory."""
-    paths = [directory / DATA / f"{part}.json" for part in PARTS]
+    """Return the results that are saved in a directory."""
+    paths = [directory / DATA / f"{part}.json" for part in PAGE_PARTS]
     return {
         path.stem: msgspec.json.decode(path.read_bytes(), type=Result)
         for path in filter(Path.exists, paths)
@@ -78,7 +82,7 @@ def write_page(directory: Path) -> None:
 
 
 def _describe(place: Place) -> str:
-    """Return the program, the machine, and how fast that is at the moment."""
+    """Describe the software, the machine, and the machine's current speed."""
     with Machine(place.sockets, place.data) as machine:
         machine.sample()
         figures = machine.figures()

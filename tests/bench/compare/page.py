@@ -1,7 +1,6 @@
-"""From results to docs/PERFORMANCE.md: the aims and their verdicts, tables and pictures.
+"""Tables and charts for docs/PERFORMANCE.md, and the table of aims that the command prints.
 
-Only the lines between `<!-- compare NAME -->` and `<!-- end -->` are replaced. People write the
-rest.
+Only the lines between `<!-- compare NAME -->` and `<!-- end -->` of the page are generated.
 """
 
 from __future__ import annotations
@@ -14,18 +13,18 @@ from statistics import median
 from typing import NamedTuple
 
 from tests.bench.compare.contenders import Sample
-from tests.bench.compare.parts import CONTROL, Result
+from tests.bench.compare.parts import CONTROL, PAGE_PARTS, Result
 from zraft.bench.plot import Chart, figure, svg
 
-NOISE = 0.1  # a smaller difference is none
+NOISE = 0.1  # smaller differences are not significant
 FAILOVER_AIMS_MS = {50: 40, 95: 150}  # by percentile
 STARTUP_AIM = 2.0
 AXES = {"nodes": "nodes", "sizes": "bytes per value", "keys": "keys"}
-"""The parts that are drawn, and what their contenders differ in."""
+"""The parts that have a chart, and the label of its x axis."""
 
 
 class Aim(NamedTuple):
-    """A ratio of two contenders at one load: of rates at least `bound`, of costs at most."""
+    """A target ratio of two contenders at one load: a minimum for rates, a maximum for costs."""
 
     text: str
     part: str
@@ -70,17 +69,17 @@ def judge(aim: Aim, results: Mapping[str, Result]) -> list[str]:
     ratios = _ratios(samples[aim.ours], theirs, field)
     control = _ratios(samples[CONTROL], theirs, field) if CONTROL in samples else [1]
     ratio = median(ratios)
-    told = f"**{ratio:.2f}×** ({min(ratios):.2f}–{max(ratios):.2f})"
+    measured = f"**{ratio:.2f}×** ({min(ratios):.2f}–{max(ratios):.2f})"
     if CONTROL in samples:
-        told += f"; control {min(control):.2f}–{max(control):.2f}"
+        measured += f"; control {min(control):.2f}–{max(control):.2f}"
     differs = abs(ratio - 1) >= NOISE and not min(control) <= ratio <= max(control)
     if aim.bound is None:
         verdict = "reported"
     elif aim.is_cost:
         verdict = _verdict(ratio <= aim.bound)
-    else:  # a gain that the control has too is none
+    else:  # a gain within the control's range does not count
         verdict = _verdict(ratio >= aim.bound and (differs or aim.bound <= 1))
-    return [*row, told, verdict if differs else f"{verdict}; no difference"]
+    return [*row, measured, verdict if differs else f"{verdict}; no difference"]
 
 
 def _ratios(ours: Sequence[Sample], theirs: Sequence[Sample], field: str) -> list[float]:
@@ -137,21 +136,21 @@ def section(part: str, result: Result) -> str:
 
 def picture(part: str, result: Result) -> str:
     """Return how rate and cost change along the axis of a part, as SVG."""
-    places = [*next(iter(result.samples.values()))]
+    ticks = [*next(iter(result.samples.values()))]
     charts = []
     for title, field in ("writes per second", "per_s"), ("CPU of all nodes, µs", "nodes_us"):
         lines = {
             load: [_median(found, field) for found in contenders.values()]
             for load, contenders in result.samples.items()
         }
-        charts.append(Chart(title, AXES[part], places, lines))
+        charts.append(Chart(title, AXES[part], ticks, lines))
     return svg(charts)
 
 
 def filled(page: str, results: Mapping[str, Result]) -> str:
-    """Return the page with new tables; those that it has no place for come at its end."""
-    blocks = {"aims": aims(results)} | {part: section(part, one) for part, one in results.items()}
-    for name, block in blocks.items():
+    """Return the page with new tables. A table without markers in the page is appended."""
+    for name in filter(results.__contains__, PAGE_PARTS):
+        block = section(name, results[name])
         start, end = f"<!-- compare {name} -->\n", "<!-- end -->\n"
         old, new = re.search(f"{start}.*?{end}", page, re.DOTALL), f"{start}{block}\n\n{end}"
         page = page.replace(old[0], new) if old else f"{page}\n## {name}\n\n{new}"

@@ -1,4 +1,4 @@
-"""What is measured. Each part stands alone, so that you can repeat one and keep the others.
+"""The measurements. Each part is independent, so you can repeat one and keep the others.
 
 Contenders take turns, and every other round reverses their order, so that a machine that gets
 faster or slower favours none. Each gets a new cluster in each round, unless its age is the point.
@@ -55,7 +55,7 @@ class Plan(NamedTuple):
 
 
 class Result(msgspec.Struct, kw_only=True, omit_defaults=True):
-    """What one part found."""
+    """The measurements of one part."""
 
     samples: Samples = msgspec.field(default_factory=dict)
     times_ms: dict[str, list[float]] = msgspec.field(default_factory=dict)
@@ -76,7 +76,7 @@ Entrant = tuple[str, Contender, Mapping[str, Load]]
 
 
 def alternate(plan: Plan, entrants: Sequence[Entrant]) -> Result:
-    """Let contenders take turns at their loads; see the module."""
+    """Run the contenders in alternating order, for all rounds of the plan."""
     samples: Samples = {}
     for number in range(plan.rounds):
         for name, contender, loads in reversed(entrants) if number % 2 else entrants:
@@ -201,3 +201,5 @@ def startup(plan: Plan) -> Result:
 PARTS: dict[str, Callable[[Plan], Result]] = {
     part.__name__: part for part in (before, peers, cost, nodes, sizes, keys, failover, startup)
 }
+PAGE_PARTS = [name for name in PARTS if name not in {"before", "cost"}]
+"""The parts that describe this checkout. Comparisons with other commits are only printed."""

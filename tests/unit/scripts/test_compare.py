@@ -55,8 +55,16 @@ def test_every_other_round_reverses_the_order(tmp_path: Path) -> None:
 
 def test_only_the_tables_of_the_page_are_replaced() -> None:
     """What people wrote stays."""
-    text = page.filled("mine\n<!-- compare aims -->\nstale\n<!-- end -->\nyours\n", {})
-    assert text == f"mine\n<!-- compare aims -->\n{page.aims({})}\n\n<!-- end -->\nyours\n"
+    result = Result(times_ms={"failover": [1, 2, 3]})
+    text = "mine\n<!-- compare failover -->\n{}\n\n<!-- end -->\nyours\n"
+    filled = page.filled(text.format("stale"), {"failover": result})
+    assert filled == text.format(page.section("failover", result))
+
+
+def test_aims_and_comparisons_with_other_commits_stay_out_of_the_page() -> None:
+    result = Result(samples={"load": {"zraft": [Sample(1, 1, 1, 1, 1)]}})
+    assert page.filled("mine\n", {"before": result, "cost": result}) == "mine\n"
+    assert "<!-- compare peers -->" in page.filled("mine\n", {"peers": result})
 
 
 def test_the_tables_in_the_docs_are_those_of_the_recorded_rounds() -> None:

@@ -1,0 +1,80 @@
+"""The links, paths, test names and exit codes that the manual mentions all exist."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+from zraft import errors
+from zraft.cli.errors import NO_ERRORS
+
+ROOT = Path(__file__).parents[2]
+PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("examples/*.md")])
+LINK = re.compile(r"\]\((?!\w+://)([^)#\s]*)(?:#([^)\s]+))?\)")
+PATH = re.compile(
+    r"`((?:zraft|supervisor/zraft_supervisor|tests|scripts|configs|docs|examples)/[\w/.-]*)"
+    r"(?::(\w+))?[` ]"
+)
+
+
+def mentions(pattern: re.Pattern[str]) -> Iterator[tuple[Path, re.Match[str]]]:
+    """Yield each match of a pattern in the manual, with its page."""
+    found = [(page, m) for page in PAGES for m in pattern.finditer(page.read_text("utf-8"))]
+    assert len(found) > 100, "the pattern no longer fits the pages"
+    yield from found
+
+
+def anchors(page: Path) -> set[str]:
+    """Return the anchors that GitHub gives to the headings of a page."""
+    headings = re.findall(r"^#+ (.*)", page.read_text("utf-8"), re.MULTILINE)
+    return {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
+
+
+def test_links_lead_to_existing_pages_and_headings() -> None:
+    dead = []
+    for page, link in mentions(LINK):
+        target = page.parent / link[1] if link[1] else page
+        if not target.exists() or (link[2] and link[2] not in anchors(target)):
+            dead.append(f"{page.relative_to(ROOT)}: {link[0]}")
+    assert dead == []
+
+
+def test_paths_and_their_functions_exist() -> None:
+    missing = []
+    for page, found in mentions(PATH):
+        path, definition = ROOT / found[1], rf"\b(def|class) {found[2]}\b"
+        if not path.exists() or (found[2] and not re.search(definition, path.read_text("utf-8"))):
+            missing.append(f"{page.relative_to(ROOT)}: {found[0]}")
+    assert missing == []
+
+
+def test_cited_tests_exist() -> None:
+    source = "".join(path.read_text("utf-8") for path in ROOT.glob("tests/**/test_*.py"))
+    defined = set(re.findall(r"def (test_\w+)", source))
+    assert {found[1] for _, found in mentions(re.compile(r"`(test_\w+)`"))} - defined == set()
+
+
+def test_the_readme_lists_every_page() -> None:
+    linked = {ROOT / link[1] for link in LINK.finditer((ROOT / "README.md").read_text("utf-8"))}
+    pages = {*ROOT.glob("docs/*.md"), *ROOT.glob("docs/guide/*.md")}
+    assert pages - linked == {ROOT / "docs/guide/README.md"}
+
+
+def test_the_architecture_lists_every_package() -> None:
+    text = (ROOT / "docs/ARCHITECTURE.md").read_text("utf-8")
+    packages = {path.parent.name for path in ROOT.glob("zraft/*/__init__.py")}
+    assert set(re.findall(r"^\| `zraft/(\w+)/` ", text, re.MULTILINE)) == packages
+
+
+def test_the_table_of_exit_codes_agrees_with_the_errors() -> None:
+    text = (ROOT / "docs/EXIT-CODES.md").read_text("utf-8")
+    rows = {int(code): row for code, row in re.findall(r"^\| (\d+) \|.*\|(.*)\|$", text, re.M)}
+    listed = {name: code for code, row in rows.items() for name in re.findall(r"`(.+?)`", row)}
+    actual = {
+        kind.code: kind.exit_code
+        for kind in vars(errors).values()
+        if isinstance(kind, type) and issubclass(kind, errors.ZraftError)
+    }
+    assert listed == {name: code for name, code in actual.items() if code != 1}
+    assert rows.keys() == {*actual.values(), *NO_ERRORS}
