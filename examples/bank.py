@@ -76,7 +76,7 @@ class Bank(zraft.StateMachine):
         return json.encode(self.balances.get(request.decode(errors="replace")))
 
     def snapshot(self) -> Iterable[bytes]:
-        return [json.encode(self.balances)]  # made now: later commands do not change it
+        return [json.encode(self.balances)]  # a copy: later commands do not change it
 
     def restore(self, chunks: Iterable[bytes]) -> None:
         self.balances, self._hash = {}, 0
@@ -88,7 +88,7 @@ class Bank(zraft.StateMachine):
 
     @staticmethod
     def random_command(random: Random) -> bytes:
-        """Make up a command, for `zraft sim run --state-machine examples.bank:Bank`."""
+        """Generate a random command, for `zraft sim run --state-machine examples.bank:Bank`."""
         source, target = random.choices(["ada", "bob", "cy"], k=2)
         amount = random.randrange(50)
         orders = [Deposit(target, amount), Transfer(source, target, amount)]

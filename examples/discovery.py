@@ -29,7 +29,7 @@ async def is_healthy(address: str, within_s: float) -> bool:
 
 
 async def announce(client: zraft.AsyncClient, service: str, address: str, ttl: float) -> None:
-    """Be listed whenever the instance is healthy."""
+    """Keep the instance listed while it is healthy."""
     interval_s = ttl / 5
     while True:
         if await is_healthy(address, ttl):
@@ -49,7 +49,7 @@ async def follow(client: zraft.AsyncClient, service: str) -> None:
 
 
 async def main() -> None:
-    """Do what the command line says, through outages of the cluster."""
+    """Run the subcommand, and retry it during outages of the cluster."""
     parser = argparse.ArgumentParser(usage=__doc__)
     verbs = parser.add_subparsers(dest="verb", required=True, prog=parser.prog)
     verbs.add_parser("follow").add_argument("service")

@@ -2,10 +2,10 @@
 
     python examples/job_queue.py work                     # on as many machines as you like
     python examples/job_queue.py submit gzip big.log      # prints the job's id
-    python examples/job_queue.py wait ID                  # prints its output; exits as it did
+    python examples/job_queue.py wait ID                  # prints its output; same exit code
 
 If a worker dies, another one runs its command again, so commands must be safe to repeat. The result
-is recorded exactly once. A job that keeps killing its workers is given up.
+is recorded exactly once. A job that keeps killing its workers is abandoned.
 """
 
 from __future__ import annotations
@@ -26,14 +26,14 @@ MAX_OUTPUT_BYTES = 64 << 10
 
 
 class Result(msgspec.Struct):
-    """How a command ended, and the end of what it printed."""
+    """A command's exit code, and the tail of its output."""
 
     exit_code: int
     output: bytes
 
 
 def run(command: list[str], attempt: int) -> Result:
-    """Run a command, unless too many workers have died of it."""
+    """Run a command, unless too many workers have died while running it."""
     if attempt > MAX_ATTEMPTS:
         return Result(125, b"given up: %d workers did not finish it\n" % MAX_ATTEMPTS)
     try:
@@ -66,7 +66,7 @@ def wait(client: zraft.Client, job_id: str) -> Result:
 
 
 def main() -> int:
-    """Do what the command line says."""
+    """Run the subcommand, and return its exit code."""
     parser = argparse.ArgumentParser(usage=__doc__)
     verbs = parser.add_subparsers(dest="verb", required=True, prog=parser.prog)
     verbs.add_parser("work").add_argument("--visibility", type=float, default=30, metavar="SECONDS")

@@ -5,7 +5,7 @@
 Runs are due at multiples of the period since 1970; the command finds its time in $SCHEDULED_AT. The
 schedulers elect a leader, which records each run before it starts it. So a leader that dies in
 between skips that run, and no pause or wrong clock repeats one. After an outage, only the latest
-run is made up for.
+missed run is started.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ import zraft
 
 
 def lead(client: zraft.Client, name: str, every_s: int, command: list[str], ttl: float) -> None:
-    """Wait until this scheduler is elected, and start what is due for as long as it leads."""
+    """Wait until this scheduler is elected, then start due runs while it is the leader."""
     last_run = f"schedule/{name}"
     with client.election(last_run, ttl=ttl) as leader:
         while not leader.lost.is_set():
@@ -38,7 +38,7 @@ def lead(client: zraft.Client, name: str, every_s: int, command: list[str], ttl:
 
 
 def main() -> None:
-    """Run for election again and again, through outages of the cluster."""
+    """Campaign for leadership in a loop, also during outages of the cluster."""
     parser = argparse.ArgumentParser(usage=__doc__)
     parser.add_argument("--every", type=int, required=True, metavar="SECONDS")
     parser.add_argument(

@@ -24,7 +24,7 @@ PAPER = {
     (150, 155): "median 287 ms",
     (150, 200): "worst of 1,000: 513 ms",
 }
-"""What §9.3 says in words about its own measurement."""
+"""The results that §9.3 of the paper states in its text."""
 
 
 def main() -> None:
@@ -45,7 +45,7 @@ def main() -> None:
 
 
 def table(curves: list[Curve]) -> str:
-    """Return one row a range of timeouts: without the hint, with it, and the paper's words."""
+    """Return one row per timeout range: without the hint, with it, and the paper's result."""
     lines = [
         f"{curves[0].trials} crashes of a leader for each number. `–`: longer than 4 s.",
         "",
@@ -92,7 +92,7 @@ def picture(curves: list[Curve]) -> str:
 
 
 def grid(top: int) -> list[str]:
-    """Return lines and numbers: time to the right, the share of elections upwards."""
+    """Return the axes: time on x, the share of completed elections on y."""
     parts = []
     for time_ms, label in MARKS.items():
         x = LEFT + WIDTH * across(time_ms)
@@ -108,7 +108,7 @@ def grid(top: int) -> list[str]:
 
 
 def steps(curve: Curve, color: str, top: int) -> str:
-    """Return the line that rises with each election that is over."""
+    """Return the cumulative distribution of election times, as a line."""
     path = f"M{LEFT} {top + HEIGHT}"
     for time, share in outline(curve):
         path += f"H{LEFT + WIDTH * time:.1f}V{top + HEIGHT * (1 - share):.1f}"

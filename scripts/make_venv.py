@@ -1,7 +1,7 @@
 """Build or refresh the private virtual environment of a checkout: `.venv`, one builder at a time.
 
 Called by scripts/bootstrap with `run` or `dev`. Uses the standard library only. The directory of
-the checkout is locked while it works, so that two first starts at once build one environment, and
+the checkout is locked while it works, so that two concurrent starts build one environment, and
 the stamp is written last, so that an interrupted build is finished by the next start. An existing
 environment is updated in place: processes of a running cluster live in it.
 """
@@ -25,19 +25,19 @@ EXIT_CONFIG = 78
 
 
 def say(text: str) -> None:
-    """Write progress for people: stdout belongs to the command that follows."""
+    """Write progress to stderr: stdout belongs to the command that follows."""
     sys.stderr.write(f"zraft: {text}\n")
     sys.stderr.flush()
 
 
 def fail(what: str, *, why: str, try_: str) -> NoReturn:
-    """End with what happened, why, and what to try."""
+    """Exit with an error message: what happened, why, and what to try."""
     sys.stderr.write(f"error[environment]: {what}\n  why: {why}\n  try: {try_}\n")
     sys.exit(EXIT_CONFIG)
 
 
 def stamp() -> str:
-    """Return what the environment depends on: place, interpreter, pyproject.toml.
+    """Return what the environment depends on: directory, interpreter, pyproject.toml.
 
     scripts/bootstrap computes the same line in shell.
     """
@@ -107,7 +107,7 @@ def build(wanted: str) -> None:
 
 
 def main() -> None:
-    """Build the environment for the set named on the command line, unless somebody just did."""
+    """Build the environment for the set named on the command line, unless it is already current."""
     wanted = sys.argv[1]
     lock = os.open(ROOT, os.O_RDONLY)
     try:

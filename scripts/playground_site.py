@@ -47,10 +47,10 @@ POLICY = (
 )
 
 OPENING = {"nodes": 5, "seed": 189}
-"""One node asks, and wins."""
+"""One node requests votes, and wins."""
 
 OPENING_MS = 1500
-"""Half a minute on the screen: until Python is loaded on a slow line."""
+"""Half a minute of playback, enough to load Python over a slow connection."""
 
 USE_IT = """
 import json, sys
@@ -64,7 +64,7 @@ print(json.dumps([getattr(module, "__file__", None) for module in [*sys.modules.
 
 
 def main() -> None:
-    """Build, and serve if that is wanted."""
+    """Build the site, and serve it if requested."""
     parser = argparse.ArgumentParser(prog="scripts/playground", description="Build the playground.")
     default = ROOT / "build" / "playground"
     parser.add_argument("directory", nargs="?", type=Path, default=default, metavar="DIR")
@@ -102,7 +102,7 @@ def build(site: Path) -> None:
 
 @contextmanager
 def all_or_nothing(directory: Path) -> Iterator[Path]:
-    """Give an empty directory; once it is complete, it takes the place of the old one."""
+    """Yield an empty directory, which replaces the old one on success."""
     directory.parent.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=directory.parent, prefix=f".{directory.name}.") as place:
         new = Path(place) / "new"
@@ -134,7 +134,7 @@ def fetch() -> None:
 
 
 def run(*command: str, cwd: Path = ROOT) -> str:
-    """Run a program; end with its words if it fails."""
+    """Run a program; exit with its output if it fails."""
     try:
         done = subprocess.run(command, cwd=cwd, capture_output=True, text=True, check=False)
     except FileNotFoundError:
@@ -152,7 +152,7 @@ def run(*command: str, cwd: Path = ROOT) -> str:
 
 
 def fail(what: str, why: str, try_: str) -> NoReturn:
-    """End, as zraft's commands do."""
+    """Exit with an error in the format of zraft's commands."""
     sys.exit(f"error[playground]: {what}\n  why: {why}\n  try: {try_}")
 
 
@@ -202,7 +202,7 @@ def data(name: str, value: object) -> str:
 
 
 def record() -> dict[str, object]:
-    """Return what happens first, until Python is loaded in the browser."""
+    """Return the recording that plays while the browser loads Python."""
     playground = Playground()
     begun = playground.start(**OPENING)
     told = playground.run(OPENING_MS)
@@ -226,7 +226,7 @@ def core() -> Iterable[Path]:
 
 
 def add_wheel(archive: zipfile.ZipFile, wheel: Path) -> None:
-    """Add what a wheel holds, with its licence."""
+    """Add a wheel's contents, with its licence."""
     with zipfile.ZipFile(wheel) as packed:
         for name in packed.namelist():
             archive.writestr(name, packed.read(name))
@@ -242,7 +242,7 @@ class Handler(http.server.SimpleHTTPRequestHandler):
         super().end_headers()
 
     def log_message(self, format: str, *args: object) -> None:
-        """Say nothing."""
+        """Suppress the request log."""
 
 
 def serve(site: Path) -> None:

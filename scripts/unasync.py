@@ -4,7 +4,7 @@
     scripts/unasync.py            write the files
     scripts/unasync.py --check    write nothing; exit 1 if a file is not what it would write
 
-Line by line, by the replacements below. What they cannot say is written by hand, twice: see
+Line by line, by the replacements below. Modules that differ in more are written by hand: see
 HAND_WRITTEN. Uses the standard library only.
 """
 
@@ -67,7 +67,7 @@ def read(path: Path) -> str:
 
 
 def main(arguments: list[str]) -> int:
-    """Do what the command line says; return the exit code."""
+    """Write or check the files; return the exit code."""
     if arguments not in ([], ["--check"]):
         print(__doc__, file=sys.stderr)
         return 2

@@ -1,6 +1,22 @@
-"""Measuring: throughput, latency and failover of real clusters, beside what the machine can do.
+"""Benchmarks of real clusters: throughput, latency and failover.
 
-A number without its machine says nothing, and this machine is another one every minute. So each
-figure stands beside a bare loop, a ZeroMQ round trip, an fdatasync and the largest wake-up delay of
-an idle loop, all of the same run.
+A shared machine's speed varies by the minute. So each result is printed with baselines from the
+same run: a bare loop, a ZeroMQ round trip, an fdatasync, and the wake-up delay of an idle loop.
+
+__main__    the entry point of scripts/bench, scripts/bars, scripts/bounded and scripts/compare
+command     argument types, output and error handling of these commands
+place       temporary directories and clusters
+helper      helper processes
+machine     the machine's baseline figures
+yardstick   the bare loop: Raft's messages and syncs, without Raft
+put         write throughput and latency
+watch       watch latency and cost
+viewer      the cost of a dashboard viewer
+bounded     log size and memory over a long run
+steps       the most expensive requests of the store
+bars        checks against fixed thresholds; uses the next three
+handover    write unavailability during a leadership transfer
+snapshots   the effect of a large snapshot on writes
+cpu         processor time, and the speed of the simulator
+compare/    comparisons with other systems and commits
 """

@@ -11,7 +11,7 @@ from tests.bench.compare import command as compare
 
 
 def main() -> int:
-    """Read the words and measure."""
+    """Parse the arguments and run the benchmark."""
     parser = argparse.ArgumentParser(prog="bench", description="Measure zraft on this machine.")
     verbs = parser.add_subparsers(required=True, metavar="VERB")
     for name, verb, text in (

@@ -1,9 +1,9 @@
-"""`bars`: what zraft promises in milliseconds and per second, measured and judged.
+"""`bars`: latency and throughput, checked against fixed thresholds.
 
     1  a stopped cluster of five has a leader again less than 3 s after `cluster up` was typed
     3  twenty times `node kill leader --wait`: median below 150 ms from the kill to the next
        accepted write, none above 1 s
-    4  twenty times the leader is stopped politely while a client writes: median at most 100 ms
+    4  twenty times the leader is stopped gracefully while a client writes: median at most 100 ms
        without an acknowledgement, none above 1 s, and no write failed
     5  ten times `cluster restart --rolling` while a client writes in a session: the same, and no
        outcome is a failure or unknown
@@ -12,13 +12,11 @@
    11  while 1,000,000 keys of 100 B are snapshotted under 1,000 writes/s: slices of at most 10 ms,
        99.9 % of turns at most 20 ms, none over 75 ms, no silence of the leader over 125 ms
 
-Times depend on what else the machine does. Beside each bar stands the largest wake-up delay of an
-idle loop while it was measured; above 20 ms the bar is *not judged*, which is neither a pass nor a
-failure, and is said so. A slice of 10 ms is not missed by a machine that takes the processor away
-from a process that is ready for longer than that, so 11 is not judged then either, unless it held.
-Nor is 10, unless it held, when the plain loops of its rounds show that the core itself ran at
-different speeds.
-Start and failover are measured as a user measures them: by the command line's own processes.
+A *bar* is a threshold. Times depend on the machine's other load, so each bar is printed with the
+largest wake-up delay of an idle loop during its measurement. Above 20 ms the bar is reported as
+*not judged*, which is neither a pass nor a failure. A miss of bar 11 is also not judged if that
+delay exceeds a slice's 10 ms, and a miss of bar 10 if the plain loops show that the core's speed
+varied. Startup and failover are measured through the command line, as a user would see them.
 """
 
 from __future__ import annotations
@@ -72,7 +70,7 @@ Verdict = Literal["held", "missed", "not judged"]
 
 
 class Bar(msgspec.Struct, frozen=True, kw_only=True):
-    """One promise and what was measured."""
+    """One threshold and its measurement."""
 
     number: int
     promise: str
@@ -87,7 +85,7 @@ class Bar(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Report(msgspec.Struct, frozen=True, kw_only=True):
-    """Everything that was measured."""
+    """The results of a run."""
 
     schema: str
     ok: bool  # no bar was missed
@@ -97,7 +95,7 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def verdict(held: bool, wakeup_delay_ms: float) -> Verdict:
-    """Return what is to be said of a bar."""
+    """Return the verdict on a bar."""
     if wakeup_delay_ms > NOT_JUDGED_MS:
         return "not judged"
     return "held" if held else "missed"
@@ -157,7 +155,7 @@ def measure_up(place: Place, machine: Machine) -> Bar:
 
 
 def measure_kill(place: Place, machine: Machine) -> Bar:
-    """Bar 3: what `node kill leader --wait` says, the killed node back before the next round."""
+    """Bar 3: the time that `node kill leader --wait` reports. Each round restarts the node."""
     rounds: list[float] = []
     with open_cluster(place, NODES) as cluster:
         machine.take_delay_ms()
@@ -180,7 +178,7 @@ def measure_kill(place: Place, machine: Machine) -> Bar:
 
 
 def measure_hand_over_bar(place: Place, machine: Machine) -> Bar:
-    """Bar 4: what a client that writes sees of a leader that stops; it is back before the next."""
+    """Bar 4: write unavailability while the leader stops. Each round restarts the node."""
     rounds: list[HandOver] = []
     environ = place.environ()
     with open_cluster(place, NODES) as cluster:
@@ -228,7 +226,7 @@ def _tell_hand_over(what: str, found: HandOver) -> None:
 
 
 def _hand_over_bar(number: int, what: str, found: Sequence[HandOver], delay_ms: float) -> Bar:
-    """Judge hand-overs. A write that failed is a miss, whatever the machine did meanwhile."""
+    """Check leadership transfers. A write that failed is a miss, regardless of machine load."""
     rounds = [one.unavailable_ms for one in found]
     in_time = median(rounds) <= HANDOVER_MEDIAN_BAR_MS and max(rounds) <= HANDOVER_WORST_BAR_MS
     promise = f"{what}: median ≤ 100 ms, none > 1 s, 0 failed"
@@ -266,7 +264,7 @@ def measure_sim(place: Place, machine: Machine) -> Bar:
 
 
 def judge_sim(rounds: Sequence[cpu.CpuRound], delay_ms: float) -> Bar:
-    """Return bar 10 of its rounds."""
+    """Return bar 10, given its rounds."""
     events = [found.events_per_s for found in rounds]
     plain = [found.additions_per_s / 1e6 for found in rounds]
     promise = f"≥ {SIM_EVENTS_BAR:,.0f} simulated events a second of one core"
@@ -337,14 +335,14 @@ MEASURES: dict[int, Callable[[Place, Machine], Bar]] = {
 
 
 def parser(words: argparse.ArgumentParser) -> None:
-    """Add the words of `bars`."""
+    """Add the arguments of `bars`."""
     words.add_argument("--only", type=numbers, default=list(BARS), help=f"which bars {BARS}")
     words.add_argument("--dir", help="where the data goes: a disk (default $TMPDIR, else build/)")
     words.add_argument("--json", action="store_true", help="print one JSON document")
 
 
 def main(options: argparse.Namespace) -> int:
-    """Measure, judge and print; 8 when a bar was missed."""
+    """Measure and print; return 8 if a bar was missed."""
     unknown = [number for number in options.only if number not in MEASURES]
     if unknown:
         known = ", ".join(map(str, BARS))
@@ -368,7 +366,7 @@ def main(options: argparse.Namespace) -> int:
 
 
 def lines(report: Report) -> list[str]:
-    """Return the report for people."""
+    """Format the report."""
     out = [*put.host_lines(report.host, report.machine), ""]
     for bar in report.bars:
         places = {9: 3, 11: 1}.get(bar.number, 0)

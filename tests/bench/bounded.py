@@ -1,9 +1,9 @@
-"""`bench bounded`: many writes over few keys leave a bounded log and a flat memory behind.
+"""`bench bounded`: many writes to few keys must leave log size and memory bounded.
 
-Two million writes over a thousand keys are half a gibibyte of log for a state of some 100 KB. The
-nodes take snapshots and cut their logs meanwhile. Looked at a hundred times: how large the log's
-directory is, how many entries are kept, and how much memory the process has. Memory is flat when
-the second half of the run has no more of it than the first half, with a margin for the allocator.
+Two million writes to a thousand keys are half a gibibyte of log for a state of about 100 KB. The
+nodes take snapshots and compact their logs meanwhile. The size of the log directory, the number of
+retained entries and each process's memory are sampled a hundred times. Memory counts as flat if the
+second half of the run needs no more than the first, with a margin for the allocator.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ Settings = dict[str, dict[str, int | bool | str]]
 
 
 class Spec(msgspec.Struct, frozen=True, kw_only=True):
-    """What to do. The log is cut when it has grown by `min_log_bytes`."""
+    """The parameters of a run. The log is compacted when it has grown by `min_log_bytes`."""
 
     nodes: int = 3
     writes: int = 2_000_000
@@ -45,7 +45,7 @@ class Spec(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def settings(self) -> Settings:
-        """What the cluster is started with."""
+        """The cluster's settings."""
         return {
             "storage": {
                 "segment_bytes": self.segment_bytes,
@@ -62,13 +62,13 @@ class Spec(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def max_log_bytes(self) -> int:
-        """How large the log's directory may become: in it are whole segments."""
+        """The size limit of the log directory, which holds whole segments."""
         kept_bytes = self.min_log_bytes + self.trailing_bytes
         return 2 * kept_bytes + SEGMENTS * self.segment_bytes
 
 
 class Look(msgspec.Struct, frozen=True, kw_only=True):
-    """What one node held at one moment."""
+    """One sample of a node's log size and memory."""
 
     node: str
     writes: int
@@ -79,7 +79,7 @@ class Look(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Report(msgspec.Struct, frozen=True, kw_only=True):
-    """All looks, and what is to be said of them."""
+    """All samples, and the verdict."""
 
     schema: str
     spec: Spec
@@ -89,7 +89,7 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def measure(spec: Spec, cluster: Cluster, load: ClusterLoad, place: Place) -> list[Look]:
-    """Write, and look at all nodes from time to time."""
+    """Write, and sample all nodes periodically."""
     piece = max(1, spec.writes // spec.looks)
     looks: list[Look] = []
     for done in range(0, spec.writes, piece):
@@ -106,7 +106,7 @@ def measure(spec: Spec, cluster: Cluster, load: ClusterLoad, place: Place) -> li
 
 
 def look(cluster: Cluster, place: Place, writes: int) -> list[Look]:
-    """Return what each node holds now."""
+    """Return a sample of each node."""
     found = []
     for name, status in cluster.statuses(timeout_ms=10_000).items():
         if status is None:
@@ -136,7 +136,7 @@ def directory_bytes(directory: Path) -> int:
 
 
 def problems(spec: Spec, looks: list[Look], *, judge_memory: bool = True) -> list[str]:
-    """Return what was not bounded; a short run says nothing about memory."""
+    """Return the violated bounds. Memory is not checked in a short run."""
     found = [
         f"{one.node} had a log of {one.log_bytes:,} bytes after {one.writes:,} writes, over "
         f"{spec.max_log_bytes:,}"
@@ -164,14 +164,14 @@ def memory_of_halves(own: list[Look]) -> tuple[int, int]:
 
 
 def parser(words: argparse.ArgumentParser) -> None:
-    """Add the words of `bench bounded`."""
+    """Add the arguments of `bench bounded`."""
     words.add_argument("--writes", type=int, default=Spec().writes, help="writes (2000000)")
     words.add_argument("--dir", help="where the data goes: a disk (default $TMPDIR, else build/)")
     words.add_argument("--json", action="store_true", help="print one JSON document")
 
 
 def main(options: argparse.Namespace) -> int:
-    """Write, judge and print; 8 when something grew without bound."""
+    """Run and print; return 8 if something grew without bound."""
     spec = Spec(writes=options.writes)
     with (
         open_place(options.dir) as place,
@@ -192,7 +192,7 @@ def main(options: argparse.Namespace) -> int:
 
 
 def line(one: Look) -> str:
-    """Return one look for people."""
+    """Format one sample."""
     return (
         f"{one.writes:>9,} writes  {one.node}  log {one.log_bytes / MIB:6.1f} MiB  "
         f"{one.kept_entries:>7,} entries  snapshot at {one.snapshot_index:>9,}  "
@@ -201,7 +201,7 @@ def line(one: Look) -> str:
 
 
 def lines(report: Report) -> list[str]:
-    """Return the report for people."""
+    """Format the report."""
     spec = report.spec
     head = f"{spec.writes:,} writes of {spec.size_bytes} B over {KEYS:,} keys, {spec.nodes} nodes"
     out = [f"{head}; the log may take {report.max_log_bytes / MIB:.1f} MiB"]

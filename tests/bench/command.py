@@ -1,4 +1,4 @@
-"""What the measuring commands share: their words, how they fail, how they are interrupted."""
+"""Argument types, output and error handling shared by the benchmark commands."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def positive(text: str) -> float:
 
 
 def tell(line: str) -> None:
-    """Write a line for people who wait."""
+    """Write a line of progress."""
     sys.stderr.write(line + "\n")
     sys.stderr.flush()
 
@@ -39,7 +39,7 @@ def write(line: str) -> None:
 
 
 def run(command: Callable[[], int]) -> int:
-    """Return the exit code of `command`; failures are told as the command line tells them."""
+    """Return the exit code of `command`; print failures in the format of zraft's CLI."""
     try:
         return command()
     except KeyboardInterrupt:

@@ -1,7 +1,7 @@
-"""How fast one core is: the simulator's events, beside a loop of plain Python in the same process.
+"""The speed of one core: simulator events per second, and a plain Python loop as a baseline.
 
-Processor time, not the clock on the wall: what else runs leaves it nearly alone. The plain loop is
-the machine's own figure: a core that does half as many additions does half as many events.
+Both use processor time, which other processes affect far less than wall time. A core that does half
+as many additions in the plain loop also handles half as many events.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import NamedTuple
 SEEDS = (0, 1, 2, 3)
 TIME_S = 8.0
 ADDITIONS = 2_000_000
-STEADY = 0.8  # the slowest plain loop by the quickest, where the core was nobody else's
+STEADY = 0.8  # slowest / fastest plain loop, on a core without other load
 
 
 class CpuRound(NamedTuple):
@@ -24,7 +24,7 @@ class CpuRound(NamedTuple):
 
 
 def is_steady(rounds: Sequence[CpuRound]) -> bool:
-    """Return whether the core ran at one speed: a core that others share runs at many."""
+    """Return whether the core ran at a constant speed, which a shared core does not."""
     plain = [found.additions_per_s for found in rounds]
     return min(plain) >= STEADY * max(plain)
 

@@ -1,10 +1,10 @@
-"""What a hand-over costs: writes go on without a pause while a leader hands over.
+"""Write unavailability during a leadership transfer.
 
-One client keeps a few durable writes outstanding, and does what a client does: it retries what was
-certainly not applied. Or it has a session, which repeats also what may have been applied, one write
-after the other. Meanwhile the command line stops the leader, or restarts all nodes in turn.
-*Unavailable* is the longest time without an acknowledgement, from just before the command until the
-next leader has served a while; what is usual stands beside.
+One client keeps a few durable writes outstanding, and retries those that were certainly not
+applied. Alternatively it writes sequentially in a session, which also retries unknown outcomes.
+Meanwhile the command line stops the leader, or restarts all nodes in turn. *Unavailable* is the
+longest time without an acknowledgement, from just before the command until the next leader has
+served for a while. The usual gap between acknowledgements is reported with it.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ class Writer(ABC):
     """A client that never stops writing; notes when each acknowledgement came."""
 
     def __init__(self) -> None:
-        """Nothing was written yet."""
+        """Start with no acknowledgements."""
         self.sent = 0
         self.answered_ns: list[int] = []
         self.failures: list[str] = []
@@ -62,7 +62,7 @@ class Writer(ABC):
 
 
 class PlainWriter(Writer):
-    """Several writes at a time, none of which has a name: an outcome may be unknown."""
+    """Several writes at a time, without a session, so an outcome may be unknown."""
 
     def __init__(self, client: Client) -> None:
         """Use a client that does nothing else meanwhile."""
@@ -93,7 +93,7 @@ class PlainWriter(Writer):
 
 
 class SessionWriter(Writer):
-    """One write after the other in a session: each must come to a good end."""
+    """One write after the other in a session: each must succeed."""
 
     def __init__(self, session: Session) -> None:
         """Use an open session."""

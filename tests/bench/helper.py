@@ -1,8 +1,7 @@
-"""Helper processes of a measurement: started by module name, spoken to by lines, never left over.
+"""Helper processes of a benchmark, controlled by lines on their standard input and output.
 
-A helper ends when its standard input is closed, so it ends with the process that started it,
-however that ended. It is in a session of its own: Ctrl-C reaches only the measuring process, which
-then cleans up in order.
+A helper exits when its standard input is closed, so it never outlives its parent. It runs in a
+session of its own: Ctrl-C reaches only the parent, which then cleans up in order.
 """
 
 from __future__ import annotations
@@ -34,7 +33,7 @@ class Helper:
         *,
         end_ms: int = END_MS,
     ) -> None:
-        """Start it; it says "ready" when it is. `end_ms`: how long it may take to end."""
+        """Start it; it prints "ready" once it is. `end_ms` is the timeout for its exit."""
         self._end_ms = end_ms
         self._module = module
         self._buffer = b""
@@ -63,7 +62,7 @@ class Helper:
         self.end()
 
     def wait_ready(self) -> None:
-        """Return when it has said that it is ready."""
+        """Wait until it reports that it is ready."""
         line = self.read_line(START_MS)
         assert line == "ready", (self._module, line)
 
@@ -82,7 +81,7 @@ class Helper:
         """Return its next line.
 
         Raises:
-            SupervisorError: it said nothing in time, or ended.
+            SupervisorError: it printed nothing in time, or exited.
         """
         assert self._process.stdout is not None
         out = self._process.stdout.fileno()
@@ -100,7 +99,7 @@ class Helper:
         return line.decode()
 
     def end(self) -> None:
-        """Close its input and wait for its end; kill it when it does not listen."""
+        """Close its input and wait for its exit; kill it after the timeout."""
         with contextlib.suppress(OSError):
             if self._process.stdin is not None:
                 self._process.stdin.close()
@@ -114,11 +113,11 @@ class Helper:
 
 
 def say_ready() -> None:
-    """As a helper: tell that everything is bound and opened."""
+    """In a helper: report that everything is bound and opened."""
     say("ready")
 
 
 def say(line: str) -> None:
-    """As a helper: write a line."""
+    """In a helper: write a line."""
     sys.stdout.write(line + "\n")
     sys.stdout.flush()

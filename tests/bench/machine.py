@@ -1,11 +1,11 @@
-"""What the machine can do at the moment: a round trip, a sync, and how late an idle loop wakes.
+"""The machine's baseline figures, which are printed with every measurement.
 
-Three figures that every measurement is printed beside. The round trip is one message there and back
-through ZeroMQ over ipc to another process that only echoes; the sync is one write into zero-filled
-space and its fdatasync; the wake-up delay is that of a process that does nothing but wait 5 ms,
-again and again: when it comes 20 ms late, other work took the machine, and times say nothing.
+    round trip      one ZeroMQ message over ipc to an echo process, and back
+    sync            one write into zero-filled space, and its fdatasync
+    wake-up delay   how late a process wakes that only sleeps for 5 ms in a loop. At 20 ms, other
+                    load dominates the machine, and timings are meaningless
 
-As a program it is one of the helpers: `echo <socket>` or `watch`.
+Run as a program, this module is one of the helpers: `echo <socket>` or `watch`.
 """
 
 from __future__ import annotations
@@ -126,7 +126,7 @@ class Machine:
 
 
 def echo(endpoint: str) -> None:
-    """Send back what comes, until standard input is closed."""
+    """Echo messages, until standard input is closed."""
     context = zmq.Context()
     socket = context.socket(zmq.ROUTER)
     socket.bind(endpoint)
@@ -143,7 +143,7 @@ def echo(endpoint: str) -> None:
 
 
 def watch() -> None:
-    """Wait 5 ms again and again; answer each line with the largest delay since the last one."""
+    """Sleep for 5 ms in a loop; answer each line with the largest delay since the last one."""
     poll = select.poll()
     poll.register(STDIN, select.POLLIN)
     worst_ns = 0
@@ -161,7 +161,7 @@ def watch() -> None:
 
 
 def main() -> None:
-    """Be the helper that the command line names."""
+    """Run the helper that the arguments name."""
     if sys.argv[1] == "echo":
         echo(sys.argv[2])
     else:

@@ -1,9 +1,9 @@
-"""Where a measurement keeps its files, and that nothing of it is left afterwards.
+"""Temporary directories and clusters for a benchmark.
 
-Durable writes are measured on a disk: a directory in memory makes every number a lie. Sockets live
-elsewhere, because their paths must be short. Both directories are removed at the end, however the
-end came: SIGTERM and SIGHUP are turned into an exception, as Ctrl-C is. A kill -9 leaves files, but
-no process of a cluster that `open_cluster` started and nobody started again (bar 1 does).
+Data must be on a disk, because syncs on a memory file system cost nothing. Sockets are in another
+directory, because their paths must be short. Both are removed on exit; SIGTERM and SIGHUP raise an
+exception, like Ctrl-C. A kill -9 leaves files behind, but no process of a cluster that
+`open_cluster` started, unless it was restarted since (as bar 1 does).
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ NAME = "bench"
 
 
 class Host(msgspec.Struct, frozen=True, kw_only=True):
-    """What numbers depend on and no clock shows."""
+    """The software and hardware that a result depends on."""
 
     zraft: str
     python: str
@@ -60,7 +60,7 @@ class Place(NamedTuple):
 
 
 def describe_host(place: Place) -> Host:
-    """Return what is to be printed with every number."""
+    """Return the description of the host that is printed with every result."""
     return Host(
         zraft=__version__,
         python=platform.python_version(),
@@ -143,7 +143,7 @@ def open_cluster(
 
 
 def _bring_up(spec: UpSpec, environ: Mapping[str, str]) -> Foreground | None:
-    """Start a cluster that ends with this process; signals stay with who had them before."""
+    """Start a cluster that ends with this process; leave the signal handlers unchanged."""
     before = {number: signal.getsignal(number) for number in (signal.SIGINT, *ENDING)}
     try:
         return Cluster.up(spec, environ).foreground

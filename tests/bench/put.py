@@ -1,12 +1,12 @@
-"""`bench put`: durable writes per second and their latency, zraft beside the bare loop.
+"""`bench put`: throughput and latency of durable writes, for zraft and for the bare loop.
 
-Both run at the same time, one loads while the other idles, in turn: bare, zraft, bare, zraft. So a
-pair of numbers is seconds apart and shares what else the machine is busy with. What counts is the
-ratio of each pair, and the median of the ratios; single numbers come and go with the machine. The
-idle zraft nodes cost the bare loop a little: that is measured and printed, too.
+Both stay running, and take load alternately: bare, zraft, bare, zraft. So the two results of a pair
+are seconds apart, and see the same background load. The figure that counts is the median of the
+pairs' ratios; absolute numbers vary with the machine. The processor time that the idle zraft nodes
+take from the bare loop is measured and printed too.
 
-Both are driven by one process that keeps a number of writes outstanding over one socket: the bare
-loop by its own few lines, zraft by `zraft.Client`.
+Each is driven by one process that keeps a number of writes outstanding over one socket: the bare
+loop by its own small client, zraft by `zraft.Client`.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ class Cell(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Report(msgspec.Struct, frozen=True, kw_only=True):
-    """Everything that was measured."""
+    """The results of a run."""
 
     schema: str
     size_bytes: int
@@ -71,7 +71,7 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Spec(msgspec.Struct, frozen=True, kw_only=True):
-    """What to measure."""
+    """The parameters of a run."""
 
     nodes: list[int]
     outstanding: list[int]
@@ -154,7 +154,7 @@ def _middle(rates: list[Rates]) -> Rates:
 
 
 def parser(words: argparse.ArgumentParser) -> None:
-    """Add the words of `bench put`."""
+    """Add the arguments of `bench put`."""
     words.add_argument("--nodes", type=numbers, default=[3, 5], help="cluster sizes (3,5)")
     words.add_argument(
         "--outstanding", type=numbers, default=[1, 64, 1000], help="writes in flight (1,64,1000)"
@@ -194,7 +194,7 @@ def main(options: argparse.Namespace) -> int:
 
 
 def tell_pair(nodes: int, outstanding: int, pair: Pair) -> None:
-    """Show that something goes on."""
+    """Print progress."""
     tell(
         f"{nodes} nodes, {outstanding:>4} outstanding:"
         f" bare {pair.bare.writes_per_s:>7.0f}/s, zraft {pair.zraft.writes_per_s:>6.0f}/s,"
@@ -203,7 +203,7 @@ def tell_pair(nodes: int, outstanding: int, pair: Pair) -> None:
 
 
 def host_lines(host: Host, machine: MachineFigures) -> list[str]:
-    """Return what every result is printed under."""
+    """Return the header of a report."""
     return [
         (
             f"zraft {host.zraft}, Python {host.python}, Linux {host.kernel}, {host.cpus} cores; "
@@ -218,7 +218,7 @@ def host_lines(host: Host, machine: MachineFigures) -> list[str]:
 
 
 def lines(report: Report) -> list[str]:
-    """Return the report for people."""
+    """Format the report."""
     pairs = [pair for cell in report.cells for pair in cell.pairs]
     out = host_lines(report.host, report.machine)
     out += [

@@ -1,9 +1,9 @@
-"""What a snapshot of a large store costs those who write meanwhile.
+"""The effect of a snapshot of a large store on concurrent writes.
 
 Three nodes hold a million keys of 100 B; all three are told to take a snapshot at the same time, on
-one machine, while 1,000 writes a second go on, half of them of new keys, so that every table grows.
-The nodes count the lengths of their turns and the silences of their leader
-(`zraft.events.histogram`); what they counted before is taken off.
+one machine, while 1,000 writes a second continue, half of them of new keys, so that every table
+grows. The nodes count the lengths of their turns and the silences of their leader
+(`zraft.events.histogram`); the counts from before the snapshot are subtracted.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ class Figures(NamedTuple):
         )
 
     def line(self) -> str:
-        """Return what was counted, for people."""
+        """Format the counts."""
         return (
             f"{self.elapsed_ms:,.0f} ms, {self.writes} writes; of {self.slices} slices "
             f"{self.long_slices} over {MAX_SLICE_MS} ms; of {self.turns} turns "
@@ -71,10 +71,10 @@ def fill(load: ClusterLoad, keys: int = KEYS) -> None:
 
 
 def measure(cluster: Cluster, load: ClusterLoad, keys: int = KEYS) -> Figures:
-    """Take a snapshot on all nodes while writes go on; the store holds `keys` keys.
+    """Take a snapshot on all nodes while writes continue; the store holds `keys` keys.
 
     Raises:
-        SupervisorError: a node did not answer, or no snapshot came of it.
+        SupervisorError: a node did not answer, or took no snapshot.
     """
     before = counters(cluster)
     start_ns = clock.monotonic_ns()
@@ -115,7 +115,7 @@ def figures(
     elapsed_ms: float,
     writes: int,
 ) -> Figures:
-    """Return what was counted between two looks."""
+    """Return the difference between two samples."""
 
     def counted(counter: str) -> int:
         return sum(after[name][counter] - before[name][counter] for name in before)

@@ -1,4 +1,4 @@
-"""How long do the most expensive requests hold the loop of a store with 1,000,000 keys?
+"""The time for which the most expensive requests block a store with 1,000,000 keys.
 
     python -m tests.bench.steps
 
@@ -85,7 +85,7 @@ def measure(store: Store) -> dict[str, list[float]]:
         timed("renew leases", store.apply, codec.encode_renew([*leases]))
         over = codec.encode_expire([*store.kv._keys.leases.over(HOUR_MS, MAX_EXPIRED)])
         timed("expire leases", partial(store.kv.apply, Ctx(0, 1, HOUR_MS)), over)
-        timed("count the past", store.query, codec.encode_range(count, before))
+        timed("count at an old revision", store.query, codec.encode_range(count, before))
         timed("watch", store.query, codec.encode_watch(codec.Watch(b"", b"", before)))
         timed("begin a snapshot", lambda _: store.kv.snapshot(), b"")
     for back in range(ROUNDS, 0, -1):

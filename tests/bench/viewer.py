@@ -1,10 +1,10 @@
-"""`bench viewer`: the processor time that somebody who looks at the dashboard costs the cluster.
+"""`bench viewer`: the processor time that one dashboard viewer costs the cluster.
 
-In turn, nobody looks and one viewer reads the page's stream, while the same writes go on. The
-difference is what the viewer costs, in all processes of the cluster together: the web process reads
-and tells, and the nodes log every message. The browser does not count, and neither does who writes.
+Rounds without a viewer alternate with rounds in which one viewer reads the page's stream, under the
+same writes. The difference covers all processes of the cluster: the web process reads and streams
+events, and the nodes log every message. The browser and the writer are not counted.
 
-As a program it is the viewer: it reads until its standard input is closed.
+Run as a program, this module is the viewer: it reads until its standard input is closed.
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ class Load(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Report(msgspec.Struct, frozen=True, kw_only=True):
-    """Everything that was measured."""
+    """The results of a run."""
 
     schema: str
     nodes: int
@@ -85,7 +85,7 @@ class Watched:
     """A cluster that serves its page, and a client that writes to it."""
 
     def __init__(self, place: Place, load: ClusterLoad) -> None:
-        """Wait until the page is there."""
+        """Wait until the page is served."""
         self._load = load
         self._written = 0
         self._door = _wait_for_door(place)
@@ -103,9 +103,9 @@ class Watched:
             unseen, _ = self._used(seconds, writes_per_s)
             with Helper(MODULE, [self._door.address, self._door.look]) as viewer:
                 viewer.wait_ready()
-                self._write(SETTLE_MS, writes_per_s)  # the story so far is read once
+                self._write(SETTLE_MS, writes_per_s)  # the existing log is read once
                 seen, web = self._used(seconds, writes_per_s)
-            clock.pause(TRACE_MS)  # so long the nodes still log every message
+            clock.pause(TRACE_MS)  # the nodes log every message for this long
             yield Round(unseen=unseen, seen=seen, web=web)
 
     def _used(self, seconds: int, writes_per_s: int) -> tuple[float, float]:
@@ -142,7 +142,7 @@ def _wait_for_door(place: Place) -> Door:
 
 
 def parser(words: argparse.ArgumentParser) -> None:
-    """Add the words of `bench viewer`."""
+    """Add the arguments of `bench viewer`."""
     words.add_argument("--nodes", type=int, default=5, help="the cluster's size (5)")
     words.add_argument(
         "--writes", type=int, nargs="+", default=[0, 50], help="writes per second (0 50)"
@@ -196,7 +196,7 @@ def _sum_up(writes_per_s: int, rounds: Sequence[Round]) -> Load:
 
 
 def line(writes_per_s: int, unseen: float, viewer: float, web: float) -> str:
-    """Return what was found, for people."""
+    """Format the report."""
     return (
         f"{writes_per_s:>5} writes/s: the cluster uses {unseen:.1%} without a viewer;"
         f" a viewer costs {viewer:.1%}, of which the web process {web:.1%}"

@@ -1,11 +1,11 @@
-"""`bench watch`: how soon watchers hear of a write, and what they cost the nodes.
+"""`bench watch`: the latency of watch events, and the nodes' processor time for them.
 
 Three nodes take writes at a fixed rate, first without watchers, then with them. The watchers are
 tasks of one helper process, which share a few connections. The delay of an event runs from when the
 writer had its acknowledgement until the watcher's loop had the event, so it includes that process's
-own work on all other watchers. It is negative if the watcher heard first.
+own work on all other watchers. It is negative if the event arrived first.
 
-As a program it is that helper: `<watchers> <keys> <events to wait for>`.
+As a program, it is that helper: `<watchers> <keys> <events to wait for>`.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ CASES = (
 
 
 class Figures(msgspec.Struct, frozen=True, kw_only=True):
-    """What one case showed. Processor time is that of all nodes together."""
+    """The result of one case. Processor time is that of all nodes together."""
 
     case: Case
     events: int
@@ -60,7 +60,7 @@ class Figures(msgspec.Struct, frozen=True, kw_only=True):
     delay_max_ms: float
     unwatched_ms: float  # of processor time per write, heartbeats included
     watched_ms: float
-    waiting_cores: float  # with watchers, while nobody writes
+    waiting_cores: float  # with watchers, without writes
 
 
 def measure(case: Case, place: Place, seconds: float, settings: Settings | None = None) -> Figures:
@@ -103,7 +103,7 @@ def measure(case: Case, place: Place, seconds: float, settings: Settings | None 
 
 
 async def watch(watchers: int, keys: int, events: int) -> None:
-    """As the helper: watch, and say when each event came once all are there."""
+    """In the helper: watch, then print the arrival times of all events."""
     heard: list[tuple[int, int]] = []
     over, load = asyncio.Event(), Load(keys=keys)
     asyncio.get_running_loop().add_reader(sys.stdin, over.set)  # closed: the parent is gone
@@ -131,7 +131,7 @@ async def watch(watchers: int, keys: int, events: int) -> None:
 
 
 def parser(words: argparse.ArgumentParser) -> None:
-    """Add the words of `bench watch`."""
+    """Add the arguments of `bench watch`."""
     words.add_argument("--seconds", type=positive, default=6, help="of each phase of a case (6)")
     words.add_argument("--dir", help="where the data goes: a disk (default $TMPDIR, else build/)")
     words.add_argument("--json", action="store_true", help="print one JSON document")

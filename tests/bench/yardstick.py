@@ -1,15 +1,15 @@
 """The bare loop, zraft's yardstick: the messages and syncs of steady Raft with no Raft in it.
 
 FROZEN: numbers of different versions are compared through it, so it must stay what it is. Only its
-own bugs may be mended, and then every recorded ratio is void.
+own bugs may be fixed, and then every recorded ratio is void.
 
-Node 0 leads for ever. Each turn it takes what one client sent, sends the batch to every follower
-*before* its own disk starts, writes it (one write, one fdatasync), commits what a majority has
-synced, applies that to a dict, and answers all of it in one frame. Terms, elections, log matching,
-checks of what comes in, sessions and recovery are missing on purpose: what is left is what ZeroMQ,
-MessagePack, the disk and Python cost.
+Node 0 is always the leader. Each turn it takes what one client sent, sends the batch to every
+follower *before* its own disk starts, writes it (one write, one fdatasync), commits what a majority
+has synced, applies that to a dict, and answers all of it in one frame. Terms, elections, log
+matching, checks of what comes in, sessions and recovery are missing on purpose: what is left is
+what ZeroMQ, MessagePack, the disk and Python cost.
 
-As a program it is one node: `<number> <nodes> <socket directory> <data directory>`; it ends when
+As a program, it is one node: `<number> <nodes> <socket directory> <data directory>`; it ends when
 its standard input is closed.
 """
 
@@ -59,7 +59,7 @@ class BareDisk:
 
 
 def open_socket(context: zmq.Context[zmq.Socket[bytes]], kind: int) -> Any:
-    """Return a socket that holds many messages and forgets them when it is closed."""
+    """Return a socket that holds many messages and drops them when it is closed."""
     socket = context.socket(kind)
     socket.sndhwm = socket.rcvhwm = HWM
     socket.linger = 0
@@ -67,7 +67,7 @@ def open_socket(context: zmq.Context[zmq.Socket[bytes]], kind: int) -> Any:
 
 
 def lead(nodes: int, sockets: str, disk: BareDisk) -> None:
-    """Be node 0."""
+    """Run the leader, node 0."""
     context = zmq.Context()
     clients = open_socket(context, zmq.ROUTER)
     clients.bind(f"ipc://{sockets}/c0")
@@ -115,7 +115,7 @@ def lead(nodes: int, sockets: str, disk: BareDisk) -> None:
 
 
 def follow(me: int, sockets: str, disk: BareDisk) -> None:
-    """Be one of the others."""
+    """Run a follower."""
     context = zmq.Context()
     peer = open_socket(context, zmq.ROUTER)
     peer.bind(f"ipc://{sockets}/p{me}")
@@ -204,7 +204,7 @@ class BareLoop:
 
 
 def main() -> None:
-    """Be the node that the command line names."""
+    """Run the node that the arguments name."""
     me, nodes, sockets, data = sys.argv[1:5]
     disk = BareDisk(Path(data) / f"wal{me}")
     if me == "0":

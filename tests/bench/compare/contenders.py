@@ -1,4 +1,4 @@
-"""A contender is a context manager: it starts a cluster, and yields what measures it."""
+"""Contenders: context managers that start a cluster and yield a function that measures it."""
 
 from __future__ import annotations
 
@@ -56,14 +56,14 @@ def sample(latencies: Histogram, elapsed_s: float, nodes_s: float, generator_s: 
 
 
 def free_addresses(count: int) -> list[str]:
-    """Return addresses on the loopback interface at which nobody listens."""
+    """Return addresses on the loopback interface that are not in use."""
     with contextlib.ExitStack() as stack:
         taken = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
         return [f"127.0.0.1:{one.getsockname()[1]}" for one in taken]
 
 
 def git(*words: str) -> bytes:
-    """Return what git says about this checkout; ConfigError if it refuses."""
+    """Return git's output for this checkout; raise ConfigError if it fails."""
     done = subprocess.run(["git", "-C", ROOT, *words], capture_output=True, check=False)
     if done.returncode:
         raise ConfigError(

@@ -1,4 +1,4 @@
-"""A helper that holds a zraft cluster and names its nodes' pids: `<nodes> <sockets> <data>`.
+"""A helper that runs a zraft cluster and prints its nodes' pids: `<nodes> <sockets> <data>`.
 
 It is a process of its own so that PYTHONPATH can give it the zraft of another commit.
 """

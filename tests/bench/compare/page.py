@@ -56,7 +56,7 @@ AIMS = (
 )
 
 
-def judge(aim: Aim, results: Mapping[str, Result]) -> list[str]:
+def aim_row(aim: Aim, results: Mapping[str, Result]) -> list[str]:
     """Return the row of an aim. The figure is the median of the ratios of the rounds."""
     field = "nodes_us" if aim.is_cost else "per_s"
     row = [f"{aim.load}, {'CPU of the nodes' if aim.is_cost else 'rate'}", aim.text]
@@ -110,7 +110,7 @@ def _time_aims(results: Mapping[str, Result]) -> Iterator[list[str]]:
 
 def aims(results: Mapping[str, Result]) -> str:
     """Return the table of all aims."""
-    rows = [*(judge(aim, results) for aim in AIMS), *_time_aims(results)]
+    rows = [*(aim_row(aim, results) for aim in AIMS), *_time_aims(results)]
     return _table(["measure", "against", "aim", "measured (range of rounds)", "verdict"], rows)
 
 

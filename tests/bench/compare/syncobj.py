@@ -4,7 +4,7 @@ PySyncObj has no clients: the load runs inside the leader, in the thread that ti
 all waiting for Python's lock. Its speed depends much on how often it sends, so several settings
 compete, and the best one counts.
 
-As a program it is one node: `<period in ms> <directory> <own address> <other addresses…>`. It
+As a program, it is one node: `<period in ms> <directory> <own address> <other addresses…>`. It
 answers each line with a load by a tally, or by an empty line if it does not lead.
 """
 
@@ -102,7 +102,7 @@ def _write(node: Any, store: Any, load: Load) -> Tally:
 
 
 def main() -> None:
-    """Be one node."""
+    """Run one node."""
     period_ms, directory, own, *others = sys.argv[1:]
     library = importlib.import_module("pysyncobj")  # not a dependency, so mypy does not know it
     store = importlib.import_module("pysyncobj.batteries").ReplDict()

@@ -19,7 +19,7 @@ def verdict(values: dict[str, list[float]], bound: float, *, is_cost: bool = Fal
     """Judge `zraft` against `other`, given a rate or cost for each round."""
     samples = {name: [Sample(one, 0, 0, one, 0) for one in found] for name, found in values.items()}
     aim = page.Aim("", "part", "load", "other", bound, is_cost=is_cost)
-    return page.judge(aim, {"part": Result(samples={"load": samples})})[-1]
+    return page.aim_row(aim, {"part": Result(samples={"load": samples})})[-1]
 
 
 @pytest.mark.parametrize(
