@@ -1,8 +1,8 @@
-"""The only module that reads a clock, or lets time pass.
+"""Clocks and sleeping. No other module reads a clock.
 
-Raft's timers use CLOCK_BOOTTIME. It continues while the machine sleeps, so a laptop that wakes up
-knows that its leases and leaders are old. Lines of telemetry carry CLOCK_MONOTONIC, which all
-processes of a host share, so that they can be merged. Wall time is only for people.
+Raft's timers use CLOCK_BOOTTIME. It keeps running during suspend, so leases and election timers
+have expired when a laptop resumes. Log lines carry CLOCK_MONOTONIC, which all processes of a host
+share, so that they can be merged. Wall time is only for display.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ def monotonic_ms() -> int:
 
 
 def wall_time_ns() -> int:
-    """Return the wall clock, nanoseconds since the epoch: for people, never for decisions."""
+    """Return the wall clock in nanoseconds since the epoch: for display, never for decisions."""
     return time.time_ns()
 
 
@@ -41,5 +41,5 @@ def boot_wall_ns() -> int:
 
 
 def pause(ms: float) -> None:
-    """Do nothing for `ms` milliseconds, before checking again a condition that sends no signal."""
+    """Sleep for `ms` milliseconds, between polls of a condition that has no notification."""
     time.sleep(ms / 1000)

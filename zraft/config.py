@@ -1,14 +1,15 @@
-"""The configuration: TOML files, environment and flags become frozen structs that obey every rule.
+"""Settings: loaded from a TOML file, the environment and flags into validated, frozen structs.
 
     flags  >  environment  >  the file given, or ./zraft.toml  >  defaults
 
-This module reads one file, never guesses, and ignores nothing. It refuses an unknown section or key
-and a value that breaks a rule, before any process starts, and names the place, the key, the value
-and the rule. configs/default.toml documents every key; a test compares it with the defaults below.
+This module reads one file and ignores nothing in it. An unknown section or key, or a value that
+breaks a rule, is rejected before any process starts, with an error that names the source, the key,
+the value and the rule. configs/default.toml documents every key; a test compares it with the
+defaults below.
 
 Keys are `section.name`. The environment variable for `timing.election_min_ms` is
-`ZRAFT_TIMING_ELECTION_MIN_MS`. The last part of a name is the unit of a bare number; text may
-bring its own, such as "64 MiB" or "2min".
+`ZRAFT_TIMING_ELECTION_MIN_MS`. The last part of a name is the unit of a bare number; a string may
+carry its own unit, such as "64 MiB" or "2min".
 """
 
 from __future__ import annotations
@@ -45,7 +46,7 @@ _SWITCH_WORDS = dict.fromkeys(("true", "yes", "on", "1"), True) | dict.fromkeys(
 )
 
 Origins = dict[str, str]
-"""Dotted key → where its value came from, for people: `default`, a file, a variable, a flag."""
+"""Dotted key → the source of its value: `default`, a file, a variable or a flag."""
 
 
 class Timing(Struct, frozen=True, forbid_unknown_fields=True):
@@ -61,7 +62,7 @@ class Timing(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Replication(Struct, frozen=True, forbid_unknown_fields=True):
-    """How much a leader sends ahead of one follower's answers."""
+    """Flow control: how much a leader sends to one follower without acknowledgement."""
 
     max_inflight_messages: Annotated[int, Meta(ge=1, le=10_000)] = 64
     max_inflight_bytes: Bytes = MIB
@@ -90,7 +91,7 @@ class Snapshot(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Sessions(Struct, frozen=True, forbid_unknown_fields=True):
-    """The terms under which a leader opens a client's session; it writes them into the log."""
+    """Limits of client sessions. The leader records them in the log when it opens a session."""
 
     ttl_ms: Millis = 1_800_000
     max_sessions: Annotated[int, Meta(ge=1, le=1_000_000)] = 10_000
@@ -98,7 +99,7 @@ class Sessions(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Store(Struct, frozen=True, forbid_unknown_fields=True):
-    """How much the key-value store keeps; a leader writes it into the log."""
+    """History retention and quota of the key-value store. The leader records them in the log."""
 
     history_revisions: Annotated[int, Meta(ge=1, le=10_000_000)] = 1_000_000
     history_ms: Annotated[int, Meta(ge=1000, le=366 * 86_400_000)] = 3_600_000
@@ -107,7 +108,7 @@ class Store(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Reads(Struct, frozen=True, forbid_unknown_fields=True):
-    """What reads may rely on."""
+    """Lease-based reads."""
 
     lease: bool = False
     clock_drift_percent: Annotated[int, Meta(ge=1, le=90)] = 10
@@ -157,13 +158,13 @@ class Supervisor(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Testing(Struct, frozen=True, forbid_unknown_fields=True):
-    """What testers may do to a node."""
+    """Whether fault injection is allowed."""
 
     faults: Literal["allowed", "refused"] = "allowed"
 
 
 class Config(Struct, frozen=True, forbid_unknown_fields=True):
-    """Every setting, checked: if a `Config` exists, it obeys all rules."""
+    """All settings. Validated on construction, so every `Config` satisfies all rules."""
 
     timing: Timing = field(default_factory=Timing)
     replication: Replication = field(default_factory=Replication)
@@ -191,7 +192,7 @@ class Config(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Rule(Struct, frozen=True):
-    """A rule between keys: the sentence, the keys it names, and the test."""
+    """A constraint between settings: its description, the keys involved, and the predicate."""
 
     sentence: str
     keys: tuple[str, ...]
@@ -210,7 +211,7 @@ RULES = (
         lambda v: 2 * v["timing.heartbeat_ms"] <= v["timing.election_min_ms"],
     ),
     Rule(
-        "reads.lease needs timing.check_quorum (a lease rests on what makes voters wait)",
+        "reads.lease needs timing.check_quorum (voters must not vote while a lease may be valid)",
         ("reads.lease", "timing.check_quorum"),
         lambda v: v["timing.check_quorum"] or not v["reads.lease"],
     ),
@@ -351,8 +352,8 @@ def _checked(key: str, value: object, *, origin: str) -> Any:
             try_=_similar(key),
         )
     try:
-        meant = _from_text(key, value) if isinstance(value, str) else value
-        return msgspec.convert(meant, KEYS[key])
+        parsed = _from_text(key, value) if isinstance(value, str) else value
+        return msgspec.convert(parsed, KEYS[key])
     except ValueError as error:
         rule = _rule_of(key)
         raise ConfigError(
@@ -363,7 +364,7 @@ def _checked(key: str, value: object, *, origin: str) -> Any:
 
 
 def _from_text(key: str, text: str) -> object:
-    """Return what text means for a key; ValueError if it is no quantity of the key's kind."""
+    """Parse a string as the type and unit of a key; ValueError if that fails."""
     kind = KEYS[key]
     word = text.strip().lower()
     if kind is bool:
@@ -388,7 +389,7 @@ def _from_text(key: str, text: str) -> object:
 
 
 def _rule_of(key: str) -> str:
-    """Return which values a key takes, in words."""
+    """Describe the values that a key accepts."""
     kind = KEYS[key]
     if kind is bool:
         return "possible values: true, false"
@@ -410,12 +411,12 @@ def _similar(key: str) -> str:
 
 
 def _refuse_rule(rule: Rule, values: Mapping[str, Any], origins: Origins) -> NoReturn:
-    told = [
+    settings = [
         f"{key} = {values[key]}" + (f" ({origins[key]})" if key in origins else "")
         for key in rule.keys
     ]
     raise ConfigError(
-        f"impossible configuration: {', '.join(told)}",
+        f"impossible configuration: {', '.join(settings)}",
         why=f"the rule is: {rule.sentence}",
         try_=("change one of them", EXPLAIN),
     )

@@ -1,4 +1,4 @@
-"""The closed list of events: every name that can appear in a `log.jsonl` or a `trace.jsonl`.
+"""The catalog of all events that can appear in a `log.jsonl` or a `trace.jsonl`.
 
 An event is named `noun.verb_past`. Facts are fields, never text. Decisions go to the stream `log`,
 which is always written. Single messages, entries and state steps go to the stream `trace`, which is
@@ -17,10 +17,10 @@ from zraft.events.spec import log_event as _log
 from zraft.events.spec import trace_event as _trace
 
 ABOUT_MESSAGES = "pre_vote ok first count match_index"
-"""What `zraft.core.messages.facts` tells of some kinds of messages only."""
+"""The fields of `zraft.core.messages.facts` that only some message kinds have."""
 
 EVENTS: dict[str, EventSpec] = {
-    # ------------------------------------------------------------------------ the life of a node
+    # ---------------------------------------------------------------------------- node lifecycle
     "node.started": _log(
         "info",
         "version config_digest restored_term last_index snapshot_index",
@@ -35,20 +35,20 @@ EVENTS: dict[str, EventSpec] = {
         " process.",
     ),
     "node.stopping": _log(
-        "info", "reason", "stopping: {reason}", "The node was told to stop (signal, control)."
+        "info", "reason", "stopping: {reason}", "A signal or a control request stops the node."
     ),
     "node.stopped": _log(
         "info",
         "reason exit_code",
         "stopped with exit code {exit_code}: {reason}",
-        "The last line of a process that shuts down in order.",
+        "The last line of a process that shuts down gracefully.",
     ),
     "node.failed": _log(
         "error",
         "exit_code error why",
         "failed with exit code {exit_code}: {error}",
-        "The last line of a process that stops because an invariant is broken or something outside"
-        " it failed.",
+        "The last line of a process that stops because of a broken invariant or an external"
+        " failure.",
     ),
     **CORE_EVENTS,
     # ---------------------------------------------------------------------------------- peers
@@ -87,14 +87,14 @@ EVENTS: dict[str, EventSpec] = {
     "peer.rolled_back": _log(
         "warning",
         "peer incarnation seen",
-        "{peer} sends as incarnation {incarnation}, but {seen} was seen before; told it so",
+        "{peer} sends as incarnation {incarnation}, but {seen} was seen before; rejected it",
         "Either frames from before a restart arrived late, or the peer's data directory was rolled"
         " back to an older state. In the second case the peer exits with code 65.",
     ),
     "peer.copied": _log(
         "warning",
         "peer",
-        "two processes are {peer}, with the same boot count; listening to the first one",
+        "two processes are {peer}, with the same incarnation; accepting the first one",
         "The second one runs on a copy of the data directory, or on one that was restored from a"
         " copy. It exits with code 75, unless it is at another address than the member's.",
     ),
@@ -115,7 +115,7 @@ EVENTS: dict[str, EventSpec] = {
     "socket.lost": _log(
         "error",
         "path reason",
-        "{path} was deleted and cannot be made again: {reason}",
+        "{path} was deleted and cannot be recreated: {reason}",
         "Existing connections still work. The process tries again twice a second.",
     ),
     "peer.garbage": _log(
@@ -136,7 +136,7 @@ EVENTS: dict[str, EventSpec] = {
         "info",
         "peer term",
         "leader {peer} of term {term} is alive after all",
-        "A message of the leader's term arrived after the hint, which no longer counts.",
+        "A message of the leader's term arrived after the hint, so the hint is discarded.",
     ),
     "fault.injected": _log(
         "warning",
@@ -155,15 +155,15 @@ EVENTS: dict[str, EventSpec] = {
     "request.taken": _trace(
         "request place index peer",
         "took request {request}: {place}",
-        "A client's request waits here. `place`: proposed (as the entry `index`), forwarded (to the"
-        " leader, `peer`), reading, or parked until there is a leader, when it is reported again."
-        " `request` is the id that the client shows.",
+        "A request is pending, in the state `place`: proposed (as entry `index`), forwarded"
+        " (to the leader, `peer`), reading, or parked until there is a leader, when it is reported"
+        " again. `request` is the id that the client shows.",
     ),
     "request.answered": _trace(
         "request index code elapsed_ms",
         "answered request {request} after {elapsed_ms} ms: {code}",
-        "The client, or the node that forwarded the request, was told how it ended. `index`: its"
-        " entry, or the state that was read. A request that this node refused was never taken.",
+        "The reply was sent to the client, or to the node that forwarded the request. `index`: its"
+        " entry, or the state that was read. A refused request has no `request.taken`.",
     ),
     "request.repeated": _trace(
         "index request",
@@ -235,14 +235,14 @@ EVENTS: dict[str, EventSpec] = {
         "error",
         "index reason",
         "no snapshot at index {index}: {reason}",
-        "The disk refused the snapshot, or the state machine raised an exception. The log still"
+        "Writing the snapshot failed, or the state machine raised an exception. The log still"
         " holds everything, and grows until a snapshot succeeds.",
     ),
     "snapshot.not_freed": _log(
         "warning",
         "reason",
         "could not delete an old snapshot: {reason}",
-        "The disk refused. The file takes up space until the next start, which deletes it.",
+        "The deletion failed. The file takes up space until the next start, which deletes it.",
     ),
     "level.raised": _log(
         "info",
@@ -327,15 +327,15 @@ EVENTS: dict[str, EventSpec] = {
         "warning",
         "reason",
         "rebuilt state.json from the locks, because it was not readable: {reason}",
-        "The supervisor keeps running what runs, and leaves down what is down. The old file is"
+        "Running nodes keep running, and stopped nodes stay stopped. The old file is kept as"
         " state.json.broken.",
     ),
     "supervisor.unreachable": _log(
         "error",
         "reason",
         "other hosts cannot reach this one: {reason}",
-        "The supervisor could not listen at the address of this host, or somebody else answers"
-        " there. It starts no node before you ask for one.",
+        "The supervisor could not listen at the address of this host, or another process answers"
+        " there. It starts no node until you request it.",
     ),
     "supervisor.stuck": _log(
         "error",
@@ -345,7 +345,7 @@ EVENTS: dict[str, EventSpec] = {
         " after it has recorded that durably.",
     ),
     "supervisor.stopped": _log(
-        "info", "reason", "supervisor stopped: {reason}", "The supervisor shut down in order."
+        "info", "reason", "supervisor stopped: {reason}", "The supervisor shut down gracefully."
     ),
     "supervisor.member_added": _log(
         "info",
@@ -384,7 +384,7 @@ EVENTS: dict[str, EventSpec] = {
         "info",
         "name child_pid exit_code signal expected",
         "{name} (pid {child_pid}) ended: exit code {exit_code}, signal {signal}",
-        "A node process ended. `expected` is true if someone asked for that.",
+        "A node process ended. `expected` is true if it was stopped or killed on request.",
     ),
     "process.backoff": _log(
         "warning",
@@ -396,7 +396,7 @@ EVENTS: dict[str, EventSpec] = {
         "error",
         "name reason exit_code",
         "will not restart {name}: {reason}",
-        "A restart cannot fix this: the exit code says so, or the node crashed too often.",
+        "The exit code marks a permanent failure, or the node crashed too often.",
     ),
     "process.adopted": _log(
         "info",
@@ -422,9 +422,9 @@ EVENTS: dict[str, EventSpec] = {
     "helper.ended": _log(
         "warning",
         "name exit_code delay_ms text",
-        "{name} ended by itself: {text}",
-        "The nodes do not notice. It starts again after `delay_ms`; null: not before you change"
-        " something. `text` is what it wrote last.",
+        "{name} exited unexpectedly: {text}",
+        "The nodes are not affected. It is restarted after `delay_ms`; if that is null, only after"
+        " you change its settings. `text` is its last output.",
     ),
     "process.foreign": _log(
         "error",
@@ -443,7 +443,7 @@ EVENTS: dict[str, EventSpec] = {
         "kind peer message_term epoch frame_seq bytes heartbeat",
         "{kind} to {peer}",
         "This node handed a message to the peer's socket. It carries `count` entries from the index"
-        " `first` on; `ok` is what an answer says. With `logging.trace` at auto, one line"
+        " `first` on; `ok` is a response's result. With `logging.trace` at auto, one line"
         " stands for a run of equal heartbeats or responses: `skipped` counts the earlier ones.",
         f"{ABOUT_MESSAGES} skipped",
     ),
@@ -481,19 +481,19 @@ def render_events_markdown() -> str:
         "",
         "| field | meaning |",
         "|---|---|",
-        "| `ts` | wall time in UTC, for people |",
+        "| `ts` | wall time in UTC, for display |",
         "| `level` | `debug`, `info`, `warning` or `error` |",
         "| `event` | a name from the tables below |",
         "| `msg` | the event as a sentence |",
-        "| `cluster`, `node`, `pid` | who wrote the line |",
-        "| `inc` | how often this data directory was started |",
+        "| `cluster`, `node`, `pid` | the process that wrote the line |",
+        "| `inc` | the incarnation: the number of starts from this data directory |",
         "| `seq` | counts the lines of this process across both files, from 1 |",
         "| `mono_ns` | CLOCK_MONOTONIC; orders the lines of different nodes |",
         "| `v` | the version of this format, 1 |",
         "",
         "A node adds " + ", ".join(f"`{name}`" for name in CONTEXT_FIELDS) + ".",
-        "`term` may be one that is only asked for; `own_term` is always the node's. `due_ms` is",
-        "the time until its election timeout; a leader has none.",
+        "`term` may be the proposed term of a pre-vote; `own_term` is always the node's.",
+        "`due_ms` is the time until its election timeout; a leader has none.",
         "",
         "The tables list the fields that each event adds; those with a `?` only if they apply.",
         "Units are the last part of a name.",

@@ -61,9 +61,9 @@ CORE_EVENTS: dict[str, EventSpec] = {
     "check_quorum.lost": _log(
         "warning",
         "term heard",
-        "steps down: heard only {heard} for an election timeout",
-        "A leader heard from no quorum for the longest election timeout and steps down (thesis"
-        " §6.2).",
+        "steps down: only {heard} responded within an election timeout",
+        "A leader had no contact with a quorum for the longest election timeout and steps down"
+        " (thesis §6.2).",
     ),
     "transfer.started": _log(
         "info",
@@ -82,7 +82,7 @@ CORE_EVENTS: dict[str, EventSpec] = {
         "info",
         "target outcome elapsed_ms",
         "transfer to {target} ended after {elapsed_ms} ms: {outcome}",
-        "`outcome`: done (the target was told and a later term began; `leader.changed` names its"
+        "`outcome`: done (TimeoutNow was sent and a later term began; `leader.changed` names its"
         " leader), timeout (this node still leads), target_gone or leadership_lost.",
     ),
     "lease.dropped": _log(
@@ -124,7 +124,7 @@ CORE_EVENTS: dict[str, EventSpec] = {
         "info",
         "index voters outgoing learners joining",
         "configuration {index}: voters {voters}, outgoing {outgoing}, learners {learners}",
-        "The newest configuration in the log. It takes effect at once, and is joint while"
+        "The newest configuration in the log. It takes effect immediately, and is joint while"
         " `outgoing` is not empty.",
     ),
     "config.committed": _log(
@@ -223,6 +223,6 @@ CORE_EVENTS: dict[str, EventSpec] = {
         "index error",
         "the command at index {index} raised {error}; every node returns that error",
         "The state machine raised an exception. The error is the replicated result, and the node"
-        " goes on with the next entry.",
+        " continues with the next entry.",
     ),
 }

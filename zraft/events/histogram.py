@@ -1,7 +1,7 @@
-"""Count how often something took long, by limits, so that you can compare two moments.
+"""Cumulative histograms of durations.
 
-A maximum since the start says nothing about the last minute; counters that only increase do. A
-short duration, which is the normal case, costs one comparison.
+Unlike a maximum since the start, increasing counters can be compared between two moments. A short
+duration, which is the normal case, costs one comparison.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ SYNC_LIMITS_MS = tuple(1 << power for power in range(14))
 
 
 class Lengths:
-    """Counts durations by the limits that they exceed."""
+    """A histogram that counts, for each limit, the durations above it."""
 
     def __init__(self, name: str, limits_ms: tuple[int, ...] = LIMITS_MS) -> None:
         """Count under `<name>_over_<limit>ms`."""
@@ -28,10 +28,10 @@ class Lengths:
         if length_ms <= self._limits_ms[0]:
             return
         self.worst_ms = max(self.worst_ms, length_ms)
-        for place, limit_ms in enumerate(self._limits_ms):
+        for position, limit_ms in enumerate(self._limits_ms):
             if length_ms <= limit_ms:
                 break
-            self._over[place] += 1
+            self._over[position] += 1
 
     def counters(self) -> dict[str, int]:
         """Return how many durations exceeded each limit."""

@@ -1,4 +1,4 @@
-"""What an event is: its stream, its level, its fields, and its meaning (`zraft.events.catalog`)."""
+"""The definition of an event: its stream, level, fields and meaning."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ RESERVED_FIELDS = frozenset(
 CONTEXT_FIELDS = ("role", "term", "own_term", "due_ms", "leader", "commit", "applied", "last")
 """What a node adds to each line; an event's own field of the same name takes precedence.
 
-So `term` may be one that is only asked for. `own_term` is always the node's. `due_ms` is the time
-until its election timeout; a leader has none.
+So `term` may be the proposed term of a pre-vote; `own_term` is always the node's. `due_ms` is the
+time until its election timeout; a leader has none.
 """
 
 
@@ -36,10 +36,10 @@ class EventSpec(NamedTuple):
 
 
 class Report(Protocol):
-    """Takes events: `Telemetry.emit` in a node."""
+    """A callable that logs an event, such as `Telemetry.emit`."""
 
     def __call__(self, event: str, /, **fields: object) -> None:
-        """Report one event of the closed list."""
+        """Log one event of the catalog."""
         ...
 
 

@@ -1,21 +1,21 @@
-"""What a process writes about itself: two files of JSON lines, `log.jsonl` and `trace.jsonl`.
+"""The writer of a process's two JSON log files, `log.jsonl` and `trace.jsonl`.
 
     emit(event, **fields)   decisions   → log.jsonl     always written
     trace(event, **fields)  messages    → trace.jsonl   off | auto (limited per second) | full
     repeat(key, event, …)   heartbeats  → trace.jsonl   with auto, one line for a run of equal ones
     notice(fact)            the core's typed facts      → the stream that `catalog` names
 
-This module buffers lines (at most 64, for at most 100 ms, and not at all from warning on) and
+This module buffers lines (at most 64, for at most 100 ms; warnings and errors not at all) and
 rotates the files by size. It is their only writer, so there are no races. It never blocks on
-another process: it uses no pipe, no socket and no lock. It never stops the process either: if the
-disk refuses a diagnostic line, the line is counted (`dropped_lines`) and lost. A wrong event name
-or field is a bug and fails an assert; tests/unit/events/test_catalog.py finds it first.
+another process: it uses no pipe, no socket and no lock. It never stops the process either: a line
+that cannot be written is counted (`dropped_lines`) and lost. A wrong event name or field is a bug
+and fails an assert; tests/unit/events/test_catalog.py finds it first.
 
 structlog binds and processes the events of the log (with one cached logger, because a lazy proxy
-costs twice as much). Traces may be a thousand times as many, and structlog was a quarter of what
-they cost. So they go through the same processors without it. msgspec encodes both. The files are
-opened with O_APPEND, and each flush is one `write`. So kill -9 loses at most the buffered lines,
-and cuts none in two.
+costs twice as much). Trace events can be a thousand times as frequent, and structlog would be a
+quarter of their cost, so they call the same processors directly. msgspec encodes both. The files
+are opened with O_APPEND, and each flush is one `write`, so kill -9 loses at most the buffered lines
+and never leaves a partial one.
 """
 
 from __future__ import annotations
@@ -48,15 +48,15 @@ TRACE_WINDOW_NS = 1_000_000_000
 REPEAT_WINDOW_NS = 2_000_000_000
 """A run of repeated events becomes one line this often, so that a day of them fits the files."""
 WATCHED_EVENTS_PER_S = 1000
-"""The most that a process traces because somebody looks."""
+"""The trace rate limit while a live viewer is attached."""
 MEMBER_FIELDS = frozenset(
     {"peer", "leader", "target", "votes", "heard", "voters", "outgoing", "learners", "joining"}
 )
-"""Fields of the core's facts that hold member ids; people see names instead."""
+"""Event fields that hold member ids, which are written as node names."""
 
 _FIELDS = {name: frozenset(spec.fields) for name, spec in EVENTS.items()}
 _POSSIBLE = {name: _FIELDS[name].union(spec.optional) for name, spec in EVENTS.items()}
-_SPOKEN_FIELDS = MEMBER_FIELDS | {"names", "pre_vote"}
+_FORMATTED_FIELDS = MEMBER_FIELDS | {"names", "pre_vote"}
 
 
 class Fact(Protocol):
@@ -76,8 +76,8 @@ def _label(member: int) -> str:
     return f"{member:016x}"
 
 
-def _spoken(value: object) -> object:
-    """Return what a sentence says for a name, a list of names, or the flag `pre_vote`."""
+def _format_field(value: object) -> object:
+    """Format a name, a list of names, or the flag `pre_vote` for the `msg` sentence."""
     if isinstance(value, bool):
         return "pre-vote" if value else "vote"
     if isinstance(value, list | tuple):
@@ -91,17 +91,17 @@ def _add_sentence(_logger: object, _level: str, fields: dict[str, Any]) -> dict[
 
 
 def sentence(fields: Mapping[str, Any]) -> str:
-    """Say an event as a sentence, for people."""
-    spoken = fields
-    if not _SPOKEN_FIELDS.isdisjoint(fields):
-        spoken = {**fields}
-        for name in _SPOKEN_FIELDS & fields.keys():
-            spoken[name] = _spoken(fields[name])
-    return EVENTS[fields["event"]].template.format_map(spoken)
+    """Return the human-readable `msg` of an event."""
+    formatted = fields
+    if not _FORMATTED_FIELDS.isdisjoint(fields):
+        formatted = {**fields}
+        for name in _FORMATTED_FIELDS & fields.keys():
+            formatted[name] = _format_field(fields[name])
+    return EVENTS[fields["event"]].template.format_map(formatted)
 
 
 def with_names(fields: Mapping[str, object], label: Callable[[int], str]) -> dict[str, object]:
-    """Return the fields of an event with names for the member ids; nobody has an empty one."""
+    """Return the fields with member ids replaced by names; id 0 becomes the empty string."""
     named = dict(fields)
     for name in MEMBER_FIELDS & fields.keys():
         value = fields[name]
@@ -122,7 +122,7 @@ class Moment(NamedTuple):
 
 
 class Held(NamedTuple):
-    """A line of the trace that is not rendered yet."""
+    """A trace line that is buffered but not rendered yet."""
 
     level: str
     event: str
@@ -152,7 +152,7 @@ class Telemetry:
         monotonic_ns: Callable[[], int] = clock.monotonic_ns,
         wall_time_ns: Callable[[], int] = clock.wall_time_ns,
     ) -> None:
-        """Open nothing yet; the first flush creates the files."""
+        """Set up both streams; the first flush creates the files."""
         self.context: Callable[[], Mapping[str, object]] = _no_context
         self.label: Callable[[int], str] = _label
         self.mode: TraceMode = trace
@@ -164,8 +164,8 @@ class Telemetry:
         self._encode = msgspec.json.Encoder(enc_hook=str).encode
         self._log = LineFile(directory / "log.jsonl", rotate_bytes, rotate_files)
         self._trace = LineFile(directory / "trace.jsonl", rotate_bytes, rotate_files)
-        self._who = {"cluster": cluster, "node": node, "pid": os.getpid(), "inc": incarnation}
-        self._log_lines = self._make_logger().bind(**self._who)
+        self._identity = {"cluster": cluster, "node": node, "pid": os.getpid(), "inc": incarnation}
+        self._log_lines = self._make_logger().bind(**self._identity)
         self._limits = {"off": 0, "auto": trace_events_per_s, "full": sys.maxsize}
         self._trace_limit = self._limits[trace]
         self._watched_until_ns = 0
@@ -179,18 +179,18 @@ class Telemetry:
 
     @property
     def dropped_lines(self) -> int:
-        """Return how many lines the disk refused since the start."""
+        """Return how many lines could not be written since the start."""
         return self._log.dropped_lines + self._trace.dropped_lines
 
     def identify(self, *, incarnation: int) -> None:
-        """Add the boot counter of the data directory to every line from now on."""
-        self._who["inc"] = incarnation
-        self._log_lines = self._log_lines.bind(**self._who)
+        """Add the incarnation to every line from now on."""
+        self._identity["inc"] = incarnation
+        self._log_lines = self._log_lines.bind(**self._identity)
 
     def emit(self, event: str, /, **fields: object) -> None:
-        """Write one event of the closed list, with its fields and no others, to its stream.
+        """Write one event of the catalog, with exactly its declared fields, to its stream.
 
-        From warning on, the line is in the file when this returns.
+        Warnings and errors are in the file when this returns.
         """
         spec = EVENTS.get(event)
         assert spec is not None, f"event {event!r} is not in zraft/events/catalog.py"
@@ -210,13 +210,13 @@ class Telemetry:
     def trace(self, event: str, /, **fields: object) -> None:
         """Write one event of the trace stream, unless traces are off or over their limit.
 
-        On a hot path, ask `takes` before you build the arguments.
+        On a hot path, call `takes` before you build the arguments.
         """
         if self.tracing:
             self.emit(event, **fields)
 
     def repeat(self, key: Hashable, event: str, /, **fields: object) -> None:
-        """Trace an event that only repeats the last one with this key. Ask `takes` first.
+        """Trace an event that repeats the last one with this key. Call `takes` first.
 
         With auto, and unless a viewer asked for more, only the newest of a run is written, with the
         number of the others in `skipped`. A run ends with its window, or before any other line. So
@@ -251,9 +251,9 @@ class Telemetry:
         return False
 
     def watch(self, mode: TraceMode, for_ms: int) -> None:
-        """Trace in this mode for a while, because somebody looks; never less than configured.
+        """Raise tracing to this mode for `for_ms`, for a live viewer; never lower it.
 
-        It needs no timer: the first event of the second after that time finds that it is over.
+        No timer is needed: expiry is checked at the start of each one-second window.
         """
         wanted = min(self._limits[mode], WATCHED_EVENTS_PER_S)
         self._trace_limit = max(self._trace_limit, wanted)
@@ -305,7 +305,7 @@ class Telemetry:
         self._waiting_since_ms = None
 
     def reopen(self) -> None:
-        """Write what is buffered and open the files again, in case someone moved them."""
+        """Flush and reopen the files, in case they were moved."""
         self.write_out()
         self._log.close()
         self._trace.close()
@@ -329,7 +329,7 @@ class Telemetry:
         )
 
     def _to_line(self, _logger: object, level: str, fields: dict[str, Any]) -> bytes:
-        """Add the moment, put what people look for first, and encode the line."""
+        """Add the timestamps and context, order the fields for reading, and encode the line."""
         seq, wall_ns, mono_ns, context = fields.pop("_moment")
         line = {
             "ts": self._timestamp(wall_ns),
@@ -368,7 +368,7 @@ class Telemetry:
     def _render_held(self) -> None:
         held, self._held = self._held, []
         for level, event, fields, moment in held:
-            line = {**self._who, **fields, "event": event, "_moment": moment}
+            line = {**self._identity, **fields, "event": event, "_moment": moment}
             self._trace.msg(self._to_line(None, level, _add_sentence(None, level, line)))
 
     def _timestamp(self, wall_ns: int) -> str:
@@ -379,7 +379,7 @@ class Telemetry:
         return f"{self._second_text}.{nanos // 1000:06d}Z"
 
     def _begin_window(self, now_ns: int) -> None:
-        """Begin the next second of traces."""
+        """Begin the next one-second window of the trace rate limit."""
         if self._suppressed:
             self._report_suppressed(now_ns)
         self._window_start_ns = now_ns
@@ -412,7 +412,7 @@ class LineFile:
         self._rotate_files = rotate_files
         self._descriptor = -1
         self._size_bytes = 0
-        self._cut = False
+        self._has_partial_line = False
 
     def msg(self, line: bytes) -> None:
         """Buffer one line; the 64th writes them all."""
@@ -431,12 +431,12 @@ class LineFile:
         try:
             if self._descriptor < 0:
                 self._open()
-            if self._cut:
-                data = b"\n" + data  # otherwise the rest of a cut line would swallow the next one
+            if self._has_partial_line:
+                data = b"\n" + data  # terminate the partial line first
             written = os.write(self._descriptor, data)
             self._size_bytes += written
-            self._cut = written < len(data)
-            if self._cut:
+            self._has_partial_line = written < len(data)
+            if self._has_partial_line:
                 raise OSError(errno.ENOSPC, "short write")
         except OSError:
             self.dropped_lines += count
@@ -456,7 +456,7 @@ class LineFile:
         self._descriptor = os.open(self.path, flags, 0o600)
         self._size_bytes = os.fstat(self._descriptor).st_size
         last = os.pread(self._descriptor, 1, self._size_bytes - 1) if self._size_bytes else b"\n"
-        self._cut = last != b"\n"
+        self._has_partial_line = last != b"\n"
 
     def _rotate(self) -> None:
         """Rename `.4` to `.5` … and the file to `.1`; the next flush opens a new one."""
@@ -469,7 +469,7 @@ class LineFile:
 
 
 class _ImportedOnUse(ModuleType):
-    """Stands in for the module of its name, and imports that when it is first used."""
+    """A placeholder in `sys.modules` that imports the real module on first use."""
 
     def __getattr__(self, name: str) -> object:
         if sys.modules.get(self.__name__) is self:
@@ -480,8 +480,8 @@ class _ImportedOnUse(ModuleType):
 def _import_structlog() -> Any:
     """Import structlog without `rich` and `asyncio`, which cost each start 40 and 27 ms.
 
-    Only its renderer for development needs the one, and only its methods for coroutines the other.
-    What the process has already imported stays as it is.
+    It needs `rich` only for its development renderer, and `asyncio` only for its async methods.
+    Modules that the process has already imported are left alone.
     """
     # None means "cannot be imported".
     stand_ins: dict[str, Any] = {"rich": None, "asyncio": _ImportedOnUse("asyncio")}

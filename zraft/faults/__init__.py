@@ -1,9 +1,6 @@
-"""Fault injection inside a node. `zraft fault` drives it.
+"""Fault injection inside a node, driven by `zraft fault`.
 
-crashpoints  Crash points: named places at which a node kills itself on request, to test
-             restarts.
-kinds        Faults that lose, hold, double, disorder or damage some of the frames of some
-             links.
-links        Fault rules for the links between this node and its peers: what a broken network
-             would do.
+links        the fault rules of a node's links, and partitions
+kinds        faults that drop, delay, duplicate, reorder or corrupt a fraction of the frames
+crashpoints  named points in the code at which a node kills itself on request
 """

@@ -1,4 +1,4 @@
-"""Crash points: named places at which a node kills itself on request, to test restarts.
+"""Crash points: named points in the code at which a node kills itself, to test recovery.
 
     crashpoints.reach("wal.batch.written")
 
@@ -34,33 +34,33 @@ POINTS: Final[dict[str, str]] = {
     "wal.fill.zeroed": "Zeros were written ahead of the log, but not synced.",
     "wal.fill.synced": "Zeros ahead of the log are durable.",
     "persist.vote.before": "A term or vote is about to be persisted.",
-    "persist.vote.done": "A term or vote is durable, but its answer or request has not left.",
+    "persist.vote.done": "A term or vote is durable, but its answer or request was not sent.",
     "persist.entries.before": "Entries are about to be persisted.",
-    "persist.entries.done": "Entries are durable, but no answer has left.",
-    "flush.before-send": "There is something to do, but nothing is done yet.",
-    "flush.sent": "Messages that need not wait for the disk have left; nothing is persisted.",
-    "send.one": "One message has left; others of the same turn may not have.",
-    "flush.before-answers": "Messages that had to wait for the disk are about to leave.",
-    "flush.answers-sent": "Votes and acknowledgements have left, but the core does not know yet.",
+    "persist.entries.done": "Entries are durable, but no answer was sent.",
+    "flush.before-send": "A flush has work to do, but has not started it.",
+    "flush.sent": "Messages that need not wait for the disk were sent; nothing is persisted.",
+    "send.one": "One message was sent; others of the same turn may not have been.",
+    "flush.before-answers": "Messages that had to wait for the disk are about to be sent.",
+    "flush.answers-sent": "Votes and acknowledgements were sent, but the core has not advanced.",
     "flush.advanced": "The core counts what is durable, but nothing is applied yet.",
     "apply.before-entry": "A committed entry is about to be applied.",
     "apply.entry-applied": "An entry is applied, but its client has no answer.",
-    "apply.slice-done": "A run of entries is applied, but no reply has left.",
+    "apply.slice-done": "A run of entries is applied, but no reply was sent.",
     "snapshot.begun": "A snapshot was frozen, but its file is empty.",
     "snapshot.chunk-written": "Part of a snapshot is written, under a temporary name.",
     "snapshot.before-finish": "A snapshot is completely written, but not durable.",
-    "snapshot.file-durable": "A snapshot is durable, but the log is not cut yet.",
-    "snapshot.log-cut": "The log on disk is cut up to a snapshot.",
+    "snapshot.file-durable": "A snapshot is durable, but the log is not compacted yet.",
+    "snapshot.log-cut": "The log on disk is compacted up to a snapshot.",
     "install.chunk-stored": "A chunk of a leader's snapshot is stored, but not acknowledged.",
     "install.file-durable": "A leader's snapshot is durable, but the log is still the old one.",
     "install.persisted": "The log starts after a leader's snapshot, but the state is the old one.",
     "install.restored": "The state was restored from a leader's snapshot.",
-    "reply.before-send": "Replies to clients are collected, but none has left.",
-    "reply.sent": "Replies to clients have left.",
+    "reply.before-send": "Replies to clients are collected, but none was sent.",
+    "reply.sent": "Replies to clients were sent.",
     "forward.before-send": "A client's request is about to be forwarded to the leader.",
     "forward.sent": "A client's request was forwarded, but the leader has not answered yet.",
 }
-"""Every point, with a sentence for people."""
+"""Every crash point, with its description."""
 
 armed = ""
 """The point at which this process will kill itself, or "". `arm` sets it."""

@@ -1,12 +1,12 @@
-"""Faults that lose, hold, double, disorder or damage some of the frames of some links.
+"""Faults that drop, delay, duplicate, reorder or corrupt a fraction of the frames on a link.
 
-A rule of this kind acts at the sender's end alone: at both ends, 30 % would be 51 %. Cuts
-(`zraft.faults.links`) act at both. Each rule draws from a generator of its own, so that a seed
-repeats what it does to the same frames; nothing but `random()` is drawn.
+These rules act only at the sender: applied at both ends, 30 % would become 51 %. Partitions
+(`zraft.faults.links`) act at both. Each rule has its own random generator and calls only
+`random()`, so the same seed affects the same frames.
 
-Damaged frames are damaged so that the receiver can tell: a flip that decodes to another vote would
-be a member that lies, which Raft is not made for, and which the checksum of tcp and the kernel's
-own sockets rule out. So a damaged copy that would still be read is cut off at its end, too.
+Corruption is always detectable by the receiver. A bit flip that decodes to a different vote would
+be a Byzantine fault, which Raft does not tolerate and which tcp checksums and Unix sockets rule
+out. So a corrupted frame that would still decode is truncated instead.
 
 To add a kind, add a class here, in `KINDS`, and its name to `zraft.protocol.node.FaultKind`: the
 node, the supervisor, `Cluster.faults` and the command line take it from there.
@@ -44,15 +44,15 @@ MESSAGE_KINDS: Final = {
 """Names of the message kinds that a rule may be limited to. Heartbeats are appends, pre-votes are
 votes, and a snapshot is sent as many chunks, each a message."""
 
-REORDER_MS: Final = 20  # how long a frame is held at most so that later ones overtake it
+REORDER_MS: Final = 20  # the longest delay of a reordered frame
 MAX_DELAY_MS: Final = 600_000
 _MAX_FLIPS: Final = 8
 
 
 class SomeFrames(Fault):
-    """Base: changes a frame to one of the members `to`, of one of `kinds`, with chance `rate`.
+    """Base class of faults that affect frames of `kinds` to members `to` with probability `rate`.
 
-    The class variables are for people: what the command line says of a kind.
+    The class variables hold the CLI's texts for the kind.
     """
 
     summary: ClassVar[str]  # help: "Drop a share of the messages on some links."
@@ -60,7 +60,7 @@ class SomeFrames(Fault):
     happens: ClassVar[str]  # "30% of the messages on n1:n2 are lost"
     means: ClassVar[str]  # what to expect of the cluster
     counted: ClassVar[str] = "dropped"  # "12 dropped"
-    as_if_lost: ClassVar[bool] = False  # heartbeats do not arrive either
+    as_if_lost: ClassVar[bool] = False  # the effect is that of loss, for heartbeats too
     options: ClassVar[tuple[str, ...]] = ()  # the fields of a `FaultSpec` that only this kind has
 
     def __init__(
@@ -73,7 +73,7 @@ class SomeFrames(Fault):
         random: Random,
         kinds: Collection[int] = (),
     ) -> None:
-        """Make a rule; no `kinds` means every kind. A `to` without members concerns nobody."""
+        """Empty `kinds` means every kind. An empty `to` matches no member."""
         super().__init__(fault_id, to, until_ms)
         assert 0 < rate <= 1
         self._rate = rate
@@ -84,19 +84,19 @@ class SomeFrames(Fault):
     def of(
         cls, rule: FaultRule, to: Collection[MemberId], until_ms: int | None, random: Random
     ) -> Self:
-        """Return the part that a fault of the cluster has for frames to these members."""
+        """Build this node's part of a cluster-wide fault, for frames to the members `to`."""
         options = {name: getattr(rule, name) for name in cls.options}
         kinds = [MESSAGE_KINDS[name] for name in rule.messages]
         return cls(rule.id, to, until_ms, rate=rule.rate, random=random, kinds=kinds, **options)
 
     def concerns(self, peer: MemberId) -> bool:
-        """Return whether the rule is about frames to `peer`."""
+        """Return whether the rule applies to frames to `peer`."""
         return peer in self.peers
 
     def outgoing(
         self, dst: MemberId, lane: int, kind: int, delivery: Delivery, random: Random
     ) -> list[Delivery]:
-        """Change it if the dice say so."""
+        """Apply `change` to a matching frame, with probability `rate`."""
         del lane, random
         if not self.concerns(dst) or (self._kinds and kind not in self._kinds):
             return [delivery]
@@ -106,12 +106,12 @@ class SomeFrames(Fault):
         return self.change(delivery, self._random)
 
     def change(self, delivery: Delivery, random: Random) -> list[Delivery]:
-        """Return what leaves instead."""
+        """Return the deliveries that replace an affected one."""
         raise AssertionError(f"{type(self).__name__} changes nothing")
 
 
 class Drop(SomeFrames):
-    """Lose frames."""
+    """A fault that drops frames."""
 
     kind = "drop"
     summary = "Drop a share of the messages on some links."
@@ -121,13 +121,13 @@ class Drop(SomeFrames):
     as_if_lost = True
 
     def change(self, delivery: Delivery, random: Random) -> list[Delivery]:
-        """Return nothing."""
+        """Drop the frame."""
         del delivery, random
         return []
 
 
 class Duplicate(SomeFrames):
-    """Send frames twice."""
+    """A fault that sends frames twice."""
 
     kind = "duplicate"
     summary = "Deliver a share of the messages twice."
@@ -137,13 +137,13 @@ class Duplicate(SomeFrames):
     counted = "doubled"
 
     def change(self, delivery: Delivery, random: Random) -> list[Delivery]:
-        """Return it twice."""
+        """Duplicate the frame."""
         del random
         return [delivery, delivery]
 
 
 class Reorder(SomeFrames):
-    """Hold frames for a moment, so that later ones overtake them."""
+    """A fault that delays frames briefly, so that later ones overtake them."""
 
     kind = "reorder"
     summary = "Hold back a share of the messages, so that later ones overtake them."
@@ -153,13 +153,13 @@ class Reorder(SomeFrames):
     counted = "held back"
 
     def change(self, delivery: Delivery, random: Random) -> list[Delivery]:
-        """Return it 1 to `REORDER_MS` later."""
+        """Delay the frame by 1 to `REORDER_MS`."""
         held_ms = 1 + int(random.random() * REORDER_MS)
         return [delivery._replace(deliver_at_ms=delivery.deliver_at_ms + held_ms)]
 
 
 class Delay(SomeFrames):
-    """Hold frames for `delay_ms` ± `jitter_ms`; never less than 0."""
+    """A fault that delays frames by `delay_ms` ± `jitter_ms`, never by less than 0."""
 
     kind = "delay"
     counted = "delayed"
@@ -178,17 +178,17 @@ class Delay(SomeFrames):
         jitter_ms: int = 0,
         normal: bool = False,
     ) -> None:
-        """Make a rule. `normal`: `jitter_ms` is a standard deviation, not a bound."""
+        """With `normal`, `jitter_ms` is a standard deviation, not a bound."""
         super().__init__(fault_id, to, until_ms, rate=rate, random=random, kinds=kinds)
         self._delay_ms = delay_ms
         self._jitter_ms = jitter_ms
         self._normal = normal
 
     def change(self, delivery: Delivery, random: Random) -> list[Delivery]:
-        """Return it later."""
+        """Delay the frame."""
         held_ms = self._delay_ms
         if self._jitter_ms:
-            if self._normal:  # the sum of twelve uniform numbers is as good as normal
+            if self._normal:  # the sum of twelve uniform draws is close to normal
                 off = sum(random.random() for _ in range(12)) - 6
             else:
                 off = 2 * random.random() - 1
@@ -197,7 +197,7 @@ class Delay(SomeFrames):
 
 
 class Corrupt(SomeFrames):
-    """Damage bytes of frames: flipped, cut off or added; always so that the receiver can tell."""
+    """A fault that flips, truncates or appends bytes, always detectably."""
 
     kind = "corrupt"
     summary = "Damage a share of the messages. Receivers detect, drop and count them."
@@ -208,7 +208,7 @@ class Corrupt(SomeFrames):
     as_if_lost = True
 
     def change(self, delivery: Delivery, random: Random) -> list[Delivery]:
-        """Return it damaged."""
+        """Corrupt the frame."""
         return [delivery._replace(frame=damage(delivery.frame, random))]
 
 
@@ -222,7 +222,7 @@ KINDS: Final[Mapping[FaultKind, type[SomeFrames]]] = {
 
 
 def check(fault: FaultSpec) -> None:
-    """Refuse a fault that makes no sense.
+    """Validate a fault.
 
     Raises:
         ControlError: its messages, rate or delay are impossible (exit 2).
@@ -243,23 +243,23 @@ def check(fault: FaultSpec) -> None:
 
 
 def damage(frame: bytes, random: Random) -> bytes:
-    """Return a damaged copy that no receiver takes for a frame of the same sender."""
-    dice = random.random()
+    """Return a corrupted copy of a frame that no receiver will accept."""
+    draw = random.random()
     broken = bytearray(frame)
-    if dice < 0.2:
+    if draw < 0.2:
         del broken[int(random.random() * len(broken)) :]
-    elif dice < 0.4:
+    elif draw < 0.4:
         broken += bytes(int(random.random() * 256) for _ in range(1 + int(random.random() * 8)))
     else:
         for _ in range(1 + int(random.random() * _MAX_FLIPS)):
-            place = int(random.random() * len(broken))
-            broken[place] ^= 1 << int(random.random() * 8)
+            position = int(random.random() * len(broken))
+            broken[position] ^= 1 << int(random.random() * 8)
     damaged = bytes(broken)
     return frame[:-1] if could_be_read(damaged, frame) else damaged
 
 
 def could_be_read(damaged: bytes, frame: bytes) -> bool:
-    """Return whether a receiver might take a damaged frame for one of its sender's."""
+    """Return whether a receiver might accept a corrupted frame as valid."""
     try:
         header, fields = decode_header(damaged)
         original, _ = decode_header(frame)

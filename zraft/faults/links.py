@@ -1,10 +1,10 @@
-"""Fault rules for the links between this node and its peers: what a broken network would do.
+"""Fault rules for the links between this node and its peers.
 
-Pure: no socket, no clock, no randomness of its own. The caller says which frame goes where and what
-time it is; a rule says which copies of it arrive, and when. The transport asks at both ends: the
-sender's rules act before a frame reaches a socket (nothing is queued), the receiver's rules act
-after the header was accepted (what was already under way is lost too). So a fault that is set on
-one node alone works in both directions, and asymmetric faults are one rule on one side.
+This module has no sockets, no clock and no randomness of its own. The caller passes a frame, its
+peer and the time; a rule returns which copies are delivered, and when. The transport applies rules
+at both ends: outgoing before a frame reaches a socket (nothing is queued), and incoming after the
+header was accepted (frames in flight are lost too). So a fault set on one node works in both
+directions, and an asymmetric fault is one rule on one side.
 
 A healthy node pays one test of `active` per frame and never calls anything here.
 """
@@ -19,18 +19,18 @@ from zraft.core.model import MemberId, Random
 
 
 class Delivery(NamedTuple):
-    """One copy of a frame, and when it goes on its way; a time that has passed means now."""
+    """One copy of a frame, and its delivery time; a time that has passed means now."""
 
     deliver_at_ms: int
     frame: bytes
 
 
 class Fault:
-    """A rule in force. `peers` empty means everybody; `until_ms` None means until healed.
+    """Base class of fault rules. Empty `peers` means all; `until_ms` None means until healed.
 
-    `until_ms` may be moved: a lease is renewed so. `hits` counts the frames that the rule dropped
-    or changed. A rule that says nothing about a direction lets its frames pass. `links` is for the
-    log: pairs of names, from and to.
+    Renewing a fault's lease moves `until_ms`. `hits` counts the frames that the rule dropped or
+    changed. By default, frames pass in both directions. `links` is for the log: pairs of names,
+    from and to.
     """
 
     kind = "fault"
@@ -38,7 +38,7 @@ class Fault:
     def __init__(
         self, fault_id: str, peers: Collection[MemberId], until_ms: int | None = None
     ) -> None:
-        """Make a rule; `Links` puts it in force."""
+        """Create a rule; `Links.add` activates it."""
         self.fault_id = fault_id
         self.peers = frozenset(peers)
         self.until_ms = until_ms
@@ -46,39 +46,39 @@ class Fault:
         self.hits = 0
 
     def concerns(self, peer: MemberId) -> bool:
-        """Return whether the rule is about frames to or from `peer`."""
+        """Return whether the rule applies to frames to or from `peer`."""
         return not self.peers or peer in self.peers
 
     def rule(self, label: Callable[[MemberId], str]) -> str:
-        """Return the rule for people: its kind and the names of the members it is about."""
+        """Describe the rule: its kind and the names of the affected members."""
         return f"{self.kind} {', '.join(sorted(map(label, self.peers))) or 'all'}"
 
     def facts(self, label: Callable[[MemberId], str]) -> dict[str, object]:
-        """Return what `fault.injected` and `fault.cleared` tell of the rule."""
+        """Return the fields of the events `fault.injected` and `fault.cleared`."""
         return {"fault": self.fault_id, "rule": self.rule(label), "links": self.links}
 
     def cuts(self, peer: MemberId, *, outgoing: bool) -> bool:
-        """Return whether nothing at all passes to (or from) `peer`."""
+        """Return whether the link to (or from) `peer` is blocked completely."""
         del peer, outgoing
         return False
 
     def outgoing(
         self, dst: MemberId, lane: int, kind: int, delivery: Delivery, random: Random
     ) -> list[Delivery]:
-        """Return what leaves in place of `delivery`, which was on its way to `dst`."""
+        """Return the deliveries that replace an outgoing one to `dst`."""
         del dst, lane, kind, random
         return [delivery]
 
     def incoming(
         self, src: MemberId, lane: int, kind: int, delivery: Delivery, random: Random
     ) -> list[Delivery]:
-        """Return what arrives in place of `delivery`, which came from `src`."""
+        """Return the deliveries that replace an incoming one from `src`."""
         del src, lane, kind, random
         return [delivery]
 
 
 class Cut(Fault):
-    """Drop everything to the members `to`, and everything from the members `from_`."""
+    """A fault that drops everything to the members `to` and from the members `from_`."""
 
     def __init__(
         self,
@@ -89,26 +89,26 @@ class Cut(Fault):
         *,
         kind: str = "partition",
     ) -> None:
-        """Make a rule; `kind` is its name for people."""
+        """`kind` is the name shown to users."""
         super().__init__(fault_id, {*to, *from_}, until_ms)
         self.kind = kind
         self.to = frozenset(to)
         self.from_ = frozenset(from_)
 
     def cuts(self, peer: MemberId, *, outgoing: bool) -> bool:
-        """Return whether nothing at all passes to (or from) `peer`."""
+        """Return whether the link to (or from) `peer` is blocked completely."""
         return peer in (self.to if outgoing else self.from_)
 
     def outgoing(
         self, dst: MemberId, lane: int, kind: int, delivery: Delivery, random: Random
     ) -> list[Delivery]:
-        """Let nothing leave to the members this rule is about."""
+        """Drop frames to the affected members."""
         return self._drop(delivery, cut=self.cuts(dst, outgoing=True))
 
     def incoming(
         self, src: MemberId, lane: int, kind: int, delivery: Delivery, random: Random
     ) -> list[Delivery]:
-        """Let nothing arrive from the members this rule is about."""
+        """Drop frames from the affected members."""
         return self._drop(delivery, cut=self.cuts(src, outgoing=False))
 
     def _drop(self, delivery: Delivery, *, cut: bool) -> list[Delivery]:
@@ -119,39 +119,38 @@ class Cut(Fault):
 
 
 class Isolate(Cut):
-    """Drop everything to and from the given members; nobody named means everybody."""
+    """A fault that drops everything to and from `peers`; empty means all peers."""
 
     def __init__(
         self, fault_id: str, peers: Collection[MemberId], until_ms: int | None = None
     ) -> None:
-        """Make a rule."""
         super().__init__(fault_id, peers, peers, until_ms, kind="isolate")
 
     def cuts(self, peer: MemberId, *, outgoing: bool) -> bool:
-        """Return whether nothing at all passes to (or from) `peer`."""
+        """Return whether the link to (or from) `peer` is blocked completely."""
         return self.concerns(peer)
 
 
 class Links:
-    """The rules of one node, applied in the order in which they were made.
+    """The active fault rules of one node, applied in the order in which they were added.
 
     `active` is False exactly when no rule is in force; test it before anything else.
     """
 
     def __init__(self, random: Random) -> None:
-        """Start without faults. `random` is seeded by the owner: rules that draw are replayable."""
+        """Start without faults. The owner seeds `random`, so random rules are reproducible."""
         self.active = False
         self._random = random
         self._faults: list[Fault] = []
         self._last_id = 0
 
     def isolate(self, peers: Collection[MemberId] = (), *, until_ms: int | None = None) -> Fault:
-        """Drop everything to and from `peers` (nobody named: everybody) until `until_ms`."""
+        """Drop everything to and from `peers` (empty: all peers) until `until_ms`."""
         self._last_id += 1
         return self.add(Isolate(f"own{self._last_id}", peers, until_ms))
 
     def add(self, fault: Fault) -> Fault:
-        """Put a rule in force."""
+        """Activate a rule."""
         self._faults.append(fault)
         self.active = True
         return fault
@@ -161,7 +160,7 @@ class Links:
         return self._end([f for f in self._faults if fault_id in {None, f.fault_id}])
 
     def expire(self, now_ms: int) -> list[Fault]:
-        """End the faults whose time is over; return them."""
+        """End the faults that have expired; return them."""
         if not self.active:
             return []
         return self._end(
@@ -177,10 +176,10 @@ class Links:
         return list(self._faults)
 
     def cut(self, peer: MemberId, *, outgoing: bool) -> bool:
-        """Return whether nothing passes to (or from) `peer`; what is asked for counts as a hit.
+        """Return whether the link to (or from) `peer` is blocked, and count a hit if so.
 
-        For traffic that is no frame of a lane: requests that one node forwards to another, and the
-        answers to them. A partition that they could pass would be none.
+        This is for traffic outside the lanes: forwarded requests and their replies, which a
+        partition must block too.
         """
         for fault in self._faults:
             if fault.cuts(peer, outgoing=outgoing):
@@ -191,7 +190,7 @@ class Links:
     def outgoing(
         self, dst: MemberId, lane: int, kind: int, frame: bytes, now_ms: int
     ) -> list[Delivery]:
-        """Return what leaves instead of `frame`; an empty list means that it was dropped."""
+        """Apply the rules to an outgoing frame; an empty list means that it was dropped."""
         deliveries = [Delivery(now_ms, frame)]
         for fault in self._faults:
             deliveries = [
@@ -204,7 +203,7 @@ class Links:
     def incoming(
         self, src: MemberId, lane: int, kind: int, frame: bytes, now_ms: int
     ) -> list[Delivery]:
-        """Return what arrives instead of `frame`; an empty list means that it was dropped."""
+        """Apply the rules to an incoming frame; an empty list means that it was dropped."""
         deliveries = [Delivery(now_ms, frame)]
         for fault in self._faults:
             deliveries = [
@@ -221,10 +220,9 @@ class Links:
 
 
 class HeldFrames:
-    """Frames that a rule holds back, in the order in which they are due."""
+    """A queue of delayed frames, ordered by delivery time."""
 
     def __init__(self) -> None:
-        """Hold nothing."""
         self._heap: list[tuple[int, int, MemberId, bytes]] = []
         self._added = 0
 
@@ -242,7 +240,7 @@ class HeldFrames:
         return self._heap[0][0] if self._heap else None
 
     def due(self, now_ms: int) -> list[tuple[MemberId, bytes]]:
-        """Take out what is due, in order."""
+        """Remove and return the frames that are due, in order."""
         found: list[tuple[MemberId, bytes]] = []
         while self._heap and self._heap[0][0] <= now_ms:
             _, _, peer, frame = heapq.heappop(self._heap)

@@ -1,6 +1,6 @@
-"""What people give to zraft, read as they mean it or refused in words.
+"""Parsing and quoting of user input, with clear errors for what is invalid.
 
-files     the one reader of files: encodings, line ends, pipes, limits
-units     sizes, durations, counts and percentages
-text      users' text in messages and in suggested commands
+files  reading user-supplied files: encodings, line ends, pipes, size limits
+units  parsing sizes, durations, counts and percentages
+text   escaping user text for terminals and shells
 """

@@ -1,4 +1,4 @@
-"""The one reader for files that people supply: settings, hosts, transactions, histories, imports.
+"""The reader for user-supplied files: settings, hosts, transactions, histories, imports.
 
 Text is UTF-8, with or without a byte order mark, or UTF-16 with one (what PowerShell's `>` writes).
 Lines end with LF, CRLF or CR. The source is a path, or `-` for standard input. It is opened once
@@ -47,7 +47,7 @@ _NOT_TEXT = (
 
 
 def name_of(source: Source) -> str:
-    """Return what messages call a source."""
+    """Return the name of a source for messages."""
     path = os.fspath(source)
     return "standard input" if path == STDIN else printable(path)
 
@@ -110,7 +110,7 @@ def read_lines(
 
 
 def parse_toml(text: str) -> dict[str, Any]:
-    """Return what TOML text says; ValueError if it is none, or would take too much to parse."""
+    """Parse TOML; ValueError if it is invalid or too expensive to parse."""
     import tomllib
 
     for number, line in enumerate(text.split("\n"), 1):
@@ -123,7 +123,7 @@ def parse_toml(text: str) -> dict[str, Any]:
 
 
 class _File:
-    """A source, with what its errors have to say."""
+    """An input source, with the context for its error messages."""
 
     def __init__(
         self, source: Source, what: str, limit_bytes: int | None, error: type[ZraftError]

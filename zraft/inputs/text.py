@@ -1,4 +1,4 @@
-"""Users' text in messages and in suggested commands: it steers neither a terminal nor a shell."""
+"""Escaping of user text in messages and suggested commands, for terminals and shells."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import sys
 
 
 def printable(text: str) -> str:
-    """Return `text` with control characters spelled out, so that it can't steer a terminal."""
+    """Return `text` with control characters escaped, so that it cannot control a terminal."""
     if text.isprintable():
         return text
     return "".join(c if c.isprintable() else c.encode("unicode_escape").decode() for c in text)
@@ -39,7 +39,7 @@ def _escaped(character: str) -> str:
 def install_hint(extra: str) -> str:
     """Return a command that installs the packages of an extra beside this zraft.
 
-    zraft is not on PyPI, so `pip install 'zraft[web]'` could fetch a stranger's package.
+    zraft is not on PyPI, so `pip install 'zraft[web]'` could fetch an unrelated package.
     """
     return pip_install(*EXTRAS[extra])
 

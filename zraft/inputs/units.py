@@ -5,7 +5,7 @@
     counts       10000   10,000   10_000   10k   1.5M   1e6
     percentages  90   90%
 
-Case and spaces before a unit do not matter. What has two readings is refused: `1,5`, `1.000`, and a
+Case and spaces before a unit do not matter. Ambiguous input is refused: `1,5`, `1.000`, and a
 duration without a unit. Each function raises a ValueError that gives the reason, and the caller
 adds which flag or setting it was.
 """

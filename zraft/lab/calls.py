@@ -1,8 +1,8 @@
-"""What the page may call in the Python that runs behind it, by name and with JSON.
+"""The functions that the page can call in its in-browser Python, by name and with JSON.
 
 `zraft/web/page/worker.js` calls `answer` for each `core.call(name, arguments)` of the page. To let
-the page call something new, add a row to `CALLS`. A function that yields sends each value to the
-page at once, while it goes on; what it returns is the answer.
+the page call something new, add a row to `CALLS`. A generator streams each value to the page as it
+is yielded; its return value is the result.
 """
 
 from __future__ import annotations

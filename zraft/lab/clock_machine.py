@@ -1,4 +1,4 @@
-"""A state machine that does what none may do: it reads a clock. The lesson `machines` shows why."""
+"""A state machine that reads a clock and so is non-deterministic, for the lesson `machines`."""
 
 from __future__ import annotations
 

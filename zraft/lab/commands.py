@@ -1,7 +1,7 @@
 """The commands of `zraft` that lessons use, for any world.
 
-What a `do` line says is what you would type. Here it becomes a call of the `World`, so that the
-core and real processes do the same.
+A `do` line holds a command as you would type it. This module translates it to a call of the
+`World`, so that it works on both the simulated and the real cluster.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from zraft.lab.world import Answer, Bad, Link, World
 
 TIMEOUT_MS = 15_000
 _TIME = re.compile(r"(\d+)(ms|s)")
-_ALONE = ("--all",)  # options without a value
+_FLAGS = ("--all",)  # options without a value
 
 
 def parse_ms(text: str) -> int:
@@ -27,7 +27,7 @@ def parse_ms(text: str) -> int:
 
 
 def run_command(world: World, text: str) -> Answer:
-    """Do what a command says, and return what it answers.
+    """Run a command, and return its result.
 
     Raises:
         ZraftError: it failed, as it would on the command line.
@@ -82,7 +82,7 @@ def _split(text: str) -> tuple[list[str], dict[str, str]]:
     words = iter(shlex.split(text))
     for word in words:
         if word.startswith("--"):
-            options[word] = "" if word in _ALONE else next(words, "")
+            options[word] = "" if word in _FLAGS else next(words, "")
         else:
             plain.append(word)
     return plain, options
@@ -116,15 +116,15 @@ def _all_links(names: Sequence[str]) -> list[Link]:
 
 
 def _between(groups: Sequence[Sequence[str]], names: Sequence[str]) -> frozenset[Link]:
-    """Return the links between groups; whoever is in none belongs to one more."""
+    """Return the links between groups; nodes in no group form one more."""
     side = {name: number for number, group in enumerate(groups, 1) for name in group}
     return frozenset(link for link in _all_links(names) if len({side.get(n) for n in link}) == 2)
 
 
 def _links(world: World, text: str) -> frozenset[Link]:
     one, _, other = text.partition(":")
-    sources, goals = nodes(world, one), nodes(world, other or "*")
-    return frozenset((a, b) for a, b in _all_links(world.names) if a in sources and b in goals)
+    sources, targets = nodes(world, one), nodes(world, other or "*")
+    return frozenset((a, b) for a, b in _all_links(world.names) if a in sources and b in targets)
 
 
 def _messages(options: dict[str, str]) -> tuple[str, ...]:

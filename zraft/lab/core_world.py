@@ -1,12 +1,12 @@
-"""A cluster in this process: the production core, a simulated network, and a patient clock.
+"""A simulated cluster in this process: the production core, with a virtual network and clock.
 
-The world moves by `step`: one message arrives, one timer fires, or one change that was planned
-happens. Equal seeds and equal calls give equal events, which have the names and fields of
-docs/EVENTS.md. There are no closures in here, so a copy (`copy.deepcopy`) is a second future.
+The world advances by `step`: one message arrives, one timer fires, or one scheduled action runs.
+The same seed and calls give the same events, which have the names and fields of docs/EVENTS.md. The
+state holds no closures, so `copy.deepcopy` gives an independent simulation.
 
-What a node does around its core is done here in the simplest way that looks the same from outside:
-a message takes a few milliseconds, a follower passes a write to the leader, and the other nodes
-notice at once when a process is gone. The state machine and the log entries are the real ones.
+The rest of a node is modelled in the simplest way that looks the same from outside: a message takes
+a few milliseconds, a follower forwards a write to the leader, and the other nodes notice
+immediately when a process is gone. The state machine and the log entries are the real ones.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ from zraft.testing.bare.core_cluster import CoreCluster
 LATENCY_MS = (5, 15)
 STARTED_MS = (20, 60)  # from the start of one process to that of the next
 NOTICED_MS = 2  # until the others know that a process is gone: its connections close
-HANDOVER = 5  # messages, one after another, until a leader has a successor
+HANDOVER = 5  # message delays that a leadership transfer takes
 IDLE_MS = 100  # the longest step, when nothing is due
 
 FAULT_NAMES: Mapping[type[Message], str] = {
@@ -61,7 +61,7 @@ FAULT_NAMES: Mapping[type[Message], str] = {
 
 
 class Flight(NamedTuple):
-    """A message on its way. `number` counts what was sent."""
+    """A message in flight. `number` orders the sent messages."""
 
     arrives_ms: int
     number: int
@@ -69,7 +69,7 @@ class Flight(NamedTuple):
 
 
 class Planned(NamedTuple):
-    """Something that happens later: `resume`, `stop`, `start`, `heal` or `noticed`, to whom."""
+    """A scheduled action on a member: `resume`, `stop`, `start`, `heal` or `noticed`."""
 
     at_ms: int
     number: int
@@ -85,20 +85,20 @@ class Rule(NamedTuple):
     bad: Bad
 
     def facts(self) -> dict[str, Any]:
-        """Return what `fault.injected` and `fault.cleared` tell of it."""
+        """Return the fields of the events `fault.injected` and `fault.cleared`."""
         kind = "partition" if self.bad.kind == "cut" else self.bad.kind
         return {"fault": f"f{self.number}", "rule": kind, "links": sorted(self.bad.links)}
 
 
 class Asked(NamedTuple):
-    """A client's request: its id, as people see it, and since when it waits."""
+    """A pending client request: its displayed id and its start time."""
 
     id: str
     began_ms: int
 
 
 class CoreWorld:
-    """See the module, and `zraft.lab.world.World`. Members are called n1, n2, …"""
+    """A `World` that simulates a cluster of production cores, named n1, n2, …"""
 
     def __init__(self, setup: Setup, *, latency_ms: tuple[int, int] = LATENCY_MS) -> None:
         """Start nodes; with `logs`, they are down, and their disks hold entries of these terms."""
@@ -128,7 +128,7 @@ class CoreWorld:
             self._start(member)
 
     def _write_disks(self, logs: Mapping[str, Sequence[int]]) -> None:
-        """Give the nodes logs from a figure. They are down until somebody starts them."""
+        """Give the nodes logs from a figure. They stay down until the lesson starts them."""
         newest = max(terms[-1] for terms in logs.values())
         for name, terms in logs.items():
             self.cluster.members[self._id(name)].disk.write(terms, HardState(newest))
@@ -151,14 +151,14 @@ class CoreWorld:
         return max(min(due), self.now_ms) if due else None
 
     def step(self) -> None:
-        """Let the next thing happen; if nothing is due soon, let `IDLE_MS` pass."""
+        """Run the next due event; if nothing is due soon, advance by `IDLE_MS`."""
         next_ms = self.next_ms()
         if next_ms is None or next_ms > self.now_ms + IDLE_MS:
             self.cluster.now_ms += IDLE_MS
             return
         self.cluster.now_ms = next_ms
         if self._planned and self._planned[0].at_ms <= next_ms:
-            self._happen(heapq.heappop(self._planned))
+            self._run_planned(heapq.heappop(self._planned))
         elif self._flights and self._flights[0].arrives_ms <= next_ms:
             self._arrive(heapq.heappop(self._flights))
         else:
@@ -167,19 +167,19 @@ class CoreWorld:
             self._settle(due[0])
 
     def advance_to(self, until_ms: int) -> None:
-        """Let everything happen that is due until then."""
+        """Run all events that are due until `until_ms`."""
         while (next_ms := self.next_ms()) is not None and next_ms <= until_ms:
             self.step()
         self.cluster.now_ms = max(self.now_ms, until_ms)
 
     def wait(self, for_ms: float) -> None:
-        """Let everything happen that is due in this time."""
+        """Advance the time by `for_ms`, running all due events."""
         self.advance_to(self.now_ms + round(for_ms))
 
     def catch_up(self) -> None:
-        """Return at once: events are there as soon as they happen."""
+        """Do nothing: simulated events are recorded immediately."""
 
-    def _happen(self, planned: Planned) -> None:
+    def _run_planned(self, planned: Planned) -> None:
         match planned.what:
             case "start" if self.cluster.members[planned.who].raft is None:
                 self._start(planned.who)
@@ -219,7 +219,7 @@ class CoreWorld:
             heapq.heappush(self._flights, Flight(arrives_ms, number, message))
 
     def _delay_ms(self, message: Message) -> int | None:
-        """Return how late faults make a message; None if one of them loses it."""
+        """Return the delay that faults add to a message; None if one of them drops it."""
         link = self._name(message.src), self._name(message.dst)
         late_ms = 0
         for _, bad in self._rules:
@@ -243,8 +243,8 @@ class CoreWorld:
             self._settle(message.dst)
 
     def _drop(self, message: Message, number: int, reason: str) -> None:
-        told = self._facts(message, message.dst, number)
-        self._report(message.src, "rpc.dropped", reason=reason, **told)
+        fields = self._facts(message, message.dst, number)
+        self._report(message.src, "rpc.dropped", reason=reason, **fields)
 
     @staticmethod
     def _facts(message: Message, peer: MemberId, number: int) -> dict[str, Any]:
@@ -253,7 +253,7 @@ class CoreWorld:
     # ------------------------------------------------------------------------------------ nodes
 
     def _settle(self, member_id: MemberId) -> None:
-        """Do all that a core wants done: report, apply and send."""
+        """Process a core's pending output: report, apply and send."""
         member = self.cluster.members[member_id]
         while member.raft is not None and self.cluster.handle_ready(member_id) is not None:
             notices = member.notices.copy()
@@ -312,7 +312,7 @@ class CoreWorld:
         self._add("supervisor", event, fields)
 
     def _add(self, node: str, event: str, fields: dict[str, Any]) -> None:
-        """Add an event; what this world does not know, such as a pid, is None."""
+        """Add an event; fields that are not simulated, such as a pid, are None."""
         line = {"t": self.now_ms, "node": node, "event": event}
         self.events.append(line | dict.fromkeys(EVENTS[event].fields) | fields)
 
@@ -324,7 +324,7 @@ class CoreWorld:
     def _id(name: str) -> MemberId:
         return int(name[1:])
 
-    # ---------------------------------------------------------------------------------- looking
+    # ---------------------------------------------------------------------------------- queries
 
     def leader(self) -> str | None:
         """Return the leader of the highest term, None without one."""
@@ -358,9 +358,9 @@ class CoreWorld:
         return found
 
     def with_texts(self, events: list[Event]) -> list[Event]:
-        """Return events; before them, what the entries say that they tell of.
+        """Return the events, preceded by descriptions of the entries that they append.
 
-        Entries of a figure have no commands: they say their term, as on paper.
+        Entries of a figure have no commands: they show their term, as in the paper.
         """
         appended = [event for event in events if event["event"] == "entries.appended"]
         first = min((event["first_index"] for event in appended), default=None)
@@ -369,7 +369,7 @@ class CoreWorld:
         return [{"event": "entries.read", "entries": self._texts(first)}, *events]
 
     def _texts(self, first: int) -> list[tuple[int, int, str]]:
-        """Return what all entries from an index on say: index, term, text."""
+        """Return index, term and description of all entries from `first` on."""
         found: dict[tuple[int, int], bytes] = {}
         for disk in (member.disk for member in self.cluster.members.values()):
             start = max(first, disk.compacted.index + 1)
@@ -390,7 +390,7 @@ class CoreWorld:
         return answer | {"rev": decode_put_result(result).revision}
 
     def incr(self, key: str, *, at: str | None, timeout_ms: int) -> Answer:
-        """Add 1 to a key. The log says first that all nodes know this command."""
+        """Add 1 to a key, after raising the level if the command needs that."""
         leader = self.leader()
         if leader is not None and self._replicas[self._id(leader)].level != NEWEST:
             level = Command(encode_level(NEWEST.number), EntryType.LEVEL)
@@ -404,34 +404,34 @@ class CoreWorld:
         return entry_id
 
     def _write(self, body: bytes, at: str | None, timeout_ms: int) -> tuple[Answer, bytes]:
-        """Have a command committed, as a client does that asks again until its time is up.
+        """Commit a command, retrying like a client until the timeout.
 
-        Without any time, the command is handed over if that is possible now, and nothing waits.
+        With a timeout of 0, the command is proposed if that is possible now, without waiting.
         """
         end_ms = self.now_ms + timeout_ms
         request = self._begin_request()
         proposed = False
-        while (way := self._way(at, end_ms, request)) is not None:
-            asked, leader = way
+        while (route := self._route(at, end_ms, request)) is not None:
+            asked, leader = route
             entry_id = self.cluster.raft(leader).propose([Command(body)], now_ms=self.now_ms)
             if entry_id is not None:
                 proposed = True
                 self._take(request, leader, "proposed", index=entry_id.index)
                 self._settle(leader)
-                while self.now_ms < end_ms and self._fate(leader, entry_id) is None:
+                while self.now_ms < end_ms and self._outcome(leader, entry_id) is None:
                     self.step()
-                outcome = self._fate(leader, entry_id)
+                outcome = self._outcome(leader, entry_id)
                 if outcome is not None and outcome.term == entry_id.term:
                     self._end_request(request, leader, entry_id.index)
                     if asked != leader:
-                        self._pass_by(end_ms)  # the answer goes back the same way
+                        self._wait_one_hop(end_ms)  # the answer goes back the same way
                         self._end_request(request, asked, entry_id.index)
                     return self._served(leader, asked, entry_id.index), outcome.result
             if self.now_ms >= end_ms:
                 if timeout_ms and entry_id is not None and asked in self._awake():
                     self._end_request(request, asked, entry_id.index, "UNKNOWN")
                 break
-            if entry_id is None:  # it leads no longer; else another leader's entry took its place
+            if entry_id is None:  # not the leader any more; else the entry was overwritten
                 self.step()
         if proposed:
             raise OutcomeUnknown(
@@ -439,7 +439,7 @@ class CoreWorld:
             )
         raise Unavailable("the write was not accepted", why="no leader was reached")
 
-    def _fate(self, leader: MemberId, entry_id: EntryId) -> Outcome | None:
+    def _outcome(self, leader: MemberId, entry_id: EntryId) -> Outcome | None:
         return self._outcomes[leader].get(entry_id.index)
 
     def _begin_request(self) -> Asked:
@@ -448,19 +448,21 @@ class CoreWorld:
     def _take(
         self, request: Asked, who: MemberId, place: str, *, index: int = 0, peer: MemberId = 0
     ) -> None:
-        """Report where a request waits."""
+        """Report the state of a pending request."""
         self._report(who, "request.taken", request=request.id, place=place, index=index, peer=peer)
 
     def _end_request(self, request: Asked, who: MemberId, index: int, code: str = "OK") -> None:
         """Report that a node answers a request."""
         elapsed_ms = self.now_ms - request.began_ms
-        told = {"request": request.id, "index": index, "code": code, "elapsed_ms": elapsed_ms}
-        self._report(who, "request.answered", **told)
+        fields = {"request": request.id, "index": index, "code": code, "elapsed_ms": elapsed_ms}
+        self._report(who, "request.answered", **fields)
 
-    def _way(self, at: str | None, end_ms: int, request: Asked) -> tuple[MemberId, MemberId] | None:
-        """Return whom to ask and who leads, as soon as the one reaches the other; None: too late.
+    def _route(
+        self, at: str | None, end_ms: int, request: Asked
+    ) -> tuple[MemberId, MemberId] | None:
+        """Wait for a route to the leader; return (entry node, leader), or None on timeout.
 
-        A follower passes a request on, once, to the leader that it knows.
+        A follower forwards a request, once, to its leader.
         """
         while True:
             for asked in [self._id(at)] if at is not None else self._leader_first():
@@ -472,7 +474,7 @@ class CoreWorld:
                 leader = raft.state.leader_id
                 if leader in self.cluster.leaders() and self._reaches(asked, leader):
                     self._take(request, asked, "forwarded", peer=leader)
-                    self._pass_by(end_ms)
+                    self._wait_one_hop(end_ms)
                     return asked, leader
             if self.now_ms >= end_ms:
                 return None
@@ -490,7 +492,7 @@ class CoreWorld:
         links = {there, there[::-1]}
         return any(bad.kind == "cut" and links & bad.links for _, bad in self._rules)
 
-    def _pass_by(self, end_ms: int) -> None:
+    def _wait_one_hop(self, end_ms: int) -> None:
         """Let the time of one message pass."""
         self.advance_to(min(end_ms, self.now_ms + self._random.randint(*self._latency_ms)))
 
@@ -504,7 +506,7 @@ class CoreWorld:
         }
 
     def get(self, key: str, *, at: str | None, timeout_ms: int, stale: bool) -> Answer:
-        """Read a key: from what one node has, or, unless `stale`, after a round of heartbeats."""
+        """Read a key: locally if `stale`, otherwise after a round of heartbeats."""
         end_ms = self.now_ms + timeout_ms
         member_id = self._id(at or self.leader() or self.names[0])
         request = self._begin_request()
@@ -533,7 +535,7 @@ class CoreWorld:
             self.step()
         raise Unavailable("the read was not answered", why="no majority was reached")
 
-    # --------------------------------------------------------------------------------- breaking
+    # ----------------------------------------------------------------------------------- faults
 
     def act(self, action: Action, names: Sequence[str], for_ms: int | None) -> Answer:
         """Kill, start, restart, pause or resume nodes."""
@@ -588,7 +590,7 @@ class CoreWorld:
         return {"ok": True, "resolved": [name]}
 
     def break_links(self, bad: Bad) -> Answer:
-        """Damage the network; a cut ends an earlier one."""
+        """Inject a network fault; a partition replaces an earlier one."""
         if bad.kind == "cut":
             self._end_faults([rule for rule in self._rules if rule.bad.kind == "cut"])
         number = self._number()
@@ -602,7 +604,7 @@ class CoreWorld:
         return {"ok": True, "id": f"f{number}"}
 
     def _lose(self, links: frozenset[Link]) -> None:
-        """Drop what is on its way over links that were cut."""
+        """Drop the messages in flight on links that were cut."""
         lost = [f for f in self._flights if _link(f.message) in links]
         self._flights = [f for f in self._flights if _link(f.message) not in links]
         heapq.heapify(self._flights)
@@ -621,7 +623,7 @@ class CoreWorld:
             self._supervised("fault.cleared", **rule.facts())
 
     def snapshot(self, names: Sequence[str]) -> Answer:
-        """Let nodes take a snapshot and cut their logs."""
+        """Make nodes take a snapshot and compact their logs."""
         for member_id in map(self._id, names):
             meta = self.cluster.take_snapshot(member_id)
             self._report(member_id, "snapshot.taken", index=meta.index, bytes=meta.size_bytes)
@@ -629,7 +631,7 @@ class CoreWorld:
         return {"ok": True, "resolved": [*names]}
 
     def close(self) -> None:
-        """Nothing is left of it."""
+        """Do nothing: a simulated cluster holds no resources."""
 
 
 def _link(message: Message) -> Link:

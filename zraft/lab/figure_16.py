@@ -1,8 +1,8 @@
 """Figure 16 of the paper, measured: how long is a cluster without a leader after a crash?
 
-One trial, as in §9.3: the leader sends something to everybody, and crashes at a random moment of
-the next heartbeat interval, which is half of the shortest timeout. The time ends when another node
-has won an election. `measure` does not know whether its world is the core or real processes.
+One trial, as in §9.3: the leader replicates an entry to all followers, and crashes at a random
+moment of the next heartbeat interval, which is half of the shortest timeout. The time ends when
+another node has won an election. `measure` works on the simulated and the real cluster.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ COLUMNS = 40
 class Curve(msgspec.Struct, frozen=True, kw_only=True):
     """The trials of one range of timeouts. `times_ms` is sorted, and lacks those over the limit.
 
-    `median_ms` and `worst_ms` are None if they are over the limit, or if too few trials are over.
+    `median_ms` and `worst_ms` are None if they exceed the limit, or if too few trials have run.
     """
 
     low_ms: int
@@ -53,17 +53,17 @@ def measure(
 ) -> Generator[Curve]:
     """Crash leaders of five nodes whose election timeouts are from `low_ms` to `high_ms`.
 
-    The curve is there after each crash, and grows. The last one is complete.
+    Yield the curve so far after each crash. The last one is complete.
 
     Args:
         make_world: makes a cluster.
         low_ms: the shortest timeout, without the scale.
         high_ms: the longest one.
-        hint: whether nodes notice that a process is gone (and ask before they stand).
+        hint: whether nodes notice that a process is gone (this also enables pre-votes).
         trials: how many leaders to crash.
         scale: how much slower all times are in this world; the result is without it.
     """
-    dice = random.Random(low_ms * 1000 + high_ms)
+    rng = random.Random(low_ms * 1000 + high_ms)
     heartbeat_ms = low_ms * scale // 2
     settings: Settings = {
         "timing.election_min_ms": low_ms * scale,
@@ -79,8 +79,8 @@ def measure(
         for trial in range(trials):
             if world is None:
                 world = make_world(Setup(settings=settings, seed=trial))
-            took_ms = _crash(world, dice.uniform(0, heartbeat_ms), LIMIT_MS * scale)
-            if took_ms is None:  # it may take very long: go on with another cluster
+            took_ms = _crash(world, rng.uniform(0, heartbeat_ms), LIMIT_MS * scale)
+            if took_ms is None:  # recovery may take very long: use a new cluster
                 world.close()
                 world = None
             else:
@@ -125,15 +125,15 @@ def across(time_ms: float) -> float:
 
 
 def outline(curve: Curve) -> list[tuple[float, float]]:
-    """Return a point for each election that is over: its time (see `across`), and their share."""
+    """Return a point per finished election: its time (see `across`) and the cumulative share."""
     return [
         (across(time_ms), count / curve.trials) for count, time_ms in enumerate(curve.times_ms, 1)
     ]
 
 
 def draw(curve: Curve) -> str:
-    """Draw the share of elections that were over, from 2 ms to 4 s, in one line of text."""
-    times = [place for place, _ in outline(curve)]
+    """Draw the cumulative share of finished elections, from 2 ms to 4 s, as one line of text."""
+    times = [position for position, _ in outline(curve)]
     line = ""
     for column in range(1, COLUMNS + 1):
         over = bisect.bisect_right(times, column / COLUMNS)

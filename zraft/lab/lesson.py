@@ -3,9 +3,9 @@
     lesson two-leaders                       its name, which is also the file's
     title  Two leaders, one truth            below each text, its translation
        zh  两个领导者，一个真相
-    about  stale leaders                     the idea that it makes clear
+    about  stale leaders                     the concept that it teaches
     paper  §5.1, §5.3
-    page   terms                             more of it: docs/concepts/terms.md
+    page   terms                             further reading: docs/concepts/terms.md
     nodes  5 timing.pre_vote=false           a new cluster, and settings if they matter
     say    Five nodes, one leader.
        zh  五个节点，一个领导者（leader）。
@@ -18,8 +18,8 @@
     do     kv put color red                  a command of zraft, which must succeed
     do!    kv put color green --at $old      one that must fail
     wait   2s                                let time pass
-    expect event election.won where term > 1 what must come true; `zraft.lab.runner` has the kinds
-    show   logs                              what to look at now
+    expect event election.won where term > 1 a condition to check: see `zraft.lab.runner`
+    show   logs                              what to display
 
 An indented line belongs to the line above it. `$old` is the node that `let` named. A cluster may
 begin with logs from a figure, as the terms of their entries:
@@ -70,7 +70,7 @@ class Step(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Lesson(msgspec.Struct, frozen=True, kw_only=True):
-    """A lesson, checked: every text has both languages, every question its answer."""
+    """A validated lesson: every text has both languages, and every question has an answer."""
 
     name: str
     title: str
@@ -122,7 +122,7 @@ def parse(text: str, name: str) -> Lesson:
 
 
 Line = tuple[str, str, str]
-"""Where it stands, its first word, and the rest."""
+"""A line's location, its first word, and the rest."""
 
 
 def _blocks(text: str, name: str) -> list[list[Line]]:

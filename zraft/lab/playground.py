@@ -1,11 +1,11 @@
-"""The playground: a cluster in this process whose time can go back, and go on differently.
+"""The playground: a simulated cluster that can be rewound and continued differently.
 
-The page lets time pass with `run`, and does something with `act`, at any moment since the start: a
-moment that is past begins another future there. Equal seeds, moments and commands give equal
-events. Moments are whole milliseconds, because entries hold the time at which they were proposed.
+The page advances the time with `run`, and runs a command with `act` at any time since the start;
+acting in the past discards everything after that time. The same seed, times and commands give the
+same events. Times are whole milliseconds, because entries hold the time of their proposal.
 
-To go back, the newest copy of the world from before that moment runs up to it again. There is a
-copy after each command, because running again does not repeat commands, and others to save time.
+To rewind, the newest checkpoint before the target time is run forward again. There is a checkpoint
+after each command, because replay does not repeat commands, and periodic ones for speed.
 """
 
 from __future__ import annotations
@@ -22,10 +22,10 @@ from zraft.lab.world import Event, Setup
 
 COPY_EVERY_MS = 250
 MOST_COPIES = 100
-"""So many are kept to save time."""
+"""The limit on periodic checkpoints."""
 
 LATENCY_MS = (22, 34)
-"""How long a message takes: as between distant hosts, so that one can see it fly."""
+"""The message latency: as between distant hosts, so that messages are visible in flight."""
 
 TIMING = {
     "timing.election_min_ms": 150,
@@ -36,28 +36,28 @@ TIMING = {
 
 
 class Told(msgspec.Struct, frozen=True):
-    """The events until a moment that no earlier answer had."""
+    """The current time, and the events since the previous call."""
 
     now_ms: int
     events: list[Event]
 
 
 class Done(Told, frozen=True):
-    """What came of a command, in words; `ok`: it was done."""
+    """The result of a command: the new events, whether it succeeded, and a message."""
 
     ok: bool
     text: str
 
 
 class Copy(NamedTuple):
-    """The world as it was. `after_command`: it cannot be had again by running an older one."""
+    """A checkpoint of the world. One `after_command` cannot be recreated by replay."""
 
     world: CoreWorld
     after_command: bool
 
 
 class Playground:
-    """One cluster and its futures. `start` comes first."""
+    """A simulated cluster that can be rewound. Call `start` first."""
 
     _world: CoreWorld
     _copies: list[Copy]
@@ -82,9 +82,9 @@ class Playground:
         return Told(self._world.now_ms, events)
 
     def act(self, at_ms: int, command: str) -> Done:
-        """Do what a command of `zraft` does, at a moment. All that happened later is undone.
+        """Run a `zraft` command at `at_ms`, discarding everything that happened later.
 
-        Nothing waits for its answer: the events tell what becomes of a write.
+        This does not wait for the result: the events show the outcome of a write.
         """
         events = self.run(at_ms).events
         if self._world.now_ms > at_ms:
@@ -92,7 +92,7 @@ class Playground:
         try:
             run_command(self._world, f"{command} --timeout 0ms")
             ok, text = True, ""
-        except OutcomeUnknown:  # the write is on its way
+        except OutcomeUnknown:  # the write is in flight
             ok, text = True, ""
         except ZraftError as error:
             ok, text = False, f"{error.what}: {error.why}" if error.why else error.what

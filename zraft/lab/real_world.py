@@ -1,7 +1,7 @@
-"""A cluster of real processes for one lesson: made when the lesson begins, gone when it ends.
+"""A temporary cluster of real processes that lasts for one lesson.
 
-What happens is read from the nodes' log files. One client serves the whole lesson, because a new
-one could not open its session while the network is split.
+Events are read from the nodes' log files. One client serves the whole lesson, because a new one
+could not open its session while the network is split.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ SNAPSHOT_MS = 10_000
 
 
 class RealWorld:
-    """See the module, and `zraft.lab.world.World`."""
+    """A `World` backed by an ephemeral cluster of real processes."""
 
     def __init__(self, setup: Setup, *, environ: Mapping[str, str] = os.environ) -> None:
         """Start the nodes and wait for a leader; with `logs`, write them to disk and start nothing.
@@ -51,7 +51,7 @@ class RealWorld:
             sections.setdefault(section, {})[own] = value
         spec = UpSpec(name=name, nodes=setup.nodes, settings=sections, ephemeral=True, owned=True)
         with contextlib.ExitStack() as undo:
-            undo.callback(_end, name, environ)  # also if somebody interrupts this
+            undo.callback(_end, name, environ)  # also on an interrupt
             Cluster.up(spec, environ)
             self.cluster = Cluster.open(name, environ)
             self.names = self.cluster.file.names
@@ -101,10 +101,10 @@ class RealWorld:
         while self.now_ms < end_ms:
             self.step()
 
-    # ---------------------------------------------------------------------------------- looking
+    # ---------------------------------------------------------------------------------- queries
 
     def leader(self) -> str | None:
-        """Return the node that believes to lead the highest term, None without one."""
+        """Return the leader of the highest term, None without one."""
         statuses = self.cluster.statuses(timeout_ms=STATUS_MS).values()
         leaders = [(s.term, s.name) for s in statuses if s is not None and s.role == "leader"]
         return max(leaders)[1] if leaders else None
@@ -157,7 +157,7 @@ class RealWorld:
             raise NotFound(f'no key "{key}"')
         return _served(result) | {"key": key, "value": result.item.value.decode()}
 
-    # --------------------------------------------------------------------------------- breaking
+    # ----------------------------------------------------------------------------------- faults
 
     def act(self, action: Action, names: Sequence[str], for_ms: int | None) -> Answer:
         """Kill, start, restart, pause or resume nodes."""
@@ -172,7 +172,7 @@ class RealWorld:
         return {"ok": True, "resolved": [name]}
 
     def break_links(self, bad: Bad) -> Answer:
-        """Damage the network; a cut ends an earlier one."""
+        """Inject a network fault; a partition replaces an earlier one."""
         fault = self.cluster.faults.put(
             "partition" if bad.kind == "cut" else bad.kind,
             sorted(bad.links),
@@ -189,7 +189,7 @@ class RealWorld:
         return {"ok": True, "healed": [fault.id for fault in self.cluster.faults.heal()]}
 
     def snapshot(self, names: Sequence[str]) -> Answer:
-        """Let nodes take a snapshot and cut their logs."""
+        """Make nodes take a snapshot and compact their logs."""
         wanted = {}
         for name in names:
             reply = self.cluster.ask(name, TakeSnapshot())

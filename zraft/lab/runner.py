@@ -1,4 +1,4 @@
-"""Plays a lesson, one step at a time, in whatever world it is given.
+"""The lesson runner, which executes a lesson step by step on any `World`.
 
     expect event NAME [where …]      it happened after the last `do` or `let`, or will soon
     then   event NAME [where …]      as `expect`, but after what the line above found
@@ -32,7 +32,7 @@ from zraft.lab.lesson import Choice, Lesson, Step
 from zraft.lab.world import Answer, Event, Settings, Setup, World
 
 PATIENCE_MS = 20_000
-"""How long something that is expected may take: several elections."""
+"""How long `expect` waits for its condition: several elections."""
 
 SCALE = 10
 TRIALS = 20
@@ -43,11 +43,11 @@ _NUMBER = re.compile(r"-?\d+")
 
 
 class Played(msgspec.Struct, frozen=True, kw_only=True):
-    """A step that was played. `text` has the names of nodes in place of `$old`.
+    """The result of one step. `text` has node names substituted for variables such as `$old`.
 
-    `told` says what was seen, and `fields` has it: an event, or what a command answered. `told_zh`
-    is its translation if it has one: what events and commands say is English. Only `measure` is
-    seen before it is `done`: its curve grows.
+    `told` describes what was observed, and `fields` holds it: an event, or a command's result.
+    `told_zh` is its translation, if any: events and command output are in English. Only `measure`
+    yields results before it is `done`, as its curve grows.
     """
 
     step: Step
@@ -62,7 +62,7 @@ class Played(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Play:
-    """One performance of a lesson. Iterate over it: each step is played when you ask for it."""
+    """One run of a lesson. Iterating over it executes the steps lazily."""
 
     def __init__(
         self,
@@ -72,7 +72,7 @@ class Play:
         scale: int = SCALE,
         trials: int = TRIALS,
     ) -> None:
-        """Start nothing yet.
+        """Prepare the run; no cluster starts before the first step.
 
         Args:
             lesson: what to play.
@@ -119,7 +119,7 @@ class Play:
             )
             return Played(step=step, text=text, zh=self._named(step.zh, step), choices=choices)
         if text.startswith("answer where "):
-            return self._judge(step, text)
+            return self._check_answer(step, text)
         if self.world is None:
             raise ControlError(f"{step.place}: there is no cluster", why="`nodes` comes first")
         match step.kind:
@@ -161,8 +161,8 @@ class Play:
         self.world = self._make_world(Setup(int(count), settings, step.logs))
         self._since, self._since_ms, self._found = 0, 0.0, -1
 
-    def _judge(self, step: Step, text: str) -> Played:
-        """Look at the last answer, and tell the fields that the condition is about."""
+    def _check_answer(self, step: Step, text: str) -> Played:
+        """Check a condition on the last command's result, and report the fields that it uses."""
         condition = text.removeprefix("answer where ")
         words = dict.fromkeys(_WORD.findall(condition))
         found = {word: self._answer[word] for word in words if word in self._answer}
@@ -195,10 +195,10 @@ class Play:
 
     @staticmethod
     def _choose(world: World, what: str) -> str:
-        """Return the node that `let` means, as soon as somebody leads."""
+        """Wait for a leader, then return the node that `let` selects."""
         Play._until(world, lambda: world.leader() is not None, world.now_ms + PATIENCE_MS)
-        kind, _, place = what.partition(" ")
-        return nodes(world, "followers" if kind == "follower" else kind)[int(place or "1") - 1]
+        kind, _, number = what.partition(" ")
+        return nodes(world, "followers" if kind == "follower" else kind)[int(number or "1") - 1]
 
     def _mark(self, world: World) -> float:
         """Let `expect` see only what happens from now on."""
@@ -245,28 +245,28 @@ class Play:
                 fields = {name: digest for name, (_, digest) in world.digests().items()}
                 told = "  ".join(f"{name} {digest[:8]}" for name, digest in fields.items())
             case _:
-                raise ControlError(f"{step.place}: nothing can be expected like this: {text}")
+                raise ControlError(f"{step.place}: unknown kind of expectation: {text}")
         return Played(step=step, text=text, ok=ok, told=told, told_zh=told_zh, fields=fields)
 
     def _find(
         self, world: World, name: str, holds: Condition, end_ms: float, *, after: bool = False
     ) -> Event | None:
         """Return the first such event since the last `do`, or `after` the one found before."""
-        place = self._found + 1 if after else self._since
+        position = self._found + 1 if after else self._since
         while True:
-            for event in world.events[place:]:
+            for event in world.events[position:]:
                 seen = fnmatch.fnmatchcase(event["event"], name) and event["t"] >= self._since_ms
                 if seen and holds(event):
-                    self._found = place
+                    self._found = position
                     return event
-                place += 1
+                position += 1
             if world.now_ms >= end_ms:
                 return None
             world.step()
 
     @staticmethod
-    def _until(world: World, is_so: Callable[[], bool], end_ms: float) -> bool:
-        while not is_so():
+    def _until(world: World, condition: Callable[[], bool], end_ms: float) -> bool:
+        while not condition():
             if world.now_ms >= end_ms:
                 return False
             world.step()

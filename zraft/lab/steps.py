@@ -16,7 +16,7 @@ Document = dict[str, Any]
 
 
 def lesson_document(lesson: Lesson) -> Document:
-    """Return what there is to know of a lesson before it begins."""
+    """Return a lesson's metadata."""
     return {
         "name": lesson.name,
         "title": lesson.title,
@@ -28,7 +28,7 @@ def lesson_document(lesson: Lesson) -> Document:
 
 
 def step_document(played: Played) -> Document:
-    """Return a step that was played, and what was seen."""
+    """Return an executed step and its result."""
     step = played.step
     return {
         "kind": step.kind,
@@ -49,14 +49,14 @@ def course() -> list[Document]:
 
 
 class Stage:
-    """Plays lessons on the core. It stands still until somebody asks for the next step."""
+    """A lesson runner for the page: it executes one step per call, on a simulated cluster."""
 
     def __init__(self, trials: int = TRIALS) -> None:
         """`open` comes first. `trials` is for `measure`."""
         self._trials = trials
         self._play: Play
         self._steps: Iterator[Played]
-        self._told = 0
+        self._sent = 0
 
     def open(self, name: str) -> Document:
         """Begin a lesson. Return the kinds of its steps; if it measures, the marks of its axis."""
@@ -70,8 +70,8 @@ class Stage:
     def next(self) -> Document | None:
         """Play a step. Return it with the names of the nodes, and the events that are new.
 
-        A measured curve comes with its line in Figure 16, again and again until it is `done`. After
-        the last step, and after one that does not hold, there is nothing.
+        A measured curve is returned repeatedly, with its line in Figure 16, until it is `done`.
+        Returns None after the last step, and after one that fails.
         """
         played = next(self._steps, None)
         if played is None:
@@ -83,7 +83,7 @@ class Stage:
         if not isinstance(world, CoreWorld):
             return document | {"names": [], "events": []}
         if played.step.kind == "nodes":  # a new cluster
-            self._told = 0
-        events = world.events[self._told :]
-        self._told += len(events)
+            self._sent = 0
+        events = world.events[self._sent :]
+        self._sent += len(events)
         return document | {"names": world.names, "events": world.with_texts(events)}

@@ -1,4 +1,4 @@
-"""What a lesson needs of the world that it is played in: the core, or real processes."""
+"""The interface of the cluster that a lesson runs on, simulated or real."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ Event = dict[str, Any]
 """One event, with the names and fields of docs/EVENTS.md."""
 
 Answer = dict[str, Any]
-"""What a command answers: the fields that it prints with `--json`."""
+"""A command's result: the fields that it prints with `--json`."""
 
 Link = tuple[str, str]
 """From one node to another."""
@@ -30,9 +30,9 @@ Settings = Mapping[str, int | bool | str]
 
 
 class Setup(msgspec.Struct, frozen=True):
-    """What a cluster begins with. With `logs`, its nodes are down, and their disks hold these.
+    """The initial state of a cluster. With `logs`, its nodes start down, with these logs.
 
-    A log is given by the terms of its entries. `seed` decides what is random in a simulated world.
+    A log is given by the terms of its entries. `seed` seeds the randomness of a simulated world.
     """
 
     nodes: int = 5
@@ -53,7 +53,7 @@ class Log(msgspec.Struct, frozen=True):
 
 
 class Bad(msgspec.Struct, frozen=True, kw_only=True):
-    """What happens to messages on some links: `drop` or `delay`, or `cut` for all of them."""
+    """A network fault on some links: `drop` or `delay` of messages, or `cut` for all of them."""
 
     kind: Literal["cut", "drop", "delay"]
     links: frozenset[Link]
@@ -64,7 +64,7 @@ class Bad(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class World(Protocol):
-    """A cluster. Nothing passes unless somebody calls `step`, or a command needs time."""
+    """A cluster for lessons. It advances only in `step`, `wait`, and commands that take time."""
 
     names: list[str]
     events: list[Event]
@@ -72,7 +72,7 @@ class World(Protocol):
 
     @property
     def now_ms(self) -> float:
-        """The time of this world, from any moment on."""
+        """The current time of this world, from an arbitrary origin."""
         ...
 
     def step(self) -> None:
@@ -88,7 +88,7 @@ class World(Protocol):
         ...
 
     def leader(self) -> str | None:
-        """Return the node that believes to lead the highest term, None without one."""
+        """Return the leader of the highest term, None without one."""
         ...
 
     def running(self) -> list[str]:
@@ -116,7 +116,7 @@ class World(Protocol):
         ...
 
     def break_links(self, bad: Bad) -> Answer:
-        """Damage the network; a cut ends an earlier one."""
+        """Inject a network fault; a partition replaces an earlier one."""
         ...
 
     def heal(self) -> Answer:
@@ -124,7 +124,7 @@ class World(Protocol):
         ...
 
     def snapshot(self, names: Sequence[str]) -> Answer:
-        """Let nodes take a snapshot and cut their logs."""
+        """Make nodes take a snapshot and compact their logs."""
         ...
 
     def digests(self) -> dict[str, tuple[int, str]]:

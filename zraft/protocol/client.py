@@ -1,4 +1,4 @@
-"""What a client asks a node, and the node's replies: values, not bytes.
+"""Requests and replies of a node's client socket.
 
 They are positional tuples, which `zraft.protocol.wire` encodes as MessagePack.
 """
@@ -13,14 +13,14 @@ import msgspec
 PROTOCOL_VERSION = 1
 
 Natural = Annotated[int, msgspec.Meta(ge=0)]
-"""The limit for a number on the wire: MessagePack has none from 2^64 on."""
+"""An unsigned integer on the wire. MessagePack limits it to 64 bits."""
 
 STALENESS_UNKNOWN_MS = 1 << 40
-"""The staleness that a node reports if it never heard from a leader: it may be any age."""
+"""The staleness reported by a node that has never had contact with a leader."""
 
 
 class Consistency(IntEnum):
-    """What a request may see. `WRITE` is a command and goes through the log."""
+    """The consistency level of a request. `WRITE` marks a command, which goes through the log."""
 
     WRITE = 0
     LINEARIZABLE = 1  # ReadIndex (thesis §6.4)
@@ -34,34 +34,34 @@ class Flag(IntFlag):
     NONE = 0
     FORWARDED = 1  # a node forwarded it; it is forwarded only once
     BARRIER = 2  # a write that changes nothing; answered once it is applied
-    SESSION = 4  # about a session: the body says what (zraft.machine.session_ops)
-    FORBIDDEN = 8  # the node that received it found that its sender may only read
-    WAIT = 16  # a question about changes: answered when there is one, or at the deadline
-    SUBSCRIBE = 32  # with WAIT: answered again and again, by `Part`s, until the last one
+    SESSION = 4  # a session operation, described by the body (zraft.machine.session_ops)
+    FORBIDDEN = 8  # set by the receiving node: the sender is only authorized to read
+    WAIT = 16  # a watch: answered when something changes, or at the deadline
+    SUBSCRIBE = 32  # with WAIT: answered by a stream of `Part`s
 
 
 class Code(IntEnum):
-    """How a request ended. Only `UNKNOWN` may have been applied without anyone knowing."""
+    """The outcome of a request. Only `UNKNOWN` leaves open whether it was applied."""
 
     OK = 0
     UNAVAILABLE = 1  # not applied: no leader in time, or the entry was replaced by another
     NOT_LEADER = 2  # not applied: ask the leader named in the reply
-    BUSY = 3  # not applied: too many requests wait
+    BUSY = 3  # not applied: too many requests are pending
     UNKNOWN = 4  # may be applied
     INVALID = 5  # the state machine refused it; that refusal is replicated
     TOO_LARGE = 6  # not applied
-    UNSUPPORTED = 7  # not applied: this node does not know how
-    SESSION_EXPIRED = 8  # not applied now; whether it was before is no longer known
-    WITHDRAWN = 9  # not applied, and never will be: someone asked, which withdrew it
+    UNSUPPORTED = 7  # not applied: this node does not support it
+    SESSION_EXPIRED = 8  # not applied now; an earlier attempt may have been
+    WITHDRAWN = 9  # not applied, and never will be: a query for its outcome withdrew it
     PART = 10  # one of the replies to a subscription: its body is a `Part`
 
 
 class Request(NamedTuple):
-    """One client request. `deadline_ms` is how long the client waits for the answer, from now.
+    """One client request. `deadline_ms` is the client's remaining timeout.
 
-    With a `session`, a write is applied once however often it arrives (thesis §6.3). Its name is
-    (session, sequence); the client no longer needs results of sequences below `ack_below`.
-    `max_staleness_ms` limits a stale read; 0: no limit.
+    With a `session`, a write is applied once however often it arrives (thesis §6.3). It is
+    identified by (session, sequence); the client no longer needs results of sequences below
+    `ack_below`. `max_staleness_ms` limits a stale read; 0: no limit.
     """
 
     request_id: Natural
@@ -83,7 +83,7 @@ class Reply(NamedTuple):
     state machine's result, or the reason for a refusal as UTF-8 text. `delay_ms`: with BUSY, when
     to try again. `staleness_ms`: for a stale read, how long ago this state was the newest. With a
     limit this is proven, for the moment when the request arrived; without one it is an estimate,
-    the time since this node last heard from a leader.
+    the time since this node last had contact with a leader.
     """
 
     request_id: Natural
@@ -98,7 +98,7 @@ class Reply(NamedTuple):
 
 
 class Part(msgspec.Struct, frozen=True, array_like=True):
-    """One answer to a subscription. They count from 1, so that a client notices a dropped one."""
+    """One reply to a subscription. Parts are numbered from 1, so that a client detects a gap."""
 
     number: Natural
     is_last: bool
@@ -106,11 +106,11 @@ class Part(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Answer(msgspec.Struct, frozen=True, kw_only=True, repr_omit_defaults=True):
-    """Where a result came from. Every result of a client that is not a plain value has these.
+    """Metadata of a client result. Every result that is not a plain value has these fields.
 
     `node` answered the request in `term`; it is the leader if the node `via` forwarded the request.
     `index` is that of the log entry that was applied, or of the state that was read. `staleness_ms`
-    is how old a stale read was, as `Reply` defines it; None if the node never heard from a leader,
+    is how old a stale read was, as `Reply` defines it; None if the node has never seen a leader,
     and 0 for all other requests. With `request_id`, `zraft trace` shows what the nodes did.
     """
 

@@ -1,4 +1,4 @@
-"""Entries of the log and configurations as bytes; the part of the codec that disks read, too.
+"""The encoding of log entries and configurations, on the wire and on disk.
 
     entry           [type, term, log_time_ms, session, sequence, ack_below, body]
     configuration   [voters, outgoing, learners, joining, [[member_id, name, address, key], …]]
@@ -26,13 +26,13 @@ MAX_U64 = (1 << 64) - 1
 T = TypeVar("T")
 
 pack = msgspec.msgpack.Encoder().encode
-"""Encode one MessagePack value: the bytes that every other encoder of the format makes."""
+"""Encode one MessagePack value, byte for byte as other MessagePack encoders do."""
 
 _new = tuple.__new__  # skips a NamedTuple's constructor, which is written in Python
 
 
 def unpack(data: bytes) -> Any:
-    """Decode a MessagePack value for which there is no typed decoder; DecodeError if it is none."""
+    """Decode a MessagePack value that has no typed decoder; DecodeError if it is malformed."""
     try:
         return msgpack.unpackb(
             data,
@@ -42,7 +42,7 @@ def unpack(data: bytes) -> Any:
             max_ext_len=0,
             max_map_len=0,
             max_str_len=256,
-            max_array_len=min(MAX_ENTRIES, len(data)),  # or nested heads would cost memory
+            max_array_len=min(MAX_ENTRIES, len(data)),  # bounds the memory of nested arrays
             max_bin_len=MAX_FRAME_BYTES,
         )
     except (
@@ -55,7 +55,7 @@ def unpack(data: bytes) -> Any:
 
 
 def naturals(values: list[Any], what: str) -> list[int]:
-    """Return `values` if all are natural numbers; MessagePack has none from 2^64 on."""
+    """Return `values`; DecodeError unless all are non-negative integers."""
     for value in values:
         if type(value) is not int or value < 0:
             raise DecodeError(f"{what} holds something that is not a natural number")
@@ -63,10 +63,10 @@ def naturals(values: list[Any], what: str) -> list[int]:
 
 
 def read(decode: Callable[[bytes], T], data: bytes, what: str) -> T:
-    """Return what a typed decoder makes of untrusted bytes; DecodeError if it refuses them.
+    """Decode untrusted bytes with a typed decoder; DecodeError if they are malformed.
 
-    msgspec allocates nothing for lengths that are only announced, skips what the type does not
-    name without making objects of it, and bounds the depth of both by Python's recursion limit.
+    msgspec allocates nothing for lengths that are only declared, skips unknown fields without
+    building objects, and bounds the nesting depth by Python's recursion limit.
     """
     try:
         return decode(data)
@@ -75,7 +75,7 @@ def read(decode: Callable[[bytes], T], data: bytes, what: str) -> T:
 
 
 def fields_of(named: type[tuple[Any, ...]]) -> list[Any]:
-    """Return the fields of a NamedTuple as `msgspec.defstruct` wants them."""
+    """Return the fields of a NamedTuple in the form that `msgspec.defstruct` takes."""
     hints = get_type_hints(named, include_extras=True)
     defaults: dict[str, Any] = getattr(named, "_field_defaults", {})
     return [
@@ -85,7 +85,7 @@ def fields_of(named: type[tuple[Any, ...]]) -> list[Any]:
 
 
 def open_ended(named: type[tuple[Any, ...]]) -> type[msgspec.Struct]:
-    """Return a type with the fields of a NamedTuple that ignores what a newer program appended.
+    """Return a Struct type with the fields of a NamedTuple that ignores extra trailing fields.
 
     msgspec refuses an array that is longer than a NamedTuple, but not one longer than a Struct.
     """
@@ -107,8 +107,11 @@ class Entry(NamedTuple):
 _CONFIG = int(EntryType.CONFIG)
 _LEVEL = EntryType.LEVEL
 _STOPS_OLD = msgspec.msgpack.Ext(1, b"\0")
-"""Ends a LEVEL entry: 0.1.0 would skip the entry and go on with a wrong state, but cannot decode
-this. Later versions ignore it, as they do every field that was appended."""
+"""The last field of a LEVEL entry. 0.1.0 cannot decode it, and stops.
+
+Without it, 0.1.0 would skip the entry and continue with a wrong state. Later versions ignore it,
+like every extra trailing field.
+"""
 _decode_entry = msgspec.msgpack.Decoder(Entry).decode
 _decode_longer_entry = msgspec.msgpack.Decoder(open_ended(Entry)).decode
 
@@ -136,7 +139,7 @@ class EntryCodec:
     def configurations(self, payloads: Sequence[bytes]) -> list[tuple[int, Configuration]]:
         """Return position and configuration of each CONFIG entry; see the core's `EntryCodec`.
 
-        An entry is an array of 7 to 15, so its type, a small number, is its second byte.
+        An entry is an array of 7 to 15 fields, so its type, a small integer, is its second byte.
         """
         return [
             (position, decode_configuration(decode_entry(payload).body))
@@ -153,14 +156,14 @@ def decode_entry(payload: bytes) -> Entry:
     """Return the entry in `payload`; DecodeError when it is not one."""
     try:
         return _decode_entry(payload)
-    except (msgspec.MsgspecError, RecursionError):  # longer, or no entry
+    except (msgspec.MsgspecError, RecursionError):  # extra fields, or malformed
         return _new(Entry, astuple(read(_decode_longer_entry, payload, "an entry")))
 
 
 def decode_entries(first_index: int, payloads: list[bytes], limit_term: int) -> Entries:
-    """Check a list of payloads and take the terms out; terms never fall nor pass the sender's.
+    """Validate and decode payloads. Terms must not decrease or exceed `limit_term`.
 
-    A configuration among them is checked as well: the core reads it as soon as it is appended.
+    Configurations are validated too, because the core reads them as soon as they are appended.
     """
     terms: list[int] = []
     last_term = 0
@@ -170,7 +173,7 @@ def decode_entries(first_index: int, payloads: list[bytes], limit_term: int) -> 
         if entry.type == _CONFIG:
             decode_configuration(entry.body)
         if not last_term <= term <= limit_term or term == 0:
-            raise DecodeError("the terms of entries fall, or pass the sender's term")
+            raise DecodeError("entry terms decrease, or exceed the sender's term")
         terms.append(term)
         last_term = term
     return _new(Entries, (first_index, terms, payloads))
@@ -220,15 +223,15 @@ def decode_configuration(body: bytes) -> Configuration:
     """Return the configuration in the body of a CONFIG entry, its `index` 0.
 
     Raises:
-        DecodeError: it is not one, or breaks a rule of `Configuration`.
+        DecodeError: it is malformed, or breaks a rule of `Configuration`.
     """
     found = read(_decode_configuration, body, "a configuration")
     for ids in (found.voters, found.outgoing, found.learners, found.joining):
         if ids != tuple(sorted({*ids})) or 0 in ids:
-            raise DecodeError("members are not sorted, or not different")
+            raise DecodeError("member ids are not sorted, or not unique")
     voters, learners = {*found.voters}, {*found.learners}
     if not voters or voters & learners or not {*found.joining} <= learners:
-        raise DecodeError("a configuration contradicts itself")
+        raise DecodeError("a configuration is inconsistent")
     try:
         members = tuple(
             MemberInfo(member.member_id, member.name.decode(), member.address.decode(), member.key)

@@ -1,6 +1,6 @@
-"""The requests of a node's control socket, and their replies: values, not bytes.
+"""Requests and replies of a node's control socket.
 
-They are tagged msgspec structs, encoded as JSON: here, being readable matters more than being fast.
+They are tagged msgspec structs, encoded as JSON, because readability matters more than speed here.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ from zraft.topology.addresses import Known
 CONTROL_VERSION = 1
 
 KeyLifeMs = Annotated[int, msgspec.Meta(ge=0, le=1 << 42)]
-"""How long a key may last: its end, in log time, has to be a number on the wire as well."""
+"""The lifetime of a CURVE key, bounded so that its expiry in log time fits a wire integer."""
 KeyUses = Annotated[int, msgspec.Meta(ge=0, le=64)]
-"""How many hosts may join with an invitation, if they are limited."""
+"""The number of hosts that may join with one invitation; 0 means no limit."""
 
 
 class Whoami(msgspec.Struct, tag="whoami", frozen=True):
@@ -24,17 +24,18 @@ class Whoami(msgspec.Struct, tag="whoami", frozen=True):
 
 
 class GetStatus(msgspec.Struct, tag="status", frozen=True):
-    """Everything `cluster status` shows of one node."""
+    """Request the node's status, as shown by `cluster status`."""
 
 
 class Stop(msgspec.Struct, tag="stop", frozen=True):
-    """Stop in order: step down, answer what can be answered, sync, close, exit 0."""
+    """Shut down gracefully: step down, answer pending requests, sync, close, exit 0."""
 
 
 class Campaign(msgspec.Struct, tag="campaign", frozen=True):
     """Run for election now, without a pre-vote.
 
-    This ends the current term, whoever wins. Nodes that hear from a leader refuse (thesis §4.2.3).
+    This ends the current term, whichever node wins. Nodes with a live leader refuse to vote (thesis
+    §4.2.3).
     """
 
 
@@ -56,7 +57,7 @@ class Isolate(msgspec.Struct, tag="isolate", frozen=True):
 
 
 class Heal(msgspec.Struct, tag="heal", frozen=True):
-    """Remove every network fault of this node. Those that the supervisor holds come back."""
+    """Remove every network fault of this node. The supervisor reinstalls those that it manages."""
 
 
 FaultKind = Literal[
@@ -65,20 +66,19 @@ FaultKind = Literal[
 
 
 CUTS: frozenset[FaultKind] = frozenset({"partition", "isolate", "one-way"})
-"""The kinds that let nothing through. The others change messages: `zraft.faults.kinds`."""
+"""The kinds that block a link completely. For the others see `zraft.faults.kinds`."""
 
 
 class FaultSpec(msgspec.Struct, frozen=True, kw_only=True):
     """What a network fault does, and on which links: directed pairs (from, to) of names.
 
-    Every struct about a fault extends this one: the request for a fault, the rule for the nodes,
-    and the view for users.
+    The fault request, the rule sent to nodes and the view shown to users all extend this struct.
     """
 
     kind: FaultKind
     links: list[tuple[str, str]]
-    groups: list[list[str]] = []  # partition: who can talk to whom; isolate: who is cut off
-    rate: float = 1.0  # of the messages
+    groups: list[list[str]] = []  # the sides of a partition, or the isolated nodes
+    rate: float = 1.0  # the fraction of messages affected
     delay_ms: int = 0
     jitter_ms: int = 0
     normal: bool = False  # the jitter is a standard deviation, not a bound
@@ -92,7 +92,7 @@ class FaultSpec(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class FaultRule(FaultSpec, frozen=True, kw_only=True):
-    """A network fault that the supervisor holds.
+    """A network fault that the supervisor manages.
 
     Times are CLOCK_BOOTTIME of the host in ms, so a delayed message cannot prolong a fault.
     """
@@ -104,16 +104,16 @@ class FaultRule(FaultSpec, frozen=True, kw_only=True):
 
 
 class SetFaults(msgspec.Struct, tag="set-faults", frozen=True):
-    """All faults of the supervisor that concern this node. Replaces the last list.
+    """Replace the supervisor's faults on this node with this list.
 
-    A known fault stays in force, with its hits and its draws; only its times change.
+    A fault that is already active keeps its hit count and random state; only its times change.
     """
 
     faults: list[FaultRule]
 
 
 class CrashAt(msgspec.Struct, tag="crash-at", frozen=True):
-    """Kill yourself (SIGKILL) when you next pass this point; an empty one disarms."""
+    """Arm a crash point, at which the node kills itself (SIGKILL). An empty name disarms."""
 
     point: str
 
@@ -121,7 +121,7 @@ class CrashAt(msgspec.Struct, tag="crash-at", frozen=True):
 class ChangeSpec(msgspec.Struct, frozen=True, kw_only=True):
     """One step of a change of membership. `member_id`: 16 hex digits; only `add` needs it.
 
-    With tcp, `add` also says where the node is, and the public key of its host in hex digits.
+    With tcp, `add` also gives the node's address, and the public key of its host in hex digits.
     """
 
     kind: Literal["add", "add-learner", "promote", "demote", "remove"]
@@ -143,13 +143,13 @@ class ChangeMembers(msgspec.Struct, tag="change-members", frozen=True, kw_only=T
 
 
 class Join(msgspec.Struct, tag="join", frozen=True, kw_only=True):
-    """Let a host in: add its node, which is promoted once it has caught up. Leader only.
+    """Add a joining host's node as a learner, promoted once it has caught up. Leader only.
 
-    Asked with the key of an invitation, which counts the use. It can be repeated: a member id that
-    is in already gets the same answer. `address` and `key` are as in the log: where the node is,
-    and its host's public key in hex digits. Without a `name`, it gets the first free one of n1,
-    n2, … With `replace`, it takes the place and the name of that member, whose key is refused from
-    then on.
+    The request is authenticated with an invitation key and counts as one use of it. It is
+    idempotent: a member id that was already added gets the same reply. `address` and `key` (the
+    host's public key in hex digits) have the same form as in the log. Without a `name`, the node
+    gets the first free one of n1, n2, … With `replace`, it replaces that member and takes its name;
+    the old member's key is refused from then on.
     """
 
     member_id: str  # 16 hex digits
@@ -160,9 +160,10 @@ class Join(msgspec.Struct, tag="join", frozen=True, kw_only=True):
 
 
 class ChangeHostKey(msgspec.Struct, tag="change-host-key", frozen=True, kw_only=True):
-    """Give a host's members another key; both are 64 hex digits. Leader only, on another host.
+    """Replace the CURVE key (64 hex digits) of a host's members. Only for a leader on another host.
 
-    Only that host may ask, with either key. The answer is `Accepted`, also if it is so already.
+    Only the host itself may send this, with either key. The reply is `Accepted`, also if the key
+    was already replaced.
     """
 
     old: str
@@ -170,7 +171,7 @@ class ChangeHostKey(msgspec.Struct, tag="change-host-key", frozen=True, kw_only=
 
 
 class NewKey(msgspec.Struct, frozen=True, kw_only=True):
-    """A key to let in; `role` is one of `zraft.topology.keys.Role`, but not `host`."""
+    """A CURVE key to authorize; `role` is a `zraft.topology.keys.Role` other than `host`."""
 
     key: str  # 64 hex digits
     role: str
@@ -180,18 +181,18 @@ class NewKey(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ChangeKeys(msgspec.Struct, tag="change-keys", frozen=True, kw_only=True):
-    """Let keys in, and revoke others, for good. Leader only; the answer is `Accepted`."""
+    """Authorize CURVE keys, and permanently revoke others. Leader only; replies `Accepted`."""
 
     add: list[NewKey] = []
     revoke: list[str] = []  # 64 hex digits each
 
 
 class GetKnown(msgspec.Struct, tag="known", frozen=True):
-    """Ask what this node knows of members, addresses and keys. Any role may ask."""
+    """Request this node's view of members, addresses and keys. Allowed for every role."""
 
 
 class Locate(msgspec.Struct, tag="locate", frozen=True, kw_only=True):
-    """Say where another member is now. It would say so itself if it knew where anybody is."""
+    """Report another member's new address, for when that member cannot reach any peer itself."""
 
     name: str
     address: str  # as in the log
@@ -211,9 +212,9 @@ class TakeSnapshot(msgspec.Struct, tag="take-snapshot", frozen=True):
 
 
 class Trace(msgspec.Struct, tag="trace", frozen=True):
-    """Trace messages in this mode for a while, because somebody looks: see docs/EVENTS.md.
+    """Enable this trace mode for `for_ms`, for a live viewer: see docs/EVENTS.md.
 
-    It only adds to what `logging.trace` says, up to 1,000 events a second, and ends by itself.
+    It never traces less than `logging.trace`, and adds up to 1,000 events a second.
     """
 
     mode: Literal["auto", "full"]
@@ -244,13 +245,13 @@ NodeRequest = (
 
 
 class ControlDone(msgspec.Struct, tag="done", frozen=True):
-    """It was done; `message` says what, for people."""
+    """Reply: the request succeeded. `message` is a human-readable summary."""
 
     message: str = ""
 
 
 class Accepted(msgspec.Struct, tag="accepted", frozen=True, kw_only=True):
-    """It has started; `index` and `term` name the entry or the state that it concerns."""
+    """Reply: the operation has started. `index` and `term` identify its entry or state."""
 
     index: int
     term: int
@@ -258,18 +259,18 @@ class Accepted(msgspec.Struct, tag="accepted", frozen=True, kw_only=True):
 
 
 class ControlFailure(msgspec.Struct, tag="error", frozen=True):
-    """It was not done. Has the parts of a `ZraftError`."""
+    """Reply: the request failed. The fields are those of a `ZraftError`."""
 
     code: str
     message: str
     why: str = ""
     try_: list[str] = msgspec.field(default_factory=list, name="try")
     exit_code: int = 2
-    passes: bool = False  # try again: the obstacle goes away on its own
+    passes: bool = False  # the failure is transient: retry
 
 
 class JoinReply(msgspec.Struct, tag="join-reply", frozen=True):
-    """The host's node is in the leader's newest configuration, under this name."""
+    """Reply to `Join`: the node is in the leader's newest configuration, under this name."""
 
     name: str
     index: int
@@ -296,7 +297,7 @@ class WhoamiReply(msgspec.Struct, tag="whoami-reply", frozen=True):
 
 
 class PeerStatus(msgspec.Struct, frozen=True):
-    """What a node knows about a peer; match, next and state only on a leader."""
+    """A node's view of one peer. Match index, next index and state are set only on a leader."""
 
     name: str
     connected: bool
@@ -308,14 +309,14 @@ class PeerStatus(msgspec.Struct, frozen=True):
     member_id: str = ""
     voter: bool = True
     joining: bool = False  # a learner that is promoted automatically
-    snapshot_offset: int | None = None  # bytes that it has of a snapshot, while one is sent to it
+    snapshot_offset: int | None = None  # bytes received, during a snapshot transfer
     snapshot_bytes: int | None = None
-    round_trip_us: int | None = None  # the shortest one of late; None if it was not measured yet
-    clock_ahead_us: int | None = None  # its host's wall clock against this one's
+    round_trip_us: int | None = None  # the recent minimum; None if not measured yet
+    clock_ahead_us: int | None = None  # offset of its host's wall clock from this host's
 
 
 class FaultStatus(msgspec.Struct, frozen=True):
-    """A network fault in force in a node. `rule` is None if only this node was told."""
+    """An active network fault in a node. `rule` is None if the supervisor does not manage it."""
 
     kind: str
     peers: list[str]
@@ -350,7 +351,7 @@ class NodeStatus(msgspec.Struct, tag="status-reply", frozen=True):
     last_term: int
     persisted_index: int
     timer_ms: int | None  # until the election timeout; None on a leader
-    last_contact_ms: int | None  # since the leader was heard; None if never, or on a leader
+    last_contact_ms: int | None  # since the leader's last message; None if none, or on a leader
     uptime_ms: int
     state_hash: str | None
     revision: int | None
@@ -370,7 +371,7 @@ class NodeStatus(msgspec.Struct, tag="status-reply", frozen=True):
     joining: list[str] = []
     removed: bool = False  # a committed configuration has removed this node
     transfer_to: str | None = None
-    lease_ms: int | None = None  # left of a leader's lease; None if it has none
+    lease_ms: int | None = None  # remaining time of the leader's lease; None if it has none
     staleness_ms: int | None = None  # of a stale read on this node now
     first_index: int = 1  # of the log in memory
     snapshot_index: int = 0
@@ -382,15 +383,15 @@ class NodeStatus(msgspec.Struct, tag="status-reply", frozen=True):
     sessions: int = 0
     level: int = 1  # of the replicated state, in force
     newest_level: int = 1  # that this node can run
-    told_commit: int = 0  # the highest commit index that it heard of: it may be behind that
-    mono_ns: int = 0  # what the clocks of its host show, for whoever asks from another one
+    told_commit: int = 0  # the highest commit index reported to it; `commit` may be lower
+    mono_ns: int = 0  # the host's clocks, for callers on other hosts
     now_ms: int = 0
-    store_bytes: int = 0  # what the built-in store takes, by its formula
-    store_max_bytes: int = 0  # how much it may take; 0 below level 4, or for another machine
+    store_bytes: int = 0  # the estimated size of the built-in store
+    store_max_bytes: int = 0  # its quota; 0 below level 4, or for another state machine
     class_version: int = 0  # of a replicated class, in force
     newest_class_version: int = 0  # that this node has
-    election_max_ms: int = 0  # the longest silence that it tolerates; 0 before 0.5.0
-    store_reclaimable_bytes: int = 0  # of store_bytes: what yields to writes, from level 5 on
+    election_max_ms: int = 0  # its longest election timeout; 0 before 0.5.0
+    store_reclaimable_bytes: int = 0  # the part of store_bytes that writes can reclaim (level 5)
 
 
 NodeReply = (

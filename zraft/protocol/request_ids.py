@@ -1,9 +1,9 @@
-"""The names of writes, and the request ids that people see.
+"""Request ids, and their text form.
 
 8f3c01aa-19     without a session: the client's nonce (8 hex digits, the first at least 8) and a
-                number. It names one attempt
+                number. It identifies one attempt
 1f-3            in a session: the session in hex and the sequence. With it you can repeat the write,
-                or ask what became of it
+                or query its outcome
 
 With either, `zraft trace` shows what happened to the request.
 """
@@ -13,7 +13,7 @@ from __future__ import annotations
 from zraft.errors import ControlError
 
 Name = tuple[int, int]
-"""Session and sequence of a write."""
+"""The (session, sequence) pair that identifies a write."""
 
 UNNAMED: Name = (0, 0)
 WITHOUT_SESSION = 1 << 31
@@ -23,17 +23,17 @@ _DIGITS = frozenset("0123456789abcdef")
 
 
 def format_request_id(request_id: int) -> str:
-    """Return an id without a session as people see it: the nonce and a number, `8f3c01aa-19`."""
+    """Format a request id without a session as nonce and number: `8f3c01aa-19`."""
     return f"{request_id >> 32:08x}-{request_id & 0xFFFFFFFF}"
 
 
 def format_name(name: Name) -> str:
-    """Return the request id of a write in a session as people see it: `1f-3`."""
+    """Format the request id of a write in a session: `1f-3`."""
     return f"{name[0]:x}-{name[1]}"
 
 
 def shown_id(name: Name, request_id: int) -> str:
-    """Return the id of a request as people see it: its name, if it has one."""
+    """Format a request id: session and sequence if it has them, else nonce and number."""
     return format_name(name) if name[0] else format_request_id(request_id)
 
 
@@ -41,15 +41,15 @@ def parse_name(text: str) -> Name:
     """Return the session and the sequence of a request id; ControlError for anything else."""
     session, dash, number = text.partition("-")
     is_number = number.isascii() and number.isdigit() and len(number) <= 10
-    is_name = dash and 0 < len(session) <= 15 and set(session) <= _DIGITS and is_number
-    if is_name and len(session) == 8 and int(session, 16) & WITHOUT_SESSION:
+    is_valid = dash and 0 < len(session) <= 15 and set(session) <= _DIGITS and is_number
+    if is_valid and len(session) == 8 and int(session, 16) & WITHOUT_SESSION:
         raise ControlError(
             f"the request {text} was sent without a session",
             why="the cluster does not remember such a request: you can neither repeat it nor "
             "ask about it",
             try_="write within a session: with client.session() as session: …",
         )
-    if not is_name or not (int(session, 16) and int(number)):
+    if not is_valid or not (int(session, 16) and int(number)):
         raise ControlError(
             f'"{text}" is not the request id of a write in a session',
             why="such an id is the session in hex, a dash and a number from 1 on",

@@ -1,9 +1,9 @@
-"""Bytes to typed values and back: the only codec of the peer and client sockets and of entries.
+"""The codec for frames on the peer and client sockets.
 
-Everything is a MessagePack array with fixed places; arrays grow at the end only. A decoder takes a
-longer array, ignores the rest, and refuses a shorter one. Bytes from a socket are untrusted: the
-socket bounds their size, a typed decoder (msgspec) checks the type and range of every field, and
-what no member could say is refused here, before anything else sees it. What does not fit raises
+A frame is a MessagePack array with fixed positions; new fields are added at the end only. A decoder
+ignores extra fields and rejects missing ones. Bytes from a socket are untrusted: the socket bounds
+their size, a typed decoder (msgspec) checks the type and range of every field, and messages that no
+correct member could send are rejected here, before they reach the core. Invalid input raises
 DecodeError, and the caller counts and drops it. `ver` is the lowest protocol version that can read
 a frame.
 
@@ -13,8 +13,8 @@ Formats (docs/PROTOCOL.md):
     peer    [ver, kind, lane, cluster8, src, dst, incarnation, epoch, seq, heard, term, …]
     client  [ver, kind, cluster8, [request, …]]    or replies likewise
 
-What follows the header of a peer frame are the fields of its message (`zraft.core.messages`) after
-`src`, `dst` and `term`, in their order. To add one, add it there, at the end, with a default.
+The header of a peer frame is followed by the fields of its message (`zraft.core.messages`) after
+`src`, `dst` and `term`, in order. To add a field, append it there, with a default.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ from zraft.protocol.entries import (
 MAX_CLIENT_FRAME_BYTES = 1 << 20
 MAX_REQUEST_BYTES = (1 << 20) - 4096
 MAX_RESULT_BYTES = MAX_FRAME_BYTES - 4096  # a bigger frame would only cut the connection
-MAX_COUNT = 1 << 62  # of terms and indices: a step further must still be a number on the wire
+MAX_COUNT = 1 << 62  # for terms and indices: leaves room to increment them within 64 bits
 
 KIND_REQUEST_VOTE = 1
 KIND_REQUEST_VOTE_RESPONSE = 2
@@ -102,7 +102,7 @@ _new = tuple.__new__  # skips a NamedTuple's constructor, which is written in Py
 
 
 class UnknownKind(DecodeError):
-    """A kind that this version does not know. It is counted and dropped; the peer did no wrong."""
+    """A message kind that this version does not know: dropped, but not the peer's fault."""
 
     code = "protocol.unknown_kind"
 
@@ -113,8 +113,8 @@ ClusterId = Annotated[bytes, msgspec.Meta(min_length=8, max_length=8)]
 class PeerHeader(NamedTuple):
     """The first fields of every frame between peers.
 
-    `epoch` has two halves: a random number of the sending process, and how often that process has
-    made its socket on this lane. `seq` starts at `incarnation << 32` and grows with every frame
+    `epoch` has two halves: a random id of the sending process, and the number of sockets that the
+    process has created on this lane. `seq` starts at `incarnation << 32` and grows with every frame
     that a process sends to a peer on a lane. `heard` is the highest seq that the sender has
     received from the receiver's process on this lane, 0 for none.
     """
@@ -133,7 +133,7 @@ class PeerHeader(NamedTuple):
 
 
 def process_of(epoch: int) -> int:
-    """Return the random number of the process that made an epoch; 0 before version 0.3.0."""
+    """Return the random id of the process that an epoch belongs to; 0 before version 0.3.0."""
     return epoch >> 32
 
 
@@ -177,17 +177,17 @@ def encode_message(
 
 
 class Rejected(NamedTuple):
-    """A message of the transport itself: it refuses the receiver's frames, and says why.
+    """A transport message: the sender rejects the receiver's frames, for `reason`.
 
-    `REJECTED_ROLLED_BACK`: the sender heard incarnation `number` of the receiver, and then a frame
-    of a lower one. Only the receiver can tell whether that is news, because late frames of its own
-    earlier lives cause the same answer.
+    `REJECTED_ROLLED_BACK`: the sender saw incarnation `number` of the receiver, and then a frame of
+    a lower one. Only the receiver can tell whether its data was rolled back, because delayed frames
+    from its earlier incarnations cause the same reply.
 
     `REJECTED_REMOVED`: the receiver asks for votes, but the configuration committed at index
     `number` does not contain it.
 
-    `REJECTED_COPY`: under the receiver's name and incarnation, the sender has heard another process
-    before it heard process `number`.
+    `REJECTED_COPY`: the sender saw another process with the receiver's identity and incarnation
+    before it saw process `number`.
     """
 
     src: int
@@ -198,16 +198,16 @@ class Rejected(NamedTuple):
 
 def encode_rejected(rejected: Rejected, **head: Unpack[FrameHead]) -> bytes:
     """Return the frame of `rejected`; the term is 0, because Raft has no part in it."""
-    return _encode_own(
+    return _encode_transport(
         KIND_REJECTED, rejected.src, rejected.dst, head, [rejected.reason, rejected.number]
     )
 
 
 class Clock(NamedTuple):
-    """A message of the transport itself: it asks for the time, or tells it.
+    """A transport message: a request for the peer's wall clock, or the reply.
 
-    `asked_us` is the time of the question by the asker's own clock, and comes back as it was.
-    `wall_us` is the wall clock of who answers, 0 in a question.
+    `asked_us` is the requester's own time, and is echoed unchanged. `wall_us` is the responder's
+    wall clock, 0 in a request.
     """
 
     src: int
@@ -216,22 +216,24 @@ class Clock(NamedTuple):
     wall_us: int
 
 
-def encode_clock(said: Clock, **head: Unpack[FrameHead]) -> bytes:
-    """Return the frame of `said`; the term is 0, because Raft has no part in it."""
-    return _encode_own(KIND_CLOCK, said.src, said.dst, head, [said.asked_us, said.wall_us])
+def encode_clock(clock: Clock, **head: Unpack[FrameHead]) -> bytes:
+    """Return the frame of `clock`; the term is 0, because Raft has no part in it."""
+    return _encode_transport(
+        KIND_CLOCK, clock.src, clock.dst, head, [clock.asked_us, clock.wall_us]
+    )
 
 
 def encode_heard(*, src: int, dst: int, **head: Unpack[FrameHead]) -> bytes:
-    """Return a frame with nothing but a header: the acknowledgement of the transport itself."""
-    return _encode_own(KIND_HEARD, src, dst, head, [])
+    """Return a header-only frame: a transport-level acknowledgement."""
+    return _encode_transport(KIND_HEARD, src, dst, head, [])
 
 
 class Here(NamedTuple):
-    """A message of the transport itself: where the sender listens, and who the members are.
+    """A transport message that gossips the sender's address and the member list.
 
-    `address` is as in a configuration. `index` is the entry up to which the sender knows every
-    committed change of members. If the receiver knows less, `members` is the newest list, encoded
-    as the body of a CONFIG entry; otherwise it is empty.
+    `address` is as in a configuration. `index` is the entry up to which the sender has every
+    committed membership change. If the receiver is behind that, `members` is the newest list,
+    encoded as the body of a CONFIG entry; otherwise it is empty.
     """
 
     src: int
@@ -243,10 +245,12 @@ class Here(NamedTuple):
 
 def encode_here(here: Here, **head: Unpack[FrameHead]) -> bytes:
     """Return the frame of `here`; the term is 0, because Raft has no part in it."""
-    return _encode_own(KIND_HERE, here.src, here.dst, head, here[2:])
+    return _encode_transport(KIND_HERE, here.src, here.dst, head, here[2:])
 
 
-def _encode_own(kind: int, src: int, dst: int, head: FrameHead, rest: Sequence[object]) -> bytes:
+def _encode_transport(
+    kind: int, src: int, dst: int, head: FrameHead, rest: Sequence[object]
+) -> bytes:
     first = (PROTOCOL_VERSION, kind, head["lane"], head["cluster"], src, dst)
     return pack((*first, head["incarnation"], head["epoch"], head["seq"], head["heard"], 0, *rest))
 
@@ -276,7 +280,7 @@ _DECODERS = {kind: (message, _frame_decoder(message, 3)) for message, kind in KI
 
 
 def decode_header(frame: bytes) -> tuple[PeerHeader, bytes]:
-    """Return the header of a peer frame, and the frame: nothing else of it was checked.
+    """Return the header of a peer frame, and the frame, whose body is not validated yet.
 
     Raises:
         DecodeError: not an array that starts with a header.
@@ -311,10 +315,10 @@ def decode_message(header: PeerHeader, frame: bytes) -> Message:
 
     Raises:
         UnknownKind: a newer program's message.
-        DecodeError: a field is missing, has the wrong type or range, or says what no member can.
+        DecodeError: a field is missing, has the wrong type or range, or has an impossible value.
     """
     if header.term > MAX_COUNT:
-        raise DecodeError("a term that nobody reaches")
+        raise DecodeError("the term is out of range")
     if header.kind not in _DECODERS:
         raise UnknownKind(f"kind {header.kind} is unknown")
     message_type, decode = _DECODERS[header.kind]
@@ -325,13 +329,13 @@ def decode_message(header: PeerHeader, frame: bytes) -> Message:
     return message
 
 
-# The checks refuse what no member can say, because it would break an invariant of the core.
+# These checks reject messages that no correct member sends and that would break the core.
 
 
 def _check_position(index: int, term: int, message: Message) -> None:
-    """Refuse a place that no log has: index 0 has term 0, and no entry has a later term."""
+    """Reject an impossible log position: only index 0 has term 0, and none has a future term."""
     if (index == 0) != (term == 0) or term > message.term or index > MAX_COUNT:
-        raise DecodeError(f"{type(message).__name__} names a place that no log has")
+        raise DecodeError(f"{type(message).__name__} has an impossible log position")
 
 
 def _check_append(message: AppendEntries) -> AppendEntries:
@@ -339,9 +343,9 @@ def _check_append(message: AppendEntries) -> AppendEntries:
     _check_position(prev_index, prev_term, message)
     entries = decode_entries(prev_index + 1, cast("list[bytes]", payloads), term)
     if entries.terms and entries.terms[0] < prev_term:
-        raise DecodeError("the terms of entries fall")
+        raise DecodeError("entry terms decrease")
     if news and entries.terms:
-        raise DecodeError("entries that nobody is to acknowledge")
+        raise DecodeError("a commit notification carries entries")
     fields = (src, dst, term, prev_index, prev_term, commit, round_, entries, news)
     return _new(AppendEntries, fields)
 
@@ -432,7 +436,7 @@ def encode_part(part: Part) -> bytes:
 
 
 def decode_part(body: bytes) -> Part:
-    """Return what a reply to a subscription holds; DecodeError."""
+    """Decode the body of a reply to a subscription; DecodeError if it is malformed."""
     part: Part = read(_decode_part, body, "a reply to a subscription")
     return part
 
@@ -451,6 +455,6 @@ def _decode_client(
         raise UnknownKind(f"kind {header.kind} is not expected here")
     try:
         return header.cluster, decode(frame).items
-    except (msgspec.MsgspecError, RecursionError):  # longer, or malformed
+    except (msgspec.MsgspecError, RecursionError):  # extra fields, or malformed
         items = read(decode_longer, frame, "a client frame").items
         return header.cluster, [_new(item, astuple(fields)) for fields in items]

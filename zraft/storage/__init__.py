@@ -1,1 +1,18 @@
-"""Durable storage of one node: the write-ahead log and what it guarantees."""
+"""The durable storage of one node: its write-ahead log, snapshots and data directory.
+
+base        the `Storage` interface and its durability guarantees
+directory   a member's data directory: identity, lock and incarnation
+wal         the write-ahead log
+batch       the on-disk format of a batch, and how torn writes differ from corruption
+segment     the on-disk format of a segment file and its records
+replay      rebuilding the log from its segments
+log_files   the log's file operations, which fail permanently after one error
+snapshots/  snapshot files
+recovery    combining the newest snapshot with the log at startup
+backups     backup files, and seeding a new member from one
+inspection  read-only inspection of a log
+survivors   comparing the logs of surviving members, for disaster recovery
+tail        following a log while its node appends to it
+files       the file system interface, and helpers for durable writes
+private     creating directories that only this user can access
+"""

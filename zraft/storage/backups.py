@@ -7,8 +7,8 @@ A backup is a snapshot file (`storage.snapshots.format`) with one more section b
 A node never mistakes a backup for a snapshot of its own, because it has another name. `seed_member`
 turns it into a snapshot with the identity and membership of the new cluster when it creates a
 member's directory. The other sections are copied unchanged: the client sessions with their results,
-and the state machine. Index, term and log time continue, so names that derive from them (a session
-is named by an index) are never used twice.
+and the state machine. Index, term and log time continue, so ids that derive from them (a session id
+is an index) are never reused.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ WAL = "wal"
 
 
 class Note(NamedTuple):
-    """What a backup says about the cluster it was taken from."""
+    """A backup's description of the cluster it was taken from."""
 
     cluster: str
     machine: str  # package.module:Class
@@ -64,7 +64,7 @@ def write_backup(
     """Write a backup. It appears under its name only when it is complete and durable.
 
     Raises:
-        StorageError: the disk refused, or a file with that name exists.
+        StorageError: an I/O error, or a file with that name exists.
     """
     if path.exists():
         raise StorageError(
@@ -85,7 +85,7 @@ def write_backup(
 
 
 def open_backup(path: Path, *, files: Files = OS_FILES) -> Backup:
-    """Return what a backup says about itself.
+    """Read and return a backup's metadata.
 
     Raises:
         CorruptLogError: the file is damaged, or is not a backup (exit 65).
@@ -134,14 +134,14 @@ def seed_member(
 ) -> None:
     """Put a backup's state into a new member's directory whose log is still empty.
 
-    `start` is where that state stands in the new cluster. `mark` is a section that follows the
-    state: it says that a new cluster begins with it.
+    `start` is the position of that state in the new cluster. `mark` is a section that follows the
+    state and marks it as the start of a new cluster.
 
-    Call this before the directory gets its name: to repeat it, create the whole directory again.
+    Call this before the directory gets its final name: to retry, create the whole directory again.
 
     Raises:
         CorruptLogError: the backup is damaged.
-        StorageError: the disk refused.
+        StorageError: an I/O error.
     """
     store = SnapshotStore(directory / SNAPSHOTS, identity, files=files)
     store.load()
@@ -172,7 +172,7 @@ def damaged(what: str, path: Path, why: str, offset: int = 0) -> CorruptLogError
 
 @contextlib.contextmanager
 def blaming(path: Path) -> Iterator[None]:
-    """Report damage as the backup's, not a member's, because the advice differs."""
+    """Report corruption as the backup's, not a member's, because the remedy differs."""
     try:
         yield
     except CorruptLogError as error:

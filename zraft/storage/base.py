@@ -1,6 +1,6 @@
-"""The contract of a node's durable storage, and why it is enough.
+"""The interface of a node's durable storage, and its guarantees.
 
-`save` only collects. `sync` makes everything collected since the last `sync` durable, with one
+`save` only buffers. `sync` makes everything buffered since the last `sync` durable, with one
 write and one fdatasync, or raises StorageError. After a failed `sync` the object is unusable and
 the node stops. It never retries, because a second fsync may report success for pages that the
 kernel has dropped.
@@ -27,7 +27,7 @@ from zraft.core.model import (
 
 
 class Identity(NamedTuple):
-    """Whose data this is. Checked at every open; a mismatch is a ForeignDataError (exit 65)."""
+    """The owner of stored data. Checked at every open; a mismatch is a ForeignDataError."""
 
     cluster_id: int  # 64 random bits, made by `cluster up`
     member_id: MemberId
@@ -51,7 +51,7 @@ def no_report(event: str, /, **fields: object) -> None:
 
 
 class Storage(Protocol):
-    """Durable term, vote and log of one member, for one owner in one thread. See the module."""
+    """The durable term, vote and log of one member, for one owner in one thread."""
 
     def load(self) -> Recovered:
         """Read everything, repair a torn end, and return what is durable.
@@ -59,7 +59,7 @@ class Storage(Protocol):
         Raises:
             CorruptLogError: the log is damaged; names file and offset (exit 65).
             ForeignDataError: the data belongs to another cluster or member (exit 65).
-            StorageError: the disk refused (exit 74).
+            StorageError: an I/O error (exit 74).
         """
         ...
 
@@ -78,13 +78,13 @@ class Storage(Protocol):
         ...
 
     def compact(self, first_index_to_keep: int) -> None:
-        """Forget entries before `first_index_to_keep`, which a durable snapshot must cover.
+        """Discard entries before `first_index_to_keep`, which a durable snapshot must cover.
 
-        This is durable when it returns. Call it only when nothing is saved but not yet synced.
-        `prepare` frees the space later.
+        This is durable when it returns. Call it only when everything saved is synced. `prepare`
+        frees the space later.
 
         Raises:
-            StorageError: the disk refused (exit 74); the object is unusable afterwards.
+            StorageError: an I/O error (exit 74); the object is unusable afterwards.
         """
         ...
 
@@ -92,7 +92,7 @@ class Storage(Protocol):
         """Make the current batch durable. Does nothing if nothing was saved.
 
         Raises:
-            StorageError: the disk refused (exit 74); the object is unusable afterwards.
+            StorageError: an I/O error (exit 74); the object is unusable afterwards.
         """
         ...
 

@@ -1,4 +1,4 @@
-"""One batch of the log as bytes: how it is written, and what its remains mean after a crash.
+"""The on-disk format of one batch of the log, and the classification of damaged batches.
 
 A batch is what one `sync` makes durable. It owns whole 512-byte sectors:
 
@@ -8,34 +8,34 @@ A batch is what one `sync` makes durable. It owns whole 512-byte sectors:
     end      0xFF, the last byte of the last sector
 
 The chain is the header CRC of the previous batch. A header CRC covers the body CRC, so each batch
-also vouches for everything before it. The body CRC covers the zeros after the body. Every byte of a
+also verifies everything before it. The body CRC covers the zeros after the body. Every byte of a
 written batch is covered by a checksum or is a constant.
 
 **Why batches start at a sector.** A disk writes a sector completely or not at all. If two batches
-shared a sector, each write would put acknowledged bytes at risk again, and their safety would
-depend on that promise of the disk. With whole sectors, each one has one owner and is written once,
-and only the batch that is not yet acknowledged depends on the promise. This also keeps the header
-in one piece, and a later batch can start at few places only. The price is half a sector per sync on
-average.
+shared a sector, each write would rewrite acknowledged bytes, and their safety would depend on that
+atomicity. With whole sectors, each sector belongs to one batch and is written once, so only the
+unacknowledged batch depends on it. This also keeps the header in one sector, and limits the offsets
+at which a later batch can start. The price is half a sector per sync on average.
 
-**Torn or rotten.** Only the last batch can be unsynced, because a batch is synced before the next
+**Torn or corrupt.** Only the last batch can be unsynced, because a batch is synced before the next
 one is written. So if a valid header follows a bad batch, that batch was durable once and the disk
-has changed it: that is corruption. For the last batch, look at the bytes. A crash leaves zeros,
+has changed it: that is corruption. For the last batch, the bytes decide. A crash leaves zeros,
 because a sector that was not written keeps its old content, and a segment is filled with zeros
-ahead of time. Rot leaves other bytes. So the last batch is *torn*, was never acknowledged and may
-be dropped, if and only if
+ahead of time. Bit rot leaves other bytes. So the last batch is *torn*, was never acknowledged and
+may be dropped, if and only if
 
 - its magic is all zeros, or its header ends in a zero byte and only zeros follow: the header was
   not written, or was cut. No single damaged byte makes a written header look like that; or
 - its end byte is 0: the last sector was not written; or
 - more of its middle pieces are zero than its header says.
 
-Otherwise it is *rot*. The rule "a bad checksum at the end means torn" would be simpler, but would
-lose an acknowledged batch in every case of rot.
+Otherwise it is *corrupt*. The rule "a bad checksum at the end means torn" would be simpler, but
+would lose an acknowledged batch whenever bit rot hits the last one.
 
-A "blank" piece has at most one byte that is not zero. If only all-zero pieces counted, one flipped
-bit could make a piece with a single set bit look like a lost sector, and no reader could tell the
-two apart. With this rule the node refuses the doubtful case and never drops the batch.
+A piece (a sector of the body) is "blank" if at most one of its bytes is not zero. If only all-zero
+pieces counted, one flipped bit could make a piece with a single set bit look like a lost sector,
+and no reader could tell the two apart. With this rule the node treats the doubtful case as
+corruption and never drops the batch.
 
 **Bytes that are not zero after the last batch** look like a torn batch whose first sector is
 missing, and are treated as one. Nothing acknowledged can be there, because one flip cannot erase
@@ -109,7 +109,7 @@ class Batch(NamedTuple):
 
 
 class Damage(NamedTuple):
-    """What is wrong with the bytes where a batch should be."""
+    """The diagnosis of an invalid batch: torn or corrupt, and why."""
 
     torn: bool  # never acknowledged; everything from here on may be zeroed
     why: str
@@ -142,9 +142,8 @@ def encode_batch(
 def _count_blank(body: bytes) -> int:
     """Count the blank pieces between the first, which holds the header, and the last.
 
-    A blank piece has a zero in at least one of any two places. So this function only looks at
-    pieces that have a zero in one of two sampled places, which costs almost nothing for ordinary
-    bodies.
+    A blank piece has a zero in at least one of any two positions. So only pieces with a zero in one
+    of two sampled positions are examined, which costs almost nothing for ordinary bodies.
     """
     end = batch_bytes(len(body)) - SECTOR_BYTES - HEADER_BYTES  # where the last piece starts
     start = SECTOR_BYTES - HEADER_BYTES
@@ -194,7 +193,7 @@ def read_batch(data: bytes, offset: int, seed: int) -> Batch | None:
 
 
 def read_batches(data: bytes, offset: int, seed: int) -> Iterator[Batch]:
-    """Yield the complete batches from `offset` up to the first place that has none."""
+    """Yield the consecutive complete batches from `offset` on."""
     while (batch := read_batch(data, offset, seed)) is not None:
         yield batch
         offset = batch.end_offset
@@ -210,7 +209,7 @@ def used_bytes(data: bytes) -> int:
 
 
 def judge(data: bytes, offset: int, seed: int, number: int) -> Damage | None:
-    """Say what the bytes at `offset` are if `read_batch` found no complete batch there.
+    """Classify the bytes at `offset`, where `read_batch` found no complete batch.
 
     `number` is the number of the batch expected there. Returns None if only zeros follow: the clean
     end of the log.
@@ -224,7 +223,7 @@ def judge(data: bytes, offset: int, seed: int, number: int) -> Damage | None:
     if later is not None:
         return Damage(torn=False, why=f"the batch is damaged, and a later one starts at {later}")
     if header is None:
-        return _judge_header(data, offset, used)
+        return _classify_header(data, offset, used)
     end = offset + header.size_bytes
     if end > len(data) or data[end - 1] == 0:
         return Damage(torn=True, why="the last sector of the batch was not written")
@@ -235,7 +234,7 @@ def judge(data: bytes, offset: int, seed: int, number: int) -> Damage | None:
     return Damage(torn=False, why="the batch is complete, but its checksum is wrong")
 
 
-def _judge_header(data: bytes, offset: int, used: int) -> Damage:
+def _classify_header(data: bytes, offset: int, used: int) -> Damage:
     if data.startswith(_NO_MAGIC[: len(data) - offset], offset):
         return Damage(torn=True, why="the first sector of the batch was not written")
     if used < offset + HEADER_BYTES:

@@ -1,18 +1,18 @@
-"""The directory of one member: its identity, its lock, and how often it was started.
+"""The data directory of one member: its identity, its lock, and its incarnation.
 
     member.json   identity and base configuration; written once, with the directory
     wal/          the log
     snap/         snapshots
-    lock          flock of the process that uses the directory, held for its life
-    boot.json     the boot counter, `incarnation`; and why the directory must not be used again, if
-                  its member has said more than it holds
+    lock          flock of the process that uses the directory, held until it exits
+    boot.json     the boot counter, `incarnation`; and, if the directory was rolled back or copied,
+                  why it must not be used again
 
-A member and its directory are created together, and only together. A member whose directory is gone
-or empty has forgotten its votes, so it must not simply start with a new one (exit 65).
-`create_member` builds the directory under another name and then renames it, so it is either
-complete or not there. You can repeat the call after a crash.
+A member and its directory are always created together. A member whose directory is gone or empty
+has lost its votes, so it must not start with a new one (exit 65). `create_member` builds the
+directory under a temporary name and then renames it, so it is either complete or absent. The call
+can be repeated after a crash.
 
-The lock is a flock, not the content of a file. It ends with its process, however that ended, and
+The lock is a flock, not the content of a file. It is released however its process ends, and
 /proc/locks names the holder even if the process is paused and cannot answer.
 """
 
@@ -56,7 +56,7 @@ BOOT_FILE = "boot.json"
 LOCK_FILE = "lock"
 WAL_DIRECTORY = "wal"
 SNAPSHOT_DIRECTORY = "snap"
-_HOW_TO_GO_ON = (
+_REMEDIES = (
     "put this member's own data directory back",
     "or replace the member by a new one: the other nodes have its data",
 )
@@ -70,7 +70,7 @@ class NamedMember(NamedTuple):
 
 
 class Member(NamedTuple):
-    """A member as its directory describes it."""
+    """A member's identity and base configuration, as stored in its directory."""
 
     directory: Path
     name: str
@@ -156,7 +156,7 @@ def create_member(
 
     Raises:
         ForeignDataError: the directory exists and holds something else.
-        StorageError: the disk refused.
+        StorageError: an I/O error.
     """
     assert member_id != NOBODY
     assert _is_consistent(name, member_id, members)
@@ -177,7 +177,7 @@ def create_member(
         files.rename(temporary, member.directory)  # replaces an empty directory too
         sync_rename(files, temporary, member.directory)
     except OSError as error:
-        raise _refused("make", member.directory, error) from error
+        raise _io_error("make", member.directory, error) from error
     return member
 
 
@@ -220,7 +220,7 @@ def open_member(
     Raises:
         ForeignDataError: the directory is missing, empty, incomplete, unreadable or another
             member's.
-        StorageError: the disk refused to read.
+        StorageError: an I/O error.
     """
     try:
         names = _names(files, directory)
@@ -232,11 +232,11 @@ def open_member(
             why = f"it has no {MEMBER_FILE}"
             raise _foreign(f"{directory} is not the directory of a member", why)
         if WAL_DIRECTORY not in names:
-            why = "a member without its log has forgotten its votes, and must not vote again"
+            why = "a member without its log has lost its votes, and must not vote again"
             raise _foreign(f"{directory} has no {WAL_DIRECTORY}/", why)
         data = files.read(directory / MEMBER_FILE)
     except OSError as error:
-        raise _refused("read", directory, error) from error
+        raise _io_error("read", directory, error) from error
     member = _decode(directory, data)
     if expect is not None and member.identity != expect:
         raise _foreign(
@@ -249,7 +249,7 @@ def open_member(
 def _decode(directory: Path, data: bytes) -> Member:
     path = directory / MEMBER_FILE
     try:
-        found = msgspec.json.decode(data, type=_Format).format  # first: the rest may be new to us
+        found = msgspec.json.decode(data, type=_Format).format  # first: other fields may differ
         if found > FORMAT:
             raise _newer(path, found)
         record = msgspec.json.decode(data, type=_MemberFile)
@@ -304,10 +304,10 @@ def _names(files: Files, directory: Path) -> list[str] | None:
 
 
 def _foreign(what: str, why: str) -> ForeignDataError:
-    return ForeignDataError(what, why=why, try_=_HOW_TO_GO_ON)
+    return ForeignDataError(what, why=why, try_=_REMEDIES)
 
 
-def _refused(action: str, path: Path, error: OSError) -> StorageError:
+def _io_error(action: str, path: Path, error: OSError) -> StorageError:
     return StorageError(
         f"cannot {action} {path}",
         why=error.strerror or str(error),
@@ -319,35 +319,35 @@ def _refused(action: str, path: Path, error: OSError) -> StorageError:
 
 
 def lock(directory: Path) -> int:
-    """Lock `directory` for the life of this process; return the file descriptor to keep open.
+    """Lock `directory` until this process exits; return the file descriptor to keep open.
 
     Programs that this process executes do not inherit the descriptor. Closing it releases the lock.
 
     Raises:
         LockedError: another process holds the lock; names its pid.
-        StorageError: the disk refused.
+        StorageError: an I/O error.
     """
     path = directory / LOCK_FILE
     try:
         fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, PRIVATE_FILE)
     except OSError as error:
-        raise _refused("lock", directory, error) from error
+        raise _io_error("lock", directory, error) from error
     try:
         fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except OSError as error:
         os.close(fd)
         if error.errno != errno.EWOULDBLOCK:
-            raise _refused("lock", directory, error) from error
+            raise _io_error("lock", directory, error) from error
         raise _locked(path) from error
     return fd
 
 
 def _locked(path: Path) -> LockedError:
     holder = lock_holder(path)
-    who = "another process" if holder is None else f"process {holder}"
+    holder_text = "another process" if holder is None else f"process {holder}"
     return LockedError(
-        f"{path.parent} is in use by {who}",
-        why=f"{who} holds the lock on {path}",
+        f"{path.parent} is in use by {holder_text}",
+        why=f"{holder_text} holds the lock on {path}",
         try_="stop it first; two processes on one log would destroy it",
     )
 
@@ -368,7 +368,7 @@ def lock_holder(path: Path) -> int | None:
     for line in Path("/proc/locks").read_text().splitlines():
         fields = line.split()
         if len(fields) < 6 or fields[1] != "FLOCK" or int(fields[4]) <= 0:
-            continue  # "->" in the second place: a process that waits
+            continue  # "->" in the second field marks a waiting process
         if fields[5] == f"{device}:{file.st_ino}":
             return int(fields[4])
         if not fields[5].startswith(f"{device}:"):
@@ -382,7 +382,7 @@ def _has_open(pid: int, file: os.stat_result) -> bool:
             with contextlib.suppress(OSError):  # closed in the meantime
                 if os.path.samestat(link.stat(), file):
                     return True
-    except OSError:  # gone, or we may not look at it
+    except OSError:  # it has exited, or access is denied
         return False
     return False
 
@@ -391,31 +391,31 @@ def _has_open(pid: int, file: os.stat_result) -> bool:
 
 
 def next_incarnation(directory: Path, *, files: Files = OS_FILES) -> int:
-    """Count one more start of this directory, durably, and return the count: 1, 2, 3, …
+    """Durably increment the directory's incarnation, and return it: 1, 2, 3, …
 
     Raises:
         CorruptLogError: boot.json is damaged.
         ForeignDataError: a newer version wrote it.
         OutdatedDataError: see `retire`.
-        StorageError: the disk refused.
+        StorageError: an I/O error.
     """
     boot = _read_boot(directory, files=files)
     if boot.outdated:
         raise OutdatedDataError(
             f"{directory} must not be used again",
-            why=f"{boot.outdated}. A member that has forgotten votes must not vote",
-            try_=_HOW_TO_GO_ON,
+            why=f"{boot.outdated}. A member that has lost votes must not vote",
+            try_=_REMEDIES,
         )
     _write_boot(directory, _BootFile(boot.incarnation + 1), files=files)
     return boot.incarnation + 1
 
 
 def retire(directory: Path, incarnation: int, why: str, *, files: Files = OS_FILES) -> None:
-    """Record that a directory lacks what its member has said: no process may use it any more.
+    """Mark a directory as unusable, because it lacks state that its member has acknowledged.
 
-    Otherwise a few more starts would have a boot count that nobody has heard, and the other members
-    would listen. Only the process of the last start can say this of its directory: after a later
-    one, it is the process that is outdated.
+    Otherwise a few more starts would raise its incarnation above any that the peers have seen, and
+    they would accept it. Only the process of the latest start may mark the directory: after a later
+    start, it is the process that is outdated.
 
     Raises: see `next_incarnation`.
     """
@@ -429,7 +429,7 @@ def read_incarnation(directory: Path, *, files: Files = OS_FILES) -> int:
     Raises:
         CorruptLogError: boot.json is damaged.
         ForeignDataError: a newer version wrote it.
-        StorageError: the disk refused.
+        StorageError: an I/O error.
     """
     return _read_boot(directory, files=files).incarnation
 
@@ -439,7 +439,7 @@ def _write_boot(directory: Path, boot: _BootFile, *, files: Files) -> None:
     try:
         replace_file(files, path, msgspec.json.encode(boot) + b"\n")
     except OSError as error:
-        raise _refused("write", path, error) from error
+        raise _io_error("write", path, error) from error
 
 
 def _read_boot(directory: Path, *, files: Files) -> _BootFile:
@@ -449,7 +449,7 @@ def _read_boot(directory: Path, *, files: Files) -> _BootFile:
     except FileNotFoundError:
         return _BootFile(0)
     except OSError as error:
-        raise _refused("read", path, error) from error
+        raise _io_error("read", path, error) from error
     return _decode_boot(path, data)
 
 
@@ -463,6 +463,6 @@ def _decode_boot(path: Path, data: bytes) -> _BootFile:
             raise ValueError(f"{boot.incarnation} is not a count")
     except (msgspec.DecodeError, ValueError) as error:
         raise CorruptLogError(
-            "not a boot counter", path=str(path), offset=0, why=str(error), try_=_HOW_TO_GO_ON
+            "not a boot counter", path=str(path), offset=0, why=str(error), try_=_REMEDIES
         ) from error
     return boot

@@ -1,4 +1,4 @@
-"""The few operating system calls that durable code makes, behind one small protocol.
+"""The file system interface of the storage layer, and helpers for durable writes.
 
 `OsFiles` makes the real calls; during a sync, its methods *are* the functions of `os`. A simulated
 disk (`zraft.testing.sim.env.disk`) has the same methods, loses what was not synced, and can stop at
@@ -34,7 +34,7 @@ WHAT_TO_TRY = {
 
 
 def refused(action: str, path: Path, error: OSError) -> StorageError:
-    """Return the error for a step that the disk refused."""
+    """Return the StorageError for a failed file operation."""
     try_ = WHAT_TO_TRY.get(error.errno or 0, "check the disk")
     return StorageError(f"cannot {action} {path}", why=error.strerror or str(error), try_=try_)
 
@@ -70,7 +70,7 @@ class Files(Protocol):
         ...
 
     def close(self, fd: int) -> None:
-        """Close a descriptor; says nothing about durability."""
+        """Close a descriptor; this makes nothing durable."""
         ...
 
     def read(self, path: Path) -> bytes:
@@ -92,7 +92,7 @@ class Files(Protocol):
     def start_writing(self, fd: int, offset: int, count: int) -> None:
         """Ask the disk to start writing these bytes, so that a later sync has less to do.
 
-        Hardly waits, guarantees nothing, may do nothing, and raises nothing.
+        This is only a hint: it barely blocks, may do nothing, and never raises.
         """
         ...
 
@@ -142,9 +142,8 @@ def _size(fd: int) -> int:
 
 
 def _start_writing(fd: int, offset: int, count: int) -> None:
-    # When told that dirty pages are not needed, Linux starts to write them; it drops only clean
-    # ones. A file system that ignores the advice is not a broken disk: the sync says whether the
-    # bytes are there.
+    # On POSIX_FADV_DONTNEED, Linux starts to write dirty pages and drops only clean ones. A file
+    # system may ignore the advice; only the later sync decides about durability.
     with contextlib.suppress(OSError):
         os.posix_fadvise(fd, offset, count, os.POSIX_FADV_DONTNEED)
 
@@ -184,7 +183,7 @@ def read_exactly(files: Files, fd: int, count: int, offset: int) -> bytes:
     """Return `count` bytes from `offset`, continuing after short reads; fewer only at the end.
 
     Raises:
-        OSError: the disk refused.
+        OSError: an I/O error.
     """
     data = files.pread(fd, count, offset)
     while 0 < len(data) < count:
@@ -199,7 +198,7 @@ def write_all(files: Files, fd: int, data: bytes, offset: int) -> None:
     """Write all of `data` at `offset`, continuing after short writes. Does not sync.
 
     Raises:
-        OSError: the disk refused; part of `data` may be in the file.
+        OSError: an I/O error; part of `data` may be in the file.
     """
     written = files.pwrite(fd, data, offset)
     if written == len(data):
@@ -224,8 +223,8 @@ def sync_directory(files: Files, directory: Path) -> None:
 def sync_rename(files: Files, source: Path, target: Path) -> None:
     """Make the rename of `source` to the new name `target` durable, or undo it.
 
-    After a failed sync the name would be visible without being durable, and whatever finds it later
-    would rely on it. Under its temporary name, the file is deleted and written anew.
+    After a failed sync the name would be visible without being durable, and a later start would
+    rely on it. Under its temporary name, the file is deleted and rewritten.
     """
     try:
         sync_directory(files, target.parent)

@@ -1,14 +1,13 @@
-"""Read what a member's log holds, without changing anything: for `node inspect` and `doctor`.
+"""Read-only inspection of a member's log, for `node inspect` and `doctor`.
 
-This module never writes, locks, syncs or repairs, and it refuses nothing: damage is one of the
-facts that it reports. It reports what comes before a damaged place as far as that is sound.
+This module never writes, locks, syncs or repairs. It does not raise on damage, but reports it,
+together with the valid data before it.
 
 The node may run while its log is read. A synced byte never changes, and segments are added and
-deleted whole. (A deleted segment shrinks, but no longer has a name to be listed by.) So the
-complete batches, in order, *are* the log as of one moment: that of the last batch. What follows may
-be a batch that is being written, or bytes of a later batch that the reader saw after it had passed
-the earlier one. So damage in a log that is in use counts only if a second look finds the very same
-bytes.
+deleted whole. (A deleted segment shrinks, but is already unlinked by then.) So the complete
+batches, in order, *are* the log as of the last batch. What follows may be a batch that is being
+written, or bytes of a later batch that the reader saw after it had passed the earlier one. So
+damage in a log that is in use counts only if a second read finds the same bytes.
 """
 
 from __future__ import annotations
@@ -33,11 +32,11 @@ from zraft.storage.segment import (
     unpack_records,
 )
 
-LOOKS = 20  # at a log that changes while it is read
+LOOKS = 20  # attempts to read a log that is changing
 
 
 class SegmentFacts(NamedTuple):
-    """One segment, as far as it is sound."""
+    """A summary of the valid part of one segment."""
 
     name: str
     number: int
@@ -67,7 +66,7 @@ class Damage(NamedTuple):
 
 
 class Place(NamedTuple):
-    """Where the valid entry for an index is."""
+    """The segment and offset of the current entry for an index."""
 
     segment: int
     offset: int
@@ -101,7 +100,7 @@ def inspect_log(directory: Path, *, writing: bool = False, files: Files = OS_FIL
     """
     seen: tuple[object, ...] = ()
     for _ in range(LOOKS):
-        contents = _read_moment(directory, files)
+        contents = _read_consistent(directory, files)
         facts = _facts(directory, contents)
         if not writing or (facts.torn is None and facts.damage is None):
             return facts
@@ -116,7 +115,7 @@ def inspect_log(directory: Path, *, writing: bool = False, files: Files = OS_FIL
 def newest_configuration(log: LogFacts, snapshot: SnapshotMeta | None) -> Configuration:
     """Return the newest configuration on a member's disk, committed or not (Raft §6).
 
-    It is in an entry. If that was compacted, it is in the newest sound snapshot. If the
+    It is in an entry. If that was compacted, it is in the newest valid snapshot. If the
     configuration never changed, it is the one that the member's directory was created with.
     """
     entries = log.entries
@@ -128,7 +127,7 @@ def newest_configuration(log: LogFacts, snapshot: SnapshotMeta | None) -> Config
     return max(known, key=lambda configuration: configuration.index)
 
 
-def _read_moment(directory: Path, files: Files) -> list[tuple[int, bytes]]:
+def _read_consistent(directory: Path, files: Files) -> list[tuple[int, bytes]]:
     """Return number and content of all segments, read while none was added or deleted."""
     for _ in range(LOOKS):
         numbers = _numbers(directory, files)
@@ -164,7 +163,7 @@ def _unreadable(directory: Path, error: OSError) -> StorageError:
 def _facts(directory: Path, contents: list[tuple[int, bytes]]) -> LogFacts:
     """Replay the segments up to the first damage."""
     log: Replay | None = None
-    sound: list[Segment] = []
+    valid: list[Segment] = []
     damage: Damage | None = None
     torn: TornEnd | None = None
     for number, data in contents:
@@ -173,7 +172,7 @@ def _facts(directory: Path, contents: list[tuple[int, bytes]]) -> LogFacts:
             segment = read_segment(path, data, is_last=number == contents[-1][0])
         except CorruptLogError as error:
             damage = _damage(error)
-            partial = _sound_part(path, data)
+            partial = _valid_prefix(path, data)
             if partial is None:
                 break
             segment = partial
@@ -186,7 +185,7 @@ def _facts(directory: Path, contents: list[tuple[int, bytes]]) -> LogFacts:
         except ForeignDataError as error:
             damage = damage or Damage(str(path), 0, error.what, error.why)
             break
-        sound.append(segment)
+        valid.append(segment)
         if damage is not None:
             break
         if segment.torn_bytes:
@@ -197,16 +196,16 @@ def _facts(directory: Path, contents: list[tuple[int, bytes]]) -> LogFacts:
         )
     recovered, compacted, late = _finish(log)
     damage = damage or late
-    places, replaced = _places(sound, recovered.entries)
+    places, replaced = _locations(valid, recovered.entries)
     return LogFacts(
-        identity=sound[0].header.identity if sound else None,
+        identity=valid[0].header.identity if valid else None,
         hard_state=recovered.hard_state,
         configuration=recovered.configuration,
         compacted=compacted,
         entries=recovered.entries,
         places=places,
         replaced=replaced,
-        segments=[_segment_facts(segment) for segment in sound],
+        segments=[_segment_facts(segment) for segment in valid],
         torn=torn if damage is None else None,
         damage=damage,
     )
@@ -227,7 +226,7 @@ def _damage(error: CorruptLogError) -> Damage:
     return Damage(error.path, error.offset, error.what, error.why)
 
 
-def _sound_part(path: Path, data: bytes) -> Segment | None:
+def _valid_prefix(path: Path, data: bytes) -> Segment | None:
     """Return a damaged segment up to the damage, or None if its header is damaged."""
     try:
         first, header = read_segment_header(path, data)
@@ -272,14 +271,14 @@ def _segment_facts(segment: Segment) -> SegmentFacts:
     )
 
 
-def _places(segments: list[Segment], entries: Entries) -> tuple[list[Place], int]:
+def _locations(segments: list[Segment], entries: Entries) -> tuple[list[Place], int]:
     """Return where each entry is, and how many entries later ones replaced."""
     places: dict[int, Place] = {}
     replaced = 0
     last_index = 0
     for segment in segments:
         for batch in segment.batches:
-            place = Place(segment.header.number, batch.offset)
+            location = Place(segment.header.number, batch.offset)
             for record in unpack_records(batch.body):
                 run = record.entries
                 if run is None:
@@ -287,7 +286,7 @@ def _places(segments: list[Segment], entries: Entries) -> tuple[list[Place], int
                 if last_index:
                     replaced += max(0, last_index - run.first_index + 1)
                 for index in range(run.first_index, run.last_index + 1):
-                    places[index] = place
+                    places[index] = location
                 last_index = run.last_index
     kept = range(entries.first_index, entries.last_index + 1)
     return [places[index] for index in kept], replaced

@@ -1,8 +1,8 @@
-"""The steps of the log on disk: each method makes one operating system call and has its own name.
+"""The file operations of the write-ahead log, one system call per method.
 
-The system may crash between any two of them, and tests stop it at each. After the disk refuses one
-step, there are no more: that step raises a StorageError that says what to do, and this module
-refuses every later one, because a second attempt could report a success that is not real.
+The system may crash between any two of them, and tests stop it at each. The first failure raises a
+StorageError that says what to do, and every later operation fails too, because a retry could
+falsely report success.
 """
 
 from __future__ import annotations
@@ -25,12 +25,12 @@ from zraft.storage.segment import parse_segment_name, segment_name
 
 SLICE_BYTES = 256 << 10
 NEXT_NAME = "next.tmp"
-FREE_BYTES = 4 << 20  # of a deleted segment, freed at once
+FREE_BYTES = 4 << 20  # of a deleted segment, freed per call
 _ZEROS = bytes(SLICE_BYTES)
 
 
 class LogSteps:
-    """What the log does with the files in its directory. All methods raise StorageError."""
+    """The log's operations on the files in its directory. All methods raise StorageError."""
 
     def __init__(self, directory: Path, files: Files) -> None:
         self.directory = directory
@@ -81,7 +81,7 @@ class LogSteps:
     def _wiped(self, what: str) -> ForeignDataError:
         return ForeignDataError(
             f"{self.directory} {what}",
-            why="a member without its log has forgotten its votes, and must not vote again",
+            why="a member without its log has lost its votes, and must not vote again",
             try_="put its data directory back, or replace this member by a new one",
         )
 
@@ -114,7 +114,7 @@ class LogSteps:
             write_all(self._files, fd, data, offset)
 
     def zero(self, fd: int, path: Path, start_offset: int, end_offset: int) -> None:
-        """Write zeros and ask the disk to start on them. Does not sync."""
+        """Write zeros and start their writeback. Does not sync."""
         for offset in range(start_offset, end_offset, SLICE_BYTES):
             count = min(SLICE_BYTES, end_offset - offset)
             self.write(fd, path, _ZEROS[:count], offset)
@@ -136,7 +136,7 @@ class LogSteps:
             sync_directory(self._files, self.directory)
 
     def sync_new_name(self, path: Path) -> None:
-        """Make `rename_next` durable; if that fails, the segment loses its name again."""
+        """Make `rename_next` durable; if that fails, undo the rename."""
         with self._step("sync", self.directory):
             sync_rename(self._files, self.next_path, path)
 
@@ -146,7 +146,7 @@ class LogSteps:
             self._files.unlink(path)
 
     def delete_name(self, path: Path) -> int | None:
-        """Delete a file's name; return a descriptor that keeps its space, None without a file."""
+        """Unlink a file; return a descriptor that keeps its space, or None if it did not exist."""
         with self._step("open", path):
             try:
                 fd = self._files.open(path, os.O_WRONLY)

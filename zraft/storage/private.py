@@ -1,4 +1,4 @@
-"""Directories that belong to this user alone: those of a cluster's data, and of its sockets.
+"""Private directories, for a cluster's data and sockets.
 
 Another user who could write there could pretend to be a node.
 """
@@ -18,7 +18,7 @@ from zraft.storage.files import PRIVATE_DIRECTORY
 
 @contextlib.contextmanager
 def disk_errors(path: Path) -> Iterator[None]:
-    """Turn what the disk refuses into a StorageError that names the path."""
+    """Convert an OSError into a StorageError that names the path."""
     try:
         yield
     except OSError as error:
@@ -26,16 +26,16 @@ def disk_errors(path: Path) -> Iterator[None]:
         raise StorageError(
             f"{where} cannot be used",
             why=error.strerror or str(error),
-            try_="check disk, owner and permissions, or choose another place: --dir DIR",
+            try_="check disk, owner and permissions, or choose another directory: --dir DIR",
         ) from error
 
 
 def make_private(path: Path) -> None:
-    """Make a directory that is ours alone, or check that it is.
+    """Create a directory that only this user can access, or check that an existing one is so.
 
     Raises:
         ConfigError: it is a link, not a directory, another user's, or open to others (exit 78).
-        StorageError: the disk refused (exit 74).
+        StorageError: an I/O error (exit 74).
     """
     with disk_errors(path):
         path.parent.mkdir(mode=PRIVATE_DIRECTORY, parents=True, exist_ok=True)
@@ -45,7 +45,7 @@ def make_private(path: Path) -> None:
     if stat.S_ISLNK(seen.st_mode) or not stat.S_ISDIR(seen.st_mode):
         raise not_private(path, "it is not a directory", f"move {path} away")
     if seen.st_uid != os.getuid():
-        raise not_private(path, f"it belongs to user {seen.st_uid}", "choose another place")
+        raise not_private(path, f"it belongs to user {seen.st_uid}", "choose another directory")
     if seen.st_mode & 0o077:
         mode = stat.S_IMODE(seen.st_mode)
         raise not_private(path, f"its mode {mode:04o} lets others in", f"chmod 700 {quoted(path)}")

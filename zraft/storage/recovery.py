@@ -1,4 +1,4 @@
-"""What a member knows when it starts: its newest snapshot combined with its log.
+"""Startup recovery: combining a member's newest snapshot with its log.
 
 A snapshot covers part of the log, and the two are written by different syncs, so a crash may fall
 between them. These combinations can occur:
@@ -11,7 +11,7 @@ between them. These combinations can occur:
 - The newest snapshot is damaged. An older one will do, or none, if the log still reaches back to
   it.
 - The log starts after the snapshot's end, or after index 1 without a snapshot. Acknowledged entries
-  are missing, so the member must not take part any more.
+  are missing, so the member must not start.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ def recover(storage: Storage, store: SnapshotStore) -> Recovered:
     Raises:
         CorruptLogError: entries are missing, or something is damaged (exit 65).
         ForeignDataError: the data belongs to another cluster or member (exit 65).
-        StorageError: the disk refused (exit 74).
+        StorageError: an I/O error (exit 74).
     """
     meta = store.load()
     log = storage.load()
@@ -41,7 +41,7 @@ def recover(storage: Storage, store: SnapshotStore) -> Recovered:
     if meta is None:
         return log
     if meta.term > log.hard_state.term:
-        why = f"the snapshot is of term {meta.term}, the log knows {log.hard_state.term}"
+        why = f"the snapshot is of term {meta.term}, the log only of term {log.hard_state.term}"
         raise _refuse("the log is older than the snapshot", store, why)
     if not _holds(log, meta):
         storage.install(meta)

@@ -1,13 +1,13 @@
-"""Turn segments into what a node knows: read every record in file order, check that they connect.
+"""Replay of the log's segments: read every record in file order, and check their continuity.
 
-Checksums are not enough, because a log can be sound batch by batch and still not be one log. So
+Checksums are not enough, because valid batches may still not form one consistent log. So
 this module also checks that segment numbers, batch numbers and the chain continue; that every
 segment belongs to the member; that the term never decreases and a vote never changes within a term
 (Raft §5.2); that no entries are missing; that no entry has a term above the hard state's; and that
 the log starts at index 1 or right after the last compaction.
 
-The last hard state in file order counts. Entries replace everything from their first index on. A
-restart empties the log, which then continues after an installed snapshot.
+The last hard state in file order wins. Entries replace everything from their first index on. A
+`restart` record empties the log, which then continues after an installed snapshot.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ def may_follow(old: HardState, new: HardState) -> bool:
 
 
 class Replay:
-    """Collects the log. Feed it all segments in order, then call `finish`."""
+    """An accumulator that rebuilds the log. Feed it all segments in order, then call `finish`."""
 
     def __init__(self, identity: Identity) -> None:
         self._identity = identity
@@ -41,7 +41,7 @@ class Replay:
         self._terms: list[int] = []
         self._payloads: list[bytes] = []
         self.starts: list[tuple[int, int]] = []
-        """Number and first index of each segment; it and later ones have all entries from there."""
+        """Number and first index of each segment; it and its successors hold all later entries."""
 
     def on_segment(self, segment: Segment) -> None:
         """Add one segment.

@@ -1,10 +1,10 @@
-"""A segment: one file of the log, and the records inside its batches, as values.
+"""The on-disk format of a segment, one file of the log, and of the records in its batches.
 
     00000001.wal = segment batch, records batch …, seal batch, zeros
 
-The first batch says whose segment this is. It also carries everything besides entries for which
+The first batch identifies the segment's owner. It also carries everything besides entries for which
 older segments would still be needed: the hard state, the configuration and the position of the last
-snapshot. So an older segment can be deleted as soon as its entries are not needed. The seal says
+snapshot. So an older segment can be deleted as soon as its entries are not needed. The seal marks
 that there is a next segment; every segment but the last must end in one. Batch numbers and the
 chain continue across all segments.
 
@@ -15,11 +15,11 @@ nil or
     entries     [first_index, [term, count, term, count, …], [payload, …]]
     compacted   [index, term]    the entry before the first one that is still needed
     restart     [index, term]    an installed snapshot's last entry: the log is empty and continues
-                                 after it (its entries are in the snapshot, or never counted)
+                                 after it (its entries are in the snapshot, or were never committed)
 
 Payloads are opaque and never change. Their terms are stored beside them, run-length encoded,
 because recovery needs the terms but must not decode a million payloads. Arrays only grow at their
-end; a reader ignores what it does not know.
+end; a reader ignores extra fields.
 """
 
 from __future__ import annotations
@@ -73,7 +73,7 @@ class Record(NamedTuple):
 
 
 class SegmentHeader(NamedTuple):
-    """What the first batch of a segment says; true when the segment was created."""
+    """The content of a segment's first batch: the log's state when the segment was created."""
 
     identity: Identity
     number: int
@@ -84,11 +84,11 @@ class SegmentHeader(NamedTuple):
 
 
 class Segment(NamedTuple):
-    """A segment that was read and is sound, up to a torn batch at its end."""
+    """A validated segment, which may end in a torn batch."""
 
     path: Path
     header: SegmentHeader
-    first: Batch  # that the header stands in
+    first: Batch  # the batch that holds the header
     batches: list[Batch]  # of records
     sealed: bool
     end_offset: int  # where the next batch goes
@@ -97,7 +97,7 @@ class Segment(NamedTuple):
     size_bytes: int
     torn_bytes: int  # after end_offset, to be zeroed before anything is appended
     torn_why: str
-    last_offset: int  # where the last sound batch begins
+    last_offset: int  # where the last valid batch begins
 
 
 def segment_name(number: int) -> str:
@@ -234,7 +234,7 @@ def _unpack_segment_header(body: memoryview) -> SegmentHeader:
 
 
 def read_segment_header(path: Path, data: bytes) -> tuple[Batch, SegmentHeader]:
-    """Return the first batch and its content. It is never torn: it was synced before its name.
+    """Return the first batch and its content. It is never torn: it was synced before the rename.
 
     Raises:
         CorruptLogError: it is damaged.

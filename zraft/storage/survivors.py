@@ -1,7 +1,7 @@
-"""What is left of a cluster: compare several members' logs, and say what the others may have held.
+"""Disaster recovery: compare the logs of surviving members, and bound what may be lost.
 
-Raft commits an entry once a majority has it, but does not record anywhere that it did. So you
-cannot know what the lost members alone held. But you can order what the survivors hold:
+Raft commits an entry once a majority has it, but does not record that on disk. So it is unknown
+what only the lost members held, but the survivors' logs can be ordered:
 
 - **The best log** is the one that would win an election among the survivors: by last term, then by
   last index (Raft §5.4.1). It holds every entry that any survivor's log proves to be committed.
@@ -9,12 +9,12 @@ cannot know what the lost members alone held. But you can order what the survivo
   and the best log holds them all. The leader of its last term was elected by a majority, so it had
   everything committed before (Leader Completeness), and logs that agree in their last entry agree
   before it (Log Matching). No acknowledged write is lost.
-- If they can, they may have committed entries after the end of the best log by themselves. No one
-  can count those.
-- Entries that only the best log holds may never have been committed. In a cluster created from it
-  they count. That loses nothing; their clients were told that the outcome is unknown.
+- If they can, they may have committed entries after the end of the best log by themselves. Their
+  number cannot be determined.
+- Entries that only the best log holds may never have been committed. A cluster created from it
+  commits them. That loses nothing; their clients were told that the outcome is unknown.
 
-A damaged log counts up to the damage. What came after it may have been committed too.
+A damaged log is used up to the damage. What came after it may have been committed too.
 """
 
 from __future__ import annotations
@@ -32,11 +32,11 @@ class Survivor(NamedTuple):
 
     member: Member
     log: LogFacts
-    snapshot: SnapshotMeta | None = None  # its newest sound one
+    snapshot: SnapshotMeta | None = None  # its newest valid one
 
     @property
     def last_id(self) -> EntryId:
-        """Index and term of the last sound entry, even if only a snapshot covers it."""
+        """Index and term of the last valid entry, even if only a snapshot covers it."""
         entries = self.log.entries
         if self.snapshot is not None and self.snapshot.index > entries.last_index:
             return self.snapshot.last_id  # it crashed between receiving it and changing its log
@@ -68,7 +68,7 @@ class Survivor(NamedTuple):
 
 
 class Finding(NamedTuple):
-    """What these survivors say about a cluster. All indices refer to the best log."""
+    """The result of comparing the survivors. All indices refer to the best log."""
 
     best: Survivor
     survivors: list[Survivor]  # best first

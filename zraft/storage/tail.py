@@ -1,7 +1,7 @@
-"""The newest entries of a log while its member appends to it, for people who look on.
+"""Following a log while its node appends to it, for live viewers.
 
-Each batch is read once, because a synced byte never changes. Damage is not this module's business:
-what comes after it is not read.
+Each batch is read once, because a synced byte never changes. Reading stops at damage, without
+reporting it.
 """
 
 from __future__ import annotations
@@ -25,13 +25,12 @@ READ_BYTES = 256 << 10
 
 
 class LogTail:
-    """Begins with the last two segments, and goes on where it stopped."""
+    """An incremental reader that starts with the last two segments of a log."""
 
     def __init__(self, directory: Path, files: Files = OS_FILES) -> None:
-        """Read nothing yet."""
         self._directory = directory
         self._files = files
-        self._number = 0  # of the segment that is being read; 0: begin
+        self._number = 0  # of the current segment; 0 before the first read
         self._offset = 0  # where its next batch goes
         self._seed = 0
 
@@ -40,7 +39,7 @@ class LogTail:
 
         Raises:
             OSError: the segment is gone, as its entries are in a snapshot, or cannot be read. The
-                next call begins anew.
+                next call starts over.
             CorruptLogError, ForeignDataError: its header is damaged, or a newer version's.
             ValueError, TypeError: this version did not write what a batch contains.
         """

@@ -17,13 +17,13 @@ sync; write the next one's header and sync; rename; sync the directory; only the
 The header holds the hard state that was *synced*, not the one in the current batch, so that a batch
 stays all or nothing.
 
-`load` may read bytes that only the page cache has, and it reports them as durable. After kill -9,
-a sync would make that true. After a failed sync it would not: Linux marks the pages clean, keeps
-them readable, and lets the next sync succeed. So `load` writes everything again that may not be on
-the disk, which is the last batch and the zeros after it, and then syncs the file and the directory.
+`load` may read bytes that only the page cache has, and it reports them as durable. After kill -9, a
+sync would make that true. After a failed sync it would not: Linux marks the pages clean, keeps them
+readable, and lets the next sync succeed. So `load` rewrites everything that may not be on the disk,
+which is the last batch and the zeros after it, and then syncs the file and the directory.
 
 Layout of a batch: `storage.batch`; of a segment: `storage.segment`; how they connect:
-`storage.replay`. For people: docs/PROTOCOL.md, "Disk".
+`storage.replay`. See also docs/PROTOCOL.md, "Disk".
 """
 
 from __future__ import annotations
@@ -85,7 +85,7 @@ class _Open(NamedTuple):
 
 
 class Wal:
-    """The log in `directory`, for one owner, which holds the member's lock."""
+    """The write-ahead log in `directory`. Its single owner must hold the member's lock."""
 
     def __init__(
         self,
@@ -105,7 +105,7 @@ class Wal:
         self._synced = _State(HardState(), 0, EntryId(0, 0))
         self._saved = self._synced
         self._pending: list[PackedRecord] = []
-        self._restarts = False  # the current batch starts the log anew
+        self._restarts = False  # the current batch empties the log
         self._term_starts = [EntryId(0, 0)]  # where each run of entries of one term starts
         self._segments: list[tuple[int, int]] = []  # number, first index; the last one is open
         self._open: _Open | None = None
@@ -115,7 +115,7 @@ class Wal:
         self._chain = 0
         self._next_fd: int | None = None
         self._next_filled_bytes = 0
-        self._unsynced: tuple[int, Path] | None = None  # zeros that the disk was asked to start on
+        self._unsynced: tuple[int, Path] | None = None  # zeros whose writeback has started
         self._waited = 0  # calls of `prepare` since
         self._deleted_fd: int | None = None  # of a deleted segment, to be freed in pieces
         self._syncs = self._last_sync_us = self._max_sync_us = self._total_sync_us = 0
@@ -131,10 +131,10 @@ class Wal:
         *,
         files: Files = OS_FILES,
     ) -> None:
-        """Create `directory` with an empty first segment, durably; its name is up to the caller.
+        """Durably create `directory` with an empty first segment; the caller syncs its parent.
 
         Raises:
-            StorageError: the disk refused.
+            StorageError: an I/O error.
         """
         wal = cls(directory, identity, files=files)
         wal._configuration = configuration
@@ -238,7 +238,7 @@ class Wal:
             self._pending.append(pack_record(None, None, restart=last_included))
             self._saved = saved._replace(compacted=last_included, last_index=meta.index)
             self._restarts = True
-        self._forget_terms(last_included)
+        self._trim_terms(last_included)
 
     def sync(self) -> None:
         """Write the current batch and make it durable; see `Storage.sync`."""
@@ -337,8 +337,8 @@ class Wal:
     def prepare(self, budget_bytes: int) -> bool:
         """Delete one segment, fill one slice with zeros, or sync it; see `Storage.prepare`.
 
-        The sync comes some calls after the zeros, when the disk has already started on them and has
-        little left to do. It comes at once if the log catches up with the filled space.
+        The sync comes some calls after the zeros, when their writeback is nearly done. It comes
+        immediately if the log catches up with the filled space.
         """
         self._steps.check_alive()
         assert self._open is not None, "load first"
@@ -371,7 +371,7 @@ class Wal:
         return False
 
     def _fill(self, fd: int, path: Path, offset: int, count: int) -> None:
-        """Write zeros and ask the disk to start on them; the sync comes later."""
+        """Write zeros and start their writeback; the sync comes later."""
         self._steps.zero(fd, path, offset, offset + count)
         crashpoints.reach("wal.fill.zeroed")
         self._unsynced, self._waited = (fd, path), 0
@@ -384,7 +384,7 @@ class Wal:
     # ---------------------------------------------------------------------------------- compaction
 
     def compact(self, first_index_to_keep: int) -> None:
-        """Forget entries that a durable snapshot covers; see `Storage.compact`."""
+        """Discard entries that a durable snapshot covers; see `Storage.compact`."""
         assert not self._pending, "sync first"
         synced = self._synced
         if first_index_to_keep <= synced.compacted.index + 1:
@@ -394,16 +394,16 @@ class Wal:
         self._pending.append(pack_record(None, None, compacted=compacted))
         self._saved = synced._replace(compacted=compacted)
         self.sync()
-        self._forget_terms(compacted)
+        self._trim_terms(compacted)
 
     def _delete_one(self) -> bool:
-        """Delete the oldest segment if later ones have everything that counts; free it in pieces.
+        """Delete the oldest segment if later ones hold all live entries; free it in pieces.
 
-        If a segment's entries still count, they are before the first index of every later segment.
-        The later segment's header, which has the hard state, was synced before the segment got its
-        name. The oldest segment goes first, and each deletion is synced, so no crash leaves a gap.
-        Only one goes at a time, and first only its name, because freeing 16 MiB at once takes 20 ms
-        and more on a busy disk.
+        A segment's entries are live only if they precede the first index of every later segment.
+        The later segment's header, which has the hard state, was synced before that segment was
+        renamed. The oldest segment is deleted first, and each deletion is synced, so no crash
+        leaves a gap. The file is unlinked first and then truncated in pieces, because freeing 16
+        MiB in one call takes 20 ms and more on a busy disk.
 
         Returns:
             Whether there was something to do.
@@ -436,7 +436,7 @@ class Wal:
                 starts.append(EntryId(entries.first_index + i, term))
                 last = term
 
-    def _forget_terms(self, compacted: EntryId) -> None:
+    def _trim_terms(self, compacted: EntryId) -> None:
         """Keep only runs that are in the log; otherwise every term would leave one."""
         log = range(compacted.index + 1, self._saved.last_index + 1)
         starts = [start for start in self._term_starts if start.index in log]

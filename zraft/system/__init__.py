@@ -1,6 +1,6 @@
-"""Processes and signals as Linux shows them. The node, the supervisor and the CLI all use this.
+"""Linux processes and signals, used by the node, the supervisor and the CLI.
 
-interrupts  Signals that end the program: not while ZeroMQ starts, and not before the cleanup.
-procfs      Processes and mounts as the kernel shows them: /proc, and pidfds.
-signals     Signals as bytes in a pipe, which the loop polls like any socket.
+procfs      process state from /proc, pidfds, and mount types
+signals     signal delivery to an event loop, through a pipe
+interrupts  deferring terminating signals, and turning them into SystemExit
 """

@@ -1,4 +1,4 @@
-"""Signals that end the program: not while ZeroMQ starts, and not before the cleanup."""
+"""Handling of terminating signals: deferred while ZeroMQ starts, and raised as SystemExit."""
 
 from __future__ import annotations
 

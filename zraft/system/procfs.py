@@ -1,4 +1,4 @@
-"""Processes and mounts as the kernel shows them: /proc, and pidfds.
+"""Process state from /proc, pidfds, and mount types.
 
 A pid alone identifies nothing, because pids are reused. A process is identified by (pid, start
 ticks, boot id): field 22 of /proc/<pid>/stat counts from the boot and does not move with the wall
@@ -30,7 +30,7 @@ _SYS_PIDFD_OPEN = 434
 
 
 class ProcessStat(NamedTuple):
-    """What /proc/<pid>/stat says at one moment."""
+    """The state and start time of a process, from /proc/<pid>/stat."""
 
     state: str  # R S D T t Z X I
     start_ticks: int

@@ -1,13 +1,12 @@
-"""Signals as bytes in a pipe, which the loop polls like any socket.
+"""Signal delivery through a pipe, which the event loop polls like a socket.
 
 A handler only records the signal; the loop acts on it, at a fixed point of its turn. The wake-up
 descriptor makes the poll return. Without it, a signal interrupts the poll, and pyzmq then waits in
 whole seconds because it truncates its clock. That would delay every timer of a process that gets
 many signals.
 
-A process inherits the mask of blocked signals and the ignored signals through exec. If it was
-started with SIGTERM blocked, you could never stop it in order. So a node calls `reset_inherited`
-first.
+A process inherits blocked and ignored signals through exec. If it was started with SIGTERM blocked,
+it could never be stopped gracefully. So a node calls `reset_inherited` first.
 """
 
 from __future__ import annotations
@@ -52,7 +51,7 @@ def end_with_parent(parent: int) -> bool:
 
 
 class Signals:
-    """The signals that arrived, for the loop. One per process, in the main thread only."""
+    """The pending signals of an event loop. One per process, in the main thread only."""
 
     def __init__(self) -> None:
         """Install the handlers and the pipe; `fd` is readable after a signal."""

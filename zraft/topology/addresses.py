@@ -1,4 +1,4 @@
-"""Where the processes of a cluster over tcp listen, and whose key has to answer there.
+"""The tcp addresses and endpoints of a cluster's processes, and the `known.json` cache.
 
     endpoint   tcp://10.0.0.1:21003/<64 hex digits>   one socket, and the public key of its host
     address    10.0.0.1:21000/0                       a node: the first port of its host, its slot
@@ -7,12 +7,12 @@ A host gives each of its clusters a block of ports: the first one is the supervi
 one for every socket of a node, and the last one serves HTTP. All of them are below the ephemeral
 range, because a connection from an ephemeral port can reach itself.
 
-The host in them is a number, or a name (`zraft.topology.hostnames`). Only endpoints with a number
-can be connected to.
+The host part is an IP address or a name (`zraft.topology.hostnames`). A name must be resolved
+before connecting.
 
-The log holds the address and the key of every member. `known.json` is this host's copy of that,
-with the keys of clients: nodes write it, to find the others at their next start, and so that
-supervisor and command line know whom to ask and whom to answer.
+The log holds the address and the CURVE key of every member. `known.json` is this host's copy of
+them, plus the authorized client keys. Nodes write it. They read it to find their peers after a
+restart; the supervisor and the CLI read it to reach and authenticate other hosts.
 """
 
 from __future__ import annotations
@@ -35,11 +35,11 @@ BLOCKS = 117  # the last one ends below 32768, where ephemeral ports begin
 WEB_PORT = PORTS_PER_CLUSTER - 1  # in a block; the supervisor has the first one
 
 KNOWN_FILE = "known.json"
-WEB_FILE = "web.json"  # the page's keys; not below `supervisor`, which administrators may read
+WEB_FILE = "web.json"  # the dashboard's tokens; outside `supervisor`, which admins may read
 
 
 class NodeAddress(NamedTuple):
-    """Where a node is: the host's name or number, the first port of the cluster there, its slot."""
+    """A node's address: host name or IP address, the cluster's first port there, and its slot."""
 
     host: str
     first_port: int
@@ -47,30 +47,26 @@ class NodeAddress(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        """Return the address in a text like `10.0.0.1:21000/0`; ControlError if it is none.
+        """Parse an address like `10.0.0.1:21000/0`; ControlError if it is invalid.
 
-        Others connect to what stands in the log, so it must be something to which that is possible.
+        Peers connect to the address in the log, so wildcard, multicast and scoped IPs are invalid.
         """
         from ipaddress import ip_address  # not every command needs it
 
-        place, _, slot = text.rpartition("/")
-        host, _, port = place.rpartition(":")
-        is_possible = is_name(host)
+        host_port, _, slot = text.rpartition("/")
+        host, _, port = host_port.rpartition(":")
+        is_valid = is_name(host)
         try:
-            if not is_possible:
-                number = ip_address(host.removeprefix("[").removesuffix("]"))
-                is_possible = not (number.is_unspecified or number.is_multicast or "%" in host)
-                host = str(number)
+            if not is_valid:
+                ip = ip_address(host.removeprefix("[").removesuffix("]"))
+                is_valid = not (ip.is_unspecified or ip.is_multicast or "%" in host)
+                host = str(ip)
             found = cls(host.lower(), int(port), int(slot))
         except ValueError:
-            is_possible = False
-        if (
-            not is_possible
-            or found.slot < 0
-            or not 0 < found.first_port <= found.last_port < 1 << 16
-        ):
+            is_valid = False
+        if not is_valid or found.slot < 0 or not 0 < found.first_port <= found.last_port < 1 << 16:
             raise ControlError(
-                f'"{text}" is not the address of a node', why="HOST:PORT/SLOT is one"
+                f'"{text}" is not the address of a node', why="the format is HOST:PORT/SLOT"
             )
         return found
 
@@ -78,7 +74,7 @@ class NodeAddress(NamedTuple):
         return f"{host_and_port(self.host, self.first_port)}/{self.slot}"
 
     def at(self, numbers: Mapping[str, str]) -> Self:
-        """Return the address with its host's number; unchanged if that is not known."""
+        """Return the address with its host name resolved through `numbers`; unchanged if absent."""
         return self._replace(host=numbers.get(self.host, self.host))
 
     @property
@@ -100,12 +96,12 @@ class NodeAddress(NamedTuple):
 
 
 def tcp_endpoint(host: str, port: int, key: str = "") -> str:
-    """Return the endpoint of a tcp socket. Without a `key` it is one to bind."""
+    """Return the endpoint of a tcp socket. Without a `key`, it is for binding."""
     return f"tcp://{host_and_port(host, port)}" + (f"/{key}" if key else "")
 
 
 def split_endpoint(endpoint: str) -> tuple[str, str]:
-    """Return an endpoint as it is bound, logged and shown, and the key that it names or ""."""
+    """Split an endpoint into its ZeroMQ part and its CURVE key ("" if it has none)."""
     if not endpoint.startswith("tcp://"):
         return endpoint, ""
     host_and_port, _, key = endpoint.removeprefix("tcp://").partition("/")
@@ -113,12 +109,12 @@ def split_endpoint(endpoint: str) -> tuple[str, str]:
 
 
 def host_and_port(host: str, port: int) -> str:
-    """Return HOST:PORT, with brackets around a number of IPv6."""
+    """Return HOST:PORT, with brackets around an IPv6 address."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 class KnownMember(msgspec.Struct, frozen=True):
-    """A member as the log has it; `key`: its host's public key in hex digits.
+    """A member as recorded in the log; `key`: its host's public key in hex digits.
 
     `before` is set if the member moved, and the log still has its former address.
     """
@@ -131,12 +127,12 @@ class KnownMember(msgspec.Struct, frozen=True):
 
     @property
     def host(self) -> str:
-        """The name or number of its host, as the log has it; this never raises."""
+        """The name or IP address of its host, as recorded in the log; this never raises."""
         return self.address.rpartition(":")[0].removeprefix("[").removesuffix("]")
 
 
 class KnownKey(msgspec.Struct, frozen=True):
-    """A key that is no host's, and its role (`zraft.topology.keys.Role`)."""
+    """An authorized CURVE key that is not a host's, and its role (`zraft.topology.keys.Role`)."""
 
     key: Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{64}$")]
     role: str
@@ -144,7 +140,7 @@ class KnownKey(msgspec.Struct, frozen=True):
 
 
 class Known(msgspec.Struct, frozen=True, kw_only=True):
-    """`known.json`. `index`: the last entry of the log that changed any of it."""
+    """The content of `known.json`. `index`: the last log entry that changed it."""
 
     cluster_id: str
     index: int
@@ -153,9 +149,9 @@ class Known(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def read_known(directory: Path) -> Known | None:
-    """Return what this host knows of the others; None if that is nothing, or is not readable.
+    """Return the content of `known.json`; None if it is missing or unreadable.
 
-    It is a cache: you can go on without it, and the next change of the log writes it anew.
+    It is only a cache: the next change of members or keys rewrites it.
     """
     try:
         return msgspec.json.decode((directory / KNOWN_FILE).read_bytes(), type=Known)

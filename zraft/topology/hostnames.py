@@ -1,15 +1,15 @@
-"""Names of hosts, and the numbers behind them.
+"""Host names, and the cache of their IP addresses.
 
-A host that was given a name keeps it: in the log, in `cluster.toml`, in join codes. The number
-behind it may change at any time. Sockets only get numbers, because libzmq looks a name up in the
-thread that serves all connections of a process, and they stand still while a name server is silent.
+A host that was given a name keeps it: in the log, in `cluster.toml`, in join codes. Its IP address
+may change at any time. Sockets are only given IP addresses, because libzmq resolves names in the
+I/O thread that serves all connections of a process, so a slow name server would stall them all.
 
     STATE/<cluster>/names.json   {"db1.example.net": "10.0.0.1"}
 
-A helper of the supervisor looks every name up every five seconds and writes this file
+A helper of the supervisor resolves every name every five seconds and writes this file
 (`zraft_supervisor.naming`); nodes read it twice a second. Where no helper runs, as on a laptop,
-commands and clients do it themselves (`zraft.topology.resolver`). It is a cache: a name that nobody
-answers for keeps its last number, and so do all names if the helper is gone.
+commands and clients resolve names themselves (`zraft.topology.resolver`). It is a cache: a name
+keeps its last IP address if a lookup fails or the helper is gone.
 """
 
 from __future__ import annotations
@@ -39,36 +39,36 @@ def is_number(host: str) -> bool:
 
 
 def is_name(host: str) -> bool:
-    """Return whether a host could be looked up. `10.0.0.300` is a typing error, not a name."""
+    """Return whether a host is a valid DNS name. `10.0.0.300` is a typo, not a name."""
     return bool(_NAME.fullmatch(host)) and not host.rpartition(".")[2].isdecimal()
 
 
 def read_numbers(directory: Path) -> dict[str, str]:
-    """Return the last number of every name in a cluster's `names.json`."""
+    """Return the cached IP address of every name in a cluster's `names.json`."""
     try:
         content = json.loads((directory / NAMES_FILE).read_bytes())
     except (OSError, ValueError):
         return {}
     pairs = content.items() if isinstance(content, dict) else ()
-    return {name: number for name, number in pairs if is_number(str(number))}
+    return {name: ip for name, ip in pairs if is_number(str(ip))}
 
 
 def keep_numbers(directory: Path, found: Mapping[str, Sequence[str]]) -> dict[str, str]:
-    """Write down what lookups have found, and return the number of every name.
+    """Store lookup results in `names.json`, and return the IP address of every name.
 
-    A name with several numbers keeps the one it has: name servers change their order all the time.
+    A name with several IP addresses keeps its current one, because name servers rotate their order.
     """
     before = read_numbers(directory)
-    numbers = before.copy()
-    for name, several in found.items():
-        if several and before.get(name) not in several:
-            numbers[name] = several[0]
+    ips = before.copy()
+    for name, candidates in found.items():
+        if candidates and before.get(name) not in candidates:
+            ips[name] = candidates[0]
     path = directory / NAMES_FILE
     with contextlib.suppress(OSError):  # a full disk: the next lookup tries again
-        if numbers == before and path.exists():
-            os.utime(path)  # it was looked at
+        if ips == before and path.exists():
+            os.utime(path)  # record the time of the lookup
         else:
             temporary = directory / f"{NAMES_FILE}.tmp"
-            temporary.write_text(json.dumps(numbers, indent=2) + "\n")
+            temporary.write_text(json.dumps(ips, indent=2) + "\n")
             temporary.replace(path)
-    return numbers
+    return ips

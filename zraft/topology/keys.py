@@ -1,9 +1,9 @@
-"""Keys: who may talk to a cluster over tcp. A key pair is CURVE's; its public half is an identity.
+"""CURVE key pairs and their roles. Over tcp, a public key is the identity of a host or client.
 
-    STATE/<cluster>/host.key    this host's secret key, 0600: made here, never sent
+    STATE/<cluster>/host.key    this host's secret key, 0600: generated locally, never sent
 
-Keys are 32 bytes, and 64 hex digits in texts. All nodes of a host share the host's key: whoever can
-read one of them can read the others as well.
+Keys are 32 bytes, written as 64 hex digits. All nodes of a host share the host's key: separate keys
+would add nothing, because the same account could read them all.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ KEY_FILE = "host.key"
 
 
 class Role(StrEnum):
-    """What a key may do. Each role may also do what the ones after it in its group may do."""
+    """The permissions of a key. From HOST to READER, each role includes the ones after it."""
 
     HOST = "host"  # everything: a host with members, and the owner's account there
-    ADMIN = "admin"  # everything but speak for a member
+    ADMIN = "admin"  # everything except acting as a member
     CLIENT = "client"  # read and write
     READER = "reader"  # only read
-    JOIN = "join"  # ask to become a host, nothing else
+    JOIN = "join"  # only request to join as a host
 
 
 class KeyPair(NamedTuple):
@@ -74,8 +74,8 @@ def read_key_pair(directory: Path) -> KeyPair:
     if mode & 0o077:
         raise ConfigError(
             f"{path} is open to others",
-            why=f"its mode is {mode:04o}: whoever reads it can act as this host",
-            try_=(f"chmod 600 {path}", "zraft host rekey    if somebody may have read it"),
+            why=f"its mode is {mode:04o}: any user who reads it can act as this host",
+            try_=(f"chmod 600 {path}", "zraft host rekey    if another user may have read it"),
         )
     try:
         secret = bytes.fromhex(text)
@@ -87,7 +87,7 @@ def read_key_pair(directory: Path) -> KeyPair:
 
 
 def write_key_pair(directory: Path, keys: KeyPair) -> None:
-    """Write a secret key, readable for this user only and durable; OSError as the disk says."""
+    """Durably write a secret key, readable only by this user; OSError on failure."""
     temporary = directory / f"{KEY_FILE}.tmp"
     fd = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
     with os.fdopen(fd, "w") as file:

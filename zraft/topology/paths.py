@@ -1,12 +1,12 @@
-"""Where a cluster is on disk and in the run directory, and the file that describes it.
+"""The state and run directories of a cluster, and its `cluster.toml`.
 
     STATE/<cluster>/cluster.toml                        this file's `ClusterFile`
     STATE/<cluster>/{host.key,known.json}               with tcp: see `keys` and `addresses`
-    STATE/<cluster>/names.json                          where names lead: `zraft.topology.hostnames`
+    STATE/<cluster>/names.json                          resolved names: `zraft.topology.hostnames`
     STATE/<cluster>/supervisor/{lock,state.json,log.jsonl,err}
     STATE/<cluster>/n1/{member.json,boot.json,lock,node.json,exit.json,wal/,
                         log.jsonl,trace.jsonl,err}
-    STATE/<cluster>/n1.{removed,quarantine}-<member id> what a former member left
+    STATE/<cluster>/n1.{removed,quarantine}-<member id> a former member's data
     RUN/zraft/<8 hex of the cluster directory's real path>/{s.ctl,n1.peer,n1.client,n1.ctl,n1.bulk}
 
 STATE is `$ZRAFT_HOME`, else `$XDG_STATE_HOME/zraft`, else `~/.local/state/zraft`. RUN is
@@ -14,7 +14,7 @@ STATE is `$ZRAFT_HOME`, else `$XDG_STATE_HOME/zraft`, else `~/.local/state/zraft
 The path of a Unix socket has at most 107 bytes, so these are short. When the cluster comes up, the
 cluster file records the socket directory, so that a shell with another environment still finds it.
 
-This module only names places; the supervisor creates the directories.
+This module only computes paths; the supervisor creates the directories.
 """
 
 from __future__ import annotations
@@ -43,14 +43,16 @@ from zraft.topology.hostnames import is_name, read_numbers
 from zraft.topology.keys import KEY_FILE, KeyPair, read_key_pair
 
 FORMAT = 1
-"""Of `cluster.toml`: the fields and settings that 0.4.3 knows. Readers refuse any other key, so a
-file with one needs the next number. A file without one keeps this number: older programs on the
-same machine find the nodes through it, and a host can go back until the level rises.
+"""The format of `cluster.toml`: the fields and settings of 0.4.3.
+
+Readers reject any other key, so a file with one needs the next number. A file without one keeps
+this number, so that older programs on the same machine can read it and a host can be downgraded
+until the level rises.
 """
 DEFAULT_CLUSTER = "default"
 LOOPBACK = "127.0.0.1"
 EVERYWHERE = frozenset({"", "0.0.0.0", "::"})
-"""What `listen` says if a host with a name listens on all addresses of its machine."""
+"""The values of `listen` with which a named host listens on all interfaces."""
 MAX_SOCKET_PATH_BYTES = 107
 MAX_NODES = 9  # of a cluster on one host, at one time
 MAX_NODE_NAME = 12
@@ -98,7 +100,7 @@ class FormerMember(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     how: Literal["removed", "replaced"]
     data: str
     moved: bool
-    wall_ms: int  # wall clock, ms since the epoch: for people
+    wall_ms: int  # ms since the epoch, for display
 
 
 class ClusterFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -110,10 +112,10 @@ class ClusterFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     `listen` is the address on which this host listens, if the others reach it at another one.
 
-    `birth` is the base configuration, names and ids, on hosts that joined later: none of the
-    members that `up` made was ever there.
+    `birth` is the bootstrap configuration (names and ids). It is set on hosts that joined later,
+    which never had any of the original members.
 
-    `http` is what `up --http` said: HOST:PORT, "off", or empty for the default.
+    `http` is the value of `up --http`: HOST:PORT, "off", or empty for the default.
 
     `elsewhere` and `numbers` are never in the file: `read_cluster` takes them from `known.json` and
     `names.json`.
@@ -145,7 +147,7 @@ class ClusterFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     @property
     def http_address(self) -> str:
-        """Where this host answers over HTTP, HOST:PORT; empty if it does not."""
+        """The HOST:PORT of this host's HTTP server; empty if it has none."""
         if self.http:
             return "" if self.http == "off" else self.http
         if not self.key or not self.base_port:
@@ -179,7 +181,7 @@ class ClusterFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         return next((member for member in self.members if member.name == name), None)
 
     def remote(self, name: str) -> KnownMember | None:
-        """Return what is known of a node on another host, or None if there is no such node."""
+        """Return the record of a node on another host, or None if there is no such node."""
         return next((member for member in self.elsewhere if member.name == name), None)
 
     def member_id(self, name: str) -> int:
@@ -218,25 +220,25 @@ class ClusterFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     @property
     def own_number(self) -> dict[str, str]:
-        """Where this host reaches itself, by its name; empty if it has none."""
+        """This host's name, mapped to the IP address for local connections; empty if unnamed."""
         if not is_name(self.host):
             return {}
         return {self.host: LOOPBACK if self.listen in EVERYWHERE else self.listen}
 
     def reach(self, member: KnownMember) -> NodeAddress:
-        """Return where a node of another host is now, by number if that is known."""
+        """Return the address of a node on another host, resolved if its IP address is cached."""
         return NodeAddress.parse(member.address).at(self.numbers)
 
     @property
     def hosts(self) -> dict[str, str]:
-        """The host of each known node; empty for a cluster that nobody else could reach."""
+        """The host of each known node; empty for a cluster that listens only on loopback."""
         if self.host in {"", LOOPBACK} and not self.elsewhere:
             return {}
         here = {member.name: self.host for member in self.members}
         return here | {member.name: member.host for member in self.elsewhere}
 
     def bound(self, endpoint: str) -> str:
-        """Return where this host listens so that others reach it at one of its own endpoints."""
+        """Return the bind endpoint for one of this host's advertised endpoints."""
         if not self.listen or not endpoint.startswith("tcp://"):
             return endpoint
         return tcp_endpoint(self.listen, int(endpoint.rpartition(":")[2]))
@@ -247,7 +249,7 @@ class ClusterFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def loopback_of(host: str) -> str:
-    """Return the address at which only this machine reaches a host: one machine may have several.
+    """Return the loopback address for a host; hosts that share a machine have one each.
 
     Everything from 127.0.0.0 to 127.255.255.255 is such an address.
     """
@@ -358,7 +360,7 @@ def render_cluster_file(cluster: ClusterFile) -> str:
     """Return the TOML that `read_cluster_file` reads back."""
     plain = msgspec.to_builtins(cluster)
     members, settings, former = (plain.pop(key) for key in ("members", "settings", "former"))
-    del plain["elsewhere"], plain["numbers"]  # other files have them
+    del plain["elsewhere"], plain["numbers"]  # stored in other files
     newer = {"host", "key", "http", "birth", "listen"}  # versions before 0.3.0 do not know them
     plain = {key: value for key, value in plain.items() if value or key not in newer}
     lines = [
@@ -380,9 +382,9 @@ def toml_pairs(values: Mapping[str, object]) -> list[str]:
 
 
 def read_cluster(directory: Path, *, look_up: bool = False) -> ClusterFile:
-    """Return the cluster file, with the members on other hosts as far as they are known.
+    """Return the cluster file, with the members on other hosts from `known.json`.
 
-    With `look_up`, it may take a while: names that nobody looked up lately are looked up now.
+    With `look_up`, stale host names are resolved first, which may block.
 
     Raises: see `read_cluster_file`.
     """
@@ -404,7 +406,7 @@ def read_cluster(directory: Path, *, look_up: bool = False) -> ClusterFile:
 
 
 def renew_numbers(directory: Path, cluster: ClusterFile) -> None:
-    """Look the names of hosts up, unless somebody has done so lately; return before it is done."""
+    """Resolve the host names in the background, unless the cache is fresh."""
     names = _names_in(cluster.elsewhere)
     if names:
         from zraft.topology.resolver import begin_lookup  # few programs need it
@@ -420,7 +422,7 @@ def read_keys(directory: Path, cluster: ClusterFile) -> KeyPair | None:
     """Return the key pair with which this host talks to a cluster over tcp; None with ipc.
 
     Raises:
-        ConfigError: it is missing, open to others, or not the one that the others know (exit 78).
+        ConfigError: it is missing, open to others, or not the one in `cluster.toml` (exit 78).
     """
     if cluster.transport == "ipc":
         return None

@@ -1,15 +1,15 @@
-"""Decide when libzmq accepts a connection, which it has no option for.
+"""Throttling of libzmq's accept loop, for which libzmq has no option.
 
-libzmq's I/O thread accepts whatever arrives, also while our loop is busy or not scheduled. When
-the descriptors run out, it aborts the process (ipc) or spins (tcp). Unbinding is no brake, because
-it also ends the connections that exist. And closing connections afterwards loses against a burst.
+libzmq's I/O thread accepts every connection, even while our loop is busy or not scheduled. When the
+descriptors run out, it aborts the process (ipc) or spins (tcp). Unbinding does not help, because it
+also ends the existing connections, and closing connections afterwards cannot keep up with a burst.
 
-But that thread accepts one connection each time that epoll reports the listening socket. So this
-module changes the socket's entry in libzmq's epoll set. With EPOLLONESHOT, the kernel reports it
-once and then waits to be asked again; further connections wait in the backlog, where they cost no
-descriptor. The entry holds a pointer of libzmq's, which must stay as it is: /proc/self/fdinfo shows
-it (proc(5)), and ctypes passes it back, since `select.epoll` would overwrite it. ADR 16 has the
-alternatives, and what happens where this is not possible.
+That thread accepts one connection each time epoll reports the listening socket, so this module
+changes the socket's entry in libzmq's epoll set. With EPOLLONESHOT, the kernel reports it once
+until it is rearmed; further connections wait in the backlog, where they cost no descriptor. The
+entry holds a libzmq pointer that must be preserved: it is read from /proc/self/fdinfo (proc(5)) and
+passed back through ctypes, since `select.epoll` would overwrite it. ADR 16 describes the
+alternatives, and the fallback where this is not possible.
 """
 
 from __future__ import annotations

@@ -1,13 +1,13 @@
-"""The contract of the peer transport, and why it promises so little.
+"""The interfaces of the peer transport, and their delivery guarantees.
 
 Raft's messages are idempotent and carry term and index, so they may be lost, duplicated, reordered
-or late. Sending therefore never blocks, never raises, never queues in Python, and never says
-whether it worked. The transport does promise this:
+or delayed. Sending therefore never blocks, never raises, never queues in Python, and does not
+report success. The transport guarantees only this:
 
 - A message that `receive` returns was sent by the member it names, to this member, in this cluster,
-  and not by an earlier life of that member's process or lane. The staleness filter compares
+  and not by an earlier incarnation or lane epoch. The staleness filter compares
   (incarnation, epoch), never seq: otherwise duplicates and reordering could not be tested.
-- `downs` reports a peer only if its endpoint refused a connection, which a living process never
+- `downs` reports a peer only if its endpoint refused a connection, which a live process never
   does.
 """
 
@@ -30,7 +30,7 @@ class Lane:
 class PeerDown(NamedTuple):
     """A peer's endpoint refused a raw connect: the process of that incarnation is gone.
 
-    `round_trip_ms`: how far away the others are; 0 if they are near, or it is not known.
+    `round_trip_ms`: the longest round trip to the other peers; 0 if negligible or unknown.
     """
 
     peer: MemberId
@@ -42,7 +42,7 @@ class Peers(Protocol):
     """One-way lanes to every other member."""
 
     def send(self, messages: Sequence[Message]) -> None:
-        """Hand each message to the lane of its `dst`; drop and count what cannot leave now."""
+        """Send each message on the lane of its `dst`; drop and count those that would block."""
         ...
 
     def receive(self, limit: int) -> list[Message]:
@@ -51,7 +51,7 @@ class Peers(Protocol):
 
     @property
     def inbox_empty(self) -> bool:
-        """Whether the last `receive` left nothing behind that a timer should wait for."""
+        """Whether timers may fire: the last `receive` left no unread messages."""
         ...
 
     def downs(self) -> list[PeerDown]:
@@ -59,16 +59,16 @@ class Peers(Protocol):
         ...
 
     def on_timer(self, now_ms: int) -> None:
-        """Keep the lanes in repair; called once a turn, after the inbox was read."""
+        """Reconnect failed lanes; called once a turn, after the inbox was read."""
         ...
 
 
 class Bulk(Protocol):
-    """Lanes for chunks of snapshots, separate from the others so that no heartbeat waits for one.
+    """Lanes for snapshot chunks, separate from the peer lanes so that heartbeats do not queue.
 
-    A lane exists only between `open` and `shut`, while a transfer runs. Like the others it promises
-    nothing: the responses, which use the peer lanes, say what arrived. Unlike the others it says
-    whether a chunk left, because its sender has it on disk and can try again.
+    A lane exists only between `open` and `shut`, during a transfer. Delivery is not guaranteed: the
+    responses, which use the peer lanes, report what arrived. Unlike `Peers.send`, `send` reports
+    whether the socket took the chunk, because the sender has it on disk and can retry.
     """
 
     def open(self, peer: MemberId) -> None:
@@ -76,15 +76,15 @@ class Bulk(Protocol):
         ...
 
     def send(self, chunk: InstallSnapshot) -> bool:
-        """Hand a chunk to the lane of its `dst`; False if it cannot leave now. Never blocks."""
+        """Send a chunk on the lane of its `dst`; False if that would block."""
         ...
 
     def renew(self, peer: MemberId) -> None:
-        """Reconnect: chunks left, but no response came for too long."""
+        """Reconnect, because chunks were sent but no response came for too long."""
         ...
 
     def shut(self, peer: MemberId) -> None:
-        """Close the lane; what has not left is lost. Do nothing if there is none."""
+        """Close the lane, if there is one; unsent chunks are lost."""
         ...
 
     def receive(self, limit: int) -> list[InstallSnapshot]:
@@ -92,5 +92,5 @@ class Bulk(Protocol):
         ...
 
     def on_timer(self, now_ms: int) -> None:
-        """Keep the lanes in repair; called once a turn, after `receive`."""
+        """Reconnect failed lanes; called once a turn, after `receive`."""
         ...

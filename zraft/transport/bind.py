@@ -1,8 +1,8 @@
-"""Binding a ROUTER: its options, who may reach it, and which process holds its port.
+"""Creating and binding a ROUTER, and finding the process that holds its port if that fails.
 
-libzmq silently takes the path of a Unix socket away from whoever bound it before. So a process may
-bind ipc endpoints only while it holds the lock that makes them its own; for a node, that is the
-lock of its data directory.
+libzmq silently takes over the path of a Unix socket that another process has bound. So a process
+may bind ipc endpoints only while it holds the lock that guards them; for a node, that is the lock
+of its data directory.
 """
 
 from __future__ import annotations
@@ -44,9 +44,8 @@ def make_router(
 ) -> zmq.Socket[bytes]:
     """Return a ROUTER that is bound to `endpoint` and closed to other users.
 
-    If that names a host, it is bound to all addresses of this machine. A name only says how others
-    find it: here it often leads to the loopback, and the number behind it may change. Whoever gets
-    in has to prove a key in any case.
+    An endpoint with a host name is bound on all interfaces, because locally the name often resolves
+    to loopback, and its IP address may change. Every connection is authenticated in any case.
 
     It has no heartbeats and no limit on received messages: libzmq 4.3.5 aborts the process if a
     heartbeat meets a full pipe. It has no handover either: peers have no routing ids of their own.
@@ -55,7 +54,7 @@ def make_router(
         max_frame_bytes: a longer frame ends its connection.
         mandatory: sends to a client that is gone or full fail instead of vanishing.
         keys: of this host, for a tcp endpoint. Its context needs a `Gate`.
-        listeners: limits its connections, and keeps its file in place.
+        listeners: limits its connections, and recreates its socket file if it is deleted.
         for_clients: it gets the large share of the connections.
 
     Raises:
@@ -93,7 +92,7 @@ def make_router(
 
 
 def _bind(router: zmq.Socket[bytes], endpoint: str, now_ms: Callable[[], int]) -> None:
-    give_up_ms = now_ms() + BIND_PATIENCE_MS
+    deadline_ms = now_ms() + BIND_PATIENCE_MS
     while True:
         try:
             with private_files():
@@ -106,7 +105,7 @@ def _bind(router: zmq.Socket[bytes], endpoint: str, now_ms: Callable[[], int]) -
                 raise StorageError(
                     f"{endpoint} cannot be bound", why=str(error), try_=try_
                 ) from error
-            if now_ms() >= give_up_ms:
+            if now_ms() >= deadline_ms:
                 raise _in_use(endpoint) from error
             clock.pause(_RETRY_MS)
         else:
@@ -137,7 +136,7 @@ def _in_use(endpoint: str) -> SupervisorError:
 
 
 def _listener(host: str, port: int) -> str | None:
-    """Return "pid 123 (name)" of the process that keeps us from binding, None if unknown.
+    """Return "pid 123 (name)" of the process that listens on the port, None if unknown.
 
     Other users' sockets have no pid unless we are privileged.
     """

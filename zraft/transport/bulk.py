@@ -1,13 +1,13 @@
-"""The bulk lanes: chunks of snapshots, apart from everything that must not wait.
+"""The bulk lanes, which carry snapshot chunks separately from Raft's other messages.
 
 They have sockets, connections and buffers of their own, so a heartbeat never waits behind a chunk
 (measured: up to 170 ms behind chunks on one connection, 5 ms beside them). A lane to a peer exists
 only while this node sends it a snapshot. InstallSnapshot is the only kind accepted here.
 
-No frame comes back on a bulk lane, so `heard` cannot tell whether it works. The answers on the peer
-lane can: whoever sends the snapshot calls `renew` when they stay away.
+No frame comes back on a bulk lane, so `heard` cannot show whether it works. Instead, the snapshot
+sender calls `renew` when responses stop arriving on the peer lane.
 
-The loop drives it as every `FrameSocket`.
+The loop drives it like any `FrameSocket`.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ MAX_BULK_FRAME_BYTES = 1 << 20
 
 
 class BulkSockets(FrameSocket[InstallSnapshot]):
-    """`Bulk` over sockets; see the module."""
+    """The ZeroMQ implementation of `Bulk`."""
 
     NAME = "bulk"
     LANE = Lane.BULK
@@ -52,7 +52,7 @@ class BulkSockets(FrameSocket[InstallSnapshot]):
         endpoint_of: Callable[[MemberId], str | None],
         **owner: Unpack[Owner],
     ) -> None:
-        """Bind, and accept the chunks of `peers` (`me` is left out); connect to nobody yet.
+        """Bind, and accept chunks from `peers` other than `me`. `open` connects to them.
 
         Raises:
             SupervisorError: the endpoint is in use (exit code 75).
@@ -83,7 +83,7 @@ class BulkSockets(FrameSocket[InstallSnapshot]):
 
     def send(self, chunk: InstallSnapshot) -> bool:
         """Hand a chunk to the lane of its `dst`; see `Bulk.send`."""
-        # a chunk that a fault rule drops is lost on the way: its sender cannot know
+        # a chunk dropped by a fault rule counts as sent, like one lost in the network
         return self._send(chunk, self._now_ms()) in {SENT, SENT_FAULT}
 
     def renew(self, peer: MemberId) -> None:
@@ -115,9 +115,9 @@ class BulkSockets(FrameSocket[InstallSnapshot]):
         if header.kind != KIND_INSTALL_SNAPSHOT:
             raise UnknownKind(f"kind {header.kind} is not expected here")
         message = decode_message(header, frame)
-        assert isinstance(message, InstallSnapshot), "the kind says so"
+        assert isinstance(message, InstallSnapshot), "the kind was checked"
         return message
 
     def counters(self) -> dict[str, int]:
-        """Return how many frames went which way since the start, by `bulk.` names."""
+        """Return the frame counters, with the prefix `bulk.`."""
         return {f"bulk.{name}": count for name, count in super().counters().items()}

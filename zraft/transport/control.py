@@ -1,9 +1,10 @@
-"""Asking control sockets: JSON over ZeroMQ, with one DEALER per process and one question at a time.
+"""The client side of control sockets: JSON over ZeroMQ, one DEALER and one request per endpoint.
 
-A question to several processes goes to all of them at once. It ends when the last one has answered
-or the time is up. It does not wait for a node without a process: the node's socket refuses a raw
-connection within 0.1 ms, while a running or stopped process accepts it (measured). Over tcp, this
-look comes beside the question, at those who have not answered after 50 ms.
+A request to several processes is sent to all of them concurrently, and ends when the last one has
+replied or the timeout expires. It does not wait for a node whose process is gone: that node's
+socket refuses a raw connection within 0.1 ms, while a running or stopped process accepts it
+(measured). Over tcp, this probe runs alongside the request, for endpoints that have not replied
+after 50 ms.
 """
 
 from __future__ import annotations
@@ -34,27 +35,27 @@ _node_replies: msgspec.json.Decoder[NodeReply] = msgspec.json.Decoder(NodeReply)
 _supervisor_replies: msgspec.json.Decoder[SupervisorReply] = msgspec.json.Decoder(SupervisorReply)
 _encoder = msgspec.json.Encoder()
 
-LAST_ANSWER_MS = 500  # we may hear of the end of a process before libzmq has read what it sent
-LOOK_AFTER_MS = 50  # over tcp: much longer than an answer takes, much shorter than a wait
+LAST_ANSWER_MS = 500  # a process's exit may be seen before libzmq has read its last reply
+LOOK_AFTER_MS = 50  # over tcp: well above a normal reply time, well below a timeout
 
 R = TypeVar("R")
 
 
 class Running(NamedTuple):
-    """A supervisor that serves."""
+    """The pid and control endpoint of a running supervisor."""
 
     pid: int
     endpoint: str
 
 
 class SupervisorGone(SupervisorError):
-    """The supervisor ended before it answered: what was asked may have been done."""
+    """The supervisor exited before it replied; the request may have been carried out."""
 
     code = "supervisor.gone"
 
 
 def refuses(endpoint: str) -> bool:
-    """Return whether no process is behind an ipc endpoint. With tcp, `Question` looks later."""
+    """Return whether no process listens at an ipc endpoint. `Question` probes tcp ones."""
     if is_tcp(endpoint):
         return False
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
@@ -63,27 +64,26 @@ def refuses(endpoint: str) -> bool:
             probe.connect(endpoint.removeprefix("ipc://"))
         except (ConnectionRefusedError, FileNotFoundError):
             return True
-        except OSError:  # a full backlog: it is there and does not accept
+        except OSError:  # a full backlog: the process exists but does not accept
             return False
     return False
 
 
 class ControlSockets:
-    """Connections to control sockets, made by the first question and kept for the next one.
+    """A pool of connections to control sockets, opened on first use.
 
-    A connection on which an answer is missing is closed, so that a late answer is never taken for
-    that to another question. `close` ends the connections and ZeroMQ's thread; so does the garbage
-    collector.
+    A connection with a missing reply is closed, so that a late reply is never matched to the next
+    request. `close` ends the connections and ZeroMQ's thread; so does garbage collection.
     """
 
     def __init__(self, directory: Path | None = None, keys: KeyPair | None = None) -> None:
-        """Connect to nobody yet. For tcp: `keys`, or the cluster's `directory`, which has them."""
-        self.greeted: dict[Running, HelloReply] = {}  # supervisors, by what they said of themselves
+        """For tcp, pass `keys`, or the cluster's `directory` to read them from."""
+        self.greeted: dict[Running, HelloReply] = {}  # each supervisor's reply to `Hello`
         self._directory = directory
         self._keys = keys
         self._context: zmq.Context[zmq.Socket[bytes]] | None = None
         self._connected: dict[str, zmq.Socket[bytes]] = {}  # by endpoint
-        self._unanswered: set[str] = set()  # endpoints that owe an answer
+        self._unanswered: set[str] = set()  # endpoints with an outstanding request
         self._end: weakref.finalize[..., ControlSockets] | None = None
 
     def __enter__(self) -> Self:
@@ -93,7 +93,7 @@ class ControlSockets:
         self.close()
 
     def close(self) -> None:
-        """End all connections. The next question makes new ones."""
+        """Close all connections. The next request opens new ones."""
         self.greeted.clear()
         self._unanswered.clear()
         if self._end is not None:
@@ -103,27 +103,27 @@ class ControlSockets:
     def ask_nodes(
         self, endpoints: Mapping[str, str], request: NodeRequest, timeout_ms: int
     ) -> dict[str, NodeReply | None]:
-        """Ask all endpoints at once.
+        """Send a request to all endpoints concurrently, and return the replies by name.
 
-        The answer is None for a node that did not answer in time, or not in our words.
+        The reply is None for a node that timed out or sent something undecodable.
         """
-        living = {}
+        reachable = {}
         for name, endpoint in endpoints.items():
             if refuses(endpoint):
                 self._disconnect(endpoint)
             else:
-                living[name] = endpoint
-        question = self._ask(dict.fromkeys(living.values(), request), _node_replies)
-        answers = question.finish(timeout_ms)
+                reachable[name] = endpoint
+        pending = self._ask(dict.fromkeys(reachable.values(), request), _node_replies)
+        answers = pending.finish(timeout_ms)
         for endpoint, answer in answers.items():
             if isinstance(answer, NodeStatus) and is_tcp(endpoint):
-                answers[endpoint] = _in_our_time(answer, question.heard_ns[endpoint])
+                answers[endpoint] = _with_local_times(answer, pending.heard_ns[endpoint])
         return {name: answers.get(endpoint) for name, endpoint in endpoints.items()}
 
     def ask_supervisors(
         self, requests: Mapping[str, SupervisorRequest]
     ) -> Question[SupervisorReply]:
-        """Ask the supervisors behind these endpoints on other hosts, and return at once."""
+        """Send requests to supervisors on other hosts, without waiting for the replies."""
         return self._ask(requests, _supervisor_replies)
 
     def _ask(
@@ -131,18 +131,18 @@ class ControlSockets:
         requests: Mapping[str, NodeRequest | SupervisorRequest],
         decoder: msgspec.json.Decoder[R],
     ) -> Question[R]:
-        question = Question(self, decoder)
+        pending = Question(self, decoder)
         for endpoint, request in requests.items():
             if leads_nowhere(endpoint):
-                continue  # as silent as a host that is down
+                continue  # an unresolved name: treated like a host that is down
             dealer = self._connect(endpoint)
-            question.waiting[endpoint] = dealer
+            pending.waiting[endpoint] = dealer
             self._unanswered.add(endpoint)
             dealer.send(_encoder.encode(request), zmq.NOBLOCK)
-        return question
+        return pending
 
     def on_answer(self, endpoint: str) -> None:
-        """Keep a connection for the next question: the last one was answered."""
+        """Mark a connection as reusable: its request was answered."""
         self._unanswered.discard(endpoint)
 
     def on_silence(self, endpoint: str) -> None:
@@ -193,7 +193,7 @@ class ControlSockets:
         return reply
 
     def _connect(self, endpoint: str) -> zmq.Socket[bytes]:
-        if endpoint in self._unanswered:  # whoever asked was interrupted
+        if endpoint in self._unanswered:  # the previous caller was interrupted
             self._disconnect(endpoint)
         dealer = self._connected.get(endpoint)
         if dealer is not None:
@@ -206,7 +206,7 @@ class ControlSockets:
                 self._end = weakref.finalize(
                     self, _end, os.getpid(), self._context, self._connected
                 )
-                self._end.atexit = False  # pyzmq lets go of everything then
+                self._end.atexit = False  # pyzmq releases everything at exit
             dealer = self._connected[endpoint] = self._context.socket(zmq.DEALER)
         dealer.set(zmq.LINGER, 0)
         dealer.set(zmq.RCVHWM, 0)
@@ -223,33 +223,33 @@ class ControlSockets:
 
 
 class Question(Generic[R]):
-    """A request to each of several processes, under way. `finish` returns who answered what."""
+    """Requests in flight to several endpoints. `finish` collects the replies."""
 
     def __init__(self, sockets: ControlSockets, decoder: msgspec.json.Decoder[R]) -> None:
-        """Use `ControlSockets`."""
+        """Created by `ControlSockets`."""
         self.waiting: dict[str, zmq.Socket[bytes]] = {}  # by endpoint
         self._sockets = sockets
         self._decoder = decoder
-        self.heard_ns: dict[str, int] = {}  # when the answers came
+        self.heard_ns: dict[str, int] = {}  # when each reply arrived
 
     def finish(self, timeout_ms: int) -> dict[str, R]:
         """Wait for the answers, at most this long; return those that came, by endpoint.
 
-        A step on the way to an answer is none, and neither is what is not in our words.
+        Progress reports and undecodable frames do not count as replies.
         """
         answers: dict[str, R] = {}
         probes: dict[str, Probe] = {}
         deadline = Deadline(timeout_ms)
-        look_ms = clock.now_ms() + LOOK_AFTER_MS
+        probe_ms = clock.now_ms() + LOOK_AFTER_MS
         try:
             while self.waiting and not deadline.over:
                 left_ms = deadline.left_ms
-                looks = not probes and any(is_tcp(endpoint) for endpoint in self.waiting)
-                if looks and clock.now_ms() >= look_ms:
+                will_probe = not probes and any(is_tcp(endpoint) for endpoint in self.waiting)
+                if will_probe and clock.now_ms() >= probe_ms:
                     ends_ms = clock.now_ms() + left_ms
                     probes = {e: Probe(e, ends_ms) for e in self.waiting if is_tcp(e)}
-                    looks = False
-                self._poll(probes, min(left_ms, LOOK_AFTER_MS) if looks else left_ms)
+                    will_probe = False
+                self._poll(probes, min(left_ms, LOOK_AFTER_MS) if will_probe else left_ms)
                 if self._receive(answers):
                     deadline.on_progress()
                 for endpoint in [e for e, probe in probes.items() if probe.refused]:
@@ -271,14 +271,14 @@ class Question(Generic[R]):
         poller = zmq.Poller()
         for dealer in self.waiting.values():
             poller.register(dealer, zmq.POLLIN)
-        looked_at: dict[object, Probe] = {}
+        polled: dict[object, Probe] = {}
         for probe in probes.values():
             if (pollable := probe.pollable()) is not None:
                 poller.register(*pollable)
-                looked_at[pollable[0]] = probe
+                polled[pollable[0]] = probe
         for ready, _ in poller.poll(timeout_ms):
-            if ready in looked_at:
-                looked_at[ready].on_ready()
+            if ready in polled:
+                polled[ready].on_ready()
 
     def _receive(self, answers: dict[str, R]) -> bool:
         """Add the answers that came; return whether a process reported progress instead."""
@@ -304,10 +304,10 @@ class Question(Generic[R]):
             self._sockets.on_silence(endpoint)
 
 
-def _in_our_time(status: NodeStatus, heard_ns: int) -> NodeStatus:
-    """Translate the times of another host's clock. They are late by as long as the answer took."""
+def _with_local_times(status: NodeStatus, heard_ns: int) -> NodeStatus:
+    """Convert another host's monotonic times to ours. They are late by the reply's latency."""
     if not status.mono_ns:
-        return status  # an older version, which does not say what its clock shows
+        return status  # an older version, which does not report its clock
     ahead_ns = heard_ns - status.mono_ns
     leads, began = status.leader_since_mono_ns, status.election_started_mono_ns
     return msgspec.structs.replace(
@@ -321,9 +321,9 @@ def _in_our_time(status: NodeStatus, heard_ns: int) -> NodeStatus:
 def _end(
     pid: int, context: zmq.Context[zmq.Socket[bytes]], connected: dict[str, zmq.Socket[bytes]]
 ) -> None:
-    """Close what `ControlSockets` holds; not in a fork of its process.
+    """Close the sockets and context of a `ControlSockets`, except in a forked child.
 
-    A context that is collected before its sockets would wait for them for good.
+    A context that is collected before its sockets would wait for them forever.
     """
     if os.getpid() != pid:
         return
@@ -334,7 +334,7 @@ def _end(
 
 
 def _final(frame: bytes, on_progress: Callable[[Progress], None] | None) -> SupervisorReply | None:
-    """Return an answer; None for a step on the way to it, which is passed on."""
+    """Decode a reply. A progress report is passed to `on_progress`, and yields None."""
     try:
         reply = _supervisor_replies.decode(frame)
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
@@ -359,7 +359,7 @@ def _gone(running: Running) -> SupervisorGone:
 
 
 def error_of(failure: ControlFailure) -> ZraftError:
-    """Return the error that a process told us about, as if it had been raised here."""
+    """Rebuild the exception that a `ControlFailure` describes."""
     kind = _kinds().get(failure.code, ControlError)
     error = kind(failure.message, why=failure.why, try_=tuple(failure.try_))
     error.passes = failure.passes
@@ -371,18 +371,18 @@ def error_of(failure: ControlFailure) -> ZraftError:
 
 
 def failure_of(error: ZraftError) -> ControlFailure:
-    """Return an error as an answer."""
+    """Convert an exception to a `ControlFailure`."""
     return ControlFailure(error.code, error.what, error.why, [*error.try_], error.exit_code)
 
 
 def _kinds() -> dict[str, type[ZraftError]]:
-    """Return the errors that can be made of their three parts, by code."""
-    makers = {kind.__init__ for kind in (ZraftError, SupervisorError, RequestError)}
+    """Return the error classes whose constructor takes (what, why, try_), by code."""
+    constructors = {kind.__init__ for kind in (ZraftError, SupervisorError, RequestError)}
     found: dict[str, type[ZraftError]] = {}
     waiting = ZraftError.__subclasses__()
     while waiting:
         kind = waiting.pop()
         waiting += kind.__subclasses__()
-        if kind.__init__ in makers:
+        if kind.__init__ in constructors:
             found[kind.code] = kind
     return found

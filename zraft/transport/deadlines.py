@@ -1,7 +1,7 @@
-"""Deadlines of commands, and how they make room for work that grows with the data.
+"""Command timeouts, extended while work that grows with the data makes progress.
 
 No fixed time is enough to load every snapshot or replay every log. So the default timeout of a
-command that may wait for such work is an `IdleTimeout`: it starts anew whenever the work advances.
+command that may wait for such work is an `IdleTimeout`, which restarts whenever the work advances.
 A timeout that the caller gives is a plain number of milliseconds, and is never extended.
 """
 
@@ -30,23 +30,23 @@ def with_margin(timeout_ms: int, margin_ms: int) -> int:
 
 
 class Deadline:
-    """When the time that a caller gave is up, however many waits it is for."""
+    """The end of a timeout that several waits share."""
 
     def __init__(self, timeout_ms: int) -> None:
-        """Begin now."""
+        """Start the timeout now."""
         self.timeout_ms = timeout_ms
         self.is_renewable = isinstance(timeout_ms, IdleTimeout)
         self._began_ms = clock.now_ms()
         self._ends_ms = self._began_ms + timeout_ms
 
     def on_progress(self) -> None:
-        """Start an `IdleTimeout` anew."""
+        """Restart the timeout if it is an `IdleTimeout`."""
         if self.is_renewable:
             self._ends_ms = clock.now_ms() + self.timeout_ms
 
     @property
     def elapsed_ms(self) -> int:
-        """Return how long this lasts."""
+        """Return the time since the start."""
         return clock.now_ms() - self._began_ms
 
     @property
@@ -56,7 +56,7 @@ class Deadline:
 
     @property
     def step_ms(self) -> int:
-        """Return the timeout for a step that watches its own progress."""
+        """Return the timeout for a step that tracks its own progress."""
         return self.timeout_ms if self.is_renewable else self.left_ms
 
     @property
@@ -66,7 +66,7 @@ class Deadline:
 
 
 class _Work(NamedTuple):
-    """A long job of a node. `mark` grows as it advances; another `attempt` began anew."""
+    """A long job of a node. `mark` grows as it advances; `attempt` changes when it restarts."""
 
     node: str
     kind: str
@@ -82,14 +82,14 @@ class ProgressMeter:
     """
 
     def __init__(self, deadline: Deadline, rows: Callable[[], Mapping[str, NodeRow]]) -> None:
-        """Renew `deadline` on progress; `rows` asks the supervisors."""
+        """Renew `deadline` on progress; `rows` queries the supervisors."""
         self._deadline = deadline
         self._rows = rows
         self._best: dict[tuple[str, str], _Work] = {}
         self._due_ms = clock.now_ms() + deadline.timeout_ms // SAMPLES
 
     def observe(self, statuses: Mapping[str, NodeStatus | None]) -> None:
-        """Take in what the nodes say. Call this before each check of the deadline."""
+        """Check the nodes' statuses for progress. Call this before each check of the deadline."""
         deadline = self._deadline
         if not deadline.is_renewable or (clock.now_ms() < self._due_ms and not deadline.over):
             return

@@ -1,9 +1,9 @@
-"""How far away the peers are: how long a message takes to them and back, and what their clocks say.
+"""Round-trip times and clock offsets of peers.
 
-Every few seconds a node asks each peer for the time. As NTP does, it believes the quickest of the
-last eight answers, because the others waited somewhere. People see why a cluster is slow, or why
-the lines of its logs are out of order; and survivors of a leader know how long to wait for each
-other. No safety property depends on this.
+Every few seconds a node requests each peer's time. Like NTP, it uses the fastest of the last eight
+samples, because the others include queueing delay. The results show operators why a cluster is slow
+or its log lines are out of order, and set how long followers wait for each other after the leader
+dies. No safety property depends on them.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ KEPT = 8
 
 
 class Distance(NamedTuple):
-    """The time there and back, and how far the peer's wall clock is ahead of this host's.
+    """A peer's round-trip time, and how far its wall clock is ahead of this host's.
 
-    The second number is wrong by half of the first one at most.
+    The error of the offset is at most half the round-trip time.
     """
 
     round_trip_us: int
@@ -28,11 +28,10 @@ class Distance(NamedTuple):
 
 
 class Distances:
-    """See the module. It reads no clock and sends nothing."""
+    """The recent samples of each peer. This class reads no clock and sends nothing."""
 
     def __init__(self, now_ms: int) -> None:
-        """Know nothing yet."""
-        self._answers: dict[MemberId, deque[Distance]] = {}
+        self._samples: dict[MemberId, deque[Distance]] = {}
         self._ask_ms = now_ms + ASK_EVERY_MS
 
     def is_time_to_ask(self, now_ms: int) -> bool:
@@ -45,22 +44,22 @@ class Distances:
     def on_answer(
         self, peer: MemberId, *, asked_us: int, now_us: int, wall_us: int, told_us: int
     ) -> None:
-        """Take in an answer: `told_us` is the peer's wall clock, `wall_us` this host's now."""
+        """Record a sample: `told_us` is the peer's wall clock, `wall_us` this host's now."""
         round_trip_us = now_us - asked_us
-        if round_trip_us >= 0:  # else another life of this process asked, before the host started
+        if round_trip_us >= 0:  # else it answers a request from before this host rebooted
             ahead_us = told_us + round_trip_us // 2 - wall_us
-            answers = self._answers.setdefault(peer, deque(maxlen=KEPT))
-            answers.append(Distance(round_trip_us, ahead_us))
+            samples = self._samples.setdefault(peer, deque(maxlen=KEPT))
+            samples.append(Distance(round_trip_us, ahead_us))
 
     def to(self, peer: MemberId) -> Distance | None:
         """Return the distance to a peer; None if it has not answered yet."""
-        return min(self._answers.get(peer, ()), default=None)
+        return min(self._samples.get(peer, ()), default=None)
 
     def farthest_ms(self, *, but: MemberId) -> int:
         """Return the longest round trip to any peer `but` one, 0 if none is known."""
-        known = [self.to(peer) for peer in self._answers if peer != but]
+        known = [self.to(peer) for peer in self._samples if peer != but]
         return max((found.round_trip_us // 1000 for found in known if found), default=0)
 
     def forget(self, peer: MemberId) -> None:
-        """Forget a peer that left, or was replaced."""
-        self._answers.pop(peer, None)
+        """Drop the samples of a peer that was removed or replaced."""
+        self._samples.pop(peer, None)

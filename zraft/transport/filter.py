@@ -1,19 +1,19 @@
-"""The header filter: accepts frames that a peer's current process sent to this member. No sockets.
+"""The header filter, which accepts only frames from a peer's current process to this member.
 
-A frame passes only if all of this holds, checked in this order: one body frame of bounded size, a
-header of a version that this program reads, this cluster, this member as `dst`, with tcp the key of
-the host of `src`, another known member as `src`, this lane, and an (incarnation, epoch) not lower
-than the highest heard from that member on this lane. `seq` plays no part: networks duplicate and
-reorder frames, fault rules do so on purpose, and Raft copes with it. Each reason to drop a frame
-has its own counter.
+A frame must pass these checks, in this order: one body frame of bounded size, a header of a
+supported version, this cluster, this member as `dst`, with tcp the CURVE key of the host of `src`,
+another known member as `src`, this lane, and an (incarnation, epoch) not lower than the highest
+seen from that member on this lane. `seq` is not checked: networks duplicate and reorder frames,
+fault rules do so on purpose, and Raft tolerates it. Each reason to drop a frame has its own
+counter.
 
-A lower incarnation means either a late frame of a process that has been replaced, or a data
-directory that was put back to an older state. The two look the same here, so the sender is told the
-highest incarnation heard: only in the second case is it higher than the sender's own.
+A lower incarnation means either a delayed frame of a process that has been replaced, or a data
+directory that was rolled back. The two look the same here, so the sender is told the highest
+incarnation seen: only in the second case is it higher than the sender's own.
 
-Two processes of a member never have the same incarnation, unless one of them runs on a copy of the
-data directory, or on one that was restored. The random number in `epoch` tells them apart, and the
-one that was heard first counts.
+Two processes of a member never have the same incarnation, unless one of them runs on a copied or
+restored data directory. The random id in `epoch` distinguishes them, and the one that was seen
+first is accepted.
 """
 
 from __future__ import annotations
@@ -30,10 +30,10 @@ from zraft.transport.gate import Access
 
 
 class Refused(NamedTuple):
-    """Why a frame was dropped: the name of a counter.
+    """A dropped frame. `counter` names the reason.
 
-    `older_life` is the sender's incarnation when that is lower than one heard before, else 0.
-    `process` is the sender's random number if another process was heard in its place.
+    `older_life` is the sender's incarnation if a higher one was seen before, else 0. `process`
+    is the sender's random id if another process was seen with the same identity.
     """
 
     counter: str
@@ -77,7 +77,7 @@ FOREIGN_COUNTERS = frozenset(DROP_COUNTERS[:9])
 
 
 class HeaderFilter:
-    """The filter of one lane, and what it remembers of each peer: its life, and what was heard."""
+    """The filter of one lane, with each peer's newest incarnation, epoch and seq."""
 
     def __init__(
         self,
@@ -88,23 +88,23 @@ class HeaderFilter:
         lane: int,
         access: Access | None = None,
     ) -> None:
-        """Start without having heard anything from the members. `access`: with tcp."""
+        """`access` is required with tcp."""
         self._me = me
         self._cluster = cluster
         self._lane = lane
         self._access = access
         self._newest = dict.fromkeys(peers, (0, 0))
         self._heard = dict.fromkeys(peers, 0)
-        self._gone: dict[MemberId, tuple[int, int]] = {}
+        self._removed: dict[MemberId, tuple[int, int]] = {}
 
     def add(self, peer: MemberId) -> None:
-        """Accept the frames of another member; what was heard of it before still counts."""
-        self._newest.setdefault(peer, self._gone.pop(peer, (0, 0)))
+        """Accept frames from a member; an incarnation seen before its removal still counts."""
+        self._newest.setdefault(peer, self._removed.pop(peer, (0, 0)))
         self._heard.setdefault(peer, 0)
 
     def remove(self, peer: MemberId) -> None:
         """Refuse the frames of a member from now on."""
-        self._gone[peer] = self._newest.pop(peer)
+        self._removed[peer] = self._newest.pop(peer)
         del self._heard[peer]
 
     def heard(self, peer: MemberId) -> int:
@@ -112,11 +112,11 @@ class HeaderFilter:
         return self._heard[peer]
 
     def incarnation(self, peer: MemberId) -> int:
-        """Return the highest incarnation of `peer` that was heard, 0 for none."""
+        """Return the highest incarnation seen from `peer`, 0 for none."""
         return self._newest[peer][0]
 
     def check(self, parts: list[bytes], key: bytes = b"") -> tuple[PeerHeader, bytes] | Refused:
-        """Return the header of a frame that passes (see the module) and the frame, else why not.
+        """Return the header and the frame if it passes every check, else the reason.
 
         `parts` is what a ROUTER received: the connection's id, then what was sent; with tcp, `key`
         is that of the sender's host.
@@ -138,30 +138,32 @@ class HeaderFilter:
             return Refused(DROPPED_DST)
         src = header.src
         newest = self._newest.get(src)
-        if self._access is not None and not _speaks_for(self._access, key, src, newest is not None):
+        if self._access is not None and not _may_send_as(
+            self._access, key, src, newest is not None
+        ):
             return Refused(DROPPED_KEY)
         if newest is None:
             return Refused(DROPPED_SRC, src)
         if header.lane != self._lane:
             return Refused(DROPPED_LANE, src)
-        life = (header.incarnation, header.epoch)
-        if life != newest:
+        generation = (header.incarnation, header.epoch)
+        if generation != newest:
             process = process_of(header.epoch)
             if header.incarnation == newest[0] and process != process_of(newest[1]):
                 return Refused(DROPPED_COPY, src, process=process)
-            if life < newest:
+            if generation < newest:
                 older_life = header.incarnation if header.incarnation < newest[0] else 0
                 return Refused(DROPPED_STALE, src, older_life)
-            self._newest[src] = life
+            self._newest[src] = generation
             if header.incarnation > newest[0]:
                 self._heard[src] = 0
         self._heard[src] = max(self._heard[src], header.seq)
         return header, frame
 
 
-def _speaks_for(access: Access, key: bytes, src: MemberId, is_known: bool) -> bool:
+def _may_send_as(access: Access, key: bytes, src: MemberId, is_known: bool) -> bool:
     """Return whether a frame from `src` may come on a connection of `key`.
 
-    A member that this node has not heard of yet may ask for votes: any host may announce it.
+    A member that this node does not know yet may request votes, so any host's key is accepted.
     """
     return access.key_of(src) == key if is_known else access.role_of(key) is Role.HOST

@@ -1,4 +1,4 @@
-"""What the peer lanes and the bulk lanes share: a bound ROUTER that receives, a DEALER per peer.
+"""The base class of the peer and bulk sockets: a bound ROUTER that receives, a DEALER per peer.
 
 `FrameSocket` owns these sockets and the monitors of the DEALERs. It filters what arrives, passes
 frames through the fault rules in both directions, reconnects lanes that no longer work, and counts
@@ -62,12 +62,12 @@ M = TypeVar("M", bound=Message)
 
 
 class Owner(TypedDict):
-    """Who uses a `FrameSocket`, and where it binds."""
+    """The identity, bind address and dependencies that a node passes to a `FrameSocket`."""
 
     me: MemberId
     cluster: bytes
     incarnation: int
-    process: int  # a random number: no other process of this member has it
+    process: int  # a random id, unique among this member's processes
     bind: str
     links: Links
     report: Report
@@ -77,11 +77,11 @@ class Owner(TypedDict):
 
 
 class FrameSocket(ABC, Generic[M]):
-    """See the module. `M` is what it carries.
+    """A receiving socket and the outgoing lanes to all peers, for messages of type `M`.
 
     `inbox` is the receiving socket. You may set `trace` at any time; None costs one test per frame.
-    `inbox_empty` says whether the last `receive` left nothing behind that a timer should wait for.
-    It is also true after a batch of nothing but garbage: a flood of it must not stop elections.
+    `inbox_empty` is true if the last `receive` left no unread messages that timers should wait for.
+    It is also true after a batch of only invalid frames: a flood of them must not stop elections.
     """
 
     NAME: ClassVar[str]  # in events
@@ -96,10 +96,10 @@ class FrameSocket(ABC, Generic[M]):
         peers: Collection[MemberId],
         **owner: Unpack[Owner],
     ) -> None:
-        """Bind, and accept the frames of `peers`; connect to nobody yet.
+        """Bind, and accept frames from `peers`. Subclasses connect the lanes.
 
-        The caller holds the lock of the data directory: binding takes an ipc path away from whoever
-        has it.
+        The caller must hold the lock of the data directory, because binding takes over an ipc path
+        from any other process.
 
         Raises:
             SupervisorError: the endpoint is in use (exit code 75).
@@ -120,10 +120,12 @@ class FrameSocket(ABC, Generic[M]):
         self._emit = owner["report"]
         self._now_ms = owner["now_ms"]
         self._lanes: dict[MemberId, OutgoingLane] = {}
-        self._past: dict[MemberId, OutgoingLane] = {}  # closed; their epoch and seq go on
+        self._closed_lanes: dict[
+            MemberId, OutgoingLane
+        ] = {}  # their epoch and seq continue on reopening
         self._counters = dict.fromkeys(self.COUNTERS, 0)
-        self._garbage = Garbage(self._emit)
-        self._leaving = HeldFrames()
+        self._invalid_frames = Garbage(self._emit)
+        self._delayed_out = HeldFrames()
         self._arriving = HeldFrames()
         trust = owner.get("trust")
         self._keys = None if trust is None else trust.keys
@@ -152,7 +154,7 @@ class FrameSocket(ABC, Generic[M]):
 
     def _connect(self, peer: MemberId, endpoint: str) -> None:
         """Start connecting to a peer that has no lane."""
-        past = self._past.pop(peer, None)
+        closed = self._closed_lanes.pop(peer, None)
         lane = self._lanes[peer] = OutgoingLane(
             self._context,
             me=self._me,
@@ -161,32 +163,32 @@ class FrameSocket(ABC, Generic[M]):
             incarnation=self._incarnation,
             now_ms=self._now_ms(),
             options=self.OPTIONS,
-            epoch=first_epoch(self._process) if past is None else past.epoch + 1,
+            epoch=first_epoch(self._process) if closed is None else closed.epoch + 1,
             keys=self._keys,
         )
-        lane.seq = lane.seq if past is None else past.seq
+        lane.seq = lane.seq if closed is None else closed.seq
         self.pollables_version += 1
 
     def _disconnect(self, peer: MemberId) -> None:
-        """Close the lane to a peer; what has not left is lost."""
-        lane = self._past[peer] = self._lanes.pop(peer)
+        """Close the lane to a peer; unsent frames are lost."""
+        lane = self._closed_lanes[peer] = self._lanes.pop(peer)
         lane.close()
         self.pollables_version += 1
 
     def _reconnect(self, lane: OutgoingLane, now_ms: int) -> str:
-        """Replace the socket of a lane; return why, as `OutgoingLane.make_anew` does."""
+        """Replace the socket of a lane, and return the reason."""
         self.pollables_version += 1
         self._counters[LANES_MADE_ANEW] += 1
         return lane.make_anew(now_ms)
 
     def _read_monitor(self, lane: OutgoingLane, now_ms: int) -> None:
-        """Take in what libzmq says about the connection of a lane."""
+        """Process the connection events of a lane."""
         lane.read_monitor(now_ms)
 
     # Sending
 
     def _send(self, message: M, now_ms: int) -> str:
-        """Hand a message to the lane of its `dst`; return the counter that it went to."""
+        """Send a message on the lane of its `dst`; return the counter that was incremented."""
         lane = self._lanes.get(message.dst)
         if lane is None:
             self._counters[SENT_UNKNOWN] += 1
@@ -216,7 +218,7 @@ class FrameSocket(ABC, Generic[M]):
     def _send_frame(
         self, lane: OutgoingLane, kind: int, frame: bytes, now_ms: int, *, awaited: bool = True
     ) -> str:
-        """Send what the fault rules make of a frame; return the counter that it went to.
+        """Send a frame through the fault rules; return the counter that was incremented.
 
         `awaited`: the lane is suspected if the peer does not acknowledge the frame.
         """
@@ -229,7 +231,7 @@ class FrameSocket(ABC, Generic[M]):
             counter = SENT_FAULT
             for at_ms, copy in self.links.outgoing(lane.peer, self.LANE, kind, frame, now_ms):
                 if at_ms > now_ms:
-                    self._leaving.add(at_ms, lane.peer, copy)
+                    self._delayed_out.add(at_ms, lane.peer, copy)
                     counter = SENT
                 else:
                     counter = SENT if lane.send(copy, now_ms, awaited_seq) else SENT_DROPPED
@@ -281,12 +283,12 @@ class FrameSocket(ABC, Generic[M]):
         return None
 
     def _on_accepted(self, header: PeerHeader, now_ms: int) -> bool:
-        """Learn from the header of a peer's frame; return whether a message follows it."""
+        """Process the header of an accepted frame; return whether a message follows it."""
         del header, now_ms
         return True
 
     def _on_refused(self, refused: Refused, connection: bytes, now_ms: int) -> None:
-        """Count a frame that did not pass the filter; `connection` is the id of where it came."""
+        """Count a frame that the filter dropped; `connection` is its routing id."""
         del connection, now_ms
         self._count(refused.counter)
         if self.trace is not None and refused.src and self.trace.takes("dropped"):
@@ -334,12 +336,12 @@ class FrameSocket(ABC, Generic[M]):
     def _count(self, counter: str) -> None:
         self._counters[counter] += 1
         if counter in FOREIGN_COUNTERS:
-            self._garbage.count(self.NAME, counter)
+            self._invalid_frames.count(self.NAME, counter)
 
     # Events and timers
 
     def counters(self) -> dict[str, int]:
-        """Return how many frames went which way since the start."""
+        """Return the frame counters."""
         return dict(self._counters)
 
     def pollables(self) -> list[tuple[zmq.Socket[bytes] | int, int]]:
@@ -357,9 +359,9 @@ class FrameSocket(ABC, Generic[M]):
 
     def next_deadline_ms(self) -> int | None:
         """Return when `on_timer` has something to do; None if only an event can change that."""
-        deadline_ms = self._garbage.next_deadline_ms()
-        if self._leaving or self._arriving:
-            held = self._leaving.next_deadline_ms(), self._arriving.next_deadline_ms()
+        deadline_ms = self._invalid_frames.next_deadline_ms()
+        if self._delayed_out or self._arriving:
+            held = self._delayed_out.next_deadline_ms(), self._arriving.next_deadline_ms()
             deadline_ms = earliest(deadline_ms, *held)
         for lane in self._lanes.values():
             for due_ms in (lane.renewal_deadline_ms(), lane.owed_deadline_ms()):
@@ -368,17 +370,17 @@ class FrameSocket(ABC, Generic[M]):
         return deadline_ms
 
     def on_timer(self, now_ms: int) -> None:
-        """Reconnect lanes that let nothing pass, send what fault rules held, report garbage."""
-        is_heard = self.inbox_empty or not self.OPTIONS.acknowledged
+        """Reconnect failed lanes, send delayed frames, and report invalid frames."""
+        may_renew = self.inbox_empty or not self.OPTIONS.acknowledged
         for lane in self._lanes.values():
-            if is_heard and _is_due(lane.renewal_deadline_ms(), now_ms):
-                self._read_monitor(lane, now_ms)  # like unread frames, it may speak for the lane
+            if may_renew and _is_due(lane.renewal_deadline_ms(), now_ms):
+                self._read_monitor(lane, now_ms)  # a pending event may show that it works
                 if _is_due(lane.renewal_deadline_ms(), now_ms):
                     self._reconnect(lane, now_ms)
-        for peer, frame in self._leaving.due(now_ms):
+        for peer, frame in self._delayed_out.due(now_ms):
             if peer in self._lanes:
                 self._lanes[peer].send(frame, now_ms, 0)
-        self._garbage.on_timer(now_ms)
+        self._invalid_frames.on_timer(now_ms)
 
     def close(self) -> None:
         """Close every socket; what was not sent is lost."""

@@ -1,15 +1,15 @@
-"""Who may connect over tcp: answers libzmq's questions, in the loop of the process that binds.
+"""The ZAP handler, which authenticates tcp connections in the loop of the listening process.
 
-libzmq asks for each connection that has proved a key, through a socket of its own (ZAP, ZeroMQ RFC
-27). As long as nobody answers, nobody gets in. The answers:
+For each connection that completes the CURVE handshake, libzmq sends a request to an inproc socket
+(ZAP, ZeroMQ RFC 27). No connection is accepted without a reply. The replies:
 
     200  the key has a role
     300  unknown, perhaps not yet: the other side tries again after the time for a handshake (2 s),
          and may have joined by then
-    400  revoked: it gives up
+    400  revoked: the other side gives up
 
-What a key may do once it is connected is checked per message: see `Access`. So a key that is
-revoked is out at once, although its connections still stand.
+The permissions of a connected key are checked per message: see `Access`. So a revocation takes
+effect immediately, although the key's connections stay open.
 """
 
 from __future__ import annotations
@@ -22,22 +22,22 @@ import zmq
 from zraft.core.model import MemberId
 from zraft.topology.keys import KeyPair, Role
 
-ENDPOINT = "inproc://zeromq.zap.01"  # where libzmq asks
-MAX_ANSWERS = 16  # per turn: a flood of connections must not keep the loop from its work
+ENDPOINT = "inproc://zeromq.zap.01"  # fixed by the ZAP specification
+MAX_ANSWERS = 16  # per turn: a flood of connections must not starve the loop
 UNKNOWN_KEY = "unknown_key"
 REVOKED_KEY = "revoked_key"
 _CURVE_REQUEST_PARTS = 7  # version, id, domain, address, routing id, mechanism, key
 
 
 class Access(Protocol):
-    """Whose keys are whose, as this process knows now; asked for every message."""
+    """This process's current table of CURVE keys and roles; consulted for every message."""
 
     def role_of(self, key: bytes) -> Role | None:
-        """Return what a key may do; None if it is unknown or revoked."""
+        """Return the role of a key; None if it is unknown or revoked."""
         ...
 
     def is_revoked(self, key: bytes) -> bool:
-        """Return whether a key had a role and will never have one again."""
+        """Return whether a key was revoked, which is permanent."""
         ...
 
     def key_of(self, member: MemberId) -> bytes:
@@ -46,14 +46,14 @@ class Access(Protocol):
 
 
 class Trust(NamedTuple):
-    """What sockets need to bind and connect over tcp: our own keys, and who may talk to us."""
+    """The credentials of tcp sockets: our own key pair, and the table of authorized keys."""
 
     keys: KeyPair
     access: Access
 
 
 class Gate:
-    """See the module. One per context; make it before anything binds a tcp endpoint there."""
+    """The ZAP handler of one context. Create it before binding any tcp endpoint there."""
 
     def __init__(
         self,
@@ -61,7 +61,7 @@ class Gate:
         access: Access,
         refused: Callable[[str], None],
     ) -> None:
-        """Begin to listen. `refused` is told why somebody was not let in."""
+        """Bind the ZAP socket. `refused` is called with the reason for each rejection."""
         self._access = access
         self._refused = refused
         self.socket = context.socket(zmq.REP)
@@ -69,7 +69,7 @@ class Gate:
         self.socket.bind(ENDPOINT)
 
     def answer(self) -> None:
-        """Decide about those who wait, as many as a turn allows."""
+        """Answer up to `MAX_ANSWERS` pending ZAP requests."""
         for _ in range(MAX_ANSWERS):
             try:
                 parts = self.socket.recv_multipart(zmq.NOBLOCK)
@@ -82,7 +82,7 @@ class Gate:
             self.socket.send_multipart((version, request_id, status, text, user, b""))
 
     def _decide(self, key: bytes) -> tuple[bytes, bytes, bytes]:
-        """Return status, reason, and the name of the key's owner in `tcp.receive`."""
+        """Return the status, its text, and the User-Id that `tcp.receive` reads."""
         if self._access.role_of(key) is not None:
             return b"200", b"", key.hex().encode()
         is_revoked = self._access.is_revoked(key)
@@ -90,5 +90,5 @@ class Gate:
         return (b"400", b"revoked", b"") if is_revoked else (b"300", b"unknown", b"")
 
     def close(self) -> None:
-        """Stop answering: from now on nobody gets in."""
+        """Close the ZAP socket; no new connection is accepted afterwards."""
         self.socket.close(0)

@@ -1,22 +1,23 @@
 """One outgoing lane: a DEALER that only sends, to one peer's ROUTER, and is replaced when it fails.
 
-The lane owns the socket, its monitor, and the count of its frames. It reads from the DEALER only
-before it gives it up (`last_words`), and never queues: with IMMEDIATE, a frame is refused at once
+The lane owns the socket, its monitor, and its frame sequence. It reads from the DEALER only just
+before replacing it (`pending_replies`), and never queues: with IMMEDIATE, a send fails immediately
 if there is no connection.
 
-Why sockets are replaced: libzmq stops reconnecting for good after a protocol error (say, another
-program held the endpoint for a moment), and a connection may be half-open. Neither is visible. What
-is visible is `heard`, the highest seq that the other side says it received. A lane is replaced if
-`heard` has not reached a frame that was sent a second ago, or if there was no handshake for a
-second; at most once per second at first, later every ten. Silence alone means nothing, because
-followers do not talk to each other. To keep `heard` reliable, a node that received something and
-then sent nothing for half a second says so in a frame of its own, which nobody answers: followers
-fall silent after an election, and slow configurations have seconds between two heartbeats.
+Sockets are replaced because libzmq permanently stops reconnecting after a protocol error (say,
+another program held the endpoint for a moment), and because a connection may be half-open. Neither
+can be observed directly, so the lane relies on `heard`, the highest seq that the peer has
+acknowledged. A socket is replaced if a frame sent a second ago is still unacknowledged, or if there
+was no handshake for a second; at most once per second at first, backing off to every ten. Silence
+alone is not a failure, because followers do not talk to each other. A node that received a frame
+and then sent nothing for half a second sends an explicit acknowledgement, which is not acknowledged
+in turn: followers fall silent after an election, and slow configurations have seconds between
+heartbeats.
 
-Why the options are what they are: a restarted peer is reached within tens of milliseconds
-(RECONNECT_IVL 25, no back-off); nothing written for a dead process reaches the next one
-(IMMEDIATE); and there are no routing ids and no ZeroMQ heartbeats, because either can lose a
-restarted peer for good or abort the process.
+Socket options: a restarted peer is reached within tens of milliseconds (RECONNECT_IVL 25, no
+back-off); nothing sent to a dead process reaches its successor (IMMEDIATE); and there are no
+routing ids and no ZeroMQ heartbeats, because either can permanently lose a restarted peer or abort
+the process.
 """
 
 from __future__ import annotations
@@ -36,9 +37,9 @@ from zraft.transport.tcp import connect
 MIN_BACKOFF_MS: Final = 1000
 MAX_BACKOFF_MS: Final = 10_000
 UNHEARD_MS: Final = 1000
-"""A lane whose frames or handshake take longer than this is suspected."""
+"""A lane is suspect if an acknowledgement or handshake takes longer than this."""
 OWED_MS: Final = 500
-"""What was received is acknowledged by then, unless another frame has done it."""
+"""The delay before an explicit acknowledgement, unless another frame carries it."""
 
 MAX_INBOUND_FRAMES: Final = 16  # on a socket where nearly nothing should arrive
 MAX_INBOUND_FRAME_BYTES: Final = 64 << 10
@@ -47,10 +48,10 @@ _MONITOR_HEAD: Final = struct.Struct("=HI")  # of a monitor's first frame: event
 
 
 class LaneOptions(NamedTuple):
-    """What differs between lanes; the last three are options of ZeroMQ."""
+    """The settings of one kind of lane; the last three are ZeroMQ options."""
 
-    name: str  # tells monitors apart
-    acknowledged: bool  # frames come back on such a lane, and say what was heard
+    name: str  # part of the monitor's address
+    acknowledged: bool  # the peer's frames acknowledge this lane's
     high_water: int  # frames that a socket holds
     reconnect_ms: int
     reconnect_max_ms: int  # 0: no back-off
@@ -67,8 +68,8 @@ BULK_LANE: Final = LaneOptions(
 class OutgoingLane:
     """The lane to one peer. `connected`: the handshake is done and the connection has not ended.
 
-    `epoch` counts the sockets of this process's lane, `seq` its frames; seq goes on over epochs.
-    Times are milliseconds of the loop's clock.
+    `epoch` counts the sockets of this process's lane, `seq` its frames; seq continues across
+    epochs. Times are milliseconds of the loop's clock.
     """
 
     def __init__(
@@ -96,24 +97,24 @@ class OutgoingLane:
         self.seq = incarnation << 32
         self.connected = False
         self.backoff_ms = MIN_BACKOFF_MS
-        self.peer_incarnation = 0  # the highest that this lane was told of
+        self.peer_incarnation = 0  # the highest seen
         self._context = context
         self._options = options
         self._keys = keys
         self._monitor_name = f"inproc://{options.name}.{me:x}.{peer:x}.{incarnation}"
-        self._sent_seq = 0  # the last frame that a socket took and that has to be heard
-        self._unheard_seq = 0  # the frame we wait to be heard; 0 for none
-        self._unheard_since_ms = 0
-        self._owed_since_ms: int | None = None  # received, and nothing sent since
-        self._cut_since_ms = now_ms
-        self._made_ms = now_ms
-        self._make(now_ms)
+        self._sent_seq = 0  # the last sent frame that needs an acknowledgement
+        self._unacked_seq = 0  # the frame whose acknowledgement is awaited, or 0
+        self._unacked_since_ms = 0
+        self._ack_pending_since_ms: int | None = None  # received, and nothing sent since
+        self._changed_ms = now_ms
+        self._opened_ms = now_ms
+        self._open(now_ms)
 
-    def _make(self, now_ms: int) -> None:
+    def _open(self, now_ms: int) -> None:
         self.epoch += 1
         self.connected = False
-        self._unheard_seq = 0
-        self._made_ms = self._cut_since_ms = now_ms
+        self._unacked_seq = 0
+        self._opened_ms = self._changed_ms = now_ms
         self.socket = self._make_dealer()
         address = f"{self._monitor_name}.{self.epoch}"
         self.socket.monitor(address, _EVENTS)
@@ -145,42 +146,42 @@ class OutgoingLane:
             return False
         if crashpoints.armed:
             crashpoints.reach("send.one")
-        self._owed_since_ms = None
+        self._ack_pending_since_ms = None
         if awaited_seq:
             self._note_sent(awaited_seq, now_ms)
         return True
 
     def _note_sent(self, seq: int, now_ms: int) -> None:
         self._sent_seq = seq
-        if not self._unheard_seq:
-            self._unheard_seq = seq
-            self._unheard_since_ms = now_ms
+        if not self._unacked_seq:
+            self._unacked_seq = seq
+            self._unacked_since_ms = now_ms
 
     def owe(self, now_ms: int) -> None:
-        """Note that something arrived from the peer: a frame must soon acknowledge it."""
-        if self._owed_since_ms is None:
-            self._owed_since_ms = now_ms
+        """Record that a frame arrived from the peer and must be acknowledged soon."""
+        if self._ack_pending_since_ms is None:
+            self._ack_pending_since_ms = now_ms
 
     def put_off_owed(self, now_ms: int) -> None:
-        """Try later: the acknowledgement could not leave now."""
-        self._owed_since_ms = now_ms
+        """Postpone an acknowledgement that could not be sent."""
+        self._ack_pending_since_ms = now_ms
 
     def owed_deadline_ms(self) -> int | None:
-        """Return when to tell the peer what was heard; None if it knows."""
-        if self._owed_since_ms is None or not self.connected:
+        """Return when an explicit acknowledgement is due; None if none is needed."""
+        if self._ack_pending_since_ms is None or not self.connected:
             return None
-        return self._owed_since_ms + OWED_MS
+        return self._ack_pending_since_ms + OWED_MS
 
     def on_heard(self, heard: int, now_ms: int) -> None:
         """Note that the peer received frame `heard`; if this socket sent it, the lane works."""
-        if not self._unheard_seq or not self._unheard_seq <= heard <= self.seq:
+        if not self._unacked_seq or not self._unacked_seq <= heard <= self.seq:
             return
         self.backoff_ms = MIN_BACKOFF_MS
-        self._unheard_seq = 0 if heard >= self._sent_seq else self._sent_seq
-        self._unheard_since_ms = now_ms
+        self._unacked_seq = 0 if heard >= self._sent_seq else self._sent_seq
+        self._unacked_since_ms = now_ms
 
     def on_peer_started(self, incarnation: int) -> None:
-        """Note that a newer process of the peer spoke: what kept this lane down may be over."""
+        """Reset the back-off, because the peer has restarted."""
         self.peer_incarnation = incarnation
         self.backoff_ms = MIN_BACKOFF_MS
 
@@ -197,25 +198,26 @@ class OutgoingLane:
             if connected == self.connected:
                 continue  # a foreign program closed the connection before the handshake
             self.connected = connected
-            self._unheard_seq = 0  # what was under way is lost with its connection
-            self._cut_since_ms = now_ms
+            self._unacked_seq = 0  # frames in flight are lost with their connection
+            self._changed_ms = now_ms
             changes.append(connected)
 
     def renewal_deadline_ms(self) -> int | None:
         """Return when to replace the socket if nothing changes; None for never."""
         if not self.connected:
-            suspected_ms = self._cut_since_ms + UNHEARD_MS
-        elif self._unheard_seq:
-            suspected_ms = self._unheard_since_ms + UNHEARD_MS
+            suspected_ms = self._changed_ms + UNHEARD_MS
+        elif self._unacked_seq:
+            suspected_ms = self._unacked_since_ms + UNHEARD_MS
         else:
             return None
-        allowed_ms = self._made_ms + self.backoff_ms
+        allowed_ms = self._opened_ms + self.backoff_ms
         return suspected_ms if suspected_ms > allowed_ms else allowed_ms
 
-    def last_words(self) -> Iterator[bytes]:
-        """Yield what came back on this connection: nothing, unless the peer refuses this process.
+    def pending_replies(self) -> Iterator[bytes]:
+        """Yield the frames received on this DEALER: none, unless the peer rejects this process.
 
-        It is refused there if its own address leads to another one: see `Rejections.tell_copy`.
+        A copied node is rejected this way, because its member's address leads to the original
+        process: see `Rejections.tell_copy`.
         """
         for _ in range(MAX_INBOUND_FRAMES):
             try:
@@ -229,11 +231,11 @@ class OutgoingLane:
         If the old socket served for longer than twice its back-off, the back-off starts over.
         """
         reason = "unheard" if self.connected else "no_handshake"
-        if now_ms - self._made_ms > 2 * self.backoff_ms:
+        if now_ms - self._opened_ms > 2 * self.backoff_ms:
             self.backoff_ms = MIN_BACKOFF_MS
         self.backoff_ms = min(2 * self.backoff_ms, MAX_BACKOFF_MS)
         self.close()
-        self._make(now_ms)
+        self._open(now_ms)
         return reason
 
     def close(self) -> None:

@@ -1,13 +1,13 @@
-"""The listening sockets of a process: how many connections each takes, and that its file exists.
+"""The listening sockets of a process: connection limits, and recreation of deleted socket files.
 
 **Descriptors.** Each connection costs one. The process keeps a reserve for its files and outgoing
 connections, gives each socket for peers and operators a share of its own, and leaves the rest to
 clients. So no socket can starve another, or the log.
 
-The last part of each share is for *excess* connections, which stay only for a moment. That is long
-enough to tell a client why it is refused, to answer an operator, and to recognize a member. An
-excess connection stays if another one ends in time. When the whole share is in use, connections
-wait in the kernel's backlog (`transport/accepting`).
+The last part of each share is for *excess* connections, which are closed after a short time. That
+is long enough to tell a client why it is refused, to answer an operator, and to recognize a member.
+An excess connection is kept if a regular one ends in time. When the whole share is in use,
+connections wait in the kernel's backlog (`transport/accepting`).
 
 **Socket files.** systemd deletes a user's run directory at the last logout, and cleaners of /tmp
 delete old files. Existing connections survive that, but no new one finds the socket. So each
@@ -37,9 +37,9 @@ from zraft.transport.poller import has_message
 
 MAX_OPEN_FILES = 1 << 20  # some container runtimes allow a billion
 FREE_DESCRIPTORS = 8192
-"""With this many to spare, libzmq accepts at its own pace; with fewer, one per turn of the loop."""
-EXCESS_MS = HANDSHAKE_MS + 500  # by then, all earlier connections that never spoke are gone
-REFUSED_MS = 100  # for the refusal to leave
+"""With fewer free descriptors than this, libzmq accepts only one connection per turn."""
+EXCESS_MS = HANDSHAKE_MS + 500  # by then, earlier connections without a handshake are gone
+REFUSED_MS = 100  # time to send the refusal
 CHECK_FILES_MS = 500
 REPORT_EVERY_MS = 60_000
 
@@ -51,7 +51,7 @@ _monitor_numbers = count()
 
 
 class Share(NamedTuple):
-    """How many connections a socket keeps, and how many more it takes for a moment."""
+    """The connection limits of one socket: regular ones, and short-lived excess ones."""
 
     regular: int
     excess: int
@@ -64,7 +64,7 @@ class Budget(NamedTuple):
 
     @property
     def reserve(self) -> int:
-        """What no incoming connection gets: for files, and for connections to other members."""
+        """Descriptors reserved for files and for outgoing connections."""
         return min(max(self.limit // 6, 96), 1024)
 
     @property
@@ -112,15 +112,15 @@ class Listener:
     """The incoming connections of one ROUTER, by their descriptors."""
 
     def __init__(self, router: zmq.Socket[bytes], endpoint: str, share: Share) -> None:
-        """Watch a socket that is about to be bound."""
+        """Monitor a socket that is about to be bound."""
         self.router = router
         self.endpoint = endpoint
         self.share = share
         self.refused = 0
         self.is_lost = False
-        """Whether its file is missing, and could not be made again."""
+        """Whether its file is missing and could not be recreated."""
         self._regular: set[int] = set()
-        self._excess: dict[int, int | None] = {}  # when to hang up; None: done
+        self._excess: dict[int, int | None] = {}  # when to close each; None: closed
         self._switch: AcceptSwitch | None = None
         self._is_throttled = False
         address = f"inproc://listener-{next(_monitor_numbers)}"
@@ -139,7 +139,7 @@ class Listener:
         return len(self) >= self.share.regular
 
     def admits(self, fd: int) -> bool:
-        """Return whether a connection stays. If not, it is closed soon."""
+        """Return whether a connection is kept. If not, it is closed soon."""
         if fd not in self._excess or self._promote(fd, self.share.regular):
             return True
         if (due_ms := self._excess[fd]) is not None:
@@ -147,7 +147,7 @@ class Listener:
         return False
 
     def keep(self, fd: int) -> None:
-        """Let the connection of a member stay, although the socket is full."""
+        """Keep a member's connection, even if the socket is full."""
         if fd in self._excess:
             self._promote(fd, sum(self.share) - 1)
 
@@ -159,7 +159,7 @@ class Listener:
         return True
 
     def read_events(self) -> None:
-        """Take in which connections came and went."""
+        """Process the monitor's connect and disconnect events."""
         while has_message(self.monitor):
             event, fd = _EVENT_HEAD.unpack(self.monitor.recv_multipart()[0])
             if event == zmq.EVENT_LISTENING:
@@ -173,7 +173,7 @@ class Listener:
                 self._excess[fd] = clock.now_ms() + EXCESS_MS
 
     def set_pace(self, *, is_short: bool) -> None:
-        """Tell libzmq how to go on accepting; `is_short`: the process has few descriptors left."""
+        """Throttle accepts as needed; `is_short`: the process has few descriptors left."""
         if self._switch is None:
             return
         throttles = is_short or self.is_full
@@ -192,7 +192,7 @@ class Listener:
         return min((due_ms for due_ms in self._excess.values() if due_ms is not None), default=None)
 
     def close_excess(self, now_ms: int) -> None:
-        """Hang up on the excess connections whose time is up; libzmq then closes them.
+        """Shut down the excess connections that have expired; libzmq then closes them.
 
         Read the events first: a descriptor that libzmq has closed may be in use again.
         """
@@ -212,7 +212,7 @@ class Listener:
                         connection.detach()
 
     def close(self) -> None:
-        """Stop watching. The monitor is turned off first: libzmq would wait for it forever."""
+        """Stop monitoring. The monitor is turned off first, or libzmq would block on it."""
         self.router.monitor(None, 0)
         self.monitor.close(0)
 
@@ -227,10 +227,10 @@ class Listeners:
         report: Report,
         make_directory: Callable[[Path], None],
     ) -> None:
-        """Watch none yet. `make_directory` creates that of a socket file, or raises ZraftError."""
+        """`make_directory` creates the directory of a socket file, or raises ZraftError."""
         self.budget = budget
         self.restored = 0
-        """How many socket files were made again."""
+        """How many socket files were recreated."""
         self._poller = poller
         self._report = report
         self._make_directory = make_directory
@@ -243,13 +243,13 @@ class Listeners:
         return self._listeners[router]
 
     def add(self, router: zmq.Socket[bytes], endpoint: str, *, for_clients: bool = False) -> None:
-        """Watch a socket. Call this before it is bound, and `update` after that."""
+        """Monitor a socket. Call this before it is bound, and `update` after that."""
         share = self.budget.clients if for_clients else self.budget.members
         listener = self._listeners[router] = Listener(router, endpoint, share)
         self._poller.register(listener.monitor, zmq.POLLIN)
 
     def remove(self, router: zmq.Socket[bytes]) -> None:
-        """Stop watching a socket that is about to be closed."""
+        """Stop monitoring a socket that is about to be closed."""
         listener = self._listeners.pop(router, None)
         if listener is not None:
             self._poller.unregister(listener.monitor)
@@ -260,7 +260,7 @@ class Listeners:
         return self._due_ms
 
     def run(self, ready: Container[object], now_ms: int) -> None:
-        """Do what follows from the result of a poll, and what is due."""
+        """Handle the result of a poll, and any timers that are due."""
         if now_ms >= self._check_ms:
             self._check_ms = now_ms + CHECK_FILES_MS
             for listener in self._listeners.values():
@@ -269,7 +269,7 @@ class Listeners:
             self.update()
 
     def update(self) -> None:
-        """Take in which connections came and went, and decide about the next ones."""
+        """Process connection events, close excess connections, and adjust the throttling."""
         listeners, now_ms = self._listeners.values(), clock.now_ms()
         for listener in listeners:
             listener.read_events()
@@ -323,6 +323,6 @@ class Listeners:
         }
 
     def close(self) -> None:
-        """Stop watching all sockets. You can call this again."""
+        """Stop monitoring all sockets. This is idempotent."""
         for router in [*self._listeners]:
             self.remove(router)

@@ -1,11 +1,11 @@
-"""The peer lanes: Raft's messages between members, and what the transport says for itself.
+"""The peer lanes, which carry Raft's messages and the transport's own between members.
 
-On top of what every `FrameSocket` does, `PeerSockets` acknowledges what it hears, finds out which
-peers have died, and tells older lives of a member, and members that left, that they are refused. It
-makes the loop raise in one case only, which is meant to end the process: a peer proves that this
-data directory was put back to an older state, or copied (`OutdatedDataError`).
+In addition to what every `FrameSocket` does, `PeerSockets` acknowledges frames, detects dead peers,
+and sends rejections to old incarnations and removed members. It raises in one case only, which is
+meant to end the process: a peer proves that this data directory was rolled back or copied
+(`OutdatedDataError`).
 
-The loop drives it as every `FrameSocket`. It also calls `downs()` each turn, and `send(messages)`
+The loop drives it like any `FrameSocket`. It also calls `downs()` each turn, and `send(messages)`
 while it flushes.
 """
 
@@ -67,7 +67,7 @@ def _hex(member: MemberId) -> str:
 
 
 class PeerSockets(FrameSocket[Message]):
-    """`Peers` over sockets; see the module."""
+    """The ZeroMQ implementation of `Peers`."""
 
     NAME = "peer"
     LANE = Lane.PEER
@@ -141,7 +141,7 @@ class PeerSockets(FrameSocket[Message]):
             probe.close()
 
     def incarnation(self, peer: MemberId) -> int:
-        """Return the highest incarnation of `peer` that was heard, 0 for none."""
+        """Return the highest incarnation seen from `peer`, 0 for none."""
         return self._filter.incarnation(peer)
 
     def downs(self) -> list[PeerDown]:
@@ -154,14 +154,14 @@ class PeerSockets(FrameSocket[Message]):
     # Sending
 
     def send(self, messages: Sequence[Message]) -> None:
-        """Hand each message to the lane of its `dst`; drop and count what cannot leave now."""
+        """Send each message on the lane of its `dst`; drop and count those that would block."""
         if messages:
             now_ms = self._now_ms()
             for message in messages:
                 self._send(message, now_ms)
 
     def tell(self, here: Here, now_ms: int) -> bool:
-        """Say where this member is; return False if the connection is too new to take it."""
+        """Send a `Here`; return False if the connection is not ready yet and it must be retried."""
         lane = self._lanes.get(here.dst)
         if lane is None or not lane.connected:
             return True
@@ -176,8 +176,8 @@ class PeerSockets(FrameSocket[Message]):
         self._counters[REJECTED_SENT] += 1
         return True
 
-    def _tell_heard(self, lane: OutgoingLane, now_ms: int) -> None:
-        """Tell a peer what arrived, as nothing else told it for a while; nobody answers this."""
+    def _send_ack(self, lane: OutgoingLane, now_ms: int) -> None:
+        """Send an explicit acknowledgement, because no other frame has carried one for a while."""
         frame = encode_heard(src=self._me, dst=lane.peer, **self._next_head(lane))
         passes = not self.links.active or bool(
             self.links.outgoing(lane.peer, Lane.PEER, KIND_HEARD, frame, now_ms)
@@ -187,10 +187,10 @@ class PeerSockets(FrameSocket[Message]):
         else:
             lane.put_off_owed(now_ms)
 
-    def _say_time(self, lane: OutgoingLane, asked_us: int, wall_us: int, now_ms: int) -> None:
-        """Ask a peer for the time, or tell it. Nobody has to hear this: the next one will do."""
-        said = Clock(self._me, lane.peer, asked_us, wall_us)
-        frame = encode_clock(said, **self._next_head(lane))
+    def _send_clock(self, lane: OutgoingLane, asked_us: int, wall_us: int, now_ms: int) -> None:
+        """Send a `Clock` request or reply. It needs no acknowledgement: the next one will do."""
+        sample = Clock(self._me, lane.peer, asked_us, wall_us)
+        frame = encode_clock(sample, **self._next_head(lane))
         self._send_frame(lane, KIND_CLOCK, frame, now_ms, awaited=False)
 
     # Receiving
@@ -226,8 +226,9 @@ class PeerSockets(FrameSocket[Message]):
         """Return the message in a frame; see `FrameSocket`.
 
         Raises:
-            OutdatedDataError: a peer has heard a later life of this member, or another process in
-                its place: this process must end, and its data directory must not be used again.
+            OutdatedDataError: a peer has seen a later incarnation of this member, or another
+                process with its identity. This process must exit, and its data directory must not
+                be used again.
         """
         if header.kind == KIND_REJECTED:
             index = self.rejections.on_rejected(decode_rejected(header, frame))
@@ -246,18 +247,18 @@ class PeerSockets(FrameSocket[Message]):
             self.strangers.on_candidate(header.src, self._now_ms())
         return message
 
-    def _on_clock(self, said: Clock) -> None:
+    def _on_clock(self, sample: Clock) -> None:
         wall_us = clock.wall_time_ns() // 1000
-        if said.wall_us:
+        if sample.wall_us:
             self.distances.on_answer(
-                said.src,
-                asked_us=said.asked_us,
+                sample.src,
+                asked_us=sample.asked_us,
                 now_us=clock.now_ns() // 1000,
                 wall_us=wall_us,
-                told_us=said.wall_us,
+                told_us=sample.wall_us,
             )
         else:
-            self._say_time(self._lanes[said.src], said.asked_us, wall_us, self._now_ms())
+            self._send_clock(self._lanes[sample.src], sample.asked_us, wall_us, self._now_ms())
 
     # Events and timers
 
@@ -299,7 +300,7 @@ class PeerSockets(FrameSocket[Message]):
             return
         del self._probes[peer]
         if probe.refused:
-            # On one machine, only a busy processor keeps messages waiting: nobody is far away.
+            # Over ipc, latency comes only from CPU load, so it is not counted.
             far_ms = 0 if self._keys is None else self.distances.farthest_ms(but=peer)
             down = PeerDown(peer, self._filter.incarnation(peer), far_ms)
             self._downs.append(down)
@@ -316,16 +317,16 @@ class PeerSockets(FrameSocket[Message]):
         return deadline_ms
 
     def on_timer(self, now_ms: int) -> None:
-        """Keep the lanes in repair, acknowledge, give up on probes, end fault rules."""
+        """Reconnect failed lanes, send acknowledgements, and expire probes and fault rules."""
         super().on_timer(now_ms)
         for lane in self._lanes.values():
             owed_ms = lane.owed_deadline_ms()
             if owed_ms is not None and owed_ms <= now_ms:
-                self._tell_heard(lane, now_ms)
+                self._send_ack(lane, now_ms)
         if self.distances.is_time_to_ask(now_ms):
             for lane in self._lanes.values():
                 if lane.connected:
-                    self._say_time(lane, clock.now_ns() // 1000, 0, now_ms)
+                    self._send_clock(lane, clock.now_ns() // 1000, 0, now_ms)
         for peer, probe in list(self._probes.items()):
             probe.on_timer(now_ms)
             if probe.outcome is not None:
@@ -334,11 +335,11 @@ class PeerSockets(FrameSocket[Message]):
             self._emit("fault.cleared", **fault.facts(self._label))
 
     def _reconnect(self, lane: OutgoingLane, now_ms: int) -> str:
-        for frame in lane.last_words():
-            self._on_last_word(lane, frame)
+        for frame in lane.pending_replies():
+            self._on_lane_reply(lane, frame)
         before_ms = lane.backoff_ms
         reason = super()._reconnect(lane, now_ms)
-        if before_ms < MAX_BACKOFF_MS:  # a peer that stays away is not news every ten seconds
+        if before_ms < MAX_BACKOFF_MS:  # do not log an absent peer every ten seconds
             self._emit(
                 "peer.reconnected",
                 peer=self._label(lane.peer),
@@ -347,8 +348,8 @@ class PeerSockets(FrameSocket[Message]):
             )
         return reason
 
-    def _on_last_word(self, lane: OutgoingLane, frame: bytes) -> None:
-        """Read why a peer refuses this process; see `_read` for what it raises."""
+    def _on_lane_reply(self, lane: OutgoingLane, frame: bytes) -> None:
+        """Handle a rejection received on a lane's DEALER; see `_read` for what it raises."""
         try:
             header, _ = decode_header(frame)
         except (DecodeError, VersionError):

@@ -1,14 +1,14 @@
-"""A raw connect: is there a process behind this endpoint?
+"""A liveness probe: a raw connect that tells whether a process listens at an endpoint.
 
-A living process accepts, and so does a stopped one, because the kernel does it for them. A dead one
-refuses. A refusal, or the missing path of a Unix socket, is therefore the only proof without a
-timeout that a process is gone; everything else proves nothing.
+The kernel accepts connections for a running or stopped process, and refuses them for a dead one. A
+refusal, or the missing path of a Unix socket, is therefore the only proof without a timeout that a
+process is gone; every other outcome is inconclusive.
 
-A dying process is in between. The kernel closes its descriptors one by one, and may close the lost
-connection before the listener: on a busy machine, up to a third of the first connects were still
-accepted. So a probe that is accepted listens. A living ZeroMQ socket greets at once: the process
-lives, and the probe is over. A closing listener hangs up without a word: the probe connects again,
-and is now refused.
+An exiting process is a special case. The kernel closes its descriptors one by one, and may close
+the lost connection before the listener: on a busy machine, up to a third of the first connects were
+still accepted. So an accepted probe waits for data. A live ZeroMQ socket sends its greeting
+immediately, which ends the probe. A closing listener hangs up without sending anything: the probe
+connects again, and is now refused.
 
 The probe never blocks and never sends anything. It waits for a descriptor that the loop polls, and
 ends after a second at the latest.
@@ -31,17 +31,17 @@ _GREETING_BYTES = 64
 
 def tcp_address(endpoint: str) -> tuple[str, int]:
     """Return host and port of a `tcp://` endpoint, whether it names a key or not."""
-    place, _ = split_endpoint(endpoint)
-    host, _, port = place.removeprefix("tcp://").rpartition(":")
+    address, _ = split_endpoint(endpoint)
+    host, _, port = address.removeprefix("tcp://").rpartition(":")
     return host.strip("[]"), int(port)
 
 
 class Probe:
     """Raw, non-blocking connects to one endpoint.
 
-    `outcome` is None until the probe is decided, then a word. "refused" and "no_path" mean a dead
-    process, "greeted" a living one; "silent" (accepted, but no word within a second), "hung_up"
-    (again and again) and names of errnos prove nothing. A decided probe holds no descriptor.
+    `outcome` is None until the probe is decided. "refused" and "no_path" mean a dead process,
+    "greeted" a live one; "silent" (accepted, but no data within a second), "hung_up" (repeatedly)
+    and errno names are inconclusive. A decided probe holds no descriptor.
     """
 
     def __init__(self, endpoint: str, deadline_ms: int) -> None:
@@ -55,7 +55,7 @@ class Probe:
         self._accepted = False
         self._connects = 0
         if not self._ipc and not is_number(self._address[0]):
-            self._decide("unprobed")  # asking a name server would block the loop
+            self._decide("unprobed")  # a DNS lookup would block the loop
         else:
             self._connect()
 
@@ -71,7 +71,7 @@ class Probe:
         return self._socket.fileno(), zmq.POLLIN if self._accepted else zmq.POLLOUT
 
     def on_ready(self) -> None:
-        """Read the kernel's decision, or what the other side sent."""
+        """Read the result of the connect, or the peer's greeting."""
         if self._socket is None:
             return
         if not self._accepted:
@@ -91,7 +91,7 @@ class Probe:
             self._decide("hung_up")
 
     def on_timer(self, now_ms: int) -> None:
-        """Give up when the time is up; that proves nothing."""
+        """End the probe as inconclusive once its deadline has passed."""
         if self.outcome is None and now_ms >= self.deadline_ms:
             self._decide("silent" if self._accepted else "ETIMEDOUT")
 

@@ -1,9 +1,9 @@
-"""Whom the transport refuses openly: an earlier life of a member, a copy, and a member that left.
+"""Rejections of old incarnations, copied data directories and removed members.
 
-This module limits the answers to one per second and peer, and keeps a list of what was found. Its
-owner sends them to the member's address, and to a copy wherever it is. Its owner also decides what
-a rejection of this process means, with one exception: proof that this data directory was put back
-to an older state, or copied, ends the process.
+This module limits rejections to one per second and peer, and records the cases that it found. Its
+owner sends them to the member's address and, for a copy, also back on the copy's connection. The
+owner also decides how to react when this process is rejected, with one exception: proof that this
+data directory was rolled back or copied ends the process.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ REPLACE = "zraft node replace NAME    an empty directory joins as a new member"
 
 
 class Rejections:
-    """See the module. `send` returns whether the frame left."""
+    """The sender and handler of `Rejected` messages. `send` returns whether a frame was sent."""
 
     def __init__(
         self,
@@ -34,31 +34,30 @@ class Rejections:
         report: Report,
         label: Callable[[MemberId], str],
     ) -> None:
-        """Start without having refused anybody."""
         self._me = me
         self._incarnation = incarnation
         self._process = process
         self._send = send
         self._emit = report
         self._label = label
-        self._told_ms: dict[MemberId, int] = {}
+        self._sent_ms: dict[MemberId, int] = {}
         self._copies: deque[tuple[MemberId, int]] = deque(maxlen=MAX_KEPT)
         self._rolled_back: deque[RolledBack] = deque(maxlen=MAX_KEPT)
 
     def rolled_back(self) -> list[RolledBack]:
-        """Return the peers of which an earlier life spoke after a later one, each pair once."""
+        """Return the distinct cases of an old incarnation that was seen after a newer one."""
         return list(self._rolled_back)
 
     def tell_removed(self, peer: MemberId, index: int, now_ms: int) -> bool:
-        """Tell a process that it left with the configuration committed at `index`.
+        """Notify a member that the configuration committed at `index` removed it.
 
         Returns whether that was sent now.
         """
-        return self._tell(peer, REJECTED_REMOVED, index, now_ms)
+        return self._reject(peer, REJECTED_REMOVED, index, now_ms)
 
     def tell_rolled_back(self, peer: MemberId, incarnation: int, seen: int, now_ms: int) -> None:
-        """Tell a peer the highest incarnation heard of it; only the peer knows what it means."""
-        if not self._tell(peer, REJECTED_ROLLED_BACK, seen, now_ms):
+        """Send a peer the highest incarnation seen from it; it checks for a rollback itself."""
+        if not self._reject(peer, REJECTED_ROLLED_BACK, seen, now_ms):
             return
         rolled_back = RolledBack(peer, incarnation, seen)
         if rolled_back not in self._rolled_back:
@@ -70,14 +69,14 @@ class Rejections:
     def tell_copy(
         self, peer: MemberId, process: int, now_ms: int, answer: Callable[[Rejected], None]
     ) -> None:
-        """Tell a peer that another process was heard in the place of `process`.
+        """Notify `process` that another process was seen first with the same identity.
 
-        `answer` takes it back to whoever spoke. It also goes to the member's address, where a
-        process that is not meant ignores it.
+        `answer` replies on the sender's connection. The rejection also goes to the member's
+        address, where any other process ignores it.
         """
-        if not self._is_time(peer, now_ms):
+        if not self._may_send(peer, now_ms):
             return
-        self._told_ms[peer] = now_ms
+        self._sent_ms[peer] = now_ms
         rejected = Rejected(self._me, peer, REJECTED_COPY, process)
         answer(rejected)
         self._send(rejected, now_ms)
@@ -85,41 +84,41 @@ class Rejections:
             self._copies.append((peer, process))
             self._emit("peer.copied", peer=self._label(peer))
 
-    def _tell(self, peer: MemberId, reason: int, number: int, now_ms: int) -> bool:
-        if not self._is_time(peer, now_ms):
+    def _reject(self, peer: MemberId, reason: int, number: int, now_ms: int) -> bool:
+        if not self._may_send(peer, now_ms):
             return False
         if not self._send(Rejected(self._me, peer, reason, number), now_ms):
             return False
-        self._told_ms[peer] = now_ms
+        self._sent_ms[peer] = now_ms
         return True
 
-    def _is_time(self, peer: MemberId, now_ms: int) -> bool:
-        last_ms = self._told_ms.get(peer)
+    def _may_send(self, peer: MemberId, now_ms: int) -> bool:
+        last_ms = self._sent_ms.get(peer)
         return last_ms is None or now_ms - last_ms >= REPORT_MS
 
     def on_rejected(self, rejected: Rejected) -> int | None:
-        """Handle what a peer says; return the index at which this process left, if it did.
+        """Handle a rejection; return the index at which this member was removed, if it was.
 
         Raises:
-            OutdatedDataError: it has heard a later life of this member (exit code 65).
-            CopiedDataError: it has heard another process in the place of this one (exit code 75).
+            OutdatedDataError: the peer saw a later incarnation of this member (exit code 65).
+            CopiedDataError: the peer saw another process with this identity (exit code 75).
         """
         if rejected.reason == REJECTED_REMOVED:
             return rejected.number
         if rejected.reason == REJECTED_ROLLED_BACK and rejected.number > self._incarnation:
-            # a late frame of an earlier life of this process was refused rightly
+            # otherwise the peer only rejected a delayed frame of an earlier incarnation
             raise OutdatedDataError(
-                "this data directory was put back to an older state",
-                why=f"peer {self._label(rejected.src)} has heard incarnation {rejected.number} "
+                "this data directory was rolled back to an older state",
+                why=f"peer {self._label(rejected.src)} has seen incarnation {rejected.number} "
                 f"of this member, and this is incarnation {self._incarnation}: votes and entries "
                 "that it acknowledged since are not in this directory",
                 try_=REPLACE,
             )
         if rejected.reason == REJECTED_COPY and rejected.number == self._process:
             raise CopiedDataError(
-                "another process was this member before, with the same boot count",
-                why=f"peer {self._label(rejected.src)} has heard it: this data directory is a copy"
-                " or was restored from one, and lacks what that process has said since",
+                "another process has run as this member, with the same incarnation",
+                why=f"peer {self._label(rejected.src)} has seen it: this data directory is a copy"
+                " or was restored from one, and lacks what that process has acknowledged since",
                 try_=REPLACE,
             )
         return None

@@ -1,4 +1,4 @@
-"""What the transport tells its owner: counters, traces of frames, events. No sockets here."""
+"""The transport's counters, trace hooks and rate-limited events."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from zraft.protocol.wire import KIND_NAMES, Here, PeerHeader
 from zraft.transport.filter import DROP_COUNTERS
 
 REPORT_MS = 1000
-"""At most one line per second and reason about garbage, and one Rejected per second and peer."""
+"""The rate limit: one line per reason about invalid frames, and one Rejected per peer."""
 
 SENT = "sent"
 RECEIVED = "received"
@@ -38,7 +38,7 @@ COUNTERS = (
 
 
 class Frame(NamedTuple):
-    """What a trace hook learns of a frame. `reason` is the counter of a drop, else empty."""
+    """A frame's metadata, for trace hooks. `reason` is the counter of a drop, else empty."""
 
     kind: str
     peer: MemberId
@@ -50,7 +50,7 @@ class Frame(NamedTuple):
 
 
 def frame_of(header: PeerHeader, size: int = 0, reason: str = "") -> Frame:
-    """Return what a trace hook learns of a frame that arrived."""
+    """Return the metadata of a received frame."""
     kind = KIND_NAMES.get(header.kind, str(header.kind))
     return Frame(kind, header.src, header.term, header.epoch, header.seq, size, reason)
 
@@ -59,19 +59,19 @@ Direction = Literal["sent", "received", "dropped"]
 
 
 class Trace(Protocol):
-    """Writes down single frames."""
+    """A hook that traces single frames."""
 
     def takes(self, direction: Direction) -> bool:
-        """Return whether it wants one more; ask before you build anything for it."""
+        """Return whether a frame would be traced; call this before building the arguments."""
         ...
 
     def __call__(self, direction: Direction, message: Message | None, frame: Frame) -> None:
-        """Write down a frame. One that was dropped on arrival has no message."""
+        """Trace a frame. One that was dropped on arrival has no message."""
         ...
 
 
 class RolledBack(NamedTuple):
-    """A frame of `incarnation` came although `seen` was heard before; the peer was told so."""
+    """A frame of `incarnation` that arrived after one of the higher incarnation `seen`."""
 
     peer: MemberId
     incarnation: int
@@ -79,36 +79,36 @@ class RolledBack(NamedTuple):
 
 
 class Strangers(Protocol):
-    """Looks after members that come, go and move."""
+    """Callbacks through which the transport reports peer discovery and membership events."""
 
     def on_connected(self, member: MemberId, now_ms: int) -> None:
-        """Learn that there is a new connection to a member."""
+        """Handle a new connection to a member."""
         ...
 
     def on_here(self, here: Here, now_ms: int) -> None:
-        """Learn where a member is, and who the members are; DecodeError if that can't be."""
+        """Handle a member's address and member list; DecodeError if they are invalid."""
         ...
 
     def on_unknown(self, member: MemberId, now_ms: int) -> None:
-        """Learn that a frame of this cluster came from a member without a lane; it was dropped."""
+        """Handle a dropped frame from an unknown peer of this cluster."""
         ...
 
     def on_candidate(self, member: MemberId, now_ms: int) -> None:
-        """Learn that a member asks for a vote."""
+        """Handle a vote request from a member."""
         ...
 
     def on_told_removed(self, index: int, now_ms: int) -> None:
-        """Learn from a member that this one left with the configuration committed at `index`."""
+        """Handle a peer's report that the configuration at `index` removed this member."""
         ...
 
 
 class Allowance:
-    """Allows ten at once and one per second: a flapping connection must not fill the log."""
+    """A token bucket (burst 10, one per second) that limits log lines of a flapping connection."""
 
     BURST = 10
 
     def __init__(self, now_ms: int) -> None:
-        """Start full."""
+        """Start with a full bucket."""
         self._left = self.BURST
         self._since_ms = now_ms
 
@@ -125,13 +125,12 @@ class Allowance:
 
 
 class Garbage:
-    """Frames that nobody should have sent: always counted, rarely logged.
+    """Counters of invalid frames, with rate-limited logging.
 
     There may be a flood of them, so each socket and reason gets at most one line per second.
     """
 
     def __init__(self, report: Report) -> None:
-        """Start with nothing to report."""
         self._emit = report
         self._counts: Counter[tuple[str, str]] = Counter()
         self._unreported: Counter[tuple[str, str]] = Counter()
@@ -153,7 +152,7 @@ class Garbage:
         return min(self._report_ms.get(key, 0) for key in self._unreported)
 
     def on_timer(self, now_ms: int) -> None:
-        """Report what came since the last report, unless that was less than a second ago."""
+        """Log the new counts, at most once a second for each socket and reason."""
         if not self._unreported:
             return
         for key, count in [*self._unreported.items()]:

@@ -1,9 +1,8 @@
-"""What every tcp socket of a cluster has: a key that it proves, and bounds for bad connections.
+"""The options of every tcp socket: CURVE encryption, keep-alive and timeouts.
 
-There is no tcp without CURVE, on loopback neither. Whoever binds proves the key of its host and
-learns that of the other side, which libzmq asks a `Gate` about. Whoever connects demands the key in
-the endpoint (see `zraft.topology.addresses`). Sockets on ipc have none of this: their files are
-private.
+tcp always uses CURVE, even on loopback. The listening side authenticates with its host's key, and
+libzmq passes the other side's key to the `Gate`. The connecting side requires the key that
+the endpoint names (see `zraft.topology.addresses`). ipc sockets rely on file permissions instead.
 """
 
 from __future__ import annotations
@@ -28,12 +27,12 @@ def is_tcp(endpoint: str) -> bool:
 
 
 def leads_nowhere(endpoint: str) -> bool:
-    """Return whether an endpoint has the name of a host whose number is not known."""
+    """Return whether an endpoint has a host name instead of an IP address."""
     return is_tcp(endpoint) and not is_number(tcp_address(endpoint)[0])
 
 
 def before_bind(router: zmq.Socket[bytes], endpoint: str, keys: KeyPair) -> None:
-    """Prepare a socket to listen on tcp: without a `Gate` in its context, nobody gets in."""
+    """Prepare a socket to listen on tcp. Its context needs a `Gate` to accept connections."""
     _prepare(router, endpoint)
     router.set(zmq.CURVE_SERVER, 1)
     router.set(zmq.CURVE_SECRETKEY, keys.secret)
@@ -42,19 +41,19 @@ def before_bind(router: zmq.Socket[bytes], endpoint: str, keys: KeyPair) -> None
 
 
 def connect(dealer: zmq.Socket[bytes], endpoint: str, keys: KeyPair | None) -> None:
-    """Start connecting; over tcp with our `keys`, and only to whoever has the endpoint's key.
+    """Start connecting; over tcp, authenticate with `keys` and require the endpoint's key.
 
     Raises:
         ConfigError: the endpoint is a tcp one, and its key or ours is missing.
-        Unavailable: it has a name that leads nowhere. libzmq must never look one up.
+        Unavailable: its host name is unresolved. libzmq must never resolve one itself.
     """
-    place, key = split_endpoint(endpoint)
+    address, key = split_endpoint(endpoint)
     if is_tcp(endpoint):
         if leads_nowhere(endpoint):
-            raise Unavailable(f"nobody knows where {place} is", why="no name server has said it")
+            raise Unavailable(f"cannot resolve {address}", why="the DNS lookup returned no address")
         if not key or keys is None:
             raise ConfigError(
-                f"{place} cannot be reached without keys",
+                f"{address} cannot be reached without keys",
                 why="tcp is always encrypted, and both sides prove who they are",
                 try_="zraft key add NAME on a host of the cluster gives another machine access",
             )
@@ -63,7 +62,7 @@ def connect(dealer: zmq.Socket[bytes], endpoint: str, keys: KeyPair | None) -> N
         dealer.set(zmq.CURVE_SERVERKEY, bytes.fromhex(key))
         dealer.set(zmq.CURVE_PUBLICKEY, keys.public)
         dealer.set(zmq.CURVE_SECRETKEY, keys.secret)
-    dealer.connect(place)
+    dealer.connect(address)
 
 
 def receive(router: zmq.Socket[bytes]) -> tuple[list[bytes], bytes]:
@@ -76,7 +75,7 @@ def receive(router: zmq.Socket[bytes]) -> tuple[list[bytes], bytes]:
         zmq.Again: there is none.
     """
     parts = [router.recv(zmq.NOBLOCK)]
-    frame = router.recv(copy=False)  # a copy would have lost whose it is
+    frame = router.recv(copy=False)  # a copy would lose the User-Id property
     parts.append(frame.bytes)
     if frame.more:
         parts += router.recv_multipart()
@@ -88,7 +87,7 @@ def _prepare(socket: zmq.Socket[bytes], endpoint: str) -> None:
     if "[" in endpoint or "*" in endpoint:
         socket.set(zmq.IPV6, 1)
     max_frame_bytes = int(socket.get(zmq.MAXMSGSIZE))
-    if max_frame_bytes > 0:  # libzmq measures frames as they travel
+    if max_frame_bytes > 0:  # libzmq applies the limit to the encrypted frame
         socket.set(zmq.MAXMSGSIZE, max_frame_bytes + ENCRYPTION_BYTES)
     socket.set(zmq.TCP_KEEPALIVE, 1)
     socket.set(zmq.TCP_KEEPALIVE_IDLE, 10)

@@ -1,5 +1,22 @@
-"""One process a host that answers over HTTP: is it alive, is it ready, how is it doing, and a page.
+"""The HTTP server of a host: health probes, Prometheus metrics and the dashboard.
 
-It asks this host's nodes over their control sockets, like the command line, and reads their log
-files. No node knows of it. Only the page has keys and values in it: see `zraft.web.tokens`.
+It is a separate process that queries the host's nodes over their control sockets, like the CLI, and
+reads their log files. Nodes do not depend on it. Only the dashboard shows stored keys and values,
+and it requires a token.
+
+    __main__  the entry point
+    server    the uvicorn server, with a connection limit that cannot starve probes
+    app       the routes, and the check of the `Host` header
+    poller    polling of the host's nodes and supervisor
+    recent    a one-second cache of a blocking call
+    health    the results of `/live` and `/ready`
+    metrics   the Prometheus metrics
+    page      the dashboard's routes and its event stream
+    tokens    the dashboard's access tokens
+    verbs     the actions that the dashboard can perform
+    feed      conversion of log lines to dashboard events
+    sampler   dropping of trace lines that the dashboard would not draw
+    texts     descriptions of the newest log entries
+    export    the dashboard and a recording in one HTML file
+    page/     the dashboard's HTML, CSS and JavaScript
 """

@@ -1,10 +1,11 @@
-"""`python -m zraft.web --dir STATE/<cluster> --listen 127.0.0.1:21099`: this host over HTTP.
+"""The HTTP server's entry point: `python -m zraft.web --dir DIR --listen 127.0.0.1:21099`.
 
     --dir DIR            the cluster's directory
     --listen HOST:PORT   where to listen; port 0 takes a free one
     --parent PID         end with this process, which must be the parent
 
-It writes its address to stdout when it serves. SIGTERM and Ctrl-C end it at once: it holds nothing.
+It writes its address to stdout once it serves. It has no state, so SIGTERM and Ctrl-C end it
+immediately.
 """
 
 from __future__ import annotations
@@ -65,15 +66,15 @@ def _serve(directory: Path, listen: str) -> None:
     from zraft.web.poller import Watch
     from zraft.web.tokens import make_door
 
-    watch = Watch(directory, os.environ)
+    poller = Watch(directory, os.environ)
     with _bind(listen) as listener:
         address = host_and_port(*listener.getsockname()[:2])
         try:
-            door = make_door(directory, address)
-            page = Page(directory, os.environ, door, lambda: server.should_exit).routes()
-        except OSError:  # nobody could find the keys: probes and metrics are served all the same
+            tokens = make_door(directory, address)
+            page = Page(directory, os.environ, tokens, lambda: server.should_exit).routes()
+        except OSError:  # no tokens, no dashboard; probes and metrics still work
             page = []
-        app = make_app(watch, page)
+        app = make_app(poller, page)
         sys.stdout.write(f"http://{address}\n")
         sys.stdout.flush()
         server = Server(app)
@@ -85,8 +86,8 @@ def _bind(listen: str) -> socket.socket:
     """Return a socket that listens at HOST:PORT.
 
     Raises:
-        ControlError: that is no such text.
-        SupervisorError: it is in use, or not ours (exit 75).
+        ControlError: the text is not HOST:PORT.
+        SupervisorError: the address is in use, or not this machine's (exit 75).
     """
     host, port = parse_listen(listen, "--listen")
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
@@ -103,5 +104,5 @@ def _bind(listen: str) -> socket.socket:
 
 if __name__ == "__main__":
     exit_code = main()
-    # A question may still wait for its answer in a thread; nobody wants it any more.
+    # Do not wait for threads that are still blocked on a request.
     os._exit(exit_code)

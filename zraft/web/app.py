@@ -1,14 +1,13 @@
-"""What this host answers over HTTP, and to whom.
+"""The routes of the HTTP server, and its check of the `Host` header.
 
     /live      200 while the supervisor answers
     /ready     200 while this host's nodes can serve
     /metrics   always 200; Prometheus reads it
     /          the page: `zraft.web.page`
 
-Anybody who reaches the port may read the first three. A web page must not, even if it makes a
-browser on this machine ask for it: nothing allows other origins, and a `Host` that is not ours is
-refused. A page can give its own name our address (DNS rebinding), but then the browser sends that
-name.
+The first three need no authentication, but a web page must not be able to read them through a
+browser on this machine. So no other origin is allowed, and an unknown `Host` is refused: a page can
+point its own name at our address (DNS rebinding), but the browser then sends that name.
 """
 
 from __future__ import annotations
@@ -33,46 +32,46 @@ from zraft.web.metrics import Sight
 from zraft.web.poller import Watch
 
 
-def make_app(watch: Watch, more: Sequence[Route] = ()) -> Starlette:
-    """Return the application for one host; `more`: what else it answers."""
+def make_app(poller: Watch, more: Sequence[Route] = ()) -> Starlette:
+    """Return the application for one host; `more`: additional routes."""
 
     async def live(_request: Request) -> Response:
-        return _answer(health.live(await watch.supervisor.get()))
+        return _answer(health.live(await poller.supervisor.get()))
 
     async def ready(_request: Request) -> Response:
-        return _answer(health.ready(await watch.host.get()))
+        return _answer(health.ready(await poller.host.get()))
 
     async def metrics(request: Request) -> Response:
         encode, content_type = choose_encoder(request.headers.get("accept", ""))
         registry = CollectorRegistry()
-        registry.register(Sight(await watch.host.get()))
+        registry.register(Sight(await poller.host.get()))
         return Response(encode(registry), media_type=content_type)
 
     return Starlette(
         routes=[Route("/live", live), Route("/ready", ready), Route("/metrics", metrics), *more],
-        middleware=[Middleware(OnlyOurNames, names=watch.names)],
+        middleware=[Middleware(OnlyOurNames, names=poller.names)],
     )
 
 
 class OnlyOurNames:
-    """Refuses requests for a host that is not this one."""
+    """Middleware that refuses requests whose `Host` header names another host."""
 
     def __init__(self, app: ASGIApp, names: Collection[str]) -> None:
-        """`names`: this host's, besides every number."""
+        """`names`: this host's names. Every IP address is accepted too."""
         self._app = app
         self._names = names
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         app = self._app
         if scope["type"] == "http" and not is_ours(Headers(scope=scope).get("host"), self._names):
-            app = PlainTextResponse("this is another host: ask for it by its number\n", 403)
+            app = PlainTextResponse("unknown Host header: use the IP address\n", 403)
         await app(scope, receive, send)
 
 
 def is_ours(host: str | None, names: Collection[str]) -> bool:
     """Return whether a `Host` header means this host.
 
-    No page can have a number as its own name, and no browser sends a request without the header.
+    DNS rebinding needs a name, not an IP address, and browsers always send the header.
     """
     if host is None:
         return True
@@ -80,10 +79,10 @@ def is_ours(host: str | None, names: Collection[str]) -> bool:
         name = urlsplit(f"//{host}").hostname or ""
     except ValueError:
         return False
-    return name in names or _is_number(name)
+    return name in names or _is_ip_address(name)
 
 
-def _is_number(name: str) -> bool:
+def _is_ip_address(name: str) -> bool:
     try:
         ipaddress.ip_address(name)
     except ValueError:

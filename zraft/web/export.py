@@ -1,4 +1,4 @@
-"""The page and a story in one file, which opens without a server and without a network."""
+"""Export of the dashboard and a recording as one HTML file that works offline."""
 
 from __future__ import annotations
 

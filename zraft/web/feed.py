@@ -1,10 +1,10 @@
-"""What the page is told: log lines in, the events of its story out.
+"""Conversion of log lines to the dashboard's events.
 
-The page wants to know what each node was at each moment, and every message that matters.
-Heartbeats are most of a trace and say one thing only: this node heard its leader then. So of those
-in a row the page gets the last one, ten times a second. It is taken from the node's answer, because
-only that knows the new election timeout. Where an idle node wrote one line for many heartbeats, the
-page gets them spread evenly over that time.
+The dashboard needs each node's state at each moment, and every significant message. Heartbeats are
+most of a trace and only show that a node had contact with its leader, so consecutive ones are
+reduced to the last, ten times a second. That event is built from the follower's response, because
+only that has the new election timeout. Where an idle node wrote one line for many heartbeats, they
+are spread evenly over that time.
 """
 
 from __future__ import annotations
@@ -36,21 +36,21 @@ UNTOLD = (
     "peer.probed",
     "peer.garbage",
 )
-"""How events begin that say nothing about Raft, but where files are or what a program printed."""
+"""Prefixes of events that the dashboard omits, because they are not about Raft."""
 
 
 class Feed:
-    """Turns merged lines into events. Their times are milliseconds since `began_ns`."""
+    """A converter from merged log lines to events, timed in milliseconds since `began_ns`."""
 
     def __init__(self, began_ns: int) -> None:
-        """Begin; nothing is told before CLOCK_MONOTONIC showed `began_ns`."""
+        """Lines from before `began_ns` (CLOCK_MONOTONIC) are skipped."""
         self._began_ns = began_ns
         self._last_ms = 0.0
         self._beats = Heartbeats()
-        self._heard: dict[str, Event] = {}
+        self._last_beats: dict[str, Event] = {}
         self._folded_ns = 0
         self._answered_ms: dict[str, float] = {}
-        self._moments: dict[str, tuple[object, ...]] = {}
+        self._states: dict[str, tuple[object, ...]] = {}
 
     def tell(self, lines: Iterable[Line]) -> list[Event]:
         """Return the events of the next lines, in their order."""
@@ -59,27 +59,27 @@ class Feed:
             kind = str(line.fields.get("event"))
             if line.old or line.mono_ns < self._began_ns or kind.startswith(UNTOLD):
                 continue
-            if _is_answer(line):
+            if _is_response(line):
                 events += self._skipped(line)
-            moment = tuple(line.fields.get(name) for name in MOMENT)
-            same = self._moments.get(line.node) == moment
+            state = tuple(line.fields.get(name) for name in MOMENT)
+            same = self._states.get(line.node) == state
             if self._beats.is_one(line) and same:
-                self._hear(line)
+                self._note_heartbeat(line)
                 if line.mono_ns - self._folded_ns >= FOLD_NS:
                     self._folded_ns = line.mono_ns
                     events += self._fold()
                 continue
-            self._moments[line.node] = moment
+            self._states[line.node] = state
             events += self._fold()
             fields = line.fields.items()
-            told = {k: v for k, v in fields if k not in UNUSED and v is not None}
-            events.append({"t": self._time(line)} | told)
+            kept = {k: v for k, v in fields if k not in UNUSED and v is not None}
+            events.append({"t": self._time(line)} | kept)
         return events
 
-    def _hear(self, line: Line) -> None:
-        if _is_answer(line):
-            self._heard.pop(line.node, None)  # the order is that of the last ones
-            self._heard[line.node] = _beat(line, self._time(line))
+    def _note_heartbeat(self, line: Line) -> None:
+        if _is_response(line):
+            self._last_beats.pop(line.node, None)  # the order is that of the last ones
+            self._last_beats[line.node] = _beat(line, self._time(line))
 
     def _skipped(self, line: Line) -> list[Event]:
         """Return the heartbeats that a follower answered before this one, and did not write."""
@@ -92,8 +92,8 @@ class Feed:
         return self._fold() + beats if beats else []
 
     def _fold(self) -> list[Event]:
-        beats = [*self._heard.values()]
-        self._heard.clear()
+        beats = [*self._last_beats.values()]
+        self._last_beats.clear()
         return beats
 
     def _time(self, line: Line) -> float:
@@ -103,11 +103,11 @@ class Feed:
 
 
 def is_beat(event: Event) -> bool:
-    """Return whether an event says only that a node heard its leader."""
+    """Return whether an event is a bare heartbeat, without the node's state."""
     return event.get("heartbeat") is True and "role" not in event
 
 
-def _is_answer(line: Line) -> bool:
+def _is_response(line: Line) -> bool:
     fields = line.fields
     return fields.get("event") == "rpc.sent" and fields.get("kind") == "AppendEntriesResponse"
 

@@ -1,7 +1,7 @@
-"""Whether this host is alive, and whether it is ready: for whoever starts, stops and routes.
+"""The liveness and readiness checks, for orchestrators and load balancers.
 
-*Alive* asks only whether the supervisor's loop turns. A host without a leader, a quorum or room on
-its disk is alive: a restart would repair none of these, and would make some of them worse.
+Liveness only checks that the supervisor's loop responds. A host without a leader, a quorum or free
+disk space is alive: a restart would repair none of these, and would make some of them worse.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ MAX_BEHIND = 1000
 
 
 class Health(NamedTuple):
-    """An answer: whether it is so, and what is wrong, if anything."""
+    """The result of a check, and the JSON body of its response."""
 
     good: bool
     says: dict[str, str]
@@ -32,7 +32,7 @@ def live(supervisor_answers: bool) -> Health:
 def ready(host: Host) -> Health:
     """Return whether every node that should run can serve, and there is one.
 
-    Nodes that somebody stopped or paused do not count.
+    Nodes that an operator stopped or paused do not count.
     """
     says = {
         name: node_trouble(status) or "ready"

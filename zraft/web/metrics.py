@@ -1,7 +1,7 @@
-"""This host's numbers as Prometheus reads them.
+"""The Prometheus metrics of this host's nodes.
 
-Where a number means the same as one of etcd's, it has the same name after the prefix. Times are in
-seconds. A node that does not answer has `zraft_up` 0 and no other number of its own.
+A metric that means the same as one of etcd's has the same name after the prefix. Times are in
+seconds. A node that does not answer has `zraft_up` 0 and none of its own metrics.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ KEY_REASONS = frozenset({"key", "unknown_key", "revoked_key"})
 
 
 class Number(NamedTuple):
-    """A number that every node has."""
+    """The definition of a per-node metric."""
 
     kind: type[CounterMetricFamily | GaugeMetricFamily]
     name: str
@@ -40,7 +40,7 @@ class Number(NamedTuple):
 
 
 class PeerNumber(NamedTuple):
-    """A number that a node has for each other member, or for some of them."""
+    """The definition of a per-peer metric; `read` returns None where it does not apply."""
 
     name: str
     help: str
@@ -51,13 +51,13 @@ NUMBERS = (
     Number(
         GaugeMetricFamily,
         "zraft_server_has_leader",
-        "Whether the node hears a leader, or leads and hears a majority.",
+        "Whether the node has contact with a leader or, as the leader, with a majority.",
         is_in_contact,
     ),
     Number(
         GaugeMetricFamily,
         "zraft_server_is_leader",
-        "Whether the node leads.",
+        "Whether the node is the leader.",
         lambda status: status.role == "leader",
     ),
     Number(
@@ -87,7 +87,7 @@ NUMBERS = (
     Number(
         CounterMetricFamily,
         "zraft_server_proposals_failed_total",
-        "Writes that this node took and that failed, or whose outcome is unknown.",
+        "Writes that this node accepted and that failed, or whose outcome is unknown.",
         lambda status: status.counters.get("proposals.failed", 0),
     ),
     Number(
@@ -99,19 +99,19 @@ NUMBERS = (
     Number(
         GaugeMetricFamily,
         "zraft_mvcc_db_total_size_in_bytes",
-        "What the key-value store takes, by a formula that is the same on all nodes.",
+        "The size of the key-value store, by a formula that is the same on all nodes.",
         lambda status: status.store_bytes,
     ),
     Number(
         GaugeMetricFamily,
         "zraft_mvcc_db_total_size_in_use_in_bytes",
-        "What keys and leases take: the part of the store that does not yield to writes.",
+        "The size of keys and leases: the store without its reclaimable history.",
         lambda status: status.store_bytes - status.store_reclaimable_bytes,
     ),
     Number(
         GaugeMetricFamily,
         "zraft_server_quota_backend_bytes",
-        "How much it may take before it refuses writes; 0 for no limit.",
+        "The store's quota, above which it refuses writes; 0 for no limit.",
         lambda status: status.store_max_bytes,
     ),
     Number(
@@ -136,12 +136,12 @@ PEER_NUMBERS = (
     ),
     PeerNumber(
         "zraft_network_voter_silence_seconds",
-        "How long a leader has not heard a voter.",
+        "The time since the leader's last contact with a voter.",
         lambda peer: _scaled(peer.contact_ms, 1000) if peer.voter else None,
     ),
     PeerNumber(
         "zraft_network_peer_round_trip_time_seconds",
-        "The shortest time of late that a message took to another member and back.",
+        "The shortest recent round-trip time to another member.",
         lambda peer: _scaled(peer.round_trip_us, 1e6),
     ),
     PeerNumber(
@@ -157,16 +157,15 @@ def _scaled(value: int | None, unit: float) -> float | None:
 
 
 class Sight(Collector):
-    """One look at this host, for `generate_latest`."""
+    """A Prometheus collector for one sample of this host's state."""
 
     def __init__(self, host: Host) -> None:
-        """Take what was seen of the host."""
         self._host = host
         self._cluster = host.cluster
         self._statuses = [status for status in host.statuses.values() if status is not None]
 
     def collect(self) -> Iterator[Metric]:
-        """Yield every number of every node."""
+        """Yield every metric of every node."""
         host = self._host
         yield self._gauge(
             "zraft_up",
@@ -175,7 +174,7 @@ class Sight(Collector):
         )
         restarts = CounterMetricFamily(
             "zraft_process_restarts_total",
-            "How often the supervisor has started the node again.",
+            "How often the supervisor has restarted the node.",
             labels=LABELS,
         )
         for name, row in host.rows.items():
@@ -183,13 +182,13 @@ class Sight(Collector):
         yield restarts
         yield self._gauge(
             "zraft_server_heartbeat_interval_seconds",
-            "How often a leader says that it lives: the measure for everything slow.",
+            "The configured heartbeat interval, which alerts use as their unit of time.",
             ((name, host.heartbeat_ms / 1000) for name in host.statuses),
         )
-        for number in NUMBERS:
-            family = number.kind(number.name, number.help, labels=LABELS)
+        for metric in NUMBERS:
+            family = metric.kind(metric.name, metric.help, labels=LABELS)
             for status in self._statuses:
-                family.add_metric((self._cluster, status.name), number.read(status))
+                family.add_metric((self._cluster, status.name), metric.read(status))
             yield family
         yield self._syncs()
         yield from map(self._peers, PEER_NUMBERS)
@@ -221,17 +220,17 @@ class Sight(Collector):
             )
         return family
 
-    def _peers(self, number: PeerNumber) -> Metric:
-        family = GaugeMetricFamily(number.name, number.help, labels=(*LABELS, "to"))
+    def _peers(self, metric: PeerNumber) -> Metric:
+        family = GaugeMetricFamily(metric.name, metric.help, labels=(*LABELS, "to"))
         for status in self._statuses:
             for peer in status.peers:
-                value = number.read(peer)
+                value = metric.read(peer)
                 if value is not None:
                     family.add_metric((self._cluster, status.name, peer.name), value)
         return family
 
     def _refused(self) -> Iterator[Metric]:
-        """Yield what sockets refused: for the key of whoever sent it, and for any other reason."""
+        """Yield the counts of refused frames: authentication failures, and all other reasons."""
         keys = CounterMetricFamily(
             "zraft_auth_refused_total",
             "Connections (port gate) and messages that were refused because of their key.",
@@ -239,7 +238,7 @@ class Sight(Collector):
         )
         dropped = CounterMetricFamily(
             "zraft_network_frames_dropped_total",
-            "Frames that arrived at any socket of the node and were thrown away.",
+            "Frames that arrived at any socket of the node and were dropped.",
             labels=(*LABELS, "reason"),
         )
         for status in self._statuses:

@@ -1,12 +1,12 @@
-"""The live page: its files, the story of the cluster as a stream, and what a click does.
+"""The routes of the live dashboard: its static files, its event stream, and its actions.
 
     /                  the page; nothing in it is secret
-    /events            the story, one JSON array a line, for as long as somebody reads it
+    /events            a stream of events, one JSON array per line
     /do                one verb of `zraft.web.verbs`
 
-The last two want a key (`zraft.web.tokens`) in a header, which no other page can send, and answer
-only this machine. The stream reads the log files as `zraft logs tail -f` does. As long as somebody
-looks, the nodes are asked to log every message; while nobody does, nothing runs.
+The last two require a token (`zraft.web.tokens`) in a header, which no other page can send, and
+answer only this machine. The stream reads the log files as `zraft logs tail -f` does. While a
+viewer is connected, the nodes are asked to trace every message; otherwise nothing runs.
 """
 
 from __future__ import annotations
@@ -38,12 +38,12 @@ from zraft.web.texts import EntryTexts
 from zraft.web.tokens import KEY_HEADER, Door, Right
 from zraft.web.verbs import Wish, carry_out
 
-TAIL_BYTES = 256 << 10  # of each file, for the story so far
+TAIL_BYTES = 256 << 10  # of each file, for the initial events
 POLL_S = 0.1
 POLL_NS = int(POLL_S * 1e9)
 DISCOVER_EVERY = 10  # polls
 TRACE_EVERY_S = 5
-TRACE_MS = 12_000  # one question may get lost
+TRACE_MS = 12_000  # long enough to survive one lost request
 TYPES = {".html": "text/html", ".js": "text/javascript", ".css": "text/css"}
 HEADERS = {
     "Content-Security-Policy": "default-src 'self'; img-src data:; base-uri 'none'; "
@@ -55,20 +55,20 @@ HEADERS = {
 
 
 class Page:
-    """The routes of the page for one cluster, whose directory is `link`."""
+    """The dashboard's routes for one cluster, whose directory is `link`."""
 
     def __init__(
-        self, link: Path, environ: Mapping[str, str], door: Door, is_ending: Callable[[], bool]
+        self, link: Path, environ: Mapping[str, str], tokens: Door, is_ending: Callable[[], bool]
     ) -> None:
-        """`is_ending`: whether the process is told to end, so that no stream keeps it."""
+        """`is_ending`: whether the process is shutting down, so that streams must end."""
         self._link = link
         self._environ = environ
-        self._door = door
+        self._tokens = tokens
         self._is_ending = is_ending
         self._traces = Recent(self._ask_for_traces)
 
     def routes(self) -> list[Route]:
-        """Return them; they come after all others, because a file may have any name."""
+        """Return the routes. Register them last, because `/{name}` matches any path."""
         return [
             Route("/events", self._events, methods=["GET"]),
             Route("/do", self._do, methods=["POST"]),
@@ -91,7 +91,7 @@ class Page:
         )
         if not is_here:
             return None
-        return self._door.right_of(request.headers.get(KEY_HEADER, ""))
+        return self._tokens.right_of(request.headers.get(KEY_HEADER, ""))
 
     async def _events(self, request: Request) -> Response:
         right = self._right(request)
@@ -107,29 +107,29 @@ class Page:
         if self._right(request) != "act" or request.headers.get("origin") != ours:
             return _refusal()
         try:
-            wish = msgspec.json.decode(await request.body(), type=Wish)
+            action = msgspec.json.decode(await request.body(), type=Wish)
         except msgspec.MsgspecError as error:
             return PlainTextResponse(f"{error}\n", 400, HEADERS)
-        done = await carry_out(wish, self._link.name, self._environ)
+        done = await carry_out(action, self._link.name, self._environ)
         return Response(msgspec.json.encode(done), headers=HEADERS, media_type="application/json")
 
     async def _stream(self, right: Right) -> AsyncIterator[bytes]:
-        """Yield what the page has to know first, then events; the reader's end cancels this."""
-        story = await asyncio.to_thread(Story, self._link.name, self._environ)
+        """Yield the cluster's description, then events, until the client disconnects."""
+        reader = await asyncio.to_thread(Story, self._link.name, self._environ)
         traces = asyncio.create_task(self._keep_traces())
         try:
-            yield _line(story.about | {"can": {"act": right == "act"}})
+            yield _line(reader.about | {"can": {"act": right == "act"}})
             while not self._is_ending():
-                events = await asyncio.to_thread(story.read_new)
+                events = await asyncio.to_thread(reader.read_new)
                 if events:
                     yield _line(events)
                 await asyncio.sleep(POLL_S)
         finally:
             traces.cancel()
-            story.close()
+            reader.close()
 
     async def _keep_traces(self) -> None:
-        """Have every message logged until this is cancelled. Viewers share the questions."""
+        """Keep full tracing on until this is cancelled. Viewers share the requests."""
         while True:
             await self._traces.get()
             await asyncio.sleep(TRACE_EVERY_S)
@@ -143,13 +143,13 @@ class Page:
 
 
 class Story:
-    """The events of a cluster, as its files grow. Blocks."""
+    """A blocking reader that follows a cluster's log files and returns dashboard events."""
 
     def __init__(self, name: str, environ: Mapping[str, str]) -> None:
         """Read the ends of all files."""
         self._cluster = cluster = Cluster.open(name, environ)
         self._files = open_logs(cluster, None, lambda _host, _silent: None)
-        if self._files.elsewhere:  # their lines come late, and a sieve has to know them in time
+        if self._files.elsewhere:  # remote lines come too late for sampling
             self._merger, self._choose = Merger(WINDOW_ELSEWHERE_NS), None
         else:
             self._merger, self._choose = Merger(WINDOW_NS + POLL_NS), Sieve().choose

@@ -1,7 +1,7 @@
-"""What this host's nodes and their supervisor say.
+"""Polling of this host's nodes and their supervisor.
 
-They are asked apart, because neither may hide what the other one does: a supervisor that hangs is
-no reason to send clients away from its nodes. So what should run comes from its record.
+They are polled separately, because a hung supervisor is no reason to send clients away from its
+nodes. For the same reason, the desired state of the nodes is read from the supervisor's record.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from zraft.web.recent import Recent
 
 
 class Host(NamedTuple):
-    """The nodes of this host: their processes, and what they say, None for no answer."""
+    """A sample of this host's nodes: their processes, and their statuses (None: no reply)."""
 
     cluster: str
     heartbeat_ms: int
@@ -31,13 +31,13 @@ class Host(NamedTuple):
 
 
 class Watch:
-    """See the module. Each question goes out at most once a second.
+    """The cached state of this host's nodes and supervisor, each polled at most once a second.
 
-    `names`: what this host is called. `supervisor`: whether it answers.
+    `names`: this host's names. `supervisor`: whether the supervisor responds.
     """
 
     def __init__(self, link: Path, environ: Mapping[str, str]) -> None:
-        """Watch the cluster whose directory is `link`. Connects to nobody yet.
+        """Poll the cluster whose directory is `link`; connections are opened on first use.
 
         Raises:
             NotRunning, ForeignDataError, StorageError: there is no such cluster, or its file is not
@@ -51,7 +51,7 @@ class Watch:
 
 
 def _ask_nodes(view: ClusterView) -> Host:
-    with contextlib.suppress(ZraftError):  # the disk gives no answer: the last one has to do
+    with contextlib.suppress(ZraftError):  # unreadable: keep the last version
         view.reload()
     names = [member.name for member in view.file.members]
     answers = view.ask_all(names, GetStatus(), timeout_ms=ASK_MS)

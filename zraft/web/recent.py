@@ -1,4 +1,4 @@
-"""An answer that is a second old at most, however many want it, and one question at a time."""
+"""A one-second cache of a blocking call, shared by concurrent callers."""
 
 from __future__ import annotations
 
@@ -14,20 +14,19 @@ T = TypeVar("T")
 
 
 class Recent(Generic[T]):
-    """What `ask` returned last.
+    """The cached result of `ask`.
 
-    `ask` blocks, so it runs in a thread, and never twice at once: it may own sockets. A caller that
-    goes away does not end the question, because others may wait for the same answer.
+    `ask` blocks, so it runs in a thread, and never concurrently: it may own sockets. Cancelling a
+    caller does not cancel the call, because others may wait for the same result.
     """
 
     def __init__(self, ask: Callable[[], T]) -> None:
-        """Ask nothing yet."""
         self._ask = ask
         self._answer: asyncio.Task[T] | None = None
         self._asked_ms = 0
 
     async def get(self) -> T:
-        """Return the answer, and ask first if the last question was a second ago."""
+        """Return the result, calling `ask` first if the last call was a second or more ago."""
         now_ms = clock.now_ms()
         if self._answer is None or (
             self._answer.done() and now_ms - self._asked_ms >= ASK_EVERY_MS

@@ -1,11 +1,11 @@
-"""Leaves out messages that the page does not draw, before they cost anything.
+"""Sampling of trace lines: drop messages that the dashboard would not draw, before parsing.
 
-The page draws messages around a turn of the story, and around a write after a silence (`matters` in
-page/history.js). At all other times they are nearly everything that nodes log, and tell the page
-only how far each node is. For that, the newest message of each kind is enough, ten times a second.
+The dashboard draws messages around significant events, and around a write after a pause (`matters`
+in page/history.js). At all other times, messages are nearly everything that nodes log, and only
+show each node's progress. For that, the newest message of each kind is enough, ten times a second.
 
-What happens around a message is known when every node has written its lines of that time. So
-messages wait here for one round of reading.
+Whether a message is near such an event is known only when every node has written its lines for that
+time. So messages are held back for one round of reading.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ from zraft.cluster.logs.files import LogFile, NewLines
 from zraft.web.feed import UNTOLD
 
 AROUND = 3
-"""Rounds that belong to a scene of the page: its 60 ms, and what nodes write down late."""
+"""Rounds kept around a significant event: the dashboard's 60 ms, plus late log writes."""
 SILENCE = 3
-"""Rounds without a write that make the next one worth looking at; the page counts 400 ms."""
+"""Rounds without a write after which the next one is significant; the dashboard uses 400 ms."""
 
 _EVENT, _AFTER_MSG = b'"event":"', b'","seq":'  # telemetry writes event, msg and seq in a row
 _APPENDS = (b'rpc.sent","msg":"AppendEntries', b'rpc.received","msg":"AppendEntries')
@@ -26,20 +26,20 @@ _USUAL = (
     *(_COMMIT, _WRITE, b"request.", b"trace.suppressed"),
     *(name.encode() for name in UNTOLD),
 )
-"""How events begin that make no scene, besides those messages."""
+"""Prefixes of events that are not significant, besides the messages."""
 
 
 class Sieve:
-    """Chooses lines for `LogFiles.read_new`, which asks once a round."""
+    """A line filter for `LogFiles.read_new`, which calls `choose` once a round."""
 
     def __init__(self) -> None:
-        """Leave out nothing at first."""
+        """Keep all lines at first."""
         self._waiting: dict[LogFile, list[tuple[bytes, bytes]]] = {}
         self._scene = AROUND
         self._silent = 0
 
     def choose(self, new: NewLines) -> NewLines:
-        """Return what is new; messages come one round later, if at all."""
+        """Return the lines to keep; messages are returned one round later, if at all."""
         self._scene -= 1
         self._silent += 1
         chosen: NewLines = {}
@@ -51,14 +51,14 @@ class Sieve:
                     self._waiting[file].append((kind, raw))
                 else:
                     chosen[file].append(raw)
-                    self._look(raw)
+                    self._check_significant(raw)
         for file, messages in waiting.items():
             kept = [raw for _, raw in messages] if self._scene > 0 else dict(messages).values()
             chosen[file].extend(kept)
         return chosen
 
-    def _look(self, raw: bytes) -> None:
-        """See whether the page will draw what happens around a line."""
+    def _check_significant(self, raw: bytes) -> None:
+        """Start keeping all messages if this line is a significant event."""
         start = raw.find(_EVENT) + len(_EVENT)
         if raw.startswith(_WRITE, start):
             if self._silent > SILENCE:
@@ -69,9 +69,9 @@ class Sieve:
 
 
 def kind_of(raw: bytes) -> bytes:
-    """Return which message a line tells of, without its numbers; nothing if it is to be kept.
+    """Return the kind of message in a line; empty if the line must always be kept.
 
-    A follower's commit index comes with a message, and the leader's says the same of all.
+    A follower's commit index counts as a message, because the leader's line has the same index.
     """
     start = raw.find(_EVENT) + len(_EVENT)
     if raw.startswith(_APPENDS, start):

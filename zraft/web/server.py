@@ -1,4 +1,4 @@
-"""The HTTP server, asleep until somebody asks.
+"""The uvicorn server, tuned to sleep when idle and to keep probes responsive.
 
 uvicorn's own loop wakes up ten times a second, to see whether it should end and to put the time
 into a header. Here a signal wakes it up, and answers have no such header.
@@ -24,7 +24,7 @@ FIRST_REQUEST_S = 10.0
 
 
 class Connection(H11Protocol):
-    """An HTTP connection that cannot keep a later one out."""
+    """An HTTP connection that evicts an older one when the limit is reached."""
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         """Close the oldest idle connection if there are too many, else the oldest of all."""
@@ -62,7 +62,7 @@ class Server(uvicorn.Server):
     """Serves one application until a signal comes."""
 
     def __init__(self, app: ASGIApp) -> None:
-        """`run` begins."""
+        """Configure the server; `run` starts it."""
         super().__init__(
             uvicorn.Config(
                 app,
@@ -77,17 +77,17 @@ class Server(uvicorn.Server):
                 timeout_graceful_shutdown=1,
             )
         )
-        self._told = asyncio.Event()
+        self._exiting = asyncio.Event()
         self._loop: asyncio.AbstractEventLoop | None = None
 
     async def main_loop(self) -> None:
         """Wait for a signal."""
         self._loop = asyncio.get_running_loop()
         if not self.should_exit:
-            await self._told.wait()
+            await self._exiting.wait()
 
     def handle_exit(self, sig: int, frame: FrameType | None) -> None:
-        """Take a signal."""
+        """Handle a terminating signal."""
         super().handle_exit(sig, frame)
         if self._loop is not None:
-            self._loop.call_soon_threadsafe(self._told.set)
+            self._loop.call_soon_threadsafe(self._exiting.set)

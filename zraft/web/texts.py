@@ -1,4 +1,4 @@
-"""What the newest entries say, read from the logs on disk: index and term name an entry."""
+"""Descriptions of the newest log entries, read from disk and identified by index and term."""
 
 from __future__ import annotations
 
@@ -11,26 +11,26 @@ from zraft.machine.kv.describe import entry_text
 from zraft.storage.tail import LogTail
 
 MOST = 200
-"""How many entries of a log are told at once: more than any screen shows."""
+"""How many entries of a log are returned per call: more than any screen shows."""
 KNOWN = 20 * MOST
 COST = 200
-"""Reading takes at most one part in so many of the time."""
+"""Reading may use at most 1/200 of the time."""
 
 Text = tuple[int, int, str]
-"""Index, term, what it says."""
+"""Index, term and description of an entry."""
 
 
 class EntryTexts:
-    """Tells each entry once, although each node has it."""
+    """A reader of the nodes' logs that returns each entry once, although each node has it."""
 
     def __init__(self, directory: Path, names: Iterable[str]) -> None:
-        """Read nothing yet. `directory`: the cluster's; `names`: the nodes of this host."""
+        """`directory` is the cluster's; `names` are the nodes of this host."""
         self._logs = [LogTail(directory / name / "wal") for name in names]
         self._known: dict[tuple[int, int], None] = {}
         self._next_ms = 0
 
     def read_new(self) -> list[Text]:
-        """Return what no earlier call has returned; nothing, if it is too early to look again."""
+        """Return the entries not returned before; nothing if the rate limit forbids a read."""
         began_ms = clock.now_ms()
         if began_ms < self._next_ms:
             return []
@@ -44,12 +44,12 @@ class EntryTexts:
         try:
             runs = log.read_new(MOST)
         except (ZraftError, OSError, ValueError, TypeError):
-            # not there, damaged, or a newer version's: the page goes on without texts
+            # missing, damaged, or a newer format: the dashboard works without descriptions
             return
         rows = [
-            (run.first_index + place, term, payload)
+            (run.first_index + position, term, payload)
             for run in runs
-            for place, (term, payload) in enumerate(zip(run.terms, run.payloads, strict=True))
+            for position, (term, payload) in enumerate(zip(run.terms, run.payloads, strict=True))
         ]
         for index, term, payload in rows[-MOST:]:
             if (index, term) not in self._known:

@@ -1,8 +1,8 @@
-"""Where the page is, and the two keys to it: one to look, one to act.
+"""The dashboard's address and its two access tokens: read-only ("look") and full ("act").
 
-Any user of this machine reaches a port of the loopback, so the address alone opens nothing. The web
-process makes new keys at each start and writes them where only the cluster's owner can read them.
-`zraft dashboard` puts one into the URL's fragment, which no browser sends to anybody.
+Any user of this machine can reach a loopback port, so the dashboard requires a token. The web
+process creates new tokens at each start and writes them where only the cluster's owner can read
+them. `zraft dashboard` puts one into the URL's fragment, which browsers never send.
 """
 
 from __future__ import annotations
@@ -23,25 +23,25 @@ KEY_HEADER = "X-Zraft-Token"
 
 
 class Door(msgspec.Struct, frozen=True):
-    """`web.json`, while the web process runs."""
+    """The content of `web.json`: the address and tokens of the running web process."""
 
     address: str  # HOST:PORT
     look: str
     act: str
 
-    def right_of(self, key: str) -> Right | None:
-        """Return what a key allows."""
-        if hmac.compare_digest(key.encode(), self.act.encode()):
+    def right_of(self, token: str) -> Right | None:
+        """Return the permission that a token grants; None if it is invalid."""
+        if hmac.compare_digest(token.encode(), self.act.encode()):
             return "act"
-        return "look" if hmac.compare_digest(key.encode(), self.look.encode()) else None
+        return "look" if hmac.compare_digest(token.encode(), self.look.encode()) else None
 
     def url(self, right: Right) -> str:
-        """Return the page's URL with a key in it."""
+        """Return the dashboard's URL with a token in it."""
         address = self.address.replace("0.0.0.0", "127.0.0.1").replace("[::]", "[::1]")
         return f"http://{address}/#token={self.act if right == 'act' else self.look}"
 
     def is_open(self) -> bool:
-        """Return whether the web process that made these keys answers."""
+        """Return whether the web process that created these tokens responds."""
         connection = http.client.HTTPConnection(self.address, timeout=2)
         try:
             connection.request("HEAD", "/events", headers={KEY_HEADER: self.look})
@@ -53,15 +53,15 @@ class Door(msgspec.Struct, frozen=True):
 
 
 def door_file(directory: Path) -> Path:
-    """Return where the keys are, for a cluster's directory."""
+    """Return the path of `web.json` in a cluster's directory."""
     return directory / WEB_FILE
 
 
 def make_door(directory: Path, address: str) -> Door:
-    """Make new keys and write them down. OSError: nobody could find them there."""
-    door = Door(address, secrets.token_urlsafe(16), secrets.token_urlsafe(16))
-    replace_file(OS_FILES, door_file(directory), msgspec.json.encode(door))
-    return door
+    """Create new tokens and write them to `web.json`; OSError if that fails."""
+    tokens = Door(address, secrets.token_urlsafe(16), secrets.token_urlsafe(16))
+    replace_file(OS_FILES, door_file(directory), msgspec.json.encode(tokens))
+    return tokens
 
 
 def read_door(directory: Path) -> Door | None:

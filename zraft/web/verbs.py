@@ -1,4 +1,4 @@
-"""What a click on the page can do: a closed list, through the same calls as the command line."""
+"""The actions that the dashboard can perform, through the same calls as the CLI."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ MOST_CHARACTERS = 100
 
 
 class Wish(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A click: a verb, and what it needs."""
+    """A request from the dashboard: a verb and its arguments."""
 
     verb: Literal["write", "kill", "start", "restart", "pause", "resume", "split", "heal"]
     node: str = ""
@@ -30,41 +30,41 @@ class Wish(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Done(msgspec.Struct, frozen=True):
-    """What came of it, in words; `ok`: it was done."""
+    """The result of an action: whether it succeeded, and a message."""
 
     ok: bool
     text: str
 
 
-async def carry_out(wish: Wish, name: str, environ: Mapping[str, str]) -> Done:
-    """Do it to the cluster `name`. A refusal is an answer."""
+async def carry_out(request: Wish, name: str, environ: Mapping[str, str]) -> Done:
+    """Perform an action on the cluster `name`. Errors are returned, not raised."""
     try:
-        if wish.verb == "write":
-            return await _write(wish, name, environ)
-        return await asyncio.to_thread(_control, wish, name, environ)
+        if request.verb == "write":
+            return await _write(request, name, environ)
+        return await asyncio.to_thread(_control, request, name, environ)
     except ZraftError as error:
         return Done(False, f"{error.what}: {error.why}" if error.why else error.what)
 
 
-async def _write(wish: Wish, name: str, environ: Mapping[str, str]) -> Done:
-    if max(len(wish.key), len(wish.value)) > MOST_CHARACTERS:
+async def _write(request: Wish, name: str, environ: Mapping[str, str]) -> Done:
+    if max(len(request.key), len(request.value)) > MOST_CHARACTERS:
         return Done(False, f"a click writes at most {MOST_CHARACTERS} characters")
     async with AsyncClient(name, timeout=TIMEOUT_MS / 1000, environ=environ) as client:
-        written = await client.kv.put(wish.key, wish.value, at=wish.at or None)
+        written = await client.kv.put(request.key, request.value, at=request.at or None)
     return Done(True, f"revision {written.revision}")
 
 
-def _control(wish: Wish, name: str, environ: Mapping[str, str]) -> Done:
-    assert wish.verb != "write"
+def _control(request: Wish, name: str, environ: Mapping[str, str]) -> Done:
+    assert request.verb != "write"
     cluster = Cluster.open(name, environ)
     try:
-        match wish.verb:
+        match request.verb:
             case "split":
-                cluster.faults.partition([wish.nodes], owner=CLI)
+                cluster.faults.partition([request.nodes], owner=CLI)
             case "heal":
                 cluster.faults.heal()
             case "kill" | "start" | "restart" | "pause" | "resume" as action:
-                (result,) = cluster.act(action, [wish.node], timeout_ms=TIMEOUT_MS)
+                (result,) = cluster.act(action, [request.node], timeout_ms=TIMEOUT_MS)
                 if result.failure is not None:
                     raise error_of(result.failure)
     finally:

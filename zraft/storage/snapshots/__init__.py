@@ -1,7 +1,7 @@
-"""Snapshots on disk.
+"""Snapshot files.
 
-files   The steps of snapshots on disk: names in their directory, and a file that grows.
-format  A snapshot file as bytes: how it is written, and how it is checked while it is read.
-reader  Read the snapshots on disk piece by piece, and check them while reading.
-store   The snapshots of one member: files that are either complete or not there.
+store   `SnapshotStore`: writing, receiving and replacing a member's snapshots
+format  the file format, and its incremental parser
+reader  reading and verifying snapshot files
+files   the file operations on the snapshot directory
 """

@@ -1,7 +1,7 @@
-"""The steps of snapshots on disk: names in their directory, and a file that grows.
+"""File operations for snapshots: on their directory, and on a file that is being written.
 
-If the disk refuses a step, that raises a StorageError and ends only the file that was being
-written. Unlike the log, such a file holds nothing that was acknowledged.
+A failed operation raises a StorageError and aborts only the file that was being written. Unlike the
+log, such a file holds nothing that was acknowledged.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ from zraft.storage.files import (
 from zraft.storage.snapshots.format import parse_snapshot_name
 
 SYNC_BYTES = 1 << 20  # written between two syncs
-FREE_BYTES = 4 << 20  # freed at once: 2 ms. Deleting a file of 125 MB at once took 40 to 65 ms
+FREE_BYTES = 4 << 20  # per call: 2 ms. Deleting 125 MB in one call took 40 to 65 ms
 
 
 class SnapshotDirectory:
-    """The names in `snap/`. All methods raise StorageError."""
+    """Operations on the directory `snap/`. All methods raise StorageError."""
 
     def __init__(self, directory: Path, files: Files) -> None:
         self.directory = directory
@@ -89,7 +89,7 @@ class SnapshotDirectory:
             self.files.unlink(path)
 
     def rename(self, source: Path, target: Path) -> None:
-        """Give a file its name, durably; a name that is new does not stay if that fails."""
+        """Rename a file durably; if the sync fails, a rename to a new name is undone."""
         with DiskStep("rename", source):
             replaces = target.name in self.files.listdir(self.directory)
             self.files.rename(source, target)
@@ -106,7 +106,7 @@ class SnapshotDirectory:
 
 
 class GrowingFile:
-    """A file under a temporary name that grows at its end and is synced in small pieces.
+    """An append-only temporary file that is synced in small pieces.
 
     It syncs itself before it takes more than one piece. To choose the time yourself, check
     `is_full`. So no call waits for more than one piece, and the last sync is short.
@@ -125,7 +125,7 @@ class GrowingFile:
 
     @property
     def is_open(self) -> bool:
-        """Whether it takes bytes: it was neither published nor dropped."""
+        """Whether it is writable: neither published nor dropped."""
         return self._fd is not None
 
     @property
@@ -150,13 +150,13 @@ class GrowingFile:
             self._sync(self._fd)
 
     def publish(self, path: Path) -> None:
-        """Make the file durable under its own name; it takes no more bytes."""
+        """Sync the file, give it its final name, and close it."""
         self.sync()
         self._directory.rename(self.path, path)
         self._close()
 
     def drop(self) -> None:
-        """Close and delete it, unless it was published. You can call this again."""
+        """Close and delete the file, unless it was published. This is idempotent."""
         if self._fd is not None:
             self._close()
             self._directory.delete(self.path)

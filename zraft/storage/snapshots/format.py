@@ -1,4 +1,4 @@
-"""A snapshot file as bytes: how it is written, and how it is checked while it is read.
+"""The format of a snapshot file, with its encoder and an incremental, validating parser.
 
     magic "zSNP" · header record · section record · chunk record … · section record … · end record
 
@@ -58,7 +58,7 @@ class RecordType(IntEnum):
 
 
 class Header(NamedTuple):
-    """What the first record says. Size and CRC of `meta` are 0, because they are at the end."""
+    """The content of the first record. Size and CRC of `meta` are 0: they are in the last one."""
 
     format: int
     cluster_id: int
@@ -66,7 +66,7 @@ class Header(NamedTuple):
 
 
 class SnapshotDamage(Exception):
-    """The bytes are not a snapshot from `offset` on. The reader knows which error that is."""
+    """Invalid snapshot bytes at `offset`. The caller converts this to the fitting error."""
 
     def __init__(self, what: str, offset: int, why: str) -> None:
         super().__init__(f"{what} at {offset}: {why}")
@@ -76,7 +76,7 @@ class SnapshotDamage(Exception):
 
 
 class NewerFormat(Exception):
-    """A sound header of a format that this version cannot read."""
+    """A valid header of a format that this version cannot read."""
 
     def __init__(self, number: int) -> None:
         super().__init__(f"format {number}")
@@ -133,7 +133,7 @@ def encode_end(size_bytes: int, crc: int) -> bytes:
 
 
 def decode_header(body: bytes) -> Header:
-    """Return what a header record says.
+    """Decode a header record.
 
     Raises:
         NewerFormat: it has a later format.
@@ -157,7 +157,7 @@ def decode_header(body: bytes) -> Header:
 
 
 def decode_start(data: bytes) -> Header:
-    """Return what the first bytes of a file say.
+    """Decode the magic and the header at the start of a file.
 
     Raises:
         SnapshotDamage: they are not the start of a snapshot.
@@ -184,10 +184,10 @@ def decode_end(record: bytes, size_bytes: int) -> int:
     """
     offset = size_bytes - END_BYTES
     if len(record) != END_BYTES:
-        raise SnapshotDamage("no end record", offset, "the file was cut")
+        raise SnapshotDamage("no end record", offset, "the file is truncated")
     record_type, body = _split_record(record, offset)
     if record_type is not RecordType.END:
-        raise SnapshotDamage("no end record", offset, "the file was cut")
+        raise SnapshotDamage("no end record", offset, "the file is truncated")
     return _check_end(body, offset, size_bytes)
 
 
@@ -217,7 +217,7 @@ def _check_end(body: bytes, offset: int, file_bytes: int) -> int:
 
 
 class SnapshotParser:
-    """Takes a snapshot's bytes in pieces of any size, checks all of them, and returns its chunks.
+    """An incremental parser that validates a snapshot's bytes and returns its chunks.
 
     It holds one record at most. `size_bytes` is the expected size of the whole snapshot: a record
     that claims to be longer than the rest is refused.
@@ -234,7 +234,7 @@ class SnapshotParser:
 
     @property
     def finished(self) -> bool:
-        """Whether the whole snapshot was read and is sound."""
+        """Whether the whole snapshot was read and is valid."""
         return self.crc is not None
 
     def feed(self, data: bytes) -> list[Chunk]:

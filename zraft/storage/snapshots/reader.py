@@ -1,4 +1,4 @@
-"""Read the snapshots on disk piece by piece, and check them while reading."""
+"""Incremental reading and verification of snapshot files."""
 
 from __future__ import annotations
 
@@ -36,14 +36,14 @@ def verify_snapshot(
     files: Files = OS_FILES,
     on_chunk: Callable[[], None] | None = None,
 ) -> SnapshotMeta:
-    """Read a whole snapshot, check every byte, and return what it says about itself.
+    """Read a whole snapshot, check every byte, and return its metadata.
 
-    `identity` says whose it must be. `on_chunk` is called after each chunk.
+    `identity` is the expected owner. `on_chunk` is called after each chunk.
 
     Raises:
         CorruptLogError: the snapshot is damaged; names file and offset.
         ForeignDataError: it belongs to another cluster, or has a newer format.
-        StorageError: the disk refused.
+        StorageError: an I/O error.
     """
     meta = read_snapshot_meta(path, identity, files=files)
     for _ in read_chunks(path, meta, files=files):
@@ -55,7 +55,7 @@ def verify_snapshot(
 def read_snapshot_meta(
     path: Path, identity: Identity | None = None, *, files: Files = OS_FILES
 ) -> SnapshotMeta:
-    """Return what a snapshot's first and last records say. Raises the same errors."""
+    """Return the metadata in a snapshot's first and last records. Raises as `verify_snapshot`."""
     header = read_header(path, files=files)
     _check_header(path, header, identity)
     return header.meta
@@ -63,7 +63,7 @@ def read_snapshot_meta(
 
 def read_header(path: Path, *, files: Files = OS_FILES) -> Header:
     """Return the first record, with size and CRC, whatever the file's name and cluster."""
-    with _opened(path, files) as fd, _blaming(path):
+    with _opened(path, files) as fd, _as_corruption(path):
         size_bytes = files.size(fd)
         header = decode_start(read_exactly(files, fd, MAX_START_BYTES, 0))
         offset = max(0, size_bytes - END_BYTES)
@@ -76,16 +76,16 @@ def read_chunks(path: Path, meta: SnapshotMeta, *, files: Files = OS_FILES) -> I
 
     Raises:
         CorruptLogError: the file is damaged; possibly raised only after some chunks.
-        StorageError: the disk refused.
+        StorageError: an I/O error.
     """
-    with _opened(path, files) as fd, _blaming(path):
+    with _opened(path, files) as fd, _as_corruption(path):
         parser = SnapshotParser(meta.size_bytes)
         offset = 0
         while data := read_exactly(files, fd, READ_BYTES, offset):
             yield from parser.feed(data)
             offset += len(data)
         if not parser.finished:
-            raise SnapshotDamage("no end record", parser.offset, "the file was cut")
+            raise SnapshotDamage("no end record", parser.offset, "the file is truncated")
         if parser.crc != meta.crc:
             raise SnapshotDamage("another snapshot", 0, "its checksum is not the expected one")
 
@@ -94,7 +94,7 @@ class SnapshotReader:
     """An open snapshot, to be sent in pieces. It stays readable when a newer one replaces it.
 
     Raises:
-        StorageError: the disk refused, or the file is gone.
+        StorageError: an I/O error, or the file is gone.
     """
 
     def __init__(self, path: Path, meta: SnapshotMeta, files: Files) -> None:
@@ -113,14 +113,14 @@ class SnapshotReader:
         """Return `length` bytes from `offset`, fewer only at the end of the file.
 
         Raises:
-            StorageError: the disk refused.
+            StorageError: an I/O error.
         """
         assert self._fd is not None, "it was closed"
         with DiskStep("read", self.path):
             return read_exactly(self._files, self._fd, length, offset)
 
     def close(self) -> None:
-        """Close it. You can call this again."""
+        """Close the file. This is idempotent."""
         if self._fd is not None:
             self._files.close(self._fd)
             self._fd = None
@@ -150,7 +150,7 @@ def _opened(path: Path, files: Files) -> Iterator[int]:
 
 
 @contextlib.contextmanager
-def _blaming(path: Path) -> Iterator[None]:
+def _as_corruption(path: Path) -> Iterator[None]:
     """Report damage on our own disk as corruption, with the name of the file."""
     try:
         yield

@@ -1,4 +1,4 @@
-"""The snapshots of one member: files that are either complete or not there.
+"""The snapshots of one member, each published atomically.
 
     snap/<index, 20 digits>-<term>.snap    the newest, and the one before it until that is complete
     snap/writing.tmp                       one that this node takes
@@ -10,7 +10,7 @@ a complete snapshot if it ever held one. A snapshot is never changed in place, b
 between clearing and rewriting would lose both.
 
 Layout of the file: `storage.snapshots.format`. How snapshot and log are combined at a start:
-`storage.recovery`. For people: docs/PROTOCOL.md, "Snapshots".
+`storage.recovery`. See also docs/PROTOCOL.md, "Snapshots".
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ class IncomingKey(NamedTuple):
 
 
 class SnapshotStore:
-    """The directory `snap/` of a member, for one owner, which holds the member's lock."""
+    """The directory `snap/` of a member. Its single owner must hold the member's lock."""
 
     def __init__(
         self,
@@ -76,7 +76,7 @@ class SnapshotStore:
         report: Report = no_report,
         on_checked: Callable[[], None] | None = None,
     ) -> None:
-        """Touch nothing yet. `load` calls `on_checked` after each chunk that it has checked."""
+        """`load` calls `on_checked` after each chunk that it has verified."""
         self.directory = directory
         self.identity = identity
         self.newest: SnapshotMeta | None = None
@@ -103,7 +103,7 @@ class SnapshotStore:
 
         Raises:
             ForeignDataError: a snapshot belongs to another cluster, or has a newer format.
-            StorageError: the disk refused.
+            StorageError: an I/O error.
         """
         self._directory.delete_temporary()
         self._directory.sync()  # after kill -9, a name may exist only in the page cache
@@ -128,7 +128,7 @@ class SnapshotStore:
 
         Raises:
             ForeignDataError: a snapshot belongs to another cluster, or has a newer format.
-            StorageError: the disk refused.
+            StorageError: an I/O error.
         """
         found: list[SnapshotMeta] = []
         for path in self._directory.snapshots():
@@ -141,7 +141,7 @@ class SnapshotStore:
 
         Raises:
             CorruptLogError: the file is damaged; possibly raised only after some chunks.
-            StorageError: the disk refused.
+            StorageError: an I/O error.
         """
         return read_chunks(self._path(meta), meta, files=self._files)
 
@@ -149,7 +149,7 @@ class SnapshotStore:
         """Open a snapshot for sending. It stays readable when a newer one replaces it.
 
         Raises:
-            StorageError: the disk refused, or the file is gone.
+            StorageError: an I/O error, or the file is gone.
         """
         reader = SnapshotReader(self._path(meta), meta, self._files)
         self._readers = [*filter(lambda reader: reader.is_open, self._readers), reader]
@@ -163,7 +163,7 @@ class SnapshotStore:
         This drops one that is still being written.
 
         Raises:
-            StorageError: the disk refused.
+            StorageError: an I/O error.
         """
         if self._writer is not None:
             self._writer.abort()
@@ -181,7 +181,7 @@ class SnapshotStore:
         what was received so far.
 
         Raises:
-            StorageError: the disk refused.
+            StorageError: an I/O error.
         """
         key = IncomingKey(index, term, size_bytes, crc)
         incoming = self._incoming
@@ -222,11 +222,11 @@ class SnapshotStore:
         """Free a piece of the snapshots that newer ones replaced; return whether there is more.
 
         Raises:
-            StorageError: the disk refused.
+            StorageError: an I/O error.
         """
         if not self._replaced:
             return False
-        path = self._replaced.pop()  # if the disk refuses, give up: the next start deletes it
+        path = self._replaced.pop()  # on an error, give up: the next start deletes it
         if self._directory.free_piece(path):
             self._replaced.append(path)
         return bool(self._replaced)
@@ -261,7 +261,7 @@ class SnapshotWriter:
         mebibyte; call `sync` to do that at a time of your choice.
 
         Raises:
-            StorageError: the disk refused; call `abort`.
+            StorageError: an I/O error; call `abort`.
         """
         assert not self._sealed, "its end is written"
         if not chunk:
@@ -282,7 +282,7 @@ class SnapshotWriter:
         """Make what was written so far durable.
 
         Raises:
-            StorageError: the disk refused; call `abort`.
+            StorageError: an I/O error; call `abort`.
         """
         self._file.sync()
 
@@ -290,7 +290,7 @@ class SnapshotWriter:
         """Write the end and make everything durable, still under the temporary name.
 
         Raises:
-            StorageError: the disk refused; call `abort`.
+            StorageError: an I/O error; call `abort`.
         """
         if not self._sealed:
             crc, size_bytes = self._crc, self._file.size_bytes + END_BYTES
@@ -300,20 +300,20 @@ class SnapshotWriter:
         self._file.sync()
 
     def finish(self) -> SnapshotMeta:
-        """Give the snapshot its name, durably, set older ones aside, and return its description.
+        """Durably publish the snapshot, set older ones aside, and return its metadata.
 
         This is fast after `seal`. The older ones take up space until `SnapshotStore.clean_up`
         reports that nothing is left.
 
         Raises:
-            StorageError: the disk refused; call `abort`.
+            StorageError: an I/O error; call `abort`.
         """
         self.seal()
         self._publish(self._file, self._meta)
         return self._meta
 
     def abort(self) -> None:
-        """Drop it. You can call this again; after `finish` it does nothing."""
+        """Discard the file. This is idempotent, and does nothing after `finish`."""
         self._file.drop()
 
     def _append(self, data: bytes) -> None:
@@ -347,16 +347,16 @@ class Incoming:
         return self._file.size_bytes
 
     def write(self, offset: int, data: bytes) -> bool:
-        """Take a piece if it is the next one; return whether it was.
+        """Append a piece if it is the next one; return whether it was.
 
         Raises:
             DecodeError: it cannot belong to that snapshot; everything received was dropped.
             VersionError: a newer version wrote it; everything received was dropped.
-            StorageError: the disk refused; call `abort`.
+            StorageError: an I/O error; call `abort`.
         """
         if offset != self.next_offset:
             return False
-        with self._distrusting():
+        with self._as_transfer_error():
             if offset + len(data) > self.key.size_bytes:
                 why = f"{self.key.size_bytes} were announced"
                 raise SnapshotDamage("too many bytes", offset, why)
@@ -366,14 +366,14 @@ class Incoming:
         return True
 
     def finish(self) -> SnapshotMeta:
-        """Give the snapshot its name, durably, set older ones aside, and return its description.
+        """Durably publish the snapshot, set older ones aside, and return its metadata.
 
         Raises:
             DecodeError: it is not complete, or not the one announced; it was dropped.
-            StorageError: the disk refused; call `abort`.
+            StorageError: an I/O error; call `abort`.
         """
         header, crc = self._parser.header, self._parser.crc
-        with self._distrusting():
+        with self._as_transfer_error():
             if header is None or crc is None:
                 why = f"it was announced with {self.key.size_bytes} bytes"
                 raise SnapshotDamage("not complete", self.next_offset, why)
@@ -386,7 +386,7 @@ class Incoming:
         return meta
 
     def abort(self) -> None:
-        """Drop it. You can call this again; after `finish` it does nothing."""
+        """Discard the file. This is idempotent, and does nothing after `finish`."""
         self._file.drop()
 
     def _check_header(self) -> None:
@@ -400,7 +400,7 @@ class Incoming:
             raise SnapshotDamage("another snapshot", 0, f"it covers {header.meta.last_id}")
 
     @contextlib.contextmanager
-    def _distrusting(self) -> Iterator[None]:
+    def _as_transfer_error(self) -> Iterator[None]:
         """Report damage as the sender's, not our disk's: it ends only the transfer."""
         what = f"the snapshot {self.key.index}/{self.key.term} of a peer is refused"
         try:
