@@ -13,7 +13,7 @@ import { Player } from "../../zraft/web/page/player.js";
 import { layout, ring } from "../../zraft/web/page/ring.js";
 import { apply, cutLinks, freshState, isCut, termAt } from "../../zraft/web/page/story.js";
 import { timeline } from "../../zraft/web/page/timeline.js";
-import { speak } from "../../zraft/web/page/tongue.js";
+import { speak } from "../../zraft/web/page/language.js";
 import { BUTTONS, VERBS } from "../../zraft/web/page/verbs.js";
 import { why } from "../../zraft/web/page/why.js";
 import { say, weigh } from "../../zraft/web/page/words.js";
@@ -161,11 +161,11 @@ test("why: from a leader back to a timer, from an election back to a death", () 
   const led = history.events.find(event => event.new === "leader");
   assert.deepEqual(sentences(led), [
     "n1 leads term 1.",
-    "n2 votes for n1 in term 1, and writes that down first.",
+    "n2 votes for n1 in term 1, and writes that to disk first.",
     "n1 stands for election in term 1 and votes for itself.",
   ]);
   assert.deepEqual(sentences(history.events.at(-1)), [
-    "n2 hears no leader. It asks: would you vote for me in term 2?",
+    "n2 has no leader. It asks: would you vote for me in term 2?",
     "n2 sees that the process of n1 is gone.",
     "n1 is dead: SIGKILL.",
   ]);
@@ -185,7 +185,7 @@ test("the path of a write: from whoever took it to whoever was told, and nothing
   const steps = [
     "n2 passes the request 1f-3 on to the leader, n1.",
     "n1 leads: the request 1f-3 becomes entry 1.",
-    "n1 writes down entry 1, and sends it to the others.",
+    "n1 appends entry 1, and sends it to the others.",
     "n2 has entry 1 on disk, and tells n1.",
     "Entry 1 is on the disks of a majority. It is safe.",
     "n2 answers the request 1f-3: OK.",

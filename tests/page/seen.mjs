@@ -2,7 +2,7 @@
 
 import { readFileSync } from "node:fs";
 import { seen } from "../../zraft/web/page/seen.js";
-import { speak } from "../../zraft/web/page/tongue.js";
+import { speak } from "../../zraft/web/page/language.js";
 
 speak("zh");
 const steps = readFileSync(process.argv[2], "utf8").trim().split("\n").map(JSON.parse);

@@ -3,7 +3,7 @@
 #
 #     scripts/wheel && ansible-playbook -i INVENTORY configs/deploy/ansible/zraft.yaml
 #
-# Run it again after a change, or with another version. Nodes go on with the version that they were
+# Run it again after a change, or with another version. Nodes keep the version that they were
 # started with, until `zraft cluster restart --rolling`.
 
 - name: Install zraft

@@ -71,7 +71,7 @@ spec:
               path: /ready
               port: http
             timeoutSeconds: 5  # the default of 1 s is less than an answer may take
-          startupProbe:  # nobody answers before there is a cluster: wait a day for it
+          startupProbe:  # fails until the cluster is created: allow a day
             httpGet:
               path: /live
               port: http

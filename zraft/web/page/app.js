@@ -1,4 +1,4 @@
-// The page: a source, the history of its events, a playhead, and the keys that move it.
+// The page's entry point: it connects a source, the history of its events, the playhead and the keyboard.
 
 import { Clicks } from "./clicks.js";
 import { History } from "./history.js";
@@ -7,10 +7,10 @@ import { Player } from "./player.js";
 import { $, element, Screen } from "./screen.js";
 import { live, recording, Refused, unpack } from "./sources.js";
 import { shownAt } from "./timeline.js";
-import { pick, speak } from "./tongue.js";
+import { pick, speak } from "./language.js";
 
 const PACES = [1, 0.25, 4];
-const HIDDEN = 30_000; // a page that nobody has seen for so long stops listening
+const HIDDEN = 30_000; // ms; a page that is hidden for this long disconnects
 const link = new URLSearchParams(location.hash.slice(1));
 const options = new URLSearchParams(location.search);
 const still = matchMedia("(prefers-reduced-motion: reduce)").matches;
@@ -21,7 +21,7 @@ let player;
 let screen;
 let clicks;
 
-// Show a source, in place of the one before it.
+// Show a source, replacing the previous one.
 export function show(next) {
   if (!source) {
     listen();
@@ -48,7 +48,7 @@ function frame(now) {
   requestAnimationFrame(frame);
 }
 
-// Show a source and what it tells, until it ends or another one is shown.
+// Show a source and its events, until it ends or is replaced.
 export async function start(source) {
   const { history: ours, player } = show(source);
   let isFirst = true;
@@ -125,7 +125,7 @@ const KEYS = [
     ["choose a node", "选择节点"],
     event => clicks.choose(clicks.situation().names[event.key - 1]),
   ],
-  [["t"], "t", ["the story as text", "以文字显示"], () => asText($("text").hidden)],
+  [["t"], "t", ["the events as text", "以文字显示"], () => asText($("text").hidden)],
   [["?"], "?", ["these keys", "这些按键"], () => $("keys").showModal()],
 ];
 
@@ -139,7 +139,7 @@ function onKey(event) {
 
 const toggle = () => (player.running ? player.pause() : player.play());
 
-// The address of a recording names the moment that is shown: whoever opens it sees the same.
+// The URL of a recording holds the displayed time, so that a link opens at the same moment.
 function move(how) {
   how();
   if (recorded) location.replace(`#t=${history.time.toReal(player.at).toFixed(3)}`);
@@ -168,7 +168,7 @@ async function copy() {
   const [from, to] = screen.range.map(at => history.time.count(at));
   const lines = history.events.slice(from, to).map(({ i, ...event }) => `${JSON.stringify(event)}\n`);
   if (navigator.clipboard) await navigator.clipboard.writeText(lines.join(""));
-  else copyFrom(element("textarea", { value: lines.join("") })); // some browsers trust no file
+  else copyFrom(element("textarea", { value: lines.join("") })); // some browsers deny the clipboard to file: pages
   $("copy").textContent = pick([`${lines.length} events copied`, `已复制 ${lines.length} 个事件`]);
 }
 
@@ -209,7 +209,7 @@ function kept() {
   try {
     return localStorage.getItem("theme");
   } catch {
-    return null; // a page from a file may keep nothing
+    return null; // a file: page may have no storage
   }
 }
 

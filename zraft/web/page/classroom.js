@@ -1,4 +1,4 @@
-// Lessons in the playground. The address says what is shown: #lesson=NAME, #lessons for all of them, or neither.
+// Lessons in the playground. The URL selects the view: #lesson=NAME, #lessons for the list, or neither.
 
 import { show } from "./app.js";
 import { Course } from "./course.js";
@@ -8,9 +8,9 @@ import { logs } from "./logs.js";
 import { paint } from "./paint.js";
 import { Panel } from "./panel.js";
 import { $, element } from "./screen.js";
-import { pick } from "./tongue.js";
+import { pick } from "./language.js";
 
-const LOOK = 2400; // ms for which the eye is led to something
+const LOOK = 2400; // ms for which something is highlighted
 
 // `core`: see core.js · `lessons`: all of them, in their order · `home()`: shows the playground · `fail(error)`
 export function openClassroom(core, lessons, home, fail) {
@@ -56,7 +56,7 @@ function browserStorage() {
   try {
     return localStorage;
   } catch {
-    return undefined; // a reader who wants no traces
+    return undefined; // storage is disabled
   }
 }
 
@@ -66,7 +66,7 @@ function drawing(name) {
   return made;
 }
 
-// What happens in a lesson, in the place of the playground.
+// The picture of a lesson, shown instead of the playground.
 class Picture {
   constructor() {
     this.figure = drawing("figure");
@@ -84,7 +84,7 @@ class Picture {
     this.draw();
   }
 
-  // Let the picture go on to what has happened now.
+  // Advance the picture to the latest event.
   add(events) {
     const { history, player } = this;
     const before = player.end;
@@ -103,7 +103,7 @@ class Picture {
     this.player?.now();
   }
 
-  // Lead the eye to the logs. Where there is no room for them, they are drawn where somebody reads.
+  // Highlight the logs. If there is no room for them, draw them in the text panel.
   look() {
     const { history, player } = this;
     const card = $("logs").closest(".card");

@@ -1,12 +1,12 @@
-// Buttons and the menu of a node: what they do, and the command that does the same.
+// The buttons and the node menu: their actions, and the equivalent commands.
 
 import { byName } from "./history.js";
 import { leaderOf } from "./ring.js";
 import { $, element } from "./screen.js";
-import { pick } from "./tongue.js";
+import { pick } from "./language.js";
 import { BUTTONS, VERBS, verbsOf } from "./verbs.js";
 
-const GLIMPSE = 500; // ms on the screen; a future that was seen for less casts no shadow
+const GLIMPSE = 500; // ms on the screen; a branch that was shown for less leaves no shadow
 
 export class Clicks {
   constructor(source, history, player, screen) {
@@ -23,13 +23,13 @@ export class Clicks {
     if (source.repeat) $("command").append(element("code", { text: source.repeat })); // the same once more
   }
 
-  // What a click acts on: the cluster as it is now, which need not be the moment that is shown. Where
-  // time can fork, that moment is now.
+  // The state that a click acts on: the cluster's current one, which may not be the displayed one. If the
+  // source can fork, it is the displayed one.
   get state() {
     return this.source.can.fork ? this.history.state(this.player.at) : this.history.head;
   }
 
-  // Who is there, who leads, and the next value to write.
+  // The nodes, the leader, and the next value to write.
   situation() {
     const nodes = Object.values(this.state.nodes).sort((a, b) => byName(a.name, b.name));
     const numbers = [...this.history.texts.values()]
@@ -61,7 +61,7 @@ export class Clicks {
     $("command").classList.toggle("failed", !done.ok);
   }
 
-  // Another future begins at the moment that is shown. What was seen of the old one becomes a shadow.
+  // Fork at the displayed moment. The part of the old branch that was shown becomes a shadow.
   async fork(command) {
     const { source, history, player, screen } = this;
     const at = Math.floor(history.time.toReal(player.at));

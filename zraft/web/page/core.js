@@ -42,7 +42,7 @@ export class Core {
   }
 }
 
-// A function has refused, as a command would: what happened, why, and its code.
+// An error from a called function, with the fields of a command's error: what, why and code.
 export class Refusal extends Error {
   constructor({ what, why, code }) {
     super(why ? `${what}: ${why}` : what);

@@ -1,4 +1,4 @@
-// Which lessons there are, and which of them somebody has finished: kept in this browser, if it lets us.
+// The list of lessons, and which of them are finished (kept in the browser's storage, if available).
 
 const PLACE = "zraft lessons";
 
@@ -29,6 +29,6 @@ function read(storage) {
     const names = JSON.parse(storage?.getItem(PLACE) ?? "[]");
     return Array.isArray(names) ? names : [];
   } catch {
-    return []; // somebody else's text
+    return []; // not written by us
   }
 }

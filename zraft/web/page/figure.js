@@ -1,6 +1,7 @@
-// Figure 16 of the paper as a list of shapes: time to the right, the share of elections that are over upwards.
+// Figure 16 of the paper as a list of shapes: time on the x axis, the share of finished elections on the y
+// axis.
 
-import { pick } from "./tongue.js";
+import { pick } from "./language.js";
 
 const LEFT = 56;
 const BOTTOM = 62;

@@ -1,4 +1,4 @@
-// All events that we know, and what can be seen at any moment of them.
+// The history of events, and the cluster's state at any moment of it.
 //
 // A copy of the state every 200 events makes each moment cheap: the nearest copy before it, and at most
 // 200 events. The newest 20,000 events are kept.
@@ -10,8 +10,8 @@ import { weigh } from "./words.js";
 const COPY_EVERY = 200;
 const KEEP = 20_000;
 const MOST_TEXTS = 2000;
-const CALM = 400; // ms without a write; the next one is worth looking at
-const SCENE = 60; // ms after a turn, or after such a write, in which every message matters
+const CALM = 400; // ms without a write, after which the next write is significant
+const SCENE = 60; // ms after a significant event in which every message is drawn
 const ELECTION = 2000; // ms in which the votes of an election matter
 const MOST = 150; // messages of a scene: under load there are thousands
 const FLIGHT = { RequestVote: 560, RequestVoteResponse: 520, AppendEntriesResponse: 380 };
@@ -23,11 +23,11 @@ export class History {
     this.names = names;
     this.scale = scale;
     this.texts = new Map(); // index → term → what the entry says
-    this.beats = {}; // node → when it heard a heartbeat, if that is all there is to say
+    this.beats = {}; // node → times of the heartbeats that changed nothing else
     this.clear();
   }
 
-  // Begin anew; `gone`: how many older events were forgotten, and `state`: what was true after them.
+  // Reset; `gone`: how many older events were discarded, and `state`: the state after them.
   clear(gone = 0, state = freshState(this.names)) {
     this.time = new Time(this.scale);
     this.events = [];
@@ -36,13 +36,13 @@ export class History {
     this.flights = [];
     this.open = new Map();
     this.lanes = {}; // node → when its role or term changed
-    this.lost = []; // entries that were thrown away
-    this.untold = []; // when a busy node told no more of its messages, and how many those were
+    this.lost = []; // entries that were truncated
+    this.untold = []; // when a busy node suppressed trace lines, and how many
     this.head = state;
     this.copies = [[gone, structuredClone(state)]];
     this.shown = null;
     this.scene = { until: -1, left: 0, write: -CALM, votes: -1, rounds: 0 };
-    this.rounds = new Map(); // who has asked for which term, and when first
+    this.rounds = new Map(); // (candidate, term) → when it first requested votes
   }
 
   add(events) {
@@ -55,7 +55,7 @@ export class History {
     if (this.events.length > KEEP * 1.5) this.forget(this.events.length - KEEP);
   }
 
-  // What entries say: [index, term, text]. Index and term name an entry for ever.
+  // Descriptions of entries: [index, term, text]. Index and term identify an entry.
   learn(entries) {
     for (const [index, term, text] of entries) {
       if (!this.texts.has(index)) this.texts.set(index, new Map());
@@ -82,7 +82,7 @@ export class History {
     const flight = this.arrival(event);
     const weight = weigh(event);
     const matters = this.matters(event, weight);
-    const haste = Math.max(0.3, Math.min(1, 1.3 - this.scene.rounds / 10)); // the tenth attempt is no news
+    const haste = Math.max(0.3, Math.min(1, 1.3 - this.scene.rounds / 10)); // repeated elections play faster
     const at = this.time.place(event.t, {
       matters,
       pause: PAUSES[weight] * haste,
@@ -96,7 +96,7 @@ export class History {
     this.changeLane(event, at);
   }
 
-  // Add what a sentence needs and the line itself does not say.
+  // Add the context that an event's sentence needs and its log line lacks.
   prepare(event) {
     if (event.event.startsWith("fault.")) {
       event.supervisor = !this.head.nodes[event.node];
@@ -110,7 +110,7 @@ export class History {
     }
   }
 
-  // Whether an event gets time on the screen. What happens again and again passes quickly.
+  // Whether an event gets screen time. Repetitive events pass quickly.
   matters(event, weight) {
     const { scene } = this;
     const { event: kind, t } = event;
@@ -177,16 +177,16 @@ export class History {
     if (dropped) flight.to = at + FLIGHT.RequestVote;
     else this.open.set(key, flight);
     this.flights.push(flight);
-    if (this.open.size > KEEP) this.open.clear(); // answers that no trace tells of
+    if (this.open.size > KEEP) this.open.clear(); // messages whose arrival was never traced
   }
 
-  // A message is lost on its way: it stops where it is, or at the door of a node that is down.
+  // A lost message stops where it is, or just before a node that is down.
   stop(flight, at, reason) {
     const due = reason === "down" ? at : (flight.due ?? flight.from + FLIGHT.RequestVote);
     Object.assign(flight, { stops: at, reach: Math.min(1, (at - flight.from) / (due - flight.from)) });
   }
 
-  // Messages in the air, each with `part`: how far it is, from 0 to 1.
+  // Messages in flight, each with its progress `part`, from 0 to 1.
   airborne(shown) {
     const found = [];
     for (let i = this.flights.length - 1; i >= 0 && this.flights[i].from > shown - 6000; i--) {
@@ -202,7 +202,7 @@ export class History {
 
   // -------------------------------------------------------------------------------------- moments
 
-  // The state at a moment on the screen. It belongs to us: do not change it.
+  // The state at a screen time. The caller must not modify it.
   state(shown) {
     return this.stateAfter(this.gone + this.time.count(shown));
   }
@@ -217,7 +217,7 @@ export class History {
     return state;
   }
 
-  // When a node last heard its leader: by a heartbeat, or by what the state knows.
+  // A node's last contact with its leader, from the heartbeats or the state.
   timer(node, t) {
     const beats = this.beats[node.name];
     const count = beats ? search(beats.at, t) : 0;
@@ -226,7 +226,7 @@ export class History {
     return count ? { from, for: beats.due[count - 1] } : null;
   }
 
-  // What to read at a moment: the weightiest of the last sentences.
+  // The sentence to show at a moment: the most important of the recent ones.
   told(shown, atLeast = 1) {
     let best;
     for (let i = this.turnsUntil(shown) - 1; i >= 0; i--) {
@@ -237,7 +237,7 @@ export class History {
     return best;
   }
 
-  // How many messages of the last second no node has told.
+  // How many messages of the last second the nodes did not trace.
   missing(t) {
     const recent = this.untold.filter(([at]) => at > t - 1500 && at <= t);
     return recent.reduce((sum, [, count]) => sum + count, 0);
@@ -280,7 +280,7 @@ export class History {
     this.flights = this.flights.filter(flight => flight.from >= first);
   }
 
-  // Another future begins at a moment. Return the lanes of the old one, to be its shadow.
+  // Fork at a moment. Return the lanes of the old branch, for its shadow.
   cut(shown) {
     const { lanes, copies, flights } = this;
     const kept = this.events.slice(0, this.time.count(shown));
@@ -292,7 +292,7 @@ export class History {
   }
 }
 
-// How far a message is that stops on its way, and how far gone: it begins to fade when `part` is 0.55.
+// The position and fading of a lost message: it begins to fade when `part` is 0.55.
 function stopping({ from, to, stops, reach }, shown) {
   const way = reach * Math.min(1, (shown - from) / (stops - from));
   return { way, part: shown < stops ? 0 : 0.56 + (0.44 * (shown - stops)) / (to - stops) };
@@ -300,7 +300,7 @@ function stopping({ from, to, stops, reach }, shown) {
 
 const linkOf = (from, to, event) => `${from}>${to} ${event.kind} ${event.epoch ?? 0} ${event.frame_seq}`;
 
-// Who asks for votes for which term, first or in earnest. The questions may leave before the node says so.
+// The candidate and term of a vote or pre-vote. Its requests may be logged before the election's start.
 function roundOf({ event, kind, node, role, term, pre_vote: preVote }) {
   if (event === "election.started") return `${node} ${term} ${preVote}`;
   if (kind !== "RequestVote" || event === "rpc.received") return "";
@@ -308,7 +308,7 @@ function roundOf({ event, kind, node, role, term, pre_vote: preVote }) {
   return `${node} ${first ? term + 1 : term} ${first}`;
 }
 
-// Who can still reach whom when these links are cut.
+// The groups of nodes that can still reach each other when these links are cut.
 function groupsOf(names, links) {
   const cut = new Set(links.map(([a, b]) => `${a}>${b}`));
   const groups = [];

@@ -1,10 +1,10 @@
-// Plays a lesson: takes one step after the other from the core, and waits for the picture and the reader.
+// The lesson player: it fetches each step from the core, and waits for the picture and the reader.
 //
-// Nothing moves while somebody reads, and no text comes before the picture has arrived. What a step means is
-// decided in Python (zraft/lab/runner.py); here it is only shown.
+// Nothing moves while the user reads, and no text appears before the picture has caught up. Steps are
+// executed in Python (zraft/lab/runner.py); this module only shows them.
 
 const TEXTS = ["say", "ask"];
-const OPENING = ["nodes", "let"]; // until its nodes have names, a new cluster is no news
+const OPENING = ["nodes", "let"]; // set-up steps, which are not shown on their own
 
 export class Lesson {
   // `picture`: see classroom.js · `panel`: see panel.js
@@ -12,7 +12,7 @@ export class Lesson {
     Object.assign(this, { core, picture, panel });
   }
 
-  // Play it to its end. Return whether all of it came true; not if another one has begun meanwhile.
+  // Play the lesson to its end. Return whether every step held; false if another lesson has started.
   async play(name) {
     const run = (this.run = {});
     const isOver = () => this.run !== run;
@@ -43,13 +43,13 @@ export class Lesson {
     return true;
   }
 
-  // End it, wherever it is.
+  // Stop the lesson.
   stop() {
     if (this.run) this.picture.now();
     this.run = undefined;
   }
 
-  // The text of a step comes first, and then what happens. Return what tells the result.
+  // Show a step's text, then its events. Return the function that shows its result.
   async show(step, isNew) {
     if (step.kind === "nodes") this.picture.begin(step.names);
     if (step.kind === "measure") this.picture.plot(step);

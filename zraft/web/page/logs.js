@@ -3,15 +3,15 @@
 import { byName } from "./history.js";
 import { hue, leaderOf } from "./ring.js";
 import { termAt } from "./story.js";
-import { pick } from "./tongue.js";
+import { pick } from "./language.js";
 
-const GONE = 1500; // how long thrown away entries stay to be seen, on the screen
+const GONE = 1500; // ms of screen time for which truncated entries stay visible
 const NARROW = 15;
 const SHORT = 24;
 const WIDE = 50;
 const GAP = 4;
 
-// `view`: state, texts (index → term → text), lost: entries that were just thrown away.
+// `view`: state, texts (index → term → text), lost: entries that were just truncated.
 export function logs({ state, texts, lost }, { width, compact }) {
   const nodes = Object.values(state.nodes).sort((a, b) => byName(a.name, b.name));
   const leader = leaderOf(nodes);
@@ -94,7 +94,7 @@ function entry(node, { index, x, width, agreed }, left, height, texts, lost) {
   };
 }
 
-// What the leader knows of a log: a line under the entries that are there, a caret where it sends next.
+// The leader's view of a log: a line under the matched entries, a caret at the next index.
 function progress(node, leader, cells, at, left, height) {
   const known = leader?.peers[node.name];
   if (!known || !cells.length) return [];
@@ -131,8 +131,8 @@ function short(text) {
   return value.length > 6 ? `${value.slice(0, 5)}…` : value;
 }
 
-// One sentence while all agree, one for each group while they differ. It tells the keys that the entries
-// we know of have changed last.
+// One sentence while all nodes agree, one for each group while they differ. It shows the keys that the known
+// entries changed last.
 function machines(nodes, texts, room) {
   const groups = new Map();
   for (const node of nodes.filter(one => one.up)) {
@@ -158,7 +158,7 @@ function holds(node, applied, texts) {
   const values = new Map();
   for (let index = Math.max(1, applied - 200); index <= applied; index++) {
     const text = textOf(texts, index, termAt(node, index));
-    const [, changed] = /^(?:−|cas |incr )(.*)$/.exec(text) ?? []; // gone, or nobody here knows its value
+    const [, changed] = /^(?:−|cas |incr )(.*)$/.exec(text) ?? []; // deleted, or its value is unknown here
     const [key] = text.split("=", 1);
     if (text === "txn") values.clear();
     values.delete(changed ?? key);

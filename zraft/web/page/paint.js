@@ -8,7 +8,7 @@ export function paint(parent, shapes) {
   const after = new Map();
   shapes.forEach((shape, i) => {
     const { tag, key: given = `${tag} ${i}`, kids, text, ...attributes } = shape;
-    const key = after.has(given) ? `${given} ${i}` : given; // two messages may leave at once
+    const key = after.has(given) ? `${given} ${i}` : given; // two messages may have the same key
     let element = before.get(key);
     if (element?.tagName !== tag) {
       element?.remove();

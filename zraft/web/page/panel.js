@@ -1,15 +1,15 @@
-// What a lesson looks like: scenes below each other, and one button that goes on.
+// The lesson panel: scenes below each other, and a button to continue.
 //
 // A scene begins with its text, which moves to the top and stays there while what happens is added below it.
 
 import { element } from "./screen.js";
 import { failure, seen } from "./seen.js";
-import { pick } from "./tongue.js";
+import { pick } from "./language.js";
 
 const TEXTS = ["say", "ask"];
 
 export class Panel {
-  // `course`: see course.js · `picture`: now() arrives at once, look() shows the logs and returns a drawing
+  // `course`: see course.js · `picture`: now() jumps to the end, look() shows the logs and returns a drawing
   constructor(course, picture) {
     Object.assign(this, { course, picture });
     this.place = element("section", { id: "lesson", className: "card" });
@@ -68,7 +68,7 @@ export class Panel {
 
   // ------------------------------------------------------------------------------------- the steps
 
-  // Show a step. Return what tells its result, for when the picture has arrived.
+  // Show a step. Return the function that shows its result, once the picture has caught up.
   add(step) {
     const { kind, text } = step;
     const isText = TEXTS.includes(kind);
@@ -109,7 +109,7 @@ export class Panel {
     return () => text && row.append(element("span", { className: refused ? "no" : "", text }));
   }
 
-  // What was seen, and behind it what was expected.
+  // The observed result, with the expectation behind it.
   tell(step) {
     const expected = element("code", { text: step.text });
     this.put(element("details", { className: "seen" }, element("summary", { text: seen(step) }), expected));
@@ -121,7 +121,7 @@ export class Panel {
 
   // ------------------------------------------------------------------------------------ the reader
 
-  // Wait until somebody has read.
+  // Wait until the user continues.
   read() {
     return new Promise(done => this.offer(pick(["Continue", "继续"]), done));
   }

@@ -1,5 +1,5 @@
-// The path of a write: who took the request, on whose disks its entry is, and who was told. Events about a
-// request have its id; the others are about an entry, which index and term name for ever.
+// The path of a write: the node that accepted it, the disks that stored it, and the replies. Request events
+// carry its id; the others refer to its entry, by index and term.
 
 const AROUND = 2000; // events before and after the chosen one
 
@@ -13,7 +13,7 @@ export function path({ events, gone }, event) {
   return near.filter(e => (e.request ? requests.includes(e.request) : isAbout(e, entry)));
 }
 
-// Where a leader wrote an entry down.
+// The event in which a leader appended an entry.
 export const written = ({ events }, entry) =>
   events.findLast(e => e.event === "entries.appended" && e.peer === e.node && isAbout(e, entry));
 

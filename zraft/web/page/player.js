@@ -1,12 +1,12 @@
-// The playhead: which moment is on the screen, and how it moves. It knows no DOM and reads no clock.
+// The playhead: the displayed moment, and how it moves. This module uses no DOM and no clock.
 
-const READ = 1600; // with reduced motion the story goes from turn to turn, in this rhythm
+const READ = 1600; // ms per significant event, with reduced motion
 const IN_THE_AIR = 700; // a message is drawn only when its arrival is known
-const A_HAIR = 0.01; // behind an event, so that it has happened
+const A_HAIR = 0.01; // just after an event, so that it is included
 
 export class Player {
-  // `live`: the story goes on, and the playhead wants to be at its end. `grows`: the story is made a little
-  // ahead of the playhead; its end is what was seen of it. `still`: nothing may fly.
+  // `live`: events keep arriving, and the playhead follows their end. `grows`: events are generated a little
+  // ahead of the playhead, so the end is the furthest point shown. `still`: reduced motion.
   constructor(history, { live = false, grows = false, still = false } = {}) {
     this.history = history;
     this.live = live;
@@ -14,10 +14,10 @@ export class Player {
     this.still = still;
     this.at = 0;
     this.seen = 0;
-    this.waits = false; // for the first events of another future
+    this.waits = false; // for the first events after a fork
     this.pace = 1;
     this.running = true;
-    this.event = null; // the one that somebody has chosen
+    this.event = null; // the selected event
     this.waited = 0;
   }
 
@@ -46,7 +46,7 @@ export class Player {
     if (!this.live && !this.grows && this.at >= this.end) this.running = false;
   }
 
-  // After a turn the picture is behind the cluster for a moment, and then it catches up.
+  // After a significant event the picture lags behind the cluster, and then catches up.
   hurry() {
     const behind = this.live ? Math.max(0, this.end - this.at - 1500) / 12_000 : 0;
     return 1 + behind * behind;
@@ -80,7 +80,7 @@ export class Player {
     this.running = false;
   }
 
-  // Go on in another future, of which nothing was seen.
+  // Continue after a fork, on a branch that has not been shown yet.
   fork() {
     this.seen = this.at;
     this.waits = false;
@@ -102,7 +102,7 @@ export class Player {
     this.seek(this.history.time.shown[event.i - this.history.gone] + A_HAIR, event);
   }
 
-  // To the turn before or after this moment, or to the event.
+  // Move to the previous or next significant event, or to the adjacent event.
   jump(step, single) {
     const { turns, events, time, gone } = this.history;
     if (single) {
@@ -114,6 +114,6 @@ export class Player {
     const turn =
       step > 0 ? big.find(one => one.at > this.at) : big.findLast(one => one.at < this.at - 2 * A_HAIR);
     if (turn) this.show(turn.event);
-    else if (step > 0 && this.grows) this.now(); // nobody knows yet what comes next
+    else if (step > 0 && this.grows) this.now(); // the next event is not generated yet
   }
 }

@@ -7,7 +7,7 @@ import { start } from "./app.js";
 import { openClassroom } from "./classroom.js";
 import { Core } from "./core.js";
 import { $ } from "./screen.js";
-import { pick } from "./tongue.js";
+import { pick } from "./language.js";
 
 const SCALE = 20; // a message flies for half a second, and a heartbeat comes every second
 const AHEAD_MS = 100; // the longest flight, and some time for the core
@@ -30,7 +30,7 @@ function playground({ setup, names, from, now_ms: recorded, events: opening }) {
     from,
     scale: SCALE,
     can: { act: true, fork: true },
-    greeting: pick(["Nobody leads. Whose patience ends first?", "还没有领导者。谁先失去耐心？"]),
+    greeting: pick(["There is no leader yet. Which node times out first?", "还没有领导者。哪个节点先超时？"]),
     label: pick(["recorded opening · the core is loading", "录制的开场 · 核心正在加载"]),
     waiting: pick(["waits for the core, which is loading …", "等待核心加载 …"]),
     short: pick(["playground", "试验场"]),

@@ -2,7 +2,7 @@
 
 import { byName } from "./history.js";
 import { isCut } from "./story.js";
-import { pick } from "./tongue.js";
+import { pick } from "./language.js";
 
 const TIMEOUT = 300; // the longest election timeout of a usual configuration, in ms
 
@@ -27,8 +27,8 @@ export function layout(names, width, height) {
   return { r, places, width, x: width / 2, y: middle, free: [3, 5].includes(count) };
 }
 
-// `view`: state, t, airborne messages, timer(node), `pulse`: how far a calm heartbeat is, or null, and
-// `swift`: timers begin anew faster than an eye can follow.
+// `view`: state, t, airborne messages, timer(node), `pulse`: the progress of an idle heartbeat, or null, and
+// `swift`: timers restart too fast to follow.
 export function ring(view, place) {
   const { state } = view;
   const nodes = Object.values(state.nodes)
@@ -93,7 +93,7 @@ function body(node, nodes, view, { r, places }) {
   const role = !node.up ? "down" : node.paused ? "paused" : node.role;
   const asks = node.up && node.role.endsWith("candidate");
   const waits = node.up && !node.paused && node.role === "follower";
-  const isOld = role === "leader" && node !== leaderOf(nodes); // it does not know that there is a newer one
+  const isOld = role === "leader" && node !== leaderOf(nodes); // a stale leader
   const word = ROLES[role] && pick(ROLES[isOld ? "old" : role]);
   const small = r < 30;
   const kids = [{ tag: "circle", key: "disc", class: "disc", r }];
@@ -175,8 +175,8 @@ function label(node, word) {
   return `${node.name}: ${what}, ${termOf(node)}, ${pick([`${node.commit} entries committed`, `已提交 ${node.commit} 个条目`])}`;
 }
 
-// The part of its patience that a follower has left. Each heartbeat draws a new timeout: at full speed that
-// would flicker, so who hears a leader then has all of it.
+// The remaining fraction of a follower's election timeout. Each heartbeat draws a new timeout, which would
+// flicker at full speed, so a follower with a live leader is then shown as full.
 function remaining(timer, { t, swift }) {
   if (!timer) return 0;
   if (swift && t - timer.from < TIMEOUT / 2) return 1;
@@ -237,7 +237,7 @@ function message(flight, view, place) {
   return shape;
 }
 
-// With reduced motion a message is an arrow, which is simply there.
+// With reduced motion, a message is a static arrow.
 function arrow(shape, flight, place) {
   const from = along(flight.src, flight.dst, 0.06, place);
   const to = along(flight.src, flight.dst, 0.94, place);
@@ -258,7 +258,8 @@ function arrow(shape, flight, place) {
   return shape;
 }
 
-// While nothing else happens, all heartbeats of a second are one calm pulse. Only who hears one gets it.
+// While the cluster is idle, the heartbeats of a second are drawn as one pulse, to the nodes that received
+// one.
 function pulses(view, nodes, place) {
   const leader = leaderOf(nodes);
   if (view.pulse === null || !leader || leader.paused) return [];

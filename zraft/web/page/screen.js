@@ -1,20 +1,20 @@
-// Puts one moment of a history on the screen. It reads the playhead and changes nothing but the page.
+// Renders one moment of a history. It reads the playhead and changes nothing but the page.
 
 import { hue, layout, leaderOf, ring } from "./ring.js";
 import { logs, lostAt } from "./logs.js";
 import { paint } from "./paint.js";
 import { path } from "./path.js";
 import { NO_GHOST, playhead, SPAN, timeline, windowOf } from "./timeline.js";
-import { pick } from "./tongue.js";
+import { pick } from "./language.js";
 import { say } from "./words.js";
 import { why } from "./why.js";
 
 const PULSE = 1500; // a calm heartbeat flies for half of this
-const REBUILD = 200; // the timeline of a live story grows that often
+const REBUILD = 200; // ms between redraws of a live timeline
 const SPEAK = 2000; // a screen reader gets at most one sentence in this time
-const MOST_UNSAID = 4; // sentences; what came before them is old news
+const MOST_UNSAID = 4; // queued sentences; older ones are dropped
 const MOST_ROWS = 400;
-const CALM = 4000; // ms without a turn
+const CALM = 4000; // ms without a significant event
 const SWIFT = 3; // times slower than reality; from there on heartbeats can be followed
 
 export const $ = id => document.getElementById(id);
@@ -29,14 +29,14 @@ export function element(tag, { text, ...properties }, ...children) {
 export class Screen {
   constructor(source, history, player) {
     Object.assign(this, { source, history, player });
-    this.ghost = NO_GHOST; // the last future that was left
+    this.ghost = NO_GHOST; // the last abandoned branch
     this.forget();
     this.pulse = 0;
-    this.spoken = -SPEAK; // when a sentence was said, and the place of its event on the screen
+    this.spoken = -SPEAK; // when a sentence was spoken, and the screen time of its event
     this.heard = -1;
   }
 
-  // Draw everything anew with the next frame.
+  // Redraw everything in the next frame.
   forget() {
     this.key = this.strips = this.place = undefined;
   }
@@ -148,7 +148,7 @@ export class Screen {
     $("speed").textContent = missing || times > 1 ? pick(words) : "";
   }
 
-  // When all is calm, the last thing that happened is no news: who leads is.
+  // When the cluster is idle, show the leader instead of the last event.
   calm(state, t) {
     const told = this.history.told(this.player.at);
     if (!this.player.isNow || !told || t - told.event.t < CALM) return null;
@@ -166,7 +166,7 @@ export class Screen {
     if (!$("text").hidden) this.drawText();
   }
 
-  // Screen readers get the turns one after another, each with the time to say it.
+  // Screen readers get the significant events one after another, each with the time to speak it.
   speak() {
     if (performance.now() - this.spoken < SPEAK) return;
     const next = this.unsaid();
@@ -180,7 +180,7 @@ export class Screen {
     const { history, player } = this;
     const { at, event } = player;
     if (event) return at === this.heard ? null : { at, event };
-    if (at < this.heard) this.heard = at; // somebody went back
+    if (at < this.heard) this.heard = at; // the user went back
     const turns = history.turns.slice(history.turnsUntil(this.heard), history.turnsUntil(at));
     return turns.filter(turn => turn.weight > 1).slice(-MOST_UNSAID)[0];
   }

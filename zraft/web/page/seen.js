@@ -1,17 +1,17 @@
-// What a lesson has seen, in words. The story leaves these details out, so only lessons have sentences for them.
+// Sentences for the results of lesson steps. The dashboard omits these details.
 
-import { pick } from "./tongue.js";
+import { pick } from "./language.js";
 import { range, say } from "./words.js";
 
 const FAILURES = {
   unavailable: ["refused: no majority was reached", "被拒绝：联系不到多数节点"],
-  unknown_outcome: ["no answer: nobody can promise that it counts", "没有回答：没有人能保证它有效"],
+  unknown_outcome: ["no answer: it may or may not be applied", "没有回答：它可能生效，也可能不生效"],
 };
 
 const DETAILS = {
   "term.advanced": e =>
     e.peer
-      ? [`${e.node} hears of term ${e.new} from ${e.peer}.`, `${e.node} 从 ${e.peer} 得知任期 ${e.new}。`]
+      ? [`${e.node} learns of term ${e.new} from ${e.peer}.`, `${e.node} 从 ${e.peer} 得知任期 ${e.new}。`]
       : [`${e.node} begins term ${e.new}.`, `${e.node} 开始任期 ${e.new}。`],
   "leader.changed": e => [`${e.node} follows ${e.leader}.`, `${e.node} 跟随 ${e.leader}。`],
   "role.changed": e => [`${e.node} is a ${e.new} now.`, `${e.node} 现在是 ${e.new}。`],
@@ -25,7 +25,7 @@ const DETAILS = {
   ],
 };
 
-// What came true.
+// Describe an expectation that held.
 export function seen({ told, told_zh: chinese, fields }) {
   if (!fields.event) return pick([told, chinese || told]);
   return say(fields) || pick(DETAILS[fields.event]?.(fields) ?? [told, told]);

@@ -1,19 +1,19 @@
 // Where events come from. Every source has the same interface:
 //
 //   names            the nodes
-//   label, short     what it is, for people; and in one word
+//   label, short     its description, and a one-word version
 //   can              { act, fork }: what it lets you do
 //   events(moment)   an async iterator of arrays of events; `moment()` is the time that is shown
 //   do(verb, …)      acts now, and returns { ok, text }
 //   fork(command, t) or acts at any moment: also returns `events`, which replace all later ones
 //   scale            if the source has slow time of its own: screen milliseconds for each real one
-//   from, greeting   the time at which the picture begins, and what it says before anything happens
+//   from, greeting   the time at which the picture begins, and the text shown before any event
 
-import { pick } from "./tongue.js";
+import { pick } from "./language.js";
 
 const count = (names, one, many) => `${names.length} ${names.length === 1 ? one : many}`;
 
-// Real processes, through the web process of their host. It reads their logs while we listen.
+// A live cluster, through the web process of its host, which follows the logs while we are connected.
 export async function live(token, signal) {
   const headers = { "X-Zraft-Token": token };
   const answer = await fetch("events", { headers, signal, cache: "no-store" });
@@ -57,7 +57,7 @@ async function* linesOf(stream) {
   }
 }
 
-// What a recording says, which is part of the page: see zraft/web/export.py.
+// A recording that is embedded in the page: see zraft/web/export.py.
 export function unpack(text) {
   const packed = Uint8Array.from(atob(text), letter => letter.charCodeAt(0));
   return new Response(new Blob([packed]).stream().pipeThrough(new DecompressionStream("deflate"))).json();

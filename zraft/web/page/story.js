@@ -1,10 +1,10 @@
-// What an event means: `apply(state, event)` is the only place where events get a meaning.
+// The reducer: `apply(state, event)` is the only function that interprets events.
 //
 // No DOM, no clock, no network. Events have the names and fields of docs/EVENTS.md, and `t`, which
 // counts milliseconds since the first one. A log is kept as runs of equal terms, `[first index, term]`,
-// because it may have a million entries; term 0 means that no event has told it.
+// because it may have a million entries; term 0 means unknown.
 
-const UNTOLD = null; // an answer that has arrived, and nobody has said yet what it is
+const UNTOLD = null; // a response that has arrived, but whose result is not known yet
 
 const freshNode = name => ({
   name,
@@ -18,9 +18,9 @@ const freshNode = name => ({
   runs: [],
   last: 0,
   timer: null, // of a follower: since when it runs, and for how long if that is known
-  votes: {}, // what a candidate was told
-  said: {}, // what this node told candidates
-  peers: {}, // what a leader knows of the others: the last entry that is there, the next to send
+  votes: {}, // the responses that a candidate received
+  said: {}, // this node's responses to candidates
+  peers: {}, // a leader's match and next index of each peer
 });
 
 export function freshState(names) {
@@ -41,8 +41,8 @@ export function apply(state, event) {
   return state;
 }
 
-// Every line of a node says what it is at that moment. A line about votes may have the term that is
-// asked for in `term`, which the node itself has not entered.
+// Every line of a node carries its current state. In a line about votes, `term` may be the proposed term,
+// which the node itself has not entered.
 function takeMoment(node, event) {
   const before = node.role;
   node.up = true;
@@ -60,7 +60,7 @@ function takeMoment(node, event) {
   else if (event.due_ms !== undefined) node.timer = { from: event.t, for: event.due_ms };
 }
 
-// A yes to the question before the election is no vote, even if it arrives or is told later.
+// A granted pre-vote is not a vote, even if it arrives or is logged after the election began.
 const counts = (node, { pre_vote: first }) => first === undefined || first === (node.role === "pre-candidate");
 
 const OF_A_NODE = {
@@ -135,7 +135,7 @@ const OF_THE_SUPERVISOR = {
 export const isIncoming = ({ event, reason }) =>
   event === "rpc.received" || (event === "rpc.dropped" && Boolean(reason?.startsWith("dropped")));
 
-// A node has answered a candidate. Older logs do not say it again when the answer arrives.
+// A node has answered a candidate. Older logs do not repeat the result on the receiving side.
 function decide(node, candidate, yes) {
   node.said[candidate?.name] = yes;
   if (candidate?.votes[node.name] === UNTOLD) candidate.votes[node.name] = yes;
@@ -190,8 +190,8 @@ function extendLog(node, last, runs) {
   node.last = Math.max(node.last, last);
 }
 
-// The terms of new entries: told by the event (`terms`: [[term, count], …]), or those that the same
-// entries have at whoever sent them (Raft §5.3: index and term name an entry).
+// The terms of new entries: from the event (`terms`: [[term, count], …]), or else from the same entries in
+// the sender's log (Raft §5.3: index and term identify an entry).
 function termsOf(event, node, state) {
   let first = event.first_index;
   if (event.terms) {

@@ -1,9 +1,9 @@
 // Real time and screen time: time stretches where something happens.
 //
-// An election of real processes is over in 15 ms, after minutes of silence. So screen time is a
-// function of what the events say: silence shrinks, every message that matters flies long enough to be
-// followed, and after each turn there is a moment to read what happened. An event never moves once it
-// has its place, and never stands before an earlier one. Nothing here reads a clock.
+// An election of real processes is over in 15 ms, after minutes of silence. So screen time is a function of
+// the events: silence shrinks, every significant message is in flight long enough to be followed, and each
+// significant event is followed by a pause for reading. An event's screen time never changes, and never
+// precedes that of an earlier event. This module reads no clock.
 
 const SILENCE = 300; // screen time for the first SHORT ms of silence; then each doubling costs as much
 const SHORT = 15;
@@ -23,7 +23,7 @@ export class Time {
     this.now = 0; // the newest moment that is known, in real time
   }
 
-  // Give the next event its place. `matters`: it gets time; `pause`: how much, before the next one;
+  // Assign the next event its screen time. `matters`: it gets time; `pause`: how much, before the next one;
   // `notBefore`: when its message has arrived.
   place(t, { matters = false, pause = 0, notBefore = 0 } = {}) {
     const last = this.shown.length - 1;
@@ -37,19 +37,19 @@ export class Time {
     return shown;
   }
 
-  // Where a moment is on the screen if nothing happens between an event and it.
+  // The screen time of a moment, if nothing happens between an event and it.
   after(index, t) {
     const [real, shown] = this.anchors[index];
     return shown + shrink(this.silence(index, this.shown[index]) + t - this.real[index] - real);
   }
 
-  // The real time at a place behind an event, as far as silence alone decides.
+  // The inverse: the real time at a screen time after an event, counting only silence.
   silence(index, shown) {
     const [real, from] = this.anchors[index];
     return real + unshrink(shown - from);
   }
 
-  // How much of that time really passes: less while a message flies, or somebody reads.
+  // How much real time passes in that screen time: less during a message's flight or a pause.
   share(index) {
     const next = index + 1;
     if (next >= this.real.length) return 1;
@@ -82,7 +82,7 @@ export class Time {
     return this.toShown(this.now);
   }
 
-  // How much slower than reality the picture goes on from a moment; below 1 it is faster.
+  // The slowdown of the picture at a moment; below 1 it is faster than real time.
   pace(shown) {
     return 600 / Math.max(this.toReal(shown + 600) - this.toReal(shown), 0.6);
   }

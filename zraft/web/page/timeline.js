@@ -2,17 +2,17 @@
 
 import { byName } from "./history.js";
 import { hue } from "./ring.js";
-import { pick } from "./tongue.js";
+import { pick } from "./language.js";
 
 const LEFT = 34;
 const RIGHT = 12;
 const TOP = 28;
 const BOTTOM = 8;
-export const SPAN = 45_000; // screen time that fits; longer stories are seen through a window
+export const SPAN = 45_000; // screen time that fits; longer histories scroll
 export const NO_GHOST = { lanes: {}, until: 0 };
 const THICK = { leader: 0.74, candidate: 0.44, "pre-candidate": 0.44, paused: 0.12, down: 0.05 };
 
-// The part of the story that is shown: all of it, or a window with the playhead in it.
+// The visible range: the whole history, or a window around the playhead.
 export function windowOf(first, end, shown, before) {
   if (end - first <= SPAN) return [first, end];
   if (shown > end - SPAN) return [end - SPAN, end];
@@ -25,7 +25,7 @@ export const xOf = (shown, [from, to], width) =>
   LEFT + ((shown - from) / (to - from)) * (width - LEFT - RIGHT);
 export const shownAt = (x, [from, to], width) => from + ((x - LEFT) / (width - LEFT - RIGHT)) * (to - from);
 
-// `known`: where the story ends. `ghost`: lanes of a future that was left, drawn as a shadow.
+// `known`: where the history ends. `ghost`: lanes of an abandoned branch, drawn as a shadow.
 export function timeline(history, range, { width, height }, known = history.time.end, ghost = NO_GHOST) {
   const names = Object.keys(history.head.nodes).sort(byName);
   const lane = (height - TOP - BOTTOM) / names.length;

@@ -1,4 +1,4 @@
-// What a click can do, and the command that does the same.
+// The page's actions, and their equivalent commands.
 
 export const VERBS = {
   write: {
@@ -32,7 +32,7 @@ export const BUTTONS = [
   { key: "h", label: ["Heal", "恢复"], act: () => ["heal", {}] },
 ];
 
-// The leader and as many others as are still no majority.
+// The largest minority that includes the leader.
 function minority(names, leader) {
   const first = Math.max(0, names.indexOf(leader));
   const count = Math.max(1, Math.floor((names.length - 1) / 2));

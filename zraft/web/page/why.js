@@ -1,8 +1,8 @@
-// Why did this happen? Each event points at the one before it that the rules of Raft make its cause.
+// Causal chains: each event points at the earlier event that, by Raft's rules, caused it.
 
 const LOOK_BACK = 3000; // events
 const MOST = 7;
-const RECENT = 5000; // ms: what is longer ago did not end a patience of 300 ms
+const RECENT = 5000; // ms; an older event cannot have caused an election timeout
 
 const CAUSES = {
   "role.changed"(e) {
@@ -57,7 +57,7 @@ export function why(history, event) {
   return chain;
 }
 
-// Whom a node has followed: others may die without a consequence.
+// The leaders that a node has followed: the death of any other node has no effect on it.
 function leaderBefore(history, event) {
   return before(history, event, p => p.node === event.node && p.leader)?.leader;
 }

@@ -1,7 +1,7 @@
-// Events in words: one sentence each, and how much it weighs when several want to be read at once.
+// Sentences for events, and their priorities when several compete for the screen.
 
 import { isIncoming } from "./story.js";
-import { pick } from "./tongue.js";
+import { pick } from "./language.js";
 
 const list = names =>
   pick([
@@ -11,18 +11,18 @@ const list = names =>
 
 const REASONS = {
   stale_term: ["that term is over", "那个任期已经过去"],
-  already_voted: ["it has voted for another one in this term", "它在这个任期已经投给了别人"],
-  log_behind: ["its own log is longer", "它自己的日志更新"],
-  leader_alive: ["it hears a leader", "它能听到领导者"],
-  is_leader: ["it leads itself", "它自己就是领导者"],
+  already_voted: ["it has already voted in this term", "它在这个任期已经投给了别人"],
+  log_behind: ["its own log is more up to date", "它自己的日志更新"],
+  leader_alive: ["it has a live leader", "它能听到领导者"],
+  is_leader: ["it is the leader", "它自己就是领导者"],
   lease_promised: ["it has promised to wait for the leader", "它答应过等待领导者"],
   refused: ["too many say no", "反对的太多"],
   timeout: ["too few answers in time", "及时的回答太少"],
   leader_found: ["there is a leader", "已经有领导者"],
   higher_term: ["there is a higher term", "出现了更高的任期"],
-  voted: ["it votes for another one", "它投票给了别人"],
-  yielded: ["it lets another one go first", "它让别人先来"],
-  quorum_lost: ["it hears no majority", "它听不到多数节点"],
+  voted: ["it votes for another candidate", "它投票给了别人"],
+  yielded: ["it lets another candidate go first", "它让别人先来"],
+  quorum_lost: ["it has lost its majority", "它听不到多数节点"],
 };
 
 const because = ({ reason }) => pick(REASONS[reason] ?? Array(2).fill((reason ?? "").replaceAll("_", " ")));
@@ -41,7 +41,7 @@ const SENTENCES = {
     }
     if (e.pre_vote) {
       return [
-        `${node} hears no leader. It asks: would you vote for me in term ${term}?`,
+        `${node} has no leader. It asks: would you vote for me in term ${term}?`,
         `${node} 听不到领导者。它先问：在任期 ${term} 你会投我吗？`,
       ];
     }
@@ -62,7 +62,7 @@ const SENTENCES = {
     e.pre_vote
       ? [`${e.node} would vote for ${e.peer}.`, `${e.node} 愿意投票给 ${e.peer}。`]
       : [
-          `${e.node} votes for ${e.peer} in term ${e.term}, and writes that down first.`,
+          `${e.node} votes for ${e.peer} in term ${e.term}, and writes that to disk first.`,
           `${e.node} 在任期 ${e.term} 投票给 ${e.peer}，并先写到磁盘。`,
         ],
   "vote.denied": e => [
@@ -72,14 +72,14 @@ const SENTENCES = {
   "role.changed"(e) {
     if (e.new === "leader") return [`${e.node} leads term ${e.term}.`, `${e.node} 领导任期 ${e.term}。`];
     if (e.old !== "leader") return null;
-    return [`${e.node} gives up its office: ${because(e)}.`, `${e.node} 不再领导：${because(e)}。`];
+    return [`${e.node} steps down: ${because(e)}.`, `${e.node} 不再领导：${because(e)}。`];
   },
   "check_quorum.lost": e => [
-    `${e.node} hears no majority any more, and gives up its office.`,
+    `${e.node} has lost contact with a majority, and steps down.`,
     `${e.node} 听不到多数节点，于是放弃领导。`,
   ],
   "transfer.started": e => [
-    `${e.node} hands its office to ${e.target}.`,
+    `${e.node} transfers leadership to ${e.target}.`,
     `${e.node} 把领导权交给 ${e.target}。`,
   ],
   "process.exited": e =>
@@ -87,10 +87,10 @@ const SENTENCES = {
       ? [`${e.name} is dead: ${e.signal}.`, `${e.name} 死了：${e.signal}。`]
       : [`${e.name} has ended.`, `${e.name} 已结束。`],
   "process.paused": e => [
-    `${e.name} is paused: it hears nothing and says nothing.`,
+    `${e.name} is paused: it sends and receives nothing.`,
     `${e.name} 已暂停：它听不见，也不说话。`,
   ],
-  "process.resumed": e => [`${e.name} goes on where it was paused.`, `${e.name} 从暂停的地方继续。`],
+  "process.resumed": e => [`${e.name} resumes where it was paused.`, `${e.name} 从暂停的地方继续。`],
   "peer.down": e => [
     `${e.node} sees that the process of ${e.peer} is gone.`,
     `${e.node} 发现 ${e.peer} 的进程没有了。`,
@@ -108,12 +108,12 @@ const SENTENCES = {
   "entries.appended": e =>
     e.peer === e.node
       ? [
-          `${e.node} writes down entry ${range(e)}, and sends it to the others.`,
+          `${e.node} appends entry ${range(e)}, and sends it to the others.`,
           `${e.node} 写下条目 ${range(e)}，并发给其他节点。`,
         ]
       : null,
   "entries.truncated": e => [
-    `${e.node} throws away entry ${range(e)}, which was never committed.`,
+    `${e.node} discards entry ${range(e)}, which was never committed.`,
     `${e.node} 丢弃条目 ${range(e)}：它从未提交。`,
   ],
   "commit.advanced": e =>
@@ -132,7 +132,7 @@ const SENTENCES = {
     e.outgoing?.length ? null : [`${list(e.voters)} are the voters now.`, `现在投票的是 ${list(e.voters)}。`],
 };
 
-// What nobody has to read unless they ask for single events.
+// Details that are shown only when stepping through single events.
 const DETAILS = {
   "request.taken"({ node, request, place, peer, index }) {
     if (place === "forwarded") {
@@ -153,7 +153,7 @@ const DETAILS = {
           `${node} 保留请求 ${request}，直到有领导者。`,
         ]
       : [
-          `${node} makes sure that its answer to ${request} will be new.`,
+          `${node} makes sure that its answer to ${request} is up to date.`,
           `${node} 确认对 ${request} 的回答是最新的。`,
         ];
   },
@@ -167,7 +167,7 @@ const DETAILS = {
   ],
 };
 
-// What a message says. Older logs do not tell.
+// Sentences for messages. Older logs lack the fields for them.
 const MESSAGES = {
   RequestVote: ({ src, dst, pre_vote: first }) =>
     first
@@ -224,7 +224,7 @@ const STEPS = [
   "role.changed",
 ];
 
-// 3: the story turns · 2: a step of it · 1: a detail · 0: nothing to read
+// 3: a turning point · 2: a step · 1: a detail · 0: no sentence
 export function weigh(event) {
   if (!sentence(event)) return 0;
   if (TURNS.includes(event.event) || event.new === "leader") return 3;

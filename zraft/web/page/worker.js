@@ -20,6 +20,6 @@ onmessage = async ({ data: { id, name, args } }) => {
     const call = await answer;
     postMessage({ id, answer: call(name, args, part => postMessage({ id, part })) });
   } catch (error) {
-    postMessage({ id, broken: String(error).trim().split("\n").at(-1) }); // of Python, what went wrong
+    postMessage({ id, broken: String(error).trim().split("\n").at(-1) }); // the last line of a Python traceback
   }
 };
