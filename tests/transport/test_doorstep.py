@@ -101,7 +101,7 @@ def test_a_name_that_nobody_knows_is_refused(
     monkeypatch.setattr(inviting, "CALL_MS", 50)
     with (
         Doorstep(HOST, port, NEW, [INVITING.public]) as door,
-        pytest.raises(ControlError, match=r"does not know where new\.test is"),
+        pytest.raises(ControlError, match=r"cannot resolve new\.test"),
     ):
         outcome(door, call(context, port, INVITING, "new.test"))
 
@@ -111,7 +111,7 @@ def test_nobody_else_gets_an_answer(
 ) -> None:
     """For the inviting host, that is an address that does not work: the log never hears of it."""
     monkeypatch.setattr(inviting, "CALL_MS", 300)
-    refused = pytest.raises(ControlError, match=f"does not reach {HOST}:{port}")
+    refused = pytest.raises(ControlError, match=f"cannot reach {HOST}:{port}")
     with Doorstep(HOST, port, NEW, [INVITING.public]) as door, refused:
         outcome(door, call(context, port, STRANGER))
 
@@ -126,7 +126,7 @@ def test_a_new_host_that_answers_nonsense_is_silent(
     """Whoever found an invitation could end supervisors otherwise."""
     monkeypatch.setattr(inviting, "CALL_MS", 300)
     monkeypatch.setattr(join_listener, "_encoder", Liar(answer))
-    refused = pytest.raises(ControlError, match="does not reach")
+    refused = pytest.raises(ControlError, match="cannot reach")
     with Doorstep(HOST, port, NEW, [INVITING.public]) as door, refused:
         outcome(door, call(context, port, INVITING))
 

@@ -34,7 +34,7 @@ def test_seq_starts_at_the_incarnation_and_goes_on_over_sockets(lane: OutgoingLa
     """A later life's seq is always higher; a new socket changes the epoch, not the count."""
     assert (lane.epoch, lane.seq) == (1, 7 << 32)
     lane.seq += 5
-    lane.make_anew(START_MS + 1000)
+    lane.reopen(START_MS + 1000)
     assert (lane.epoch, lane.seq) == (2, (7 << 32) + 5)
 
 
@@ -53,7 +53,7 @@ def test_without_a_handshake_it_is_made_anew_after_1_s_then_ever_later(
         assert due_ms is not None
         waits.append(due_ms - now_ms)
         now_ms = due_ms
-        assert lane.make_anew(now_ms) == "no_handshake"
+        assert lane.reopen(now_ms) == "no_handshake"
     assert waits == [1000, 2000, 4000, 8000, 10_000, 10_000]
 
 
@@ -69,7 +69,7 @@ def test_a_frame_that_is_not_heard_in_1_s_condemns_the_socket(lane: OutgoingLane
     pretend_sent(lane, START_MS + 5000)
     pretend_sent(lane, START_MS + 5900)
     assert lane.renewal_deadline_ms() == START_MS + 6000
-    assert lane.make_anew(START_MS + 6000) == "unheard"
+    assert lane.reopen(START_MS + 6000) == "unheard"
 
 
 def test_a_frame_that_is_heard_clears_the_suspicion(lane: OutgoingLane) -> None:
@@ -78,11 +78,11 @@ def test_a_frame_that_is_heard_clears_the_suspicion(lane: OutgoingLane) -> None:
     pretend_sent(lane, START_MS + 5000)
     first = lane.seq
     pretend_sent(lane, START_MS + 5100)
-    lane.on_heard(first - 1, START_MS + 5200)
+    lane.on_ack(first - 1, START_MS + 5200)
     assert lane.renewal_deadline_ms() == START_MS + 6000
-    lane.on_heard(first, START_MS + 5300)
+    lane.on_ack(first, START_MS + 5300)
     assert lane.renewal_deadline_ms() == START_MS + 6300
-    lane.on_heard(lane.seq, START_MS + 5400)
+    lane.on_ack(lane.seq, START_MS + 5400)
     assert lane.renewal_deadline_ms() is None
 
 
@@ -90,7 +90,7 @@ def test_a_heard_that_was_never_sent_proves_nothing(lane: OutgoingLane) -> None:
     """A peer that claims to have heard the future does not keep a dead lane alive."""
     lane.connected = True
     pretend_sent(lane, START_MS + 5000)
-    lane.on_heard(lane.seq + 1, START_MS + 5100)
+    lane.on_ack(lane.seq + 1, START_MS + 5100)
     assert lane.renewal_deadline_ms() == START_MS + 6000
 
 
@@ -99,10 +99,10 @@ def test_the_back_off_starts_over_once_the_lane_works(lane: OutgoingLane) -> Non
     now_ms = START_MS
     for _ in range(5):
         now_ms = lane.renewal_deadline_ms() or 0
-        lane.make_anew(now_ms)
+        lane.reopen(now_ms)
     lane.connected = True
     pretend_sent(lane, now_ms)
-    lane.on_heard(lane.seq, now_ms)
+    lane.on_ack(lane.seq, now_ms)
     pretend_sent(lane, now_ms + 100)
     assert lane.renewal_deadline_ms() == now_ms + 1100
 
@@ -112,7 +112,7 @@ def test_a_peer_that_started_anew_is_tried_again_at_once(lane: OutgoingLane) -> 
     now_ms = START_MS
     for _ in range(5):
         now_ms = lane.renewal_deadline_ms() or 0
-        lane.make_anew(now_ms)
+        lane.reopen(now_ms)
     lane.on_peer_started(8)
     assert lane.renewal_deadline_ms() == now_ms + 1000
 
@@ -121,19 +121,19 @@ def test_a_socket_that_served_long_enough_is_not_held_against_the_next(
     lane: OutgoingLane,
 ) -> None:
     """Two failures far apart are two first failures: the back-off does not add up over days."""
-    lane.make_anew(START_MS + 1000)
+    lane.reopen(START_MS + 1000)
     assert lane.backoff_ms == 2000
-    lane.make_anew(START_MS + 60_000)
+    lane.reopen(START_MS + 60_000)
     assert lane.backoff_ms == 2000
 
 
 def test_what_was_received_is_owed_an_answer_within_half_a_second(lane: OutgoingLane) -> None:
     """The first frame that nobody answered counts; without a connection nothing can be told."""
-    assert lane.owed_deadline_ms() is None
-    lane.owe(START_MS)
-    assert lane.owed_deadline_ms() is None
+    assert lane.ack_deadline_ms() is None
+    lane.schedule_ack(START_MS)
+    assert lane.ack_deadline_ms() is None
     lane.connected = True
-    lane.owe(START_MS + 400)
-    assert lane.owed_deadline_ms() == START_MS + 500
-    lane.put_off_owed(START_MS + 500)
-    assert lane.owed_deadline_ms() == START_MS + 1000
+    lane.schedule_ack(START_MS + 400)
+    assert lane.ack_deadline_ms() == START_MS + 500
+    lane.postpone_ack(START_MS + 500)
+    assert lane.ack_deadline_ms() == START_MS + 1000

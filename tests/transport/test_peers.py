@@ -88,11 +88,11 @@ def test_nodes_learn_how_far_away_the_others_are(net: Net) -> None:
 def test_the_quickest_answer_is_believed() -> None:
     """The others waited somewhere, and nobody knows on which half of the way."""
     distances = Distances(0)
-    for told_us, now_us in ((1_000_900, 1800), (1_000_150, 1100), (1_000_500, 1900), (0, 900)):
-        distances.on_answer(2, asked_us=1000, now_us=now_us, wall_us=now_us, told_us=told_us)
+    for peer_us, now_us in ((1_000_900, 1800), (1_000_150, 1100), (1_000_500, 1900), (0, 900)):
+        distances.on_answer(2, asked_us=1000, now_us=now_us, wall_us=now_us, peer_us=peer_us)
     assert distances.to(2) == (100, 999_100)
     assert distances.to(3) is None
-    distances.on_answer(3, asked_us=0, now_us=25_500, wall_us=0, told_us=0)
+    distances.on_answer(3, asked_us=0, now_us=25_500, wall_us=0, peer_us=0)
     assert [distances.farthest_ms(but=peer) for peer in (1, 2, 3)] == [25, 25, 0]
     assert [now_ms for now_ms in range(0, 12_000, 1000) if distances.is_time_to_ask(now_ms)] == [
         5000,
@@ -300,7 +300,7 @@ def test_a_process_on_a_restored_directory_ends(net: Net, encode: Callable[..., 
     net.run(lambda: first.sockets.incarnation(2) == 5)
     second = net.node(2, incarnation=5, process=77)
     net.turns.append(lambda: second.vote(1, 9))
-    with pytest.raises(CopiedDataError, match="same boot count") as caught:
+    with pytest.raises(CopiedDataError, match="same incarnation") as caught:
         net.run(lambda: False)
     assert caught.value.exit_code == 75
     assert first.numbers(2) == [0], "only the first process was listened to"
@@ -332,7 +332,7 @@ def test_a_copy_somewhere_else_ends(net: Net) -> None:
     net.endpoints[2] += ".elsewhere"
     copy = net.node(2, process=78)
     net.turns.append(lambda: copy.vote(1, 9))
-    with pytest.raises(CopiedDataError, match="same boot count"):
+    with pytest.raises(CopiedDataError, match="same incarnation"):
         net.run(lambda: False)
     assert first.numbers(2) == [1]
     assert second.drops == {}
@@ -389,7 +389,7 @@ def test_fifty_new_sockets_leave_no_descriptor(
     lane = first.sockets._lanes[2]
     first_one = lane.epoch
     for number in range(50):
-        lane.make_anew(clock.now_ms())
+        lane.reopen(clock.now_ms())
         assert lane.epoch == first_one + number + 1
     net.run(lambda: first.sockets.connected(2))
     first.vote(2, 1)

@@ -373,8 +373,8 @@ class CoreWorld:
         found: dict[tuple[int, int], bytes] = {}
         for disk in (member.disk for member in self.cluster.members.values()):
             start = max(first, disk.compacted.index + 1)
-            place = start - disk.compacted.index - 1
-            entries = zip(disk.terms[place:], disk.payloads[place:], strict=True)
+            position = start - disk.compacted.index - 1
+            entries = zip(disk.terms[position:], disk.payloads[position:], strict=True)
             for index, (term, payload) in enumerate(entries, start):
                 found[index, term] = payload
         return [

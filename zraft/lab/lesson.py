@@ -66,7 +66,7 @@ class Step(msgspec.Struct, frozen=True, kw_only=True):
     choices: tuple[Choice, ...] = ()
     answer: str = ""
     logs: dict[str, tuple[int, ...]] = {}
-    place: str = ""
+    location: str = ""
 
 
 class Lesson(msgspec.Struct, frozen=True, kw_only=True):
@@ -106,7 +106,7 @@ def parse(text: str, name: str) -> Lesson:
         elif step.kind in {"lesson", *HEAD} and not steps and step.kind not in head:
             head[step.kind] = step
         else:
-            raise _wrong(step.place, f'"{step.kind}" is no step, or does not belong here')
+            raise _wrong(step.location, f'"{step.kind}" is no step, or does not belong here')
     for kind in ("lesson", *HEAD):
         if kind not in head:
             raise _wrong(name, f'there is no line "{kind}"')
@@ -129,20 +129,20 @@ def _blocks(text: str, name: str) -> list[list[Line]]:
     """Return every line together with the indented ones below it."""
     blocks: list[list[Line]] = []
     for number, line in enumerate(text.splitlines(), 1):
-        place = f"{name}.lesson:{number}"
+        location = f"{name}.lesson:{number}"
         if not line.strip() or line.startswith("#"):
             continue
         key, _, rest = line.strip().partition(" ")
         if not line.startswith(" "):
             blocks.append([])
         elif not blocks:
-            raise _wrong(place, "an indented line needs one above it")
-        blocks[-1].append((place, key, rest.strip()))
+            raise _wrong(location, "an indented line needs one above it")
+        blocks[-1].append((location, key, rest.strip()))
     return blocks
 
 
 def _step(block: list[Line]) -> Step:
-    (place, kind, text), *below = block
+    (location, kind, text), *below = block
     zh, answer = "", ""
     choices: list[Choice] = []
     logs: dict[str, tuple[int, ...]] = {}
@@ -161,9 +161,9 @@ def _step(block: list[Line]) -> Step:
         else:
             raise _wrong(where, f'"{key}" does not belong below "{kind}"')
     if kind in TRANSLATED and not zh:
-        raise _wrong(place, "this text has no translation: a line `zh` is missing below it")
+        raise _wrong(location, "this text has no translation: a line `zh` is missing below it")
     if kind == "ask" and answer not in [choice.key for choice in choices]:
-        raise _wrong(place, "a question has answers, and a line `is` that names the right one")
+        raise _wrong(location, "a question has answers, and a line `is` that names the right one")
     return Step(
         kind=kind,
         text=text,
@@ -171,9 +171,11 @@ def _step(block: list[Line]) -> Step:
         choices=tuple(choices),
         answer=answer,
         logs=logs,
-        place=place,
+        location=location,
     )
 
 
-def _wrong(place: str, why: str) -> ControlError:
-    return ControlError(f"{place}: this is not a lesson", why=why, try_="see zraft/lab/lesson.py")
+def _wrong(location: str, why: str) -> ControlError:
+    return ControlError(
+        f"{location}: this is not a lesson", why=why, try_="see zraft/lab/lesson.py"
+    )

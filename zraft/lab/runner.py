@@ -121,7 +121,7 @@ class Play:
         if text.startswith("answer where "):
             return self._check_answer(step, text)
         if self.world is None:
-            raise ControlError(f"{step.place}: there is no cluster", why="`nodes` comes first")
+            raise ControlError(f"{step.location}: there is no cluster", why="`nodes` comes first")
         match step.kind:
             case "do" | "do!":
                 return self._do(self.world, step, text)
@@ -147,7 +147,9 @@ class Play:
 
         def name(match: re.Match[str]) -> str:
             if match[1] not in self._nodes:
-                raise ControlError(f"{step.place}: {match[0]} is not known", why="`let` is missing")
+                raise ControlError(
+                    f"{step.location}: {match[0]} is not known", why="`let` is missing"
+                )
             return self._nodes[match[1]]
 
         return _VARIABLE.sub(name, text)
@@ -245,7 +247,7 @@ class Play:
                 fields = {name: digest for name, (_, digest) in world.digests().items()}
                 told = "  ".join(f"{name} {digest[:8]}" for name, digest in fields.items())
             case _:
-                raise ControlError(f"{step.place}: unknown kind of expectation: {text}")
+                raise ControlError(f"{step.location}: unknown kind of expectation: {text}")
         return Played(step=step, text=text, ok=ok, told=told, told_zh=told_zh, fields=fields)
 
     def _find(

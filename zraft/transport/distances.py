@@ -42,12 +42,12 @@ class Distances:
         return True
 
     def on_answer(
-        self, peer: MemberId, *, asked_us: int, now_us: int, wall_us: int, told_us: int
+        self, peer: MemberId, *, asked_us: int, now_us: int, wall_us: int, peer_us: int
     ) -> None:
-        """Record a sample: `told_us` is the peer's wall clock, `wall_us` this host's now."""
+        """Record a sample: `peer_us` is the peer's wall clock, `wall_us` this host's now."""
         round_trip_us = now_us - asked_us
         if round_trip_us >= 0:  # else it answers a request from before this host rebooted
-            ahead_us = told_us + round_trip_us // 2 - wall_us
+            ahead_us = peer_us + round_trip_us // 2 - wall_us
             samples = self._samples.setdefault(peer, deque(maxlen=KEPT))
             samples.append(Distance(round_trip_us, ahead_us))
 

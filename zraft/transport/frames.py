@@ -179,7 +179,7 @@ class FrameSocket(ABC, Generic[M]):
         """Replace the socket of a lane, and return the reason."""
         self.pollables_version += 1
         self._counters[LANES_MADE_ANEW] += 1
-        return lane.make_anew(now_ms)
+        return lane.reopen(now_ms)
 
     def _read_monitor(self, lane: OutgoingLane, now_ms: int) -> None:
         """Process the connection events of a lane."""
@@ -364,7 +364,7 @@ class FrameSocket(ABC, Generic[M]):
             held = self._delayed_out.next_deadline_ms(), self._arriving.next_deadline_ms()
             deadline_ms = earliest(deadline_ms, *held)
         for lane in self._lanes.values():
-            for due_ms in (lane.renewal_deadline_ms(), lane.owed_deadline_ms()):
+            for due_ms in (lane.renewal_deadline_ms(), lane.ack_deadline_ms()):
                 if due_ms is not None and (deadline_ms is None or due_ms < deadline_ms):
                     deadline_ms = due_ms
         return deadline_ms

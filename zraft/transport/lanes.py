@@ -157,22 +157,22 @@ class OutgoingLane:
             self._unacked_seq = seq
             self._unacked_since_ms = now_ms
 
-    def owe(self, now_ms: int) -> None:
+    def schedule_ack(self, now_ms: int) -> None:
         """Record that a frame arrived from the peer and must be acknowledged soon."""
         if self._ack_pending_since_ms is None:
             self._ack_pending_since_ms = now_ms
 
-    def put_off_owed(self, now_ms: int) -> None:
+    def postpone_ack(self, now_ms: int) -> None:
         """Postpone an acknowledgement that could not be sent."""
         self._ack_pending_since_ms = now_ms
 
-    def owed_deadline_ms(self) -> int | None:
+    def ack_deadline_ms(self) -> int | None:
         """Return when an explicit acknowledgement is due; None if none is needed."""
         if self._ack_pending_since_ms is None or not self.connected:
             return None
         return self._ack_pending_since_ms + OWED_MS
 
-    def on_heard(self, heard: int, now_ms: int) -> None:
+    def on_ack(self, heard: int, now_ms: int) -> None:
         """Note that the peer received frame `heard`; if this socket sent it, the lane works."""
         if not self._unacked_seq or not self._unacked_seq <= heard <= self.seq:
             return
@@ -217,7 +217,7 @@ class OutgoingLane:
         """Yield the frames received on this DEALER: none, unless the peer rejects this process.
 
         A copied node is rejected this way, because its member's address leads to the original
-        process: see `Rejections.tell_copy`.
+        process: see `Rejections.reject_copy`.
         """
         for _ in range(MAX_INBOUND_FRAMES):
             try:
@@ -225,7 +225,7 @@ class OutgoingLane:
             except zmq.ZMQError:
                 return
 
-    def make_anew(self, now_ms: int) -> str:
+    def reopen(self, now_ms: int) -> str:
         """Replace the socket and connect; return why: "no_handshake" or "unheard".
 
         If the old socket served for longer than twice its back-off, the back-off starts over.

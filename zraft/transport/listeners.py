@@ -172,7 +172,7 @@ class Listener:
             elif event == zmq.EVENT_ACCEPTED:
                 self._excess[fd] = clock.now_ms() + EXCESS_MS
 
-    def set_pace(self, *, is_short: bool) -> None:
+    def throttle(self, *, is_short: bool) -> None:
         """Throttle accepts as needed; `is_short`: the process has few descriptors left."""
         if self._switch is None:
             return
@@ -277,7 +277,7 @@ class Listeners:
         self._due_ms = self._check_ms
         for listener in listeners:
             listener.close_excess(now_ms)
-            listener.set_pace(is_short=spare < FREE_DESCRIPTORS)
+            listener.throttle(is_short=spare < FREE_DESCRIPTORS)
             if (due_ms := listener.next_deadline_ms()) is not None:
                 self._due_ms = min(self._due_ms, now_ms + REFUSED_MS, due_ms)
                 self._report_full(listener, now_ms)

@@ -185,7 +185,7 @@ class PeerSockets(FrameSocket[Message]):
         if passes and lane.send(frame, now_ms, 0):
             self._counters[HEARD_SENT] += 1
         else:
-            lane.put_off_owed(now_ms)
+            lane.postpone_ack(now_ms)
 
     def _send_clock(self, lane: OutgoingLane, asked_us: int, wall_us: int, now_ms: int) -> None:
         """Send a `Clock` request or reply. It needs no acknowledgement: the next one will do."""
@@ -199,11 +199,11 @@ class PeerSockets(FrameSocket[Message]):
         lane = self._lanes[header.src]
         if header.incarnation > lane.peer_incarnation:
             lane.on_peer_started(header.incarnation)
-        lane.on_heard(header.heard, now_ms)
+        lane.on_ack(header.heard, now_ms)
         if header.kind == KIND_HEARD:
             return False
         if header.kind != KIND_CLOCK:
-            lane.owe(now_ms)
+            lane.schedule_ack(now_ms)
         return True
 
     def _on_refused(self, refused: Refused, connection: bytes, now_ms: int) -> None:
@@ -212,7 +212,7 @@ class PeerSockets(FrameSocket[Message]):
             self.strangers.on_unknown(refused.src, now_ms)
         if refused.older_life:
             seen = self._filter.incarnation(refused.src)
-            self.rejections.tell_rolled_back(refused.src, refused.older_life, seen, now_ms)
+            self.rejections.reject_rolled_back(refused.src, refused.older_life, seen, now_ms)
         if refused.counter == rules.DROPPED_COPY:
 
             def answer(rejected: Rejected) -> None:
@@ -220,7 +220,7 @@ class PeerSockets(FrameSocket[Message]):
                 with contextlib.suppress(zmq.ZMQError):  # it is gone, or does not read
                     self.inbox.send_multipart((connection, frame), zmq.NOBLOCK)
 
-            self.rejections.tell_copy(refused.src, refused.process, now_ms, answer)
+            self.rejections.reject_copy(refused.src, refused.process, now_ms, answer)
 
     def _read(self, header: PeerHeader, frame: bytes) -> Message | None:
         """Return the message in a frame; see `FrameSocket`.
@@ -255,7 +255,7 @@ class PeerSockets(FrameSocket[Message]):
                 asked_us=sample.asked_us,
                 now_us=clock.now_ns() // 1000,
                 wall_us=wall_us,
-                told_us=sample.wall_us,
+                peer_us=sample.wall_us,
             )
         else:
             self._send_clock(self._lanes[sample.src], sample.asked_us, wall_us, self._now_ms())
@@ -320,8 +320,8 @@ class PeerSockets(FrameSocket[Message]):
         """Reconnect failed lanes, send acknowledgements, and expire probes and fault rules."""
         super().on_timer(now_ms)
         for lane in self._lanes.values():
-            owed_ms = lane.owed_deadline_ms()
-            if owed_ms is not None and owed_ms <= now_ms:
+            ack_ms = lane.ack_deadline_ms()
+            if ack_ms is not None and ack_ms <= now_ms:
                 self._send_ack(lane, now_ms)
         if self.distances.is_time_to_ask(now_ms):
             for lane in self._lanes.values():

@@ -55,7 +55,7 @@ class Rejections:
         """
         return self._reject(peer, REJECTED_REMOVED, index, now_ms)
 
-    def tell_rolled_back(self, peer: MemberId, incarnation: int, seen: int, now_ms: int) -> None:
+    def reject_rolled_back(self, peer: MemberId, incarnation: int, seen: int, now_ms: int) -> None:
         """Send a peer the highest incarnation seen from it; it checks for a rollback itself."""
         if not self._reject(peer, REJECTED_ROLLED_BACK, seen, now_ms):
             return
@@ -66,7 +66,7 @@ class Rejections:
                 "peer.rolled_back", peer=self._label(peer), incarnation=incarnation, seen=seen
             )
 
-    def tell_copy(
+    def reject_copy(
         self, peer: MemberId, process: int, now_ms: int, answer: Callable[[Rejected], None]
     ) -> None:
         """Notify `process` that another process was seen first with the same identity.

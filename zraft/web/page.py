@@ -91,7 +91,7 @@ class Page:
         )
         if not is_here:
             return None
-        return self._tokens.right_of(request.headers.get(KEY_HEADER, ""))
+        return self._tokens.permission_of(request.headers.get(KEY_HEADER, ""))
 
     async def _events(self, request: Request) -> Response:
         right = self._right(request)

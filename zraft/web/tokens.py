@@ -29,7 +29,7 @@ class Door(msgspec.Struct, frozen=True):
     look: str
     act: str
 
-    def right_of(self, token: str) -> Right | None:
+    def permission_of(self, token: str) -> Right | None:
         """Return the permission that a token grants; None if it is invalid."""
         if hmac.compare_digest(token.encode(), self.act.encode()):
             return "act"

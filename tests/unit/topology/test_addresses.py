@@ -61,7 +61,7 @@ def test_an_address_may_have_a_name() -> None:
     with (
         zmq.Context() as context,
         context.socket(zmq.DEALER) as dealer,
-        pytest.raises(Unavailable, match="nobody knows where"),
+        pytest.raises(Unavailable, match="cannot resolve"),
     ):
         connect(dealer, address.endpoint("ctl", KEY), new_key_pair())
 

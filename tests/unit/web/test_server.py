@@ -49,7 +49,7 @@ async def serving():
             for writer in writers:
                 writer.close()
             running.should_exit = True
-            running._told.set()
+            running._exiting.set()
             await task
 
 
