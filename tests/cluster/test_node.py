@@ -329,7 +329,7 @@ def test_python_without_asserts_is_refused() -> None:
         ("lost key", 78, "host.key cannot be read"),
         ("wiped", 65, "was wiped"),
         ("foreign", 65, "belongs to"),
-        ("no log", 65, "forgotten its votes"),
+        ("no log", 65, "lost its votes"),
         ("corrupt", 65, "byte offset"),
     ],
 )

@@ -54,7 +54,7 @@ def test_the_course_has_every_lesson_once() -> None:
 def test_lesson_holds_on_the_core(name: str) -> None:
     """Each step does what the lesson says."""
     for played in Play(load(name), CoreWorld):
-        assert played.ok, f"{played.step.place}: {played.text}"
+        assert played.ok, f"{played.step.location}: {played.text}"
         shown = [played.text, played.zh, *(one.en + one.zh for one in played.choices)]
         assert "$" not in "".join(shown), "a node without its name"
 
@@ -69,7 +69,7 @@ def test_lesson_fails_when_nothing_is_broken(name: str) -> None:
         if step.kind == "do" and BREAKS.match(step.text):
             steps = lesson.steps[:place] + lesson.steps[place + 1 :]
             if holds(msgspec.structs.replace(lesson, steps=steps)):
-                unnoticed.append(f"{step.place}: {step.text}")
+                unnoticed.append(f"{step.location}: {step.text}")
     assert unnoticed == []
 
 
@@ -230,7 +230,7 @@ def test_what_lessons_do_can_be_typed() -> None:
         for step in lesson.steps:
             if step.kind in {"do", "do!"}:
                 words = shlex.split(re.sub(r"\$\w+", "n1", step.text))
-                check(Quote(step.place, words, whole=True))
+                check(Quote(step.location, words, whole=True))
 
 
 def test_lines_break_where_readers_expect_it() -> None:
