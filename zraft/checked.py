@@ -1,4 +1,4 @@
-"""A cluster for tests: it remembers what its clients were told, and can judge it.
+"""A cluster for tests that records its clients' history and checks it for linearizability.
 
 The pytest plugin gives one to each test, as `zraft_cluster`. In other frameworks:
 
@@ -34,10 +34,10 @@ JUDGE_S = 60.0
 
 
 class CheckedCluster(LocalCluster):
-    """A cluster whose clients keep a history together. See `LocalCluster` for all else."""
+    """A `LocalCluster` whose clients record their operations in one shared history."""
 
     def __init__(self, spec: UpSpec, environ: Mapping[str, str] | None = None) -> None:
-        """Start nothing yet."""
+        """Prepare a cluster as `spec` describes it; it starts on first use."""
         super().__init__(spec, environ)
         self._recording = Recording()
         self._clients: list[Client] = []
@@ -72,11 +72,11 @@ class CheckedCluster(LocalCluster):
         super().stop(purge=purge)
 
     def history(self) -> list[Operation]:
-        """Return what the clients did with single keys, in the order in which they heard of it."""
+        """Return the clients' single-key operations, in the order in which they completed."""
         return list(self._recording.operations)
 
     def events(self, *names: str) -> list[dict[str, Any]]:
-        """Do what `LocalCluster.events` does, and warn of a name that can never be among them.
+        """Return `LocalCluster.events`, and warn about a name that the log never contains.
 
         `assert not cluster.events(name)` would hold for such a name whatever happened.
         """
@@ -92,21 +92,21 @@ class CheckedCluster(LocalCluster):
     def assert_linearizable(self, *, timeout: float = JUDGE_S) -> None:
         """Fail if no order of all requests explains every answer that the clients got.
 
-        Whoever else writes to the same keys must be a client of this object, too: an answer that
-        comes from an unknown write looks wrong. If no request succeeded, there is nothing to
-        contradict: it passes, with a `RuntimeWarning`.
+        Every writer of the same keys must be a client of this object, because a value from an
+        unrecorded write looks like a violation. If no request succeeded, the check passes with a
+        `RuntimeWarning`.
 
         Raises:
             AssertionError: with the operations that contradict each other; or there was no verdict
                 within `timeout` seconds.
-            ControlError: a client changed keys in a way that the judge does not know.
+            ControlError: a client changed keys with an operation that the checker does not support.
         """
         __tracebackhide__ = True  # pytest shows the test instead
         if not self._is_store or self._recording.unjudged:
             how = ", ".join(sorted(self._recording.unjudged)) or "commands of another state machine"
             raise ControlError(
-                "this history cannot be judged",
-                why=f"it contains {how}; the judge knows get, put, delete, cas and incr",
+                "this history cannot be checked",
+                why=f"it contains {how}; the checker supports get, put, delete, cas and incr",
                 try_="compare the answers in your test instead",
             )
         if not any(op.status == "ok" for op in self._recording.operations):
@@ -123,17 +123,17 @@ class CheckedCluster(LocalCluster):
             raise AssertionError(text.getvalue())
 
     def last_events(self, count: int) -> str:
-        """Return the last decisions of all processes, as `zraft logs tail --level info` does."""
+        """Return the last log lines of all processes, as `zraft logs tail --level info` does."""
         if not self.is_running:
             return "the cluster was stopped"
         text = io.StringIO()
         cluster = self.up()
         cluster.statuses()  # which makes the nodes write the lines that they have buffered
         width = name_width(cluster.file.names)
-        story = Story(_plain(text), Filters("info"), heartbeats=False, width=width)
+        printer = Story(_plain(text), Filters("info"), heartbeats=False, width=width)
         files = LogFiles(cluster.directory, None)
         try:
-            story.show_last(files, count)
+            printer.show_last(files, count)
         finally:
             files.close()
         return text.getvalue()

@@ -32,13 +32,13 @@ HAS_FAILED = pytest.StashKey[bool]()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Add our options."""
+    """Add the `--zraft-*` options."""
     group = parser.getgroup("zraft")
     group.addoption(
         "--zraft-nodes",
         type=int,
         metavar="N",
-        help="nodes of each zraft_cluster, if its test does not say how many (default: 3)",
+        help="nodes of each zraft_cluster, unless its test sets a number (default: 3)",
     )
     group.addoption(
         "--zraft-keep-on-fail",
@@ -48,7 +48,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Make our marker known."""
+    """Register the `zraft` marker."""
     config.addinivalue_line("markers", MARKER)
 
 
@@ -63,16 +63,16 @@ def zraft_cluster(request: pytest.FixtureRequest) -> Iterator[CheckedCluster]:
     from zraft.local import up_spec
 
     marker = request.node.get_closest_marker("zraft")
-    wishes = {} if marker is None else dict(marker.kwargs)
-    if unknown := wishes.keys() - {"machine", "nodes", "settings"}:
+    options = {} if marker is None else dict(marker.kwargs)
+    if unknown := options.keys() - {"machine", "nodes", "settings"}:
         takes = "it takes machine, nodes and settings"
         pytest.fail(f"pytest.mark.zraft has no argument {min(unknown)!r}: {takes}", pytrace=False)
     nodes = request.config.getoption("--zraft-nodes")
     if nodes is not None:
-        wishes.setdefault("nodes", nodes)
+        options.setdefault("nodes", nodes)
     keeps = request.config.getoption("--zraft-keep-on-fail")
     directory = tempfile.mkdtemp(prefix="zraft-test-") if keeps else None
-    spec = up_spec(*(() if marker is None else marker.args), directory=directory, **wishes)
+    spec = up_spec(*(() if marker is None else marker.args), directory=directory, **options)
     with CheckedCluster(spec) as cluster:
         yield cluster
         cluster.stop(purge=not keeps or not request.node.stash.get(HAS_FAILED, False))
@@ -82,7 +82,7 @@ def zraft_cluster(request: pytest.FixtureRequest) -> Iterator[CheckedCluster]:
 def pytest_runtest_makereport(
     item: pytest.Item, call: pytest.CallInfo[None]
 ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    """Add to the report of a failed test what its cluster did last, and where it is."""
+    """Add the cluster's last events to the report of a failed test, and how to inspect it."""
     report = yield
     cluster = getattr(item, "funcargs", {}).get("zraft_cluster")
     if cluster is not None and report.failed and call.when == "call":

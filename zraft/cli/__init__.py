@@ -1,1 +1,14 @@
-"""The command line, one file per noun."""
+"""The `zraft` command line: `zraft NOUN VERB`.
+
+main        the entry point; imports only the command that runs
+options     global flags, command registration, help layout and usage errors
+commands/   the commands, one module or package per noun
+render/     text and JSON output that is shared or too long for a command
+output      output formats, tables, colour and progress
+errors      exit codes, error output and crash reports
+targets     resolving node names and roles such as `leader`
+confirm     confirmation prompts for destructive commands
+durations   parsing and formatting durations
+numbers     the integer parameter type, with units and ranges
+etcdctl     the zraft equivalents of etcdctl commands
+"""

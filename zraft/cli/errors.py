@@ -1,4 +1,4 @@
-"""How a failure looks: `error[code]: what`, `why:`, `try:`, or one JSON object on stderr.
+"""Error output: `error[code]: what`, `why:`, `try:`, or one JSON object on stderr.
 
 The exit code comes from the error itself (`zraft.errors`); the codes below are those that only the
 command line uses. A bug in zraft writes a report to a file instead of printing a traceback.
@@ -32,17 +32,17 @@ EXIT_NO_QUORUM = 11
 EXIT_INTERRUPTED = 130
 
 NO_ERRORS = {
-    EXIT_OK: "It worked.",
+    EXIT_OK: "Success.",
     EXIT_INTERNAL: "A bug in zraft, or an unexpected failure.",
-    EXIT_CHECK_FAILED: "What was checked is wrong: a history, a simulated run, or a lesson.",
+    EXIT_CHECK_FAILED: "A check failed: of a history, a simulated run, or a lesson.",
     EXIT_INCONCLUSIVE: "A check could not decide, or too little happened to prove anything.",
     126: "`zraft lock` or `zraft elect` could not start your command.",
     EXIT_DEGRADED: "cluster status: the cluster works, but something is missing.",
     EXIT_NO_QUORUM: "cluster status: no majority can answer, so nothing is written.",
     EXIT_INTERRUPTED: "Interrupted, for example by Ctrl-C.",
-    143: "Ended by SIGTERM. A supervisor that ends so leaves its nodes running for the next one.",
+    143: "Ended by SIGTERM. A supervisor leaves its nodes running for its successor.",
 }
-"""What the exit codes mean that belong to no error of `zraft.errors`."""
+"""Descriptions of the exit codes that have no error class in `zraft.errors`."""
 
 
 class CasConflict(Conflict):
@@ -94,21 +94,21 @@ def _write_error(error: ZraftError, out: Output) -> None:
         out.stderr.write(to_json(error_document(error)) + "\n")
         return
     head = out.paint_err(f"error[{error.code}]:", "bold red")
-    lines = [f"{head} {_spoken(error.what)}"]
+    lines = [f"{head} {_indented(error.what)}"]
     if error.why:
-        lines.append(f"  {out.paint_err('why:', 'bold')} {_spoken(error.why)}")
-    for place, suggestion in enumerate(error.try_):
-        label = out.paint_err("try:", "bold") if place == 0 else "    "
-        lines.append(f"  {label} {_spoken(suggestion)}")
+        lines.append(f"  {out.paint_err('why:', 'bold')} {_indented(error.why)}")
+    for position, suggestion in enumerate(error.try_):
+        label = out.paint_err("try:", "bold") if position == 0 else "    "
+        lines.append(f"  {label} {_indented(suggestion)}")
     out.stderr.write("\n".join(lines) + "\n")
 
 
-def _spoken(text: str) -> str:
+def _indented(text: str) -> str:
     return "\n       ".join(printable(line) for line in text.split("\n"))
 
 
 def render_bug(error: BaseException, arguments: Sequence[str], out: Output, directory: Path) -> int:
-    """Write a crash report into `directory` (or a temporary one), say where, and return 1."""
+    """Write a crash report into `directory` (or a temporary one), print its path, and return 1."""
     report = "\n".join(
         [
             f"zraft {__version__}, Python {sys.version}",
@@ -132,7 +132,7 @@ def render_bug(error: BaseException, arguments: Sequence[str], out: Output, dire
         out.stderr.write(to_json(document) + "\n")
         return EXIT_INTERNAL
     head = out.paint_err("error[internal]:", "bold red")
-    out.stderr.write(f"{head} {bug.what}\n  why: {_spoken(bug.why)}\n  try: {bug.try_[0]}\n")
+    out.stderr.write(f"{head} {bug.what}\n  why: {_indented(bug.why)}\n  try: {bug.try_[0]}\n")
     return EXIT_INTERNAL
 
 
@@ -143,8 +143,8 @@ def _now() -> datetime:
 def write_report(report: str, directory: Path) -> Path:
     """Write a report to the directory, or else to the temporary one; return its path."""
     name = f"zraft-crash-{_now():%Y%m%dT%H%M%S}-{os.getpid()}.txt"
-    for place in (directory, Path(tempfile.gettempdir())):
-        path = place / name
+    for parent in (directory, Path(tempfile.gettempdir())):
+        path = parent / name
         try:
             descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
         except OSError:

@@ -1,7 +1,7 @@
-"""`zraft`: the program. It finds the noun, imports only its module, and returns the exit code.
+"""The entry point of `zraft`. It finds the noun, imports only its module, and runs the command.
 
-`zraft` on its own must answer at once, so this module and its imports stay light. Nothing here
-knows a verb.
+`zraft` without arguments must respond immediately, so this module and its imports stay light. It
+defines no commands.
 """
 
 from __future__ import annotations
@@ -102,7 +102,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def _spare_collections() -> None:
-    """Do not search for garbage during imports, which make little, or when the process ends."""
+    """Avoid garbage collections during imports, which create little garbage, and at exit."""
     gc.set_threshold(YOUNG_OBJECTS)
     atexit.register(gc.freeze)
 
@@ -112,7 +112,7 @@ def _prepare_streams() -> None:
     for name in ("stdout", "stderr"):
         stream = getattr(sys, name)
         if stream is None:
-            setattr(sys, name, open(os.devnull, "w"))  # noqa: SIM115  # for the process's life
+            setattr(sys, name, open(os.devnull, "w"))  # noqa: SIM115  # open until exit
         elif isinstance(stream, io.TextIOWrapper):
             stream.reconfigure(errors="backslashreplace")
 

@@ -1,4 +1,4 @@
-"""The type of every whole number on the command line: it knows units, and it has a range.
+"""The type of all integer parameters on the command line, with units and a range.
 
 Verbs declare plain `int` parameters. The metavar chooses the units: BYTES takes `64 KiB`, PERCENT
 takes `90%`, and any other takes `10k`. Where a verb gives no bound, a number has to fit into the
@@ -19,7 +19,7 @@ _HIGHEST_SEED = 2**64 - 1
 
 
 class Number(IntRange):
-    """A whole number as people write it."""
+    """An integer parameter that accepts units, such as `10k` or `64 KiB`."""
 
     def __init__(self, parameter: Any) -> None:
         super().__init__(getattr(parameter.type, "min", None), getattr(parameter.type, "max", None))

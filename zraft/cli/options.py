@@ -1,7 +1,7 @@
-"""What all commands share: the global flags, the layout of help, and the answers to typos.
+"""Command infrastructure: the global flags, the layout of help, and usage errors.
 
 `command` registers a function as a verb. Its first parameter is the `Run`: typer's context of the
-call, which also knows the cluster to use, where to print and how long to wait. Every verb, every
+call, extended by the cluster to use, the output and the timeout. Every verb, every
 noun and the program itself accept the global flags, so `zraft -C exp1 cluster status` and `zraft
 cluster status -C exp1` mean the same. The last one given wins.
 """
@@ -85,7 +85,7 @@ GLOBAL_FLAGS = _parameters(_global_flags)
 
 
 class Run(typer.Context):
-    """One call of the program: which cluster, where to print, how long to wait."""
+    """The context of one invocation: its cluster, its output and its timeout."""
 
     def settle(self) -> None:
         """Read the global flags after parsing. A flag after the verb overrides one before it.
@@ -143,7 +143,7 @@ class Run(typer.Context):
 
 
 class ZraftCommand(typer.core.TyperCommand):
-    """A verb. Its help shows examples first; its errors say what to type instead."""
+    """A verb. Its help shows examples first; its usage errors suggest a correction."""
 
     context_class = Run
 
@@ -156,25 +156,25 @@ class ZraftCommand(typer.core.TyperCommand):
         return [*super().get_params(ctx), *GLOBAL_FLAGS]
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
-        """Parse, and put errors into our own words.
+        """Parse, and convert parser errors into `ControlError`.
 
         A command with the argument `program` runs what follows `--`, whatever comes before. The
         parser would drop the `--`, and take the first word for another argument that is missing.
         """
         if "--" not in args or all(one.name != "program" for one in self.params):
             return _parse(super().parse_args, self, ctx, args)
-        place = args.index("--")
-        rest = _parse(super().parse_args, self, ctx, args[:place])
+        dashes = args.index("--")
+        rest = _parse(super().parse_args, self, ctx, args[:dashes])
         if ctx.params["program"]:
             raise ControlError(
                 f"too many arguments before --: {' '.join(ctx.params['program'])}",
                 try_=f"{ctx.command_path} --help",
             )
-        ctx.params["program"] = args[place + 1 :]
+        ctx.params["program"] = args[dashes + 1 :]
         return rest
 
     def invoke(self, ctx: Any) -> Any:
-        """Run it. Commands that its errors suggest are for the same cluster."""
+        """Run the command, and add `-C NAME` to the commands that its errors suggest."""
         try:
             return super().invoke(ctx)
         except ZraftError as error:
@@ -278,7 +278,7 @@ def _format_help(command: Any, ctx: Any, formatter: Any) -> None:
             formatter.write("".join(f"  {example}\n" for example in command.epilog.splitlines()))
     group = isinstance(command, typer.core.TyperGroup)
     arguments = [one for one in command.params if one.param_type_name == "argument"]
-    words = ["COMMAND"] if group else [_place(argument) for argument in arguments]
+    words = ["COMMAND"] if group else [_usage_word(argument) for argument in arguments]
     formatter.write("\n")
     formatter.write_usage(ctx.command_path, " ".join([*words, "[OPTIONS]"]))
     if group:
@@ -298,7 +298,7 @@ def _section(formatter: Any, title: str, rows: Sequence[tuple[str, str]]) -> Non
             formatter.write_dl(rows)
 
 
-def _place(argument: Any) -> str:
+def _usage_word(argument: Any) -> str:
     """Return an argument as the usage line shows it: in brackets if it is optional."""
     name = str(argument.metavar)
     return name if argument.required or name.startswith("[") else f"[{name}]"
@@ -344,7 +344,7 @@ def _translate(error: typer.TyperException, command: Any, ctx: Any) -> ControlEr
     if what.startswith("too many arguments"):
         guess = ["put quotes around an argument that has spaces"]
     if re.match(r"-\d", flag):
-        guess = [f"{path} -- …    (what follows -- is no flag, even if it starts with -)"]
+        guess = [f"{path} -- …    (what follows -- is not a flag, even if it starts with -)"]
     return ControlError(what, try_=(*guess, f"{path} --help"))
 
 

@@ -1,4 +1,4 @@
-"""How a command prints: data to stdout; messages, progress and hints to stderr.
+"""Command output: data to stdout; messages, progress and hints to stderr.
 
 Each call of the program has one `Output`, which chooses the format once: a table for people,
 tab-separated lines (`-o plain`), one JSON document (`--json`), or one field of that document
@@ -78,7 +78,7 @@ def to_json(value: object) -> str:
 
 
 class Output:
-    """Where one call of the program writes, and in which form."""
+    """The output streams and the output format of one invocation."""
 
     def __init__(
         self,
@@ -171,7 +171,7 @@ class Output:
 
     @contextmanager
     def working(self, text: str) -> Iterator[None]:
-        """Show what takes long on the last line of the terminal, after a second.
+        """Show a progress text on the last line of the terminal, after a second.
 
         A timer signal writes the line, so waiting code need not. `progress` changes the text.
         """
@@ -264,7 +264,7 @@ def _text(cell: Cell) -> str:
 
 
 def _lookup(document: Mapping[str, Any], path: str) -> object:
-    """Follow `a.b.2` or `nodes.n1.role`; an element of a list is found by name, id or place."""
+    """Follow `a.b.2` or `nodes.n1.role`; an element of a list is found by name, id or position."""
     value: object = document
     walked: list[str] = []
     for part in path.split("."):
@@ -272,7 +272,7 @@ def _lookup(document: Mapping[str, Any], path: str) -> object:
             known = [str(key) for key in value]
             found = value.get(part, _MISSING)
         elif isinstance(value, list):
-            known = [_element_name(item, place) for place, item in enumerate(value)]
+            known = [_element_name(item, position) for position, item in enumerate(value)]
             found = _element(value, part)
         else:
             known, found = [], _MISSING
@@ -297,15 +297,15 @@ def _listed(names: Sequence[str]) -> str:
     return ", ".join(names[:_MAX_LISTED]) + more
 
 
-def _element_name(item: object, place: int) -> str:
+def _element_name(item: object, position: int) -> str:
     if isinstance(item, Mapping):
-        return str(item.get("name", item.get("id", place)))
-    return str(place)
+        return str(item.get("name", item.get("id", position)))
+    return str(position)
 
 
 def _element(items: list[Any], part: str) -> object:
-    for place, item in enumerate(items):
-        if part in {_element_name(item, place), str(place)}:
+    for position, item in enumerate(items):
+        if part in {_element_name(item, position), str(position)}:
             return item
     return _MISSING
 

@@ -37,7 +37,7 @@ Seed = Annotated[
 
 
 class Aim(NamedTuple):
-    """The nodes that a target stands for, and what was known at that moment."""
+    """The nodes that a target resolved to, and the state of the cluster at that moment."""
 
     cluster: Cluster
     target: str

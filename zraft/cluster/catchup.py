@@ -1,4 +1,4 @@
-"""How much started nodes had to catch up with the leader, and how long that took."""
+"""Waiting until started nodes have caught up with the leader, and measuring how long it took."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 class CaughtUp(NamedTuple):
-    """What one node did after its start. `entries` and `elapsed_ms` are None if unknown."""
+    """One node's catch-up after its start. `entries` and `elapsed_ms` are None if unknown."""
 
     name: str
     role: str | None
@@ -31,10 +31,10 @@ class CaughtUp(NamedTuple):
 def wait_caught_up(
     cluster: Cluster, results: Sequence[ActionResult], timeout_ms: int
 ) -> list[CaughtUp]:
-    """Wait until each started node follows the leader and has applied what that had committed.
+    """Wait until each started node follows the leader and has applied the leader's commit index.
 
-    If a majority is down, there is no leader to catch up with, so it returns at once. It also
-    stops waiting for a node that the supervisor has given up.
+    If a majority is down, there is no leader to catch up with, so it returns immediately. It also
+    stops waiting for a node that the supervisor will not restart.
     """
     from zraft.cluster.conditions import who_leads
     from zraft.cluster.view import NotYet
@@ -73,10 +73,10 @@ def wait_caught_up(
 def with_late_failures(
     cluster: Cluster, results: Sequence[ActionResult], caught: Sequence[CaughtUp]
 ) -> list[ActionResult]:
-    """Return the results, with a failure for each node that ended before it caught up.
+    """Return the results, with a failure for each node that exited before it caught up.
 
-    A node learns only from its peers that its directory is outdated, and only from its log that
-    its class no longer fits. Both happen after it has started.
+    A node detects an outdated directory only when it contacts its peers, and an incompatible
+    class only when it replays its log. Both happen after it has started.
     """
     silent = {one.name for one in caught if not one.done and one.role is None}
     rows = cluster.table() if silent else {}
@@ -107,7 +107,7 @@ def _caught_up(
     role = None if now is None else now.role
     if reached is None:
         return CaughtUp(name, role, None, None, done=False)
-    restored = reached.restored_index  # None: an older program
+    restored = reached.restored_index  # None: an older version
     entries = None if restored is None else max(0, goal - restored)
     return CaughtUp(name, role, entries, reached.uptime_ms, done=True)
 

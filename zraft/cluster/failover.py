@@ -1,10 +1,11 @@
-"""Measures when a cluster accepts writes again: it sends barriers to survivors until one succeeds.
+"""Failover measurement: the time until a cluster has a new leader and accepts writes again.
 
-A barrier is a write that changes nothing and is answered once it is applied. Nodes without a leader
-keep it and answer as soon as they have one, so it is enough to ask two survivors at a time. If a
-node refuses, it is asked again at once. If it keeps the barrier for long, the next node takes its
-turn, because the first one may have sent it to the dead leader. The sockets live for one
-measurement. This is not a client: it retries forever and reads no results.
+`WriteProbe` sends barriers to the surviving nodes until one succeeds. A barrier is a write that
+changes nothing and is answered once it is applied. A node without a leader queues it and answers as
+soon as it has one, so two outstanding barriers are enough. A refused barrier is retried
+immediately. If one stays unanswered, the next node gets one, because the first node may have
+forwarded it to the dead leader. The sockets last for one measurement. The probe is not a client: it
+retries until its timeout and reads no results.
 """
 
 from __future__ import annotations
@@ -39,8 +40,8 @@ class Accepted(NamedTuple):
     term: int
 
 
-class _Asked:
-    """One survivor: its socket, the barrier waiting there, and when to ask it again."""
+class _Survivor:
+    """A probed node: its socket, its outstanding barrier, and when to send the next one."""
 
     def __init__(self, socket: zmq.Socket[bytes]) -> None:
         self.socket = socket
@@ -49,14 +50,14 @@ class _Asked:
 
 
 class WriteProbe:
-    """A context manager that opens and connects its sockets before anything is broken."""
+    """Detects the first accepted write. Create it before the fault, so that it is connected."""
 
     def __init__(self, cluster: ClusterView, names: list[str]) -> None:
         file, keys = cluster.file, read_keys(cluster.directory, cluster.file)
         self._cluster = file.cluster_bytes
         self._context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
         self._poller = zmq.Poller()
-        self._nodes: deque[_Asked] = deque()
+        self._nodes: deque[_Survivor] = deque()
         self._next_id = secrets.randbits(48)
         for name in names:
             socket = self._context.socket(zmq.DEALER)
@@ -64,7 +65,7 @@ class WriteProbe:
             socket.setsockopt(zmq.RECONNECT_IVL, 10)
             connect(socket, file.endpoint(name, "client"), keys)
             self._poller.register(socket, zmq.POLLIN)
-            self._nodes.append(_Asked(socket))
+            self._nodes.append(_Survivor(socket))
 
     def __enter__(self) -> Self:
         return self
@@ -81,19 +82,19 @@ class WriteProbe:
         """Return the first accepted write, or None if none was accepted in time."""
         end_ms = clock.monotonic_ms() + timeout_ms
         while self._nodes and (now_ms := clock.monotonic_ms()) < end_ms:
-            asked = [self._nodes[place] for place in range(min(AT_ONCE, len(self._nodes)))]
+            asked = [self._nodes[i] for i in range(min(AT_ONCE, len(self._nodes)))]
             for node in asked:
                 if now_ms >= node.next_ms:
-                    self._ask(node, now_ms)
+                    self._send(node, now_ms)
             wait_ms = min(node.next_ms for node in asked) - clock.monotonic_ms()
             ready = dict(self._poller.poll(max(0, min(wait_ms, end_ms - now_ms))))
             for node in [node for node in self._nodes if node.socket in ready]:
-                if (accepted := self._take(node)) is not None:
+                if (accepted := self._receive(node)) is not None:
                     return accepted
         return None
 
-    def _ask(self, node: _Asked, now_ms: int) -> None:
-        """Send a barrier. A node that keeps one for long makes way for the next survivor."""
+    def _send(self, node: _Survivor, now_ms: int) -> None:
+        """Send a barrier, or move a node whose barrier is overdue to the end of the queue."""
         if node.waits_for:
             self._nodes.remove(node)
             self._nodes.append(node)
@@ -117,8 +118,8 @@ class WriteProbe:
             return
         node.waits_for = self._next_id
 
-    def _take(self, node: _Asked) -> Accepted | None:
-        """Read the answers of a node. After a refusal, it gets another barrier."""
+    def _receive(self, node: _Survivor) -> Accepted | None:
+        """Read a node's replies. After a refusal, schedule another barrier."""
         while True:
             try:
                 frame = node.socket.recv(zmq.NOBLOCK)

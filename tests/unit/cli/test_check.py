@@ -180,4 +180,4 @@ def test_histories_of_the_store_are_judged_too(
     assert main(["check", "file", str(path)]) == 0
     write_store_history(path, [*lines, put("c2", (4, 5), "c", "1", 5)])
     assert main(["check", "file", str(path)]) == 9
-    assert "nobody knows what changed at revision 4" in capsys.readouterr().out
+    assert "no recorded operation explains revision 4" in capsys.readouterr().out

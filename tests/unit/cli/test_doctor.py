@@ -194,7 +194,7 @@ def test_one_survivor_of_three(cluster: DiskCluster, capsys: pytest.CaptureFixtu
     assert (found["best"], found["last_index"], found["last_term"]) == ("n2", 3, 1)
     assert found["missing"] == ["n1", "n3"]
     assert found["may_be_lost"] is True
-    assert "nobody can know how many" in run(capsys, "doctor", directory, expect=8)
+    assert "their number is unknown" in run(capsys, "doctor", directory, expect=8)
 
 
 def test_all_survivors_in_one_directory(

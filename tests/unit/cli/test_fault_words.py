@@ -188,7 +188,7 @@ def test_sides_are_who_can_talk_to_whom_in_any_way() -> None:
         ),
         (
             fault("delay", [("n5", "n1")], delay_ms=200, jitter_ms=100),
-            ["all messages on n5:n1 arrive 100–300ms late", "may take a live leader for dead"],
+            ["all messages on n5:n1 arrive 100–300ms late", "may time out on a live leader"],
         ),
         (
             fault("drop", [("n5", "n1")], rate=0.3),

@@ -156,7 +156,7 @@ def test_changes_of_keys_in_words() -> None:
     for fields, text in (
         (
             [1, key, b"reader", b"tv", 60_000, 0],
-            "let in key abababab… as reader tv for 1m00s",
+            "authorize key abababab… as reader tv for 1m00s",
         ),
         ([2, key], "revoke key abababab…"),
         ([3, key, host], "key cdcdcdcd… joins with the invitation abababab…"),

@@ -81,7 +81,7 @@ def opened() -> Iterator[list[LogFile]]:
 
 def seqs(lines: list[Line]) -> list[int]:
     """Return the sequence numbers of lines."""
-    return [line.place[0] for line in lines]
+    return [line.position[0] for line in lines]
 
 
 def tail(capsys: pytest.CaptureFixture[str], *arguments: str) -> list[str]:
@@ -236,7 +236,7 @@ def test_waiting_sees_what_comes_and_not_what_was(cluster: Path) -> None:
     files = LogFiles(cluster, None)
     found = wait_for_line(files, wanted, 10_000, pause)
     assert found is not None
-    assert (found.node, found.place[0], looks) == ("n2", 1, 3)
+    assert (found.node, found.position[0], looks) == ("n2", 1, 3)
     not_there = wanted._replace(where=parse_where('node not in ("n1", "n2")'))
     assert wait_for_line(files, not_there, 0, pause) is None
     files.close()

@@ -153,7 +153,7 @@ def restore(
     ] = None,
     yes: Annotated[bool, typer.Option("--yes", help="Do it without asking.")] = False,
 ) -> int:
-    """Create a new cluster from a backup and start it. It gets an id of its own."""
+    """Create a new cluster from a backup and start it. It gets a new cluster id."""
     from zraft.cluster.backups import verify_backup
 
     path = path.absolute()
@@ -196,7 +196,7 @@ def new_cluster(
 
 
 def print_restored(run: Run, backup: Backup, result: UpResult) -> None:
-    """Tell which cluster was made from what."""
+    """Report the restored cluster and the backup that it came from."""
     meta, cluster = backup.meta, run.cluster_file()
     document = {
         "schema": "zraft.backup.restore/1",

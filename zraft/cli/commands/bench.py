@@ -1,4 +1,4 @@
-"""`zraft bench`: how fast is this cluster, and how soon does it replace a dead leader?"""
+"""`zraft bench`: measure the throughput, latency and failover time of a cluster."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ Picture = Annotated[
 
 
 class RunByDefault(GroupWithDefault):
-    """`zraft bench` on its own runs a load."""
+    """The `bench` group, whose default verb is `run`."""
 
     default_verb = "run"
 
@@ -84,7 +84,7 @@ def run(
     consistency: Annotated[
         str,
         typer.Option(
-            "--consistency", metavar="KIND", help="Of reads: linearizable, lease or stale."
+            "--consistency", metavar="KIND", help="Read mode: linearizable, lease or stale."
         ),
     ] = "linearizable",
     picture: Picture = None,
@@ -124,7 +124,7 @@ def run(
     ):
         run.out.message(_describe(load, clients))
         total(generators.run(Load(count=1, read_share=1, timeout_ms=load.timeout_ms)))  # connect
-        tally = total(_followed(run, generators.run(load), timeline))
+        tally = total(_with_progress(run, generators.run(load), timeline))
     del timeline[duration_ms // load.interval_ms :]  # the last requests end a moment later
     return _report(run, load, clients, tally, timeline, picture)
 
@@ -179,7 +179,7 @@ def _describe(load: Load, clients: int) -> str:
     )
 
 
-def _followed(
+def _with_progress(
     run: Run, tallies: Iterable[Tally], timeline: list[dict[str, float]]
 ) -> Iterator[Tally]:
     """Pass tallies on, show each as progress, and add it to the timeline."""
@@ -252,16 +252,16 @@ def _report(
 
 
 def _throughput(timeline: Sequence[dict[str, float]], most: int) -> Chart:
-    """Return the timeline as a chart with at most so many places."""
+    """Return the timeline as a chart with at most `most` points."""
     size = math.ceil(len(timeline) / most)
     groups = [timeline[start : start + size] for start in range(0, len(timeline), size)]
-    places = [format_ms(1000 * group[-1]["until_s"]) for group in groups]
+    labels = [format_ms(1000 * group[-1]["until_s"]) for group in groups]
     rates = [sum(point["per_s"] for point in group) / len(group) for group in groups]
-    return Chart("requests per second", "time", places, {"succeeded": rates})
+    return Chart("requests per second", "time", labels, {"succeeded": rates})
 
 
 def _check_picture(picture: Path | None) -> None:
-    """Refuse a wrong path now, and not after the measurement."""
+    """Refuse an unwritable path before the measurement."""
     if picture is not None and (picture.is_dir() or not picture.parent.is_dir()):
         raise ControlError(
             f"--svg: cannot write {picture}",
@@ -281,7 +281,7 @@ def failover(
     yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask first.")] = False,
     picture: Picture = None,
 ) -> int:
-    """Kill the leader again and again, and measure the time until the next write is accepted.
+    """Kill the leader repeatedly, and measure the time until the next write is accepted.
 
     Each round waits until all nodes run and agree, sends SIGKILL to the leader, and starts it
     again, also if you press Ctrl-C. It changes no data, and works with any state machine.

@@ -1,6 +1,6 @@
-"""`zraft check`: does what clients saw have an explanation? Exit 0 yes, 8 no, 9 not decided.
+"""`zraft check`: linearizability checks. Exit 0: passed, 8: violation, 9: undecided.
 
-`file` judges a recorded history; `run` makes one, with real processes, load and faults.
+`file` checks a recorded history; `run` records one from real processes under load and faults.
 """
 
 from __future__ import annotations
@@ -117,7 +117,7 @@ def file(
         typer.Option(
             "--model",
             metavar="NAME",
-            help="Whose rules a Jepsen register follows: knossos (default for EDN) or porcupine "
+            help="Semantics of a Jepsen register: knossos (default for EDN) or porcupine "
             "(default for logs: a read of nil and a failed cas count as observations).",
         ),
     ] = None,
@@ -133,7 +133,7 @@ def file(
     """Check a recorded history.
 
     It contains get, put, delete, cas, append and incr operations; or transactions, watches,
-    leases, locks and queues of the store, whose revisions say in which order they happened; or what
+    leases, locks and queues of the store, whose revisions determine their order; or what
     Jepsen or Porcupine recorded of registers, a key-value store or a mutex.
 
     Exit 0: it is linearizable. Exit 8: it is not, and the operations that contradict each other are
@@ -144,16 +144,16 @@ def file(
 
     timeout_ms = run.timeout_ms(DEFAULT_TIMEOUT_MS)
     with run.out.working(f"checking {name_of(path)}"):
-        judged = None
+        checked = None
         with suppress(MemoryError):  # frees the history, so that there is room for the message
-            judged = _judge(_read_history(path, model, initial), timeout_ms)
-    if judged is None:
+            checked = _check(_read_history(path, model, initial), timeout_ms)
+    if checked is None:
         raise OutOfMemory(
             f"{name_of(path)}: undecided, because memory ran out",
             why="a history takes several times the size of its file",
             try_="allow more memory (ulimit -v), or check a shorter history",
         )
-    history, result = judged
+    history, result = checked
     is_of_store = history.format == "zraft-store"
     proves_nothing = not history.succeeded and EXIT_OF[result.verdict] == EXIT_OK
     if proves_nothing:
@@ -172,7 +172,7 @@ def file(
     return EXIT_OF[result.verdict]
 
 
-def _judge(history: History, timeout_ms: int) -> tuple[History, CheckResult | StoreResult]:
+def _check(history: History, timeout_ms: int) -> tuple[History, CheckResult | StoreResult]:
     from zraft.testing.checker.linearizability import check_history
     from zraft.testing.checker.store import check_store
 
@@ -202,7 +202,7 @@ def _read_history(path: str, model: str | None, initial: str | None) -> History:
     if not history.model and (model, initial) != (None, None):
         raise ControlError(
             "--model and --initial are for Jepsen's histories",
-            why=f"{name_of(path)} is in zraft's own format, which leaves nothing open",
+            why=f"{name_of(path)} is in zraft's own format, which fixes both",
         )
     return history
 
@@ -252,8 +252,8 @@ def run(
     """Inject faults into a temporary cluster, and check what its clients saw.
 
     It does not touch your clusters and leaves no process behind. History, faults and logs are kept
-    in the run's directory. Exit 0: it is right, and enough happened to say so. Exit 8: an answer
-    is wrong, or a node crashed by itself. Exit 9: undecided, or too little happened.
+    in the run's directory. Exit 0: no violation, and the run exercised enough. Exit 8: a violation,
+    or a node crashed unexpectedly. Exit 9: undecided, or the run exercised too little.
     """
     import secrets
 
@@ -275,9 +275,9 @@ def run(
         workload=workload,
     )
     directory = make_directory(out, spec, _stamp())
-    run.out.message(f"{_told(spec)}, saved in {printable(str(directory))}")
+    run.out.message(f"{_describe(spec)}, saved in {printable(str(directory))}")
     with exit_on_signals():  # a run stops its cluster at the end
-        result = run_check(spec, directory, run.environ, lambda step: _tell(run.out, step))
+        result = run_check(spec, directory, run.environ, lambda step: _show_step(run.out, step))
     run.out.result(_run_document(result, directory), lambda: _write_run(run.out, result, directory))
     return _exit_code(result)
 
@@ -291,7 +291,7 @@ def _stamp() -> str:
     return f"{local:%Y-%m-%dT%H-%M-%S}"
 
 
-def _told(spec: RunSpec) -> str:
+def _describe(spec: RunSpec) -> str:
     faults = ", ".join(spec.nemeses) or "no faults"
     return (
         f"check run: {plural(spec.nodes, 'node')}, {plural(spec.clients, 'client')}, {faults}, "
@@ -299,13 +299,13 @@ def _told(spec: RunSpec) -> str:
     )
 
 
-def _tell(out: Output, step: Progress) -> None:
+def _show_step(out: Output, step: Progress) -> None:
     seconds = step.at_ms // 1000
     at = f"t={seconds // 60:02d}:{seconds % 60:02d}"
-    out.message(f"{at}  {printable(step.what or ''):<42}  {_say_counts(step.counts)}".rstrip())
+    out.message(f"{at}  {printable(step.what or ''):<42}  {_counts_text(step.counts)}".rstrip())
 
 
-def _say_counts(counts: Counts) -> str:
+def _counts_text(counts: Counts) -> str:
     return f"{counts.ok} ok, {counts.fail} failed, {counts.unknown} unknown"
 
 
@@ -342,7 +342,7 @@ def _write_run(out: Output, result: RunResult, directory: Path) -> None:
 
     faults = ", ".join(f"{result.faults[kind]} {kind}" for kind in result.spec.nemeses)
     out.line(
-        f"operations: {_say_counts(result.counts)}; faults: {faults or 'none'}; "
+        f"operations: {_counts_text(result.counts)}; faults: {faults or 'none'}; "
         f"{plural(result.leader_changes, 'leader change')}"
     )
     for crash in result.crashes:

@@ -2,7 +2,7 @@
 
 At every Tab, a script calls `zraft completion words -- WORD…`, where the last word is incomplete.
 The words come from the command tree and from files: the names of clusters and nodes. Only the ids
-of faults need a question to the cluster. If something fails, there is no suggestion, and no
+of faults require a request to the cluster. If something fails, there is no suggestion, and no
 message.
 
 typer can complete commands and flags, too. We do not use that, because in zsh and fish it imports
@@ -81,7 +81,7 @@ complete -c zraft -f -a '(__zraft_words)'
 
 
 class Word(NamedTuple):
-    """A suggestion, and what it means."""
+    """A completion candidate and its description."""
 
     text: str
     help: str = ""
@@ -92,7 +92,7 @@ class Moment(NamedTuple):
 
     command: Any  # a click command
     positionals: int  # given so far
-    option: Any | None  # one that waits for its value
+    option: Any | None  # the option whose value comes next
     cluster: str | None
 
 
@@ -159,7 +159,7 @@ def words(
 
 
 def suggest(program: Any, typed: Sequence[str], environ: Mapping[str, str]) -> Iterator[Word]:
-    """Yield what the last of the typed words may become."""
+    """Yield the completions of the last typed word."""
     *before, incomplete = typed
     moment = _walk(program, before)
     if moment is None:
@@ -230,7 +230,7 @@ def _commands(group: Any) -> Iterator[Word]:
 
 
 def _values(moment: Moment, incomplete: str, environ: Mapping[str, str]) -> Iterator[Word]:
-    """Yield the values of a flag or an argument, by the word that its help has for it."""
+    """Yield the values of a flag or an argument, chosen by its metavar."""
     parameter = moment.option
     if parameter is None:
         arguments = [p for p in moment.command.params if p.param_type_name == "argument"]
@@ -244,7 +244,7 @@ def _values(moment: Moment, incomplete: str, environ: Mapping[str, str]) -> Iter
         yield from find(cluster, environ)
     elif kind in {"TARGET", "GROUP", "NODE", "FROM:TO"}:
         head = incomplete[: max(incomplete.rfind(","), incomplete.rfind(":")) + 1]
-        yield from (Word(head + text, told) for text, told in _targets(cluster, environ))
+        yield from (Word(head + text, about) for text, about in _targets(cluster, environ))
     elif parameter.name == "cluster":
         yield from _clusters(environ)
 

@@ -71,7 +71,7 @@ def cluster_settings(
 
 
 def _found_machine(machine: Machine) -> Machine:
-    """Look for the machine here and now; return it with the directory where nodes will find it."""
+    """Load the state machine, and return it with the directory that nodes must import it from."""
     from zraft.config import BUILT_IN_MACHINE, Machine
     from zraft.machine.load import directory_of, load_machine
 
@@ -108,12 +108,12 @@ def effective_settings(run: Run, file: Path | None) -> tuple[Settings, dict[str,
         recorded = run.cluster_file().settings
     except NotRunning:
         return here, origins, f'the defaults, because there is no cluster "{run.cluster}" yet'
-    told = {f"{section}.{key}" for section, keys in recorded.items() for key in keys}
+    stored = {f"{section}.{key}" for section, keys in recorded.items() for key in keys}
     path = str(run.directory / "cluster.toml")
     merged = {section: {**keys, **recorded.get(section, {})} for section, keys in here.items()}
     return (
         merged,
-        {key: path if key in told else "default" for key in origins},
+        {key: path if key in stored else "default" for key in origins},
         f'the settings of cluster "{run.cluster}"',
     )
 
@@ -137,7 +137,7 @@ def show(
         typer.Option("--config", metavar="FILE", help="Read settings from this TOML file."),
     ] = None,
 ) -> int:
-    """Show all settings with the values in force.
+    """Show all settings with their effective values.
 
     Flags override the environment, the environment overrides ./zraft.toml, and that overrides the
     defaults.
@@ -162,8 +162,8 @@ def show(
             ]
             run.out.table(("KEY", "VALUE", "ORIGIN"), rows)
             return
-        for place, (section, keys) in enumerate(settings.items()):
-            run.out.line(f"{'' if place == 0 else chr(10)}[{section}]")
+        for position, (section, keys) in enumerate(settings.items()):
+            run.out.line(f"{'' if position == 0 else chr(10)}[{section}]")
             for key, value in keys.items():
                 run.out.line(f"{key} = {_toml(value)}")
 
@@ -214,8 +214,8 @@ def init(
             try_="replace it with --force",
         ) from error
     document = {"schema": "zraft.config.init/1", "ok": True, "file": str(path), "from": source}
-    told = f"wrote {path}; edit it, then run: zraft config validate {quoted(path)}"
-    run.out.result(document, lambda: run.out.line(told))
+    text = f"wrote {path}; edit it, then run: zraft config validate {quoted(path)}"
+    run.out.result(document, lambda: run.out.line(text))
     return EXIT_OK
 
 
@@ -225,12 +225,12 @@ def _commented(line: str) -> str:
 
 
 def _ready_made(name: str) -> str:
-    """Return a file of configs/, which lies in the package, or beside it in a checkout."""
+    """Return a file of configs/, which is inside the package, or beside it in a checkout."""
     import zraft
 
     package = Path(zraft.__file__).parent
-    for place in (package / "configs", package.parent / "configs"):
-        if (path := place / f"{name}.toml").is_file():
+    for directory in (package / "configs", package.parent / "configs"):
+        if (path := directory / f"{name}.toml").is_file():
             return path.read_text(encoding="utf-8")
     raise ConfigError(
         f"the settings file {name}.toml is missing",

@@ -1,7 +1,7 @@
 """`zraft dashboard`: the cluster in your browser, live or as a recording in one file.
 
 The host's web process serves the page (`zraft.web.page`). This module finds it, has the supervisor
-start one if there is none, and prints a link with a key in it.
+start one if there is none, and prints a link that contains an access token.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ LOOK_MS = 50
 
 
 class OpenByDefault(GroupWithDefault):
-    """`zraft dashboard` on its own opens the page."""
+    """The `dashboard` group, whose default verb is `open`."""
 
     default_verb = "open"
 
@@ -46,11 +46,11 @@ app = noun(
 
 
 def place_to_serve(run: Run, http: str | None) -> str | None:
-    """Return where the host has to answer over HTTP so that there is a page; None: as it does.
+    """Return the HTTP address to serve the dashboard on; None to keep the current one.
 
     Raises:
-        ControlError: it is told not to.
-        ConfigError: what serves it is not installed.
+        ControlError: `--http off` was given.
+        ConfigError: the `web` extra is not installed.
     """
     from zraft.cluster.provision.ports import HIGHEST_PORT, can_bind
     from zraft.topology.addresses import FIRST_PORT, PORTS_PER_CLUSTER, WEB_PORT, host_and_port
@@ -74,10 +74,10 @@ def place_to_serve(run: Run, http: str | None) -> str | None:
 
 
 def page_url(run: Run, right: Right) -> str:
-    """Return the page's URL, once somebody serves it.
+    """Return the page's URL, once the web process serves it.
 
     Raises:
-        Unavailable: nobody does in time (exit 6).
+        Unavailable: it does not start in time (exit 6).
     """
     address = run.cluster_file().http_address
     began_ms = clock.now_ms()
@@ -89,17 +89,17 @@ def page_url(run: Run, right: Right) -> str:
         clock.pause(LOOK_MS)
     raise Unavailable(
         f"the web process did not answer at {address} within {timeout_ms} ms",
-        why=_last_words(run.directory),
+        why=_last_error(run.directory),
         try_="zraft logs tail supervisor -e 'helper.*'",
     )
 
 
-def _last_words(directory: Path) -> str:
+def _last_error(directory: Path) -> str:
     try:
-        said = (directory / "supervisor" / "web.err").read_text(errors="replace").strip()
+        text = (directory / "supervisor" / "web.err").read_text(errors="replace").strip()
     except OSError:
-        said = ""
-    return said.splitlines()[-1] if said else "it is still starting, or its port is in use"
+        text = ""
+    return text.splitlines()[-1] if text else "it is still starting, or its port is in use"
 
 
 @command(app, "dashboard open", examples=["zraft dashboard", "zraft dashboard --read-only -C exp1"])
@@ -107,12 +107,12 @@ def open_(
     run: Run,
     read_only: Annotated[
         bool,
-        typer.Option("--read-only", help="Print a link that shows everything and does nothing."),
+        typer.Option("--read-only", help="Print a link that allows viewing but no actions."),
     ] = False,
 ) -> int:
     """Print a link to the live page. It is valid until the cluster is down.
 
-    Whoever has the link, and is on this machine, can do what its buttons do.
+    Any user of this machine who has the link can use the page's controls.
     """
     from zraft.cluster.control import Cluster
 
@@ -126,7 +126,7 @@ def open_(
     if not cluster.file.members:
         raise ControlError(
             f'this machine has no node of cluster "{run.cluster}"',
-            why="the page is served where nodes are, and opens there",
+            why="only hosts with nodes serve the page",
             try_="zraft dashboard    on one of its hosts",
         )
     cluster.serve(place_to_serve(run, None) or cluster.file.http_address)
@@ -157,13 +157,13 @@ def export(
         typer.Option(
             "--from",
             metavar="WHAT",
-            help="Instead of this cluster: a directory with logs, that of a `zraft check run`, or"
-            " a seed of `zraft sim run`.",
+            help="Record this instead of the cluster: a log directory, the directory of a"
+            " `zraft check run`, or a seed of `zraft sim run`.",
         ),
     ] = None,
     since: Annotated[
         str | None,
-        typer.Option("--since", metavar="TIME", help="Only the end of it: the last 30s, 5m …"),
+        typer.Option("--since", metavar="TIME", help="Record only the last 30s, 5m …"),
     ] = None,
     no_values: Annotated[
         bool, typer.Option("--no-values", help="Leave out all keys and values.")
@@ -172,10 +172,10 @@ def export(
     nodes: Nodes = None,
     broken: Break = None,
 ) -> int:
-    """Write what happened into one file, which opens without a server and without a network.
+    """Export a recording as one HTML file, which needs no server and no network.
 
-    It is made from logs, so the cluster may have stopped. The page puts the moment that it shows
-    into its address: send that, and it opens there. A run that failed opens where that shows.
+    It is built from logs, so the cluster may be stopped. The page's URL holds the current position
+    in the recording, so you can share a link to it. A failed run opens at the failure.
 
     --time, --nodes and --break are for seeds, as in `zraft sim run`.
     """
@@ -187,7 +187,7 @@ def export(
     else:
         raise ControlError(
             "--time, --nodes and --break are for a seed",
-            why="only a simulated run can happen again",
+            why="only a simulated run can be repeated",
             try_=f"zraft dashboard export {quoted(file)} --from 42",
         )
     if no_values:
@@ -239,7 +239,7 @@ def _write_page(run: Run, file: str, recording: Recording) -> None:
 
 
 def _is_stdout(file: str) -> bool:
-    """Return whether the page goes where a summary would be printed into it."""
+    """Return whether the file is stdout, where a summary would corrupt the page."""
     return file in {"-", "/dev/stdout", "/dev/fd/1", "/proc/self/fd/1"}
 
 
@@ -267,7 +267,7 @@ def _record_logs(run: Run, from_: str | None, last_ms: int | None) -> Recording:
     from zraft.cli.commands.recordings import LOGS, of_check, of_logs
 
     if from_ is None:
-        run.cluster_file()  # or there is none
+        run.cluster_file()  # raises if there is no such cluster
         return of_logs(run.directory, last_ms)
     directory = Path(from_)
     if not directory.is_dir():

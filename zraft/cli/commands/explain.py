@@ -1,7 +1,7 @@
-"""`zraft explain`: the idea behind a word, in a few lines.
+"""`zraft explain`: a short explanation of a concept, an event or an error code.
 
-Nothing is written here. Ideas come from docs/concepts, events from `zraft.events.catalog`, errors
-from `zraft.errors`, and each answer names the lesson that shows it.
+The texts come from elsewhere: concepts from docs/concepts, events from `zraft.events.catalog`, and
+errors from `zraft.errors`. A concept names the lessons that demonstrate it.
 """
 
 from __future__ import annotations
@@ -35,15 +35,15 @@ WITH_ERRORS = (
     "zraft.testing.checker.history",
     "zraft.protocol.wire",
 )
-"""Where errors are that only one part of zraft has; the others are in `zraft.errors`."""
+"""Modules that define error classes outside `zraft.errors`."""
 
 _BOLD = re.compile(r"\*\*(\w+(?: \w+)?)\*\*")  # a word or two; longer ones are emphasis
-_ASIDE = re.compile(r" \(\[[^\]]+\]\([^)]+\)\)")  # a link in brackets says where there is more
+_ASIDE = re.compile(r" \(\[[^\]]+\]\([^)]+\)\)")  # a "see also" link in brackets
 _LINK = re.compile(r"\[([^\]]+)\]\([^)]+\)")
 
 
 class Topic(msgspec.Struct, frozen=True, kw_only=True):
-    """What there is to say. `see` are commands and files for more."""
+    """One explanation. `see` lists commands and files with more detail."""
 
     name: str
     kind: str  # idea, event or error
@@ -98,7 +98,7 @@ def explain(
 
 
 def _key(name: str) -> str:
-    """Return a name as people remember it: Followers is follower, and pre-vote is PreVote."""
+    """Normalize a name, so that Followers matches follower, and pre-vote matches PreVote."""
     return re.sub("[ _-]", "", name.lower()).removesuffix("s")
 
 
@@ -135,11 +135,11 @@ def all_topics() -> Iterator[Topic]:
 
 
 def _concepts() -> Path:
-    """Return docs/concepts, which lies in the package, or beside it in a checkout."""
+    """Return docs/concepts, which is inside the package, or beside it in a checkout."""
     package = Path(errors.__file__).parent
-    for place in (package / "concepts", package.parent / "docs" / "concepts"):
-        if place.is_dir():
-            return place
+    for directory in (package / "concepts", package.parent / "docs" / "concepts"):
+        if directory.is_dir():
+            return directory
     raise ConfigError("the explanations are missing", why=f"there is no {package / 'concepts'}")
 
 
@@ -149,7 +149,7 @@ def _blocks(page: str) -> list[str]:
 
 
 def _idea(blocks: list[str]) -> list[str]:
-    """Return what a page says before its first example."""
+    """Return the paragraphs of a page before its first example."""
     idea: list[str] = []
     for block in blocks:
         if block.startswith(("    ", "```")):
@@ -171,7 +171,7 @@ def _words(blocks: list[str], see: list[str]) -> Iterator[Topic]:
 
 
 def _plain(block: str) -> str:
-    """Return text without its marks: one line a row of a table, one line a paragraph."""
+    """Strip Markdown, and return one line per table row or paragraph."""
     text = _LINK.sub(r"\1", _ASIDE.sub("", block).replace("**", "").replace("`", ""))
     if not text.startswith("|"):
         return " ".join(text.removeprefix("- ").split())

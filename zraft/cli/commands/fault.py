@@ -1,4 +1,4 @@
-"""`zraft fault`: break the network between nodes, and crash nodes at chosen points, in words.
+"""`zraft fault`: inject network faults between nodes, and crash nodes at chosen points.
 
 Faults act inside the nodes' transport, not in the kernel: no root, and nothing else on this machine
 is touched. They cannot show what tcp itself would do (retransmission, reset connections). A fault
@@ -121,7 +121,7 @@ def told(run: Run, goal: Aim, fault: FaultView, what: str, target: str) -> int:
 
 
 def lasting(for_ms: int | None) -> str:
-    """Return how long a fault lasts, in words."""
+    """Return how long a fault lasts, as text."""
     return "until healed" if for_ms is None else f"for {format_ms(for_ms)}"
 
 
@@ -327,7 +327,7 @@ def _register(name: FaultKind, kind: type[SomeFrames]) -> None:
 
 
 for _name, _kind in KINDS.items():
-    if not _kind.options:  # those have a verb of their own
+    if not _kind.options:  # kinds with options have their own function
         _register(_name, _kind)
 
 
@@ -381,7 +381,7 @@ def heal(
         typer.Option("--kind", metavar="KIND", help="Heal all faults of one kind, e.g. delay."),
     ] = None,
 ) -> int:
-    """Heal faults by id, by kind, or all at once."""
+    """Heal faults by id, by kind, or all of them."""
     from zraft.cluster.control import Cluster
 
     if [bool(ids), everything, kind is not None].count(True) != 1:
@@ -428,7 +428,7 @@ def heal(
 
 
 def heal_own(cluster: Any) -> list[FaultView]:
-    """Heal faults that single nodes got without the supervisor; return them."""
+    """Heal faults that were set on nodes directly, bypassing the supervisor; return them."""
     from zraft.cluster.faults import faults_of
 
     statuses = cluster.statuses()

@@ -1,4 +1,4 @@
-"""`zraft host`: this machine as a host of a cluster, under whatever starts programs at boot."""
+"""`zraft host`: run this machine's nodes as a service, and manage its address and key."""
 
 from __future__ import annotations
 
@@ -73,13 +73,13 @@ def run_(
         typer.Option(
             "--host",
             metavar="ADDR",
-            help="This machine's address now, if it is not always the same.",
+            help="This machine's current address, if it can change.",
         ),
     ] = None,
     http: Annotated[
         str | None,
         typer.Option(
-            "--http", metavar="[ADDR:]PORT", help="Serve /live, /ready and /metrics there."
+            "--http", metavar="[ADDR:]PORT", help="Address for /live, /ready and /metrics."
         ),
     ] = None,
     hosts: Annotated[
@@ -92,10 +92,10 @@ def run_(
         ),
     ] = None,
 ) -> int:
-    """Start this machine's nodes and watch over them until told to end.
+    """Start this machine's nodes and supervise them in the foreground.
 
-    For systemd, containers and the like. The nodes go on when this process ends; to stop them, use
-    zraft cluster down --here. In a container, its first process stops them before it ends.
+    For systemd and containers. The nodes keep running when this process exits; to stop them, use
+    zraft cluster down --here. As the first process of a container, it stops them before it exits.
     """
     from zraft.cluster.provision import container
 
@@ -146,26 +146,26 @@ def _first_port(run: Run) -> int | None:
 @command(app, "host find", examples=["zraft host find 10.0.0.2"])
 def find_(
     run: Run,
-    places: Annotated[
-        list[str], typer.Argument(metavar="ADDR...", help="Where another machine is now.")
+    addresses: Annotated[
+        list[str], typer.Argument(metavar="ADDR...", help="The current address of another host.")
     ],
 ) -> int:
-    """Tell this machine's nodes where the others are, if all machines have new addresses.
+    """Reconnect this machine's nodes after the addresses of all hosts have changed.
 
-    One of them is enough: it tells the rest.
+    One address is enough: that host passes on the addresses of the others.
     """
     from zraft.cluster.provision.locate import find_members
     from zraft.cluster.provision.ports import parse_host
     from zraft.cluster.view import ClusterView
 
-    hosts = [parse_host(place, "zraft host find", ours=False)[0] for place in places]
+    hosts = [parse_host(address, "zraft host find", ours=False)[0] for address in addresses]
     cluster = ClusterView.open(run.cluster, run.environ)
-    with run.out.working("looking"):
+    with run.out.working("searching"):
         found = find_members(cluster, hosts)
     if not found:
         raise Unavailable(
             f'no other machine of cluster "{run.cluster}" answers there',
-            why="only one that has the key of a member counts",
+            why="the machine must have the key of a member",
             try_=f"zraft host run{run.suffix}    there first; then the same command again",
         )
     document = {"schema": "zraft.host.find/1", "ok": True, "found": found}
@@ -201,8 +201,8 @@ def keys(
 ) -> int:
     """Print a hosts file: keys for machines that do not exist yet.
 
-    Give the whole file to each of them: zraft host run --hosts FILE. The cluster begins when you
-    run zraft cluster up on the first one.
+    Give the whole file to each of them: zraft host run --hosts FILE. Then bootstrap the cluster
+    with zraft cluster up on the first one.
     """
     from zraft.cli.commands.key import close_to_others
     from zraft.cluster.provision.hosts_file import new_entries, read_hosts_file, render_hosts_file
@@ -223,9 +223,9 @@ def keys(
 
 @command(app, "host rekey", examples=["zraft host rekey"])
 def rekey(run: Run) -> int:
-    """Give this machine a new key, if somebody may have read the old one.
+    """Replace this machine's key, for example because it may have leaked.
 
-    Its nodes restart once. If it is interrupted, the same command goes on.
+    Its nodes restart once. If it is interrupted, run the same command again to resume.
     """
     from zraft.cluster.provision.rekey import rekey as change_key
 

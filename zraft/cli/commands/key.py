@@ -1,4 +1,4 @@
-"""`zraft key`: who may use a cluster from elsewhere."""
+"""`zraft key`: add, list and revoke the keys that give remote access to a cluster."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 app = noun(
     "key",
-    "Give other machines access to a cluster, and take it back.",
+    "Give other machines access to a cluster, and revoke it.",
     [
         "zraft key add laptop --role client > prod.zraft",
         "zraft key list",
@@ -43,7 +43,7 @@ MAY = {Role.CLIENT: "read and write", Role.READER: "read", Role.ADMIN: "do every
 )
 def add(
     run: Run,
-    label: Annotated[str, typer.Argument(metavar="LABEL", help="Whose key it is, for key list.")],
+    label: Annotated[str, typer.Argument(metavar="LABEL", help="A name for the key.")],
     role: Annotated[
         str,
         typer.Option("--role", metavar="ROLE", help="client, reader, or admin: all commands."),
@@ -79,7 +79,7 @@ def add(
     close_to_others(run)
     run.out.result(document, lambda: run.out.line(text.rstrip("\n")))
     revoke_it = revoke_command(label, run.suffix)
-    run.out.message(f"Whoever has this file can {MAY[Role(role)]}. End it: {revoke_it}")
+    run.out.message(f"The holder of this file can {MAY[Role(role)]}. To revoke: {revoke_it}")
     return EXIT_OK
 
 
@@ -89,7 +89,7 @@ def close_to_others(run: Run) -> None:
         descriptor = run.out.stdout.fileno()
         if stat.S_ISREG(os.fstat(descriptor).st_mode):
             os.fchmod(descriptor, 0o600)
-    except OSError:  # no descriptor, or another user's file: it is as open as its owner wants
+    except OSError:  # no descriptor, or another user's file: leave its mode unchanged
         return
 
 
@@ -125,8 +125,8 @@ def keys_document(known: Known) -> dict[str, Any]:
     hosts: dict[str, dict[str, Any]] = {}
     for member in known.members:
         if member.key:
-            place = NodeAddress.parse(member.address).host
-            host = {"label": place, "role": Role.HOST, "key": member.key, "nodes": []}
+            address = NodeAddress.parse(member.address).host
+            host = {"label": address, "role": Role.HOST, "key": member.key, "nodes": []}
             hosts.setdefault(member.key, host)["nodes"].append(member.name)
     others = [
         {"label": key.label, "role": key.role, "key": key.key, "nodes": []} for key in known.keys

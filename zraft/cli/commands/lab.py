@@ -1,7 +1,7 @@
-"""`zraft lab`: lessons that ask, show and explain, on the core or on real processes.
+"""`zraft lab`: interactive Raft lessons, run on the core or on real processes.
 
-The lessons are text files (`zraft.lab.lesson`). This module is the teacher at the terminal: it
-prints what a step says, asks, and shows what was seen.
+The lessons are text files (`zraft.lab.lesson`). This module presents them in the terminal: it
+prints each step, asks its questions, and shows the observed results.
 """
 
 from __future__ import annotations
@@ -68,9 +68,7 @@ Language = Annotated[
         "--lang", metavar="LANG", help="en or zh (default: the language of your terminal)."
     ),
 ]
-Real = Annotated[
-    bool, typer.Option("--real", help="Play it on real processes; a cluster of its own.")
-]
+Real = Annotated[bool, typer.Option("--real", help="Run the lesson on a temporary real cluster.")]
 
 
 @command(app, "lab list", examples=["zraft lab list", "zraft lab list --lang zh"])
@@ -160,7 +158,6 @@ class Teacher:
     """Plays one lesson at the terminal, or for a program."""
 
     def __init__(self, run: Run, lesson: Lesson, language: str, real: bool, trials: int) -> None:
-        """Start nothing yet."""
         self._run = run
         self._out = run.out
         self._lesson = lesson
@@ -169,7 +166,7 @@ class Teacher:
         self._real = real
         self._trials = trials
         self._showed_logs = False
-        self._talks = not run.out.machine and not run.out.quiet
+        self._prints = not run.out.machine and not run.out.quiet
 
     def teach(self) -> int:
         """Play all steps; return the exit code."""
@@ -177,7 +174,7 @@ class Teacher:
         from zraft.lab.runner import SCALE, Play
         from zraft.lab.steps import step_document
 
-        if self._talks:
+        if self._prints:
             self._begin()
         steps: list[dict[str, Any]] = []
         ok = True
@@ -189,11 +186,11 @@ class Teacher:
                     continue
                 ok = played.ok
                 steps.append(step_document(played))
-                if self._talks:
+                if self._prints:
                     self._show(played)
         if ok:
             done = add_done(self._lesson.name, self._run.environ).done
-            if self._talks:
+            if self._prints:
                 self._end(done)
         document = {
             "schema": "zraft.lab.run/1",
@@ -266,7 +263,7 @@ class Teacher:
             self._out.line(line)
 
     def _ask(self, played: Played) -> None:
-        """Print the answers, and wait for one if somebody is there."""
+        """Print the choices, and wait for an answer unless input is disabled."""
         step = played.step
         for choice in played.choices:
             text = choice.zh if self._language == "zh" else choice.en
@@ -283,8 +280,8 @@ class Teacher:
             if not line:
                 raise KeyboardInterrupt
             answer = line.strip().lower()[:1]
-        told = self._words["right" if answer == step.answer else "wrong"].format(step.answer)
-        self._out.line(f"  {self._out.paint(told, 'bold')}")
+        feedback = self._words["right" if answer == step.answer else "wrong"].format(step.answer)
+        self._out.line(f"  {self._out.paint(feedback, 'bold')}")
 
     def _show_logs(self, logs: Mapping[str, Any]) -> None:
         """Print each log as the terms of its entries."""

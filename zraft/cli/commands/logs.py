@@ -1,6 +1,6 @@
 """`zraft logs`: the log lines of all processes of a cluster, merged in order.
 
-It reads files. It asks the nodes only if a target is a role, or if heartbeats are wanted. See
+It reads files, and contacts the nodes only to resolve a role or to have heartbeats traced. See
 `zraft.cluster.logs.merge` for the order, and `zraft.cluster.logs.search` for how lines are found.
 """
 
@@ -100,7 +100,7 @@ class NotSeen(ZraftError):
 
 
 class HeartbeatTraces:
-    """Asks the nodes to trace every heartbeat while a command wants them: idle nodes keep few."""
+    """Has the nodes trace every heartbeat while a command runs; by default they trace only few."""
 
     FOR_MS = 3_000
     RENEW_MS = 1_000
@@ -108,13 +108,13 @@ class HeartbeatTraces:
     WRITTEN_MS = 300  # some rounds of heartbeats, and the time until they are in the files
 
     def __init__(self, run: Run, *, wanted: bool) -> None:
-        """Ask nothing yet. With `logging.trace` off there is no trace, and full leaves none out."""
+        """Send requests only if `wanted` and `logging.trace` is auto; other modes are fixed."""
         mode = run.cluster_file().settings.get("logging", {}).get("trace", "auto")
         self._run = run
         self._next_ms = 0 if wanted and mode == "auto" else None
 
     def renew(self) -> bool:
-        """Ask again if it is time; return whether a node was asked and answered."""
+        """Repeat the trace request if it is due; return whether a node accepted it now."""
         if self._next_ms is None or clock.monotonic_ms() < self._next_ms:
             return False
         from zraft.cluster.view import ClusterView
@@ -206,31 +206,31 @@ def _warn_of_search_limit(run: Run, oldest: Line) -> None:
 
 
 def report_gaps(run: Run, files: LogFiles) -> None:
-    """Say which files lost lines before this command got to them."""
+    """Warn about files that lost lines before this command read them."""
     if gaps := files.take_gaps():
         run.out.warning(
             f"lines of {printable(', '.join(gaps))} are missing: they were deleted by rotation, "
-            "or their host fell silent, before they were read"
+            "or their host stopped responding, before they were read"
         )
 
 
 def open_files(run: Run, nodes: list[str] | None) -> LogFiles:
-    """Return the log files of all hosts. A host that is silent is named, and so is its return."""
+    """Return the log files of all hosts. Report hosts that stop or resume responding."""
     if not run.cluster_file().elsewhere:
         return LogFiles(run.directory, nodes)
     from zraft.cluster.control import Cluster
     from zraft.cluster.logs.remote import open_logs
 
-    def tell(host: str, silent: bool) -> None:  # a callback
+    def report(host: str, silent: bool) -> None:
         what = "is silent; its lines follow once it is back" if silent else "is back"
         run.out.stdout.flush()
         run.out.message(run.out.paint_err(f"── {host} {what} ──", "yellow"))
 
-    return open_logs(Cluster.open(run.cluster, run.environ), nodes, tell)
+    return open_logs(Cluster.open(run.cluster, run.environ), nodes, report)
 
 
 def _polls(files: LogFiles, *, discover: bool) -> Iterator[None]:
-    """Yield whenever it is time to look for new lines, until stdout is closed."""
+    """Yield whenever it is time to poll for new lines, until stdout is closed."""
     reader_gone = _reader_gone()
     polls = 0
     while not reader_gone.poll(POLL_MS):
@@ -313,8 +313,8 @@ def wait_for_line(
 ) -> Line | None:
     """Return the first line that passes the filters, or None if there is none in time.
 
-    Lines of different processes that are read together are compared by their time. `pause` lets
-    some time pass between two looks.
+    Lines of different processes that are read together are compared by their time. `pause` is
+    called between two polls.
     """
     deadline_ms = clock.monotonic_ms() + timeout_ms
     earlier = search(files.streams(), filters, count=None, heartbeats=True).blocks
@@ -348,7 +348,7 @@ def _reader_gone() -> select.poll:
 
 
 def _chosen(run: Run, targets: list[str], names: Sequence[str]) -> list[str] | None:
-    """Return the names of the directories to read; None for all. Roles make it ask the nodes."""
+    """Return the names of the directories to read; None for all. Only roles need a query."""
     if not targets or targets == ["all"]:
         return None
     from zraft.cluster.targets import NodeView, needs_roles, resolve, views

@@ -1,7 +1,7 @@
-"""What `zraft dashboard export` can record: logs of a cluster, a checked run, a simulated seed.
+"""Recordings for `zraft dashboard export`: from cluster logs, a checked run or a simulated seed.
 
-Each becomes log lines, then the events of a story, as the live page gets them. So the page can't
-tell where a story comes from.
+Each source is converted to log lines, and those to the events that the live page receives. So the
+page plays all three the same way.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from zraft.testing.sim.runner import Outcome
 
 MOST_EVENTS = 30_000
-"""The page keeps no more, so that it stays quick. The newest ones count."""
+"""The page's limit, which keeps it responsive. The newest events are kept."""
 MOST_BEATS = 30_000
 """Heartbeats are counted apart, so that a quiet hour does not push out the election before it."""
 IDLE_BYTES = 32 << 20
@@ -44,21 +44,21 @@ LOGS, VERDICT, HISTORY = "logs", "run.json", "history.jsonl"  # in the directory
 
 
 class Failure(NamedTuple):
-    """What was wrong, and when that showed."""
+    """A violation or crash, and when it became visible."""
 
     at_ns: int
     text: str
 
 
 class _Verdict(msgspec.Struct):
-    """What a recording needs of the verdict of a `check run`."""
+    """The fields of a `check run` verdict that a recording uses."""
 
     crashes: list[str]
     not_linearizable: list[str]
 
 
 class Recording(msgspec.Struct, kw_only=True, omit_defaults=True):
-    """What the page needs. `at`: where to begin; `repeat`: the command that does it again.
+    """The data of an exported page. `at`: start position; `repeat`: the command to reproduce it.
 
     `more`: earlier events were left out. `more_heartbeats`: earlier heartbeats were.
     """
@@ -83,7 +83,7 @@ class Recording(msgspec.Struct, kw_only=True, omit_defaults=True):
 
 
 def of_logs(directory: Path, last_ms: int | None) -> Recording:
-    """Record what the logs in a directory tell; with `last_ms`, only the end of it.
+    """Record the logs in a directory; with `last_ms`, only their end.
 
     Raises:
         ControlError: there are none.
@@ -94,9 +94,9 @@ def of_logs(directory: Path, last_ms: int | None) -> Recording:
 
 
 def of_check(directory: Path, last_ms: int | None) -> Recording:
-    """Record a run of `zraft check run`, and begin with what was wrong.
+    """Record a run of `zraft check run`, positioned at its first failure.
 
-    The disks of its nodes are gone; what entries say comes from the clients' history. A run that
+    The disks of its nodes are gone; the entries' texts come from the clients' history. A run that
     was interrupted has only logs.
     """
     recording, times = _record_logs(directory / LOGS, directory.name, last_ms)
@@ -109,7 +109,7 @@ def of_check(directory: Path, last_ms: int | None) -> Recording:
 
 
 def _read_verdict(directory: Path, ended_ns: int) -> tuple[list[Text], list[Failure]]:
-    """Return what the entries of a checked run say, and what its checker found."""
+    """Return the entry texts of a checked run, and the failures that its checker found."""
     from zraft.testing.checker.formats import read_any_history
     from zraft.testing.checker.linearizability import check_history
     from zraft.testing.checker.store import check_store
@@ -140,7 +140,7 @@ def _read_verdict(directory: Path, ended_ns: int) -> tuple[list[Text], list[Fail
 
 
 def _crashes(directory: Path) -> list[Failure]:
-    """Return when nodes ended by themselves, also before the part that is recorded."""
+    """Return the unexpected exits of nodes, including those before the recorded part."""
     exits = Filters(events=("process.exited",))
     with closing(LogFiles(directory, [SUPERVISOR])) as files:
         lines = search(files.streams(), exits, count=None, heartbeats=False).blocks.lines()
@@ -152,7 +152,7 @@ def _crashes(directory: Path) -> list[Failure]:
 
 
 def of_seed(outcome: Outcome, recorder: Recorder, last_ms: int | None) -> Recording:
-    """Record a simulated run; one that broke a rule begins at its end."""
+    """Record a simulated run; one with a violation is positioned at its end."""
     lines = recorder.lines()
     end_ns = lines[-1].mono_ns
     since_ns = 0 if last_ms is None else end_ns - last_ms * 1_000_000
@@ -177,7 +177,7 @@ def _nothing_there(directory: Path) -> ControlError:
 
 
 class _Times(NamedTuple):
-    """From when on events were asked for, and the times of the first and the last line."""
+    """The requested start time, and the times of the first and the last line."""
 
     wanted_ns: int
     began_ns: int
@@ -278,7 +278,7 @@ def _record(title: str, lines: Iterable[Line], since_ns: int) -> tuple[Recording
 
 
 def _names(line: Line) -> Iterator[str]:
-    """Yield the node that speaks or is started: one may die before it says a word."""
+    """Yield the node that wrote the line or was spawned: a node may die before it logs."""
     if "role" in line.fields:
         yield line.node
     if line.fields.get("event") == "process.spawned":
@@ -290,13 +290,13 @@ def _add_texts(recording: Recording, texts: Iterable[Text]) -> None:
 
 
 def _add_failures(recording: Recording, times: _Times, failures: Sequence[Failure]) -> None:
-    """Add failures where they showed, or at the start if the recording has no room for then."""
+    """Insert failures at their times, or at the start if that part was dropped for size."""
     events = recording.events
     for failure in sorted(failures):
         if failure.at_ns < times.wanted_ns:
             continue
         at = max(0.0, round((failure.at_ns - times.began_ns) / 1e6, 3))
-        place = next((i for i, event in enumerate(events) if event["t"] > at), len(events))
-        events.insert(place, {"t": at, "event": "run.failed", "text": failure.text})
+        position = next((i for i, event in enumerate(events) if event["t"] > at), len(events))
+        events.insert(position, {"t": at, "event": "run.failed", "text": failure.text})
         if recording.at is None:
             recording.at = at

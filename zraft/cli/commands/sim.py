@@ -1,4 +1,4 @@
-"""`zraft sim`: a cluster in a simulated world that one number decides, faults included.
+"""`zraft sim`: deterministic simulation of a cluster; one seed decides all load and faults.
 
 It runs the same servers, logs and state machines as `zraft cluster up`, around a simulated network,
 disk, clock and process. With the same version of zraft and Python, a seed always gives the same
@@ -90,7 +90,7 @@ def run_(
     Exit 0: every invariant held and the history is linearizable. Exit 8: one of them is violated;
     the last steps are printed, with a command that replays them.
 
-    With --state-machine it looks for exceptions, nondeterminism, snapshots that restore another
+    With --state-machine it checks for exceptions, nondeterminism, snapshots that restore another
     state, and nodes that diverge.
     """
     outcome = simulate(run, seed, time, nodes, broken, steps=RUN_STEPS * 10, machine=machine)
@@ -142,7 +142,7 @@ def simulate(
         raise usage_error(f'--break: no bug "{broken}"', ZOO, broken)
     time_ms = parse_duration_ms(time, "--time")
     if machine is not None:
-        load_machine(machine, str(Path.cwd()))  # from now on its name is enough
+        load_machine(machine, str(Path.cwd()))  # later loads need only its name
     with (
         run.out.working(f"simulating seed {seed}"),
         contextlib.nullcontext() if broken is None else planted(broken),

@@ -1,4 +1,4 @@
-"""`zraft snapshot`: take snapshots, list them, and look into one.
+"""`zraft snapshot`: take, list and show snapshots.
 
 `list` and `show` only read files, so they work for running, stopped and lost nodes alike, and they
 check what they show. A snapshot gets its name when it is complete. A damaged one is therefore a
@@ -89,8 +89,8 @@ def take(
         for one in found:
             meta = one.meta
             assert meta is not None
-            place = f"{one.node}/snap/{one.path.name}"
-            run.out.line(f"{place}  {meta.size_bytes} bytes, the state after index {meta.index}")
+            path = f"{one.node}/snap/{one.path.name}"
+            run.out.line(f"{path}  {meta.size_bytes} bytes, the state after index {meta.index}")
 
     run.out.result(document, human)
     return EXIT_OK
@@ -115,8 +115,8 @@ def _wait(cluster: Cluster, name: str, index: int, deadline: Deadline) -> Found:
     """Return the node's snapshot that covers the index, once it is there.
 
     Raises:
-        ZraftError: the node says that there will be none, and why.
-        NotRunning: the node ended meanwhile.
+        ZraftError: the node reports that the snapshot failed.
+        NotRunning: the node exited meanwhile.
         Unavailable: it takes too long.
     """
     from zraft.cluster.view import NotYet
@@ -128,7 +128,7 @@ def _wait(cluster: Cluster, name: str, index: int, deadline: Deadline) -> Found:
                 if one.meta is not None and one.meta.index >= index:
                     return one
         if status is None:
-            cluster.whoami(name)  # says why it does not answer
+            cluster.whoami(name)  # raises with the reason why it does not answer
         elif status.snapshot_failure and not status.snapshot_taking:
             raise ZraftError(
                 f"{name} has no snapshot at index {index}",
@@ -203,13 +203,13 @@ def snapshots_of(cluster: ClusterView, name: str) -> list[Found]:
         found = find_snapshots(directory)
     if cluster.file.member(name) is not None:
         return found
-    return [one._replace(path=Path(name, "snap", one.path.name)) for one in found]  # there
+    return [one._replace(path=Path(name, "snap", one.path.name)) for one in found]  # remote
 
 
 def find_snapshots(directory: Path) -> list[Found]:
-    """Return what has a snapshot's name in a member's directory, oldest first.
+    """Return the snapshot files in a member's directory, oldest first.
 
-    Damage is looked for where it is cheap, in the first and the last record.
+    Only the first and the last record are checked for damage, because that is cheap.
 
     Raises:
         ForeignDataError: one has a newer format.
@@ -228,7 +228,7 @@ def find_snapshots(directory: Path) -> list[Found]:
             found.append(Found(directory.name, path, None, error))
         except StorageError:
             if path.exists():
-                raise  # otherwise a newer one took its place meanwhile
+                raise  # otherwise a newer one replaced it meanwhile
     return found
 
 

@@ -1,6 +1,6 @@
 """`zraft trace`: what happened to one request, on all nodes.
 
-It reads the same files as `zraft logs`. `zraft kv put --explain` prints the same picture.
+It reads the same files as `zraft logs`. `zraft kv put --explain` prints the same timeline.
 """
 
 from __future__ import annotations
@@ -38,16 +38,16 @@ TRACE_MS = 10_000
 LATEST = "zraft logs tail -e request.taken     (shows the latest requests)"
 
 Moment = tuple[bool, int]
-"""Orders lines: whether one is of this boot, since each has its own clock, and its time."""
+"""A line's sort key: whether it is from this boot (each boot has its own clock), and its time."""
 
 CODES = {
     "UNKNOWN": "it may be applied later, or never",
     "UNAVAILABLE": "it was not applied",
     "NOT_LEADER": "ask another node",
     "BUSY": "too many requests wait here",
-    "INVALID": "it makes no sense here, and changes nothing",
+    "INVALID": "it is invalid, and changes nothing",
 }
-"""What an answer means that is not OK. The names of the other codes say it."""
+"""Descriptions of the reply codes whose names are not self-explanatory."""
 
 
 @command(app, "trace", examples=["zraft trace 1f-3", "zraft trace 1f-3 --json"])
@@ -83,10 +83,9 @@ def trace(
 
 
 def read_steps(run: Run, request: str) -> list[Step]:
-    """Return the steps of a request; NotFound says why the logs do not know it.
+    """Return the steps of a request; raise NotFound with the reason if the logs lack it.
 
-    What happens now is in the files a moment later, so it waits for the last lines of a request
-    that has just ended.
+    Lines reach the files with a delay, so this waits for the last lines of a recent request.
     """
     run.cluster_file()
     with closing(open_files(run, None)) as files, run.out.working(f"looking for {request}"):
@@ -119,9 +118,10 @@ def _wait_until_written(files: LogFiles, request: str) -> None:
 
 
 class _Search:
-    """Walks back through the logs until it is before a request; if none names it, through all.
+    """Searches the logs backwards to the start of a request, or to their start if it is absent.
 
-    `own` are the lines that name it. `oldest` and `newest` have the ends of what it read of traces.
+    `own` holds the lines that name the request. `oldest` and `newest` hold the first and the last
+    line that was read of each trace.
     """
 
     def __init__(
@@ -152,7 +152,7 @@ class _Search:
         self.own = merger.drain()
 
     def lines(self) -> Iterator[Line]:
-        """Yield the lines that may tell of the request, in merged order."""
+        """Yield the lines that may concern the request, in merged order."""
         begin, (is_current, last_ns) = _begin(self.own), max(map(_when, self.own))
         first, end = min(map(_when, self.own)), (is_current, last_ns + AROUND_NS)
         is_over = is_decided(self.own)
@@ -171,7 +171,7 @@ class _Search:
                 yield line
 
     def gaps(self) -> Iterator[str]:
-        """Say why a node may have done more than `lines` told."""
+        """Yield the reasons why `lines` may be incomplete."""
         first = min(map(_when, self.own))
         if late := sorted(node for node, line in self.oldest.items() if _when(line) > first):
             yield f"the traces of {join_and(late)} do not reach back so far"
@@ -180,7 +180,7 @@ class _Search:
 
 
 def _begin(own: Sequence[Line]) -> Moment:
-    """Return when the story of a request begins, by the lines that name it."""
+    """Return the start of a request's time window, from the lines that name it."""
     taken_ns = (line.mono_ns - line.fields.get("elapsed_ms", 0) * 1_000_000 for line in own)
     return not own[0].old, min(taken_ns) - AROUND_NS
 
@@ -226,10 +226,10 @@ def watching(run: Run) -> Iterator[None]:
 
 
 def explained(run: Run, request: str) -> dict[str, Any]:
-    """Show the path of a request to people, beside its result; return it for the document."""
+    """Print the path of a request to stderr, and return it for the JSON document."""
     try:
         steps = read_steps(run, request)
-    except NotFound as error:  # the request itself is another matter
+    except NotFound as error:  # a missing trace must not fail the request
         run.out.message(f"{error.what}: {error.why}")
         return {"steps": []}
     if not run.out.machine:
@@ -246,7 +246,7 @@ Paint = Callable[[str, str], str]
 
 
 def picture(request: str, steps: Sequence[Step], paint: Paint) -> Iterator[str]:
-    """Yield the lines that people see: when, who, what."""
+    """Yield the lines of the timeline: time, node and step."""
     rows = [*_rows(steps)]
     width = max(len(who) for _, who, _, _ in rows)
     ended_ms = max((step.t_ms for step in steps if step.step == "answered"), default=None)
@@ -258,15 +258,15 @@ def picture(request: str, steps: Sequence[Step], paint: Paint) -> Iterator[str]:
 
 def _rows(steps: Sequence[Step]) -> Iterator[tuple[float, str, str, str]]:
     """Yield time, who, what and its style. Followers that apply the entry share a row."""
-    told = Words(steps)
+    words = Words(steps)
     for is_applied, group in groupby(steps, key=lambda step: step.step == "applied"):
         some = [*group]
         if is_applied:
             nodes = " ".join(sorted({step.node for step in some}))
-            yield some[0].t_ms, nodes, told.say(some[0]), ""
+            yield some[0].t_ms, nodes, words.describe(some[0]), ""
         else:
             for step in some:
-                yield step.t_ms, step.node, told.say(step), STYLES.get(step.step, "")
+                yield step.t_ms, step.node, words.describe(step), STYLES.get(step.step, "")
 
 
 STYLES = {
@@ -279,28 +279,28 @@ STYLES = {
 
 
 class Words:
-    """Says steps in words, in their order."""
+    """Describes the steps of a request, which must be passed in order."""
 
     def __init__(self, steps: Sequence[Step]) -> None:
-        """Look whether the request became more than one entry: then they need names."""
+        """Collect the request's entries: if there are several, descriptions give their index."""
         proposed = [step for step in steps if step.step == "proposed"]
         self._entries = {(step.index, step.term) for step in proposed}
         self._leaders = {step.node for step in proposed}
         self._known: set[str] = set()  # nodes that have the request
 
-    def say(self, step: Step) -> str:
-        """Return what a node did."""
+    def describe(self, step: Step) -> str:
+        """Return a description of a step."""
         it = "it" if len(self._entries) < 2 else f"entry {step.index}"
         to = join_and(sorted(step.peers))
         match step.step:
             case "parked":
-                return self._get(step, "keeps it until there is a leader")
+                return self._get(step, "queues it until there is a leader")
             case "forwarded":
-                text = self._get(step, f"passes it on to the leader, {to}")
+                text = self._get(step, f"forwards it to the leader, {to}")
                 self._known |= set(step.peers)
                 return text
             case "reading":
-                return self._get(step, "makes sure that its answer will be new")
+                return self._get(step, "starts a linearizable read")
             case "proposed":
                 where = f"entry {step.index}, term {step.term}"
                 return self._get(step, f"appends it to its log: {where}")
@@ -308,21 +308,21 @@ class Words:
                 self._leaders.discard(step.node)
                 return self._get(step, f"has applied it before, as entry {step.index}")
             case "asked":
-                return f"asks the leader, {to}, how new the answer must be"
+                return f"asks the leader, {to}, for a read index"
             case "confirmed":
-                return f"makes sure that it still leads, and tells {to}"
+                return f"confirms its leadership, and replies to {to}"
             case "sent":
                 return f"sends {it} to {to}"
             case "lost":
                 return f"loses {it} on the way to {to}"
             case "stored":
-                return f"has {it} on disk, and tells {to}" if to else f"has {it} on disk"
+                return f"has {it} on disk, and acknowledges to {to}" if to else f"has {it} on disk"
             case "committed":
-                return f"knows that a majority has {it} on disk: {it} is committed"
+                return f"commits {it}: a majority has it on disk"
             case "applied":
                 return "applied here, too"
             case "truncated":
-                return f"throws {it} away: the leader, {to}, has another entry there"
+                return f"discards {it}: the leader, {to}, has another entry there"
             case "answered":
                 what = "applies it, and answers" if step.node in self._leaders else "answers"
                 if step.code == "OK":
@@ -330,14 +330,14 @@ class Words:
                 why = CODES.get(step.code, step.code.lower().replace("_", " "))
                 return f"answers {to or 'the client'}: {why}"
             case "leads":
-                return f"leads now, in term {step.term}"
+                return f"becomes the leader in term {step.term}"
             case "ended":
                 return "is dead"
             case "paused":
                 return "is paused"
 
     def _get(self, step: Step, text: str) -> str:
-        """Return what a node does with a request; say whether it has just come from a client."""
+        """Return `text`, with a prefix if the node has just received the request from a client."""
         is_new = step.node not in self._known
         self._known.add(step.node)
         return f"gets the request, and {text}" if is_new else text

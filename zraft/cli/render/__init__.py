@@ -1,11 +1,10 @@
-"""Turning results into text for people.
+"""Results as text and as JSON documents. Nothing here defines a command.
 
-entries  Log entries in words, as `node inspect` prints them in its COMMAND column.
-faults   Faults in words: what the user asks for, what is active, and what that means for the
-         cluster.
-status   What `cluster status` shows: the answers of all nodes side by side, and where they
-         disagree.
-verdict  How a verdict on a history looks: one line when all is well, a small picture when it is
-         not.
-voters   What a cluster survives, in words: how many voters may fail, and which host must not.
+status    `cluster status`: querying the nodes, the document and the table
+up        `cluster up`: progress, summary and next steps
+voters    how many voters may fail, and which host is a single point of failure
+logs      log lines, with heartbeats folded
+entries   Raft log entries and configurations
+faults    fault arguments, active faults and their expected effects
+verdict   the verdicts of the checkers, with counterexamples
 """

@@ -1,4 +1,4 @@
-"""Log entries in words, as `node inspect` prints them in its COMMAND column.
+"""Descriptions of log entries, as `node inspect` prints them in its COMMAND column.
 
 Commands of the built-in store and of replicated objects are spelled out. Others appear as their
 length and first bytes. An entry that does not decode is shown as such, because people look at the
@@ -48,7 +48,7 @@ Names = Mapping[int, str]
 
 
 class EntryWords(NamedTuple):
-    """An entry in words. If it does not decode, `type` is `?` and `text` says why."""
+    """A described entry. If it does not decode, `type` is `?` and `text` says why."""
 
     type: str
     text: str
@@ -56,7 +56,7 @@ class EntryWords(NamedTuple):
 
 
 def describe_entry(payload: bytes, names: Names) -> EntryWords:
-    """Return what an entry is and what it says."""
+    """Return the type of an entry and a description of its content."""
     try:
         entry = decode_entry(payload)
     except DecodeError as error:
@@ -93,7 +93,7 @@ def _describe_level(body: bytes) -> str:
 
 
 def _describe_access(body: bytes) -> str:
-    """Return what the entry does to the keys. Of a key, the first digits tell it from others."""
+    """Describe a change of the access keys. A key is abbreviated to its first digits."""
     try:
         change = decode_key_change(body)
     except DecodeError as error:
@@ -102,7 +102,7 @@ def _describe_access(body: bytes) -> str:
     match change:
         case AddKey(_, role, label, lasts_ms):
             lasts = f" for {format_ms(lasts_ms)}" if lasts_ms else ""
-            return f"let in key {key}… as {show(role)} {show(label)}{lasts}"
+            return f"authorize key {key}… as {show(role)} {show(label)}{lasts}"
         case RevokeKey():
             return f"revoke key {key}…"
         case UseInvitation(_, host_key):
@@ -126,7 +126,7 @@ def _describe_session(entry: Entry) -> str:
 
 
 def describe_command(body: bytes) -> str:
-    """Return a command of the built-in store in its own words, or its first bytes."""
+    """Describe a command of the store or of a replicated object; of others, the first bytes."""
     try:
         command = decode_command(body)
     except CommandError:
@@ -158,7 +158,7 @@ def describe_command(body: bytes) -> str:
         case SetBounds(bounds):
             return (
                 f"keep {bounds.revisions} revisions, {format_ms(bounds.age_ms)}, "
-                f"{bounds.history_bytes} bytes of the past; {bounds.max_bytes} bytes in all"
+                f"{bounds.history_bytes} bytes of history; {bounds.max_bytes} bytes in all"
             )
 
 
@@ -228,8 +228,8 @@ def _describe_config(body: bytes, names: Names) -> str:
         configuration = decode_configuration(body)
     except DecodeError as error:
         return f"not a configuration: {error.what}"
-    places = [f"{m.name} at {m.address}" for m in configuration.members if m.address]
-    return ", ".join([describe_configuration(configuration, names), *sorted(places)])
+    addresses = [f"{m.name} at {m.address}" for m in configuration.members if m.address]
+    return ", ".join([describe_configuration(configuration, names), *sorted(addresses)])
 
 
 def describe_configuration(configuration: Configuration, names: Names) -> str:

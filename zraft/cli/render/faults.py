@@ -1,4 +1,4 @@
-"""Faults in words: what the user asks for, what is active, and what that means for the cluster.
+"""Faults on the command line: parsing their flags, listing them, and predicting their effects.
 
 This module is pure: it takes names, links and numbers, and returns texts and documents. What a
 fault means depends on all links that are cut, by any fault, and on the current leader.
@@ -26,7 +26,7 @@ _RANDOM = re.compile(r"random:(\d+)")
 Link = tuple[str, str]
 
 
-# ------------------------------------------------------------------------------- what is asked for
+# ----------------------------------------------------------------------------------------- parsing
 
 
 def parse_rate(text: str) -> float:
@@ -52,7 +52,7 @@ def parse_links(words: Sequence[str], nodes: Sequence[NodeView], rng: random.Ran
 
     Raises:
         ControlError: not a link, or one from a node to itself only (exit 2).
-        Unavailable: a role that nobody has now (exit 6).
+        Unavailable: a role that no node has now (exit 6).
     """
     found: list[Link] = []
     for word in words:
@@ -74,7 +74,7 @@ def parse_links(words: Sequence[str], nodes: Sequence[NodeView], rng: random.Ran
 
 
 RPCS = ("append", "vote", "snapshot")
-"""The three of the paper; the names of `zraft.faults.kinds`."""
+"""The three RPCs of the Raft paper, named as in `zraft.faults.kinds`."""
 
 
 def parse_messages(rpc: str | None, kind: str | None) -> list[str]:
@@ -106,7 +106,7 @@ def parse_kind(text: str | None) -> FaultKind | None:
     raise ControlError(f'--kind: no fault "{text}"', why=f"possible values: {', '.join(kinds)}")
 
 
-# -------------------------------------------------------------------------------- what is in force
+# -------------------------------------------------------------------------------- --- active faults
 
 
 def fault_document(fault: FaultView) -> dict[str, Any]:
@@ -169,7 +169,7 @@ def percent(rate: float) -> str:
 
 
 def hits(fault: FaultView) -> str:
-    """Return the count of what it did: `1 204 dropped`."""
+    """Return the number of affected messages: `1 204 dropped`."""
     return f"{fault.hits:,}".replace(",", " ") + f" {_counted(fault.kind)}"
 
 
@@ -188,11 +188,11 @@ def one_line(document: Mapping[str, Any]) -> str:
     return f"{document['id']} {document['kind']} {document['where']}{numbers} ({until}, {done})"
 
 
-# ------------------------------------------------------------------------------- what that means
+# ------------------------------------------------------------------------------- -------- effects
 
 
 def sides(names: Sequence[str], faults: Iterable[Mapping[str, Any]]) -> list[list[str]]:
-    """Return who can talk to whom, both ways and over others' heads, largest side first."""
+    """Return the connected components of the links that work both ways, largest first."""
     cut = {
         tuple(link.split(":"))
         for fault in faults
@@ -331,7 +331,7 @@ def _delay(fault: FaultView, election_min_ms: int) -> list[str]:
     if high_ms - low_ms >= election_min_ms:
         lines.append(
             f"that varies by more than the shortest election timeout ({election_min_ms}ms): "
-            "followers may take a live leader for dead; data stays correct, but writes may stall"
+            "followers may time out on a live leader; data stays correct, but writes may stall"
         )
     else:
         lines.append("each write that needs these links takes that much longer")

@@ -33,7 +33,7 @@ SCHEMA = "zraft.cluster.status/1"
 NOTHING = "–"
 SAME_TIME_MS = 1_000
 NEARLY_FULL = 0.8  # of what the store may take: time for a warning
-HISTORY_YIELDS_LEVEL = 5  # from there on, room comes back without a compaction
+HISTORY_YIELDS_LEVEL = 5  # from there on, space is reclaimed without a compaction
 ALONE = "no other host answers: they are down or cut off, or they refuse this machine's key"
 COLUMNS = (
     "NODE",
@@ -98,23 +98,23 @@ def status_document(
     Args:
         cluster: its name.
         statuses: what each node answered.
-        rows: what the supervisors say of the processes.
+        rows: the supervisors' process table.
         followed: the leader and term that a majority agrees on.
         mono_ns: CLOCK_MONOTONIC.
         wall_ms: the wall clock.
         hosts: where each node is; None for a cluster that stays on one machine.
     """
-    places = hosts or {}
+    hosts = hosts or {}
     answers = [status for status in statuses.values() if status is not None]
     leader = statuses.get(followed[0]) if followed else None
-    knows = leader or max(answers, key=lambda status: status.config_index, default=None)
+    newest = leader or max(answers, key=lambda status: status.config_index, default=None)
     nodes: list[dict[str, Any]] = [
         _node(name, status, rows.get(name), leader, wall_ms)
-        | {"member": _kind(name, knows), "host": places.get(name)}
+        | {"member": _kind(name, newest), "host": hosts.get(name)}
         for name, status in statuses.items()
     ]
     opinions = _opinions(
-        {name: status for name, status in statuses.items() if _kind(name, knows) != "none"}
+        {name: status for name, status in statuses.items() if _kind(name, newest) != "none"}
     )
     quorum = judge_quorum(statuses, leader)
     document: dict[str, Any] = {
@@ -134,16 +134,16 @@ def status_document(
         "level": _level(answers),
         "class": _class(answers),
         "store": _store(answers),
-        "configuration": _configuration(knows),
+        "configuration": _configuration(newest),
         "nodes": nodes,
         "faults": [fault_document(fault) for fault in faults_of(dict(statuses))],
     }
     for node in nodes:
         note = node["note"] or _host_note(node, rows.get(node["name"]), statuses)
         node["note"] = "; ".join(filter(None, [note, "disk full" if node["disk_full"] else ""]))
-    document["weak_spot"] = weak_spot(knows.voters if knows else [], places)
+    document["weak_spot"] = weak_spot(newest.voters if newest else [], hosts)
     silent = {node["host"] for node in nodes if node["state"] == "unknown"}
-    if silent and len({*places.values()} - silent) <= 1:
+    if silent and len({*hosts.values()} - silent) <= 1:
         document["weak_spot"] = ALONE
     document["cut_off"] = cut_off(list(statuses), document["faults"])
     if leader is not None and leader.leader_since_mono_ns is not None:
@@ -158,7 +158,7 @@ def _quorum(quorum: Quorum) -> dict[str, Any]:
 
 
 def _contact(quorum: Quorum) -> dict[str, Any]:
-    """Return what the numbers of the quorum rest on."""
+    """Return the evidence for the quorum verdict."""
     return {
         "verdict": quorum.verdict,
         "why": quorum.why,
@@ -167,30 +167,30 @@ def _contact(quorum: Quorum) -> dict[str, Any]:
     }
 
 
-def _kind(name: str, knows: NodeStatus | None) -> str | None:
+def _kind(name: str, newest: NodeStatus | None) -> str | None:
     """Return what kind of member a node is, by the newest configuration; None if unknown."""
-    if knows is None or not knows.voters:
+    if newest is None or not newest.voters:
         return None
-    if name in knows.voters:
+    if name in newest.voters:
         return "voter"
-    if name in knows.joining:
+    if name in newest.joining:
         return "joining"
-    if name in knows.learners:
+    if name in newest.learners:
         return "learner"
-    return "leaving" if name in knows.outgoing else "none"
+    return "leaving" if name in newest.outgoing else "none"
 
 
-def _configuration(knows: NodeStatus | None) -> dict[str, Any] | None:
+def _configuration(newest: NodeStatus | None) -> dict[str, Any] | None:
     """Return the newest known configuration, committed or not; None if there is none."""
-    if knows is None or not knows.voters:
+    if newest is None or not newest.voters:
         return None
     return {
-        "index": knows.config_index,
-        "committed": knows.config_committed,
-        "voters": knows.voters,
-        "outgoing": knows.outgoing,
-        "learners": knows.learners,
-        "joining": knows.joining,
+        "index": newest.config_index,
+        "committed": newest.config_committed,
+        "voters": newest.voters,
+        "outgoing": newest.outgoing,
+        "learners": newest.learners,
+        "joining": newest.joining,
     }
 
 
@@ -284,7 +284,7 @@ def _note(process: str, row: NodeRow | None, wall_ms: int) -> str:
     left = "" if row.until_ms is None else f", {format_ms(row.until_ms)} left"
     match process:
         case "unknown":
-            return ""  # the other nodes know more
+            return ""  # `_host_note` describes it
         case "paused":
             return f"paused (SIGSTOP){left}"
         case "running":
@@ -333,7 +333,7 @@ def _opinions(statuses: Statuses) -> list[dict[str, Any]]:
 
 
 def _state(answers: Sequence[NodeStatus]) -> dict[str, Any]:
-    """Compare the state hashes of the nodes that applied equally much; most nodes decide where."""
+    """Compare state hashes at equal applied indices; report a mismatch, or the commonest index."""
     at: dict[int, list[NodeStatus]] = {}
     for status in answers:
         if status.state_hash is not None:
@@ -353,7 +353,7 @@ def _state(answers: Sequence[NodeStatus]) -> dict[str, Any]:
 
 
 def _store(answers: Sequence[NodeStatus]) -> dict[str, Any]:
-    """Return how full the built-in store is, as its newest replica says."""
+    """Return how full the built-in store is, according to its newest replica."""
     newest = max(answers, key=lambda status: status.applied, default=None)
     used, most = (newest.store_bytes, newest.store_max_bytes) if newest else (0, 0)
     reclaimable = newest.store_reclaimable_bytes if newest else 0
@@ -528,7 +528,7 @@ def _time(value_ms: int | None) -> str:
 
 
 def disagreement(document: Mapping[str, Any]) -> str:
-    """Return what each group thinks, the smallest first, and which nodes are cut off."""
+    """Return the leader that each group follows, smallest group first, and the cut-off nodes."""
     parts = []
     for opinion in reversed(document["opinions"]):
         names = opinion["nodes"]
@@ -542,7 +542,7 @@ def disagreement(document: Mapping[str, Any]) -> str:
 
 
 def contact_text(document: Mapping[str, Any]) -> str | None:
-    """Return a sentence about voters that answer but cannot talk; None if the table says it all."""
+    """Return a sentence about voters that answer but lack contact; None if there are none."""
     contact = document["contact"]
     if contact["why"] and len(contact["answering"]) >= document["quorum"]["need"]:
         return f"quorum  {contact['why']}"
@@ -564,7 +564,7 @@ def state_text(state: Mapping[str, Any]) -> str | None:
 
 
 def disk_text(nodes: Sequence[Mapping[str, Any]]) -> str | None:
-    """Return a warning about full disks, or None. A node cannot write its last words on one."""
+    """Return a warning about full disks, or None. A node cannot log that error itself."""
     full = [node for node in nodes if node["disk_full"]]
     if not full:
         return None

@@ -1,8 +1,7 @@
-"""How a verdict on a history looks: one line when all is well, a small picture when it is not.
+"""Checker verdicts: one line for a pass, and a small diagram for a violation.
 
-The picture shows the operations that contradict each other as bars over time (to scale in order,
-not in length), the one that cannot be placed, and what the key can have been. Shared by the verbs
-of `check`.
+The diagram shows the contradicting operations as bars over time (in order, not to scale), the one
+that cannot be linearized, and the values that the key could have had.
 """
 
 from __future__ import annotations
@@ -88,15 +87,15 @@ def _write_store_verdict(out: Output, result: StoreResult) -> None:
         "held lock": result.holds,
         "delivered job": result.deliveries,
     }
-    judged = "".join(f"{plural(count, what)}, " for what, count in counts.items() if count)
-    amount = f"({judged}checked in {format_ms(result.elapsed_ms)})"
+    checked = "".join(f"{plural(count, what)}, " for what, count in counts.items() if count)
+    amount = f"({checked}checked in {format_ms(result.elapsed_ms)})"
     match result.verdict:
         case "consistent":
             out.line(f"consistent {out.paint('✓', 'green')}  {amount}")
         case "undecided":
             out.line(f"consistent {out.paint('?', 'yellow')}  undecided {amount}")
             if result.unexplained:
-                out.line(f"  nobody knows what changed at revision {result.unexplained[0]}")
+                out.line(f"  no recorded operation explains revision {result.unexplained[0]}")
             else:
                 out.line(f"  {NOTHING_SUCCEEDED}")
         case "inconsistent":
@@ -178,15 +177,15 @@ def _spell_states(found: Counterexample) -> str:
     return f"one of {', '.join(states)}"
 
 
-def _rows(core: Sequence[Operation], guilty: Operation) -> list[str]:
-    """Return one line per operation: who, what, when (as a bar), and what its note says."""
+def _rows(core: Sequence[Operation], unplaced: Operation) -> list[str]:
+    """Return one line per operation: process, description, time as a bar, and note."""
     texts = [(str(op.process), say(op)) for op in core]
     who = max(len(process) for process, _ in texts)
     what = max(len(text) for _, text in texts)
     rows = []
     for op, (process, text), bar in zip(core, texts, _bars(core), strict=True):
-        mark = "  ← cannot be placed" if op is guilty else ""
-        row = f"{printable(process):<{who}}  {text:<{what}}  {bar}  {_say_note(op.note)}"
+        mark = "  ← cannot be placed" if op is unplaced else ""
+        row = f"{printable(process):<{who}}  {text:<{what}}  {bar}  {_note_text(op.note)}"
         rows.append(row.rstrip() + mark)
     return rows
 
@@ -230,7 +229,7 @@ def _bars(core: Sequence[Operation]) -> list[str]:
     return bars
 
 
-def _say_note(note: Mapping[str, Any]) -> str:
+def _note_text(note: Mapping[str, Any]) -> str:
     words = [str(note["node"])] if "node" in note else []
     words += [f"{name} {note[name]}" for name in ("index", "term", "line") if name in note]
     return printable(" ".join(words))

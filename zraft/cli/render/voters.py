@@ -1,4 +1,4 @@
-"""What a cluster survives, in words: how many voters may fail, and which host must not."""
+"""Fault tolerance as text: how many voters may fail, and which host must not."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def may_fail(voters: int) -> str:
 
 
 def weak_spot(voters: Sequence[str], hosts: Mapping[str, str]) -> str:
-    """Return what one failure stops, and how to change that; empty if any one host may fail.
+    """Describe the single point of failure, if there is one; otherwise return an empty text.
 
     `hosts` is empty for a cluster that is meant to be on one machine.
     """

@@ -2,7 +2,7 @@
 
 The first pass walks back from the ends of all streams, block by block, and keeps only the positions
 of the blocks that it wants. The second reads those again, oldest first, and merges their lines.
-Parsing a line costs several times as much as glancing at it (`Block.heads`), and most blocks are
+Parsing a line costs several times as much as decoding its head (`Block.heads`), and most blocks are
 never parsed.
 """
 
@@ -34,7 +34,7 @@ class Head(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def may_be_heartbeat(self) -> bool:
-        """Whether it is a heartbeat or a response, which does not say what it answers."""
+        """Whether it is a heartbeat or a response, whose line does not name its request."""
         return self.heartbeat or self.kind == "AppendEntriesResponse"
 
 
@@ -45,7 +45,6 @@ class Block:
     """Consecutive lines of one stream."""
 
     def __init__(self, stream: Stream, span: Span, data: bytes) -> None:
-        """Parse nothing yet."""
         self.stream = stream
         self.span = span
         self.data = data
@@ -89,7 +88,6 @@ class Walk:
     """The first pass: yields the blocks of all streams, back in time."""
 
     def __init__(self, streams: Iterable[Stream]) -> None:
-        """Read nothing yet."""
         self._blocks = {stream: stream.backwards() for stream in streams}
         self._reached: dict[Stream, When] = {}
 
@@ -101,7 +99,7 @@ class Walk:
 
     @property
     def edge(self) -> When | None:
-        """From when on the streams that are left were read; None before each had a turn."""
+        """The time from which all remaining streams are read; None until each was read once."""
         if not self._blocks.keys() <= self._reached.keys():
             return None
         return max((self._reached[stream] for stream in self._blocks), default=BEGINNING)
@@ -124,7 +122,6 @@ class Selection:
     """The blocks that a walk has kept, and the second pass over them."""
 
     def __init__(self) -> None:
-        """Begin with none."""
         self._spans: dict[Stream, list[Span]] = {}
 
     def __contains__(self, stream: Stream) -> bool:

@@ -29,14 +29,14 @@ SUPERVISOR = "supervisor"
 READ_BYTES = 1 << 20
 ORDER_BYTES = 256 << 10
 BACKLOG_BYTES = 2 << 20
-"""More new lines than this are read as streams, not at once."""
+"""More new lines than this are read as streams, not in one piece."""
 BOOT_SLACK_NS = 5_000_000_000
 
 _decode = msgspec.json.Decoder(dict[str, Any]).decode
 
 
 class HostClock(NamedTuple):
-    """How the times in a host's lines relate to ours."""
+    """The offsets between a host's clocks and the local ones."""
 
     boot: str  # wall time of its last boot: lines before it have another CLOCK_MONOTONIC
     epoch_ns: int  # its wall time minus its CLOCK_MONOTONIC
@@ -87,7 +87,7 @@ class LineReader:
         return complete
 
     def parse(self, raws: Iterable[bytes], written_ns: int) -> list[Line]:
-        """Return what lines say."""
+        """Parse raw lines."""
         return [self._parse(raw, written_ns) for raw in raws if raw.strip()]
 
     def stream(self, files: Sequence[Span], written_ns: int) -> Stream:
@@ -117,7 +117,7 @@ class LineReader:
             node=str(fields.get("node", self._node)),
             inc=_whole(fields.get("inc")),
             pid=_whole(fields.get("pid")),
-            place=(seq, 0),
+            position=(seq, 0),
             mono_ns=mono_ns + self.clock.mono_ahead_ns,
             old=ts if ts and ts < self.clock.boot else "",
             trace=self._trace,
@@ -144,7 +144,7 @@ class LineReader:
             node=self._node,
             inc=before.inc if before else 0,
             pid=before.pid if before else 0,
-            place=(before.place[0] if before else 0, self._extra),
+            position=(before.position[0] if before else 0, self._extra),
             mono_ns=before.mono_ns if before else mono_ns + self.clock.mono_ahead_ns,
             old=ts if ts < self.clock.boot else "",
             trace=False,
@@ -154,7 +154,7 @@ class LineReader:
 
 
 def _shifted(ts: str, by_ns: int) -> str:
-    """Return a line's time by our wall clock, so that a merged story does not jump."""
+    """Return a line's time on the local wall clock, so that merged timestamps do not jump."""
     try:
         moment = datetime.fromisoformat(ts.replace("Z", "+00:00"))
     except ValueError:
@@ -217,7 +217,7 @@ class LogFile:
         return self.parse(self.read_raw())
 
     def read_raw(self) -> list[bytes]:
-        """Return the same lines as they are in the file; `parse` says what they mean."""
+        """Return the lines of `read_new` unparsed; see `parse`."""
         if self._descriptor < 0 and not self._open():
             return []
         raws = self._reader.split(self._grown())
@@ -229,7 +229,7 @@ class LogFile:
         return raws
 
     def parse(self, raws: Sequence[bytes]) -> list[Line]:
-        """Return what lines of this file say."""
+        """Parse raw lines of this file."""
         return self._reader.parse(raws, self._written_ns()) if raws else []
 
     def close(self) -> None:
@@ -239,7 +239,7 @@ class LogFile:
             self._descriptor = -1
 
     def _generations(self) -> Iterator[tuple[int, os.stat_result]]:
-        """Yield the numbers and facts of the file, which is 0, and its rotated predecessors."""
+        """Yield the number and stat result of the file (0) and of its rotated predecessors."""
         names = (path.name for path in self.path.parent.glob(f"{self.stream}.*"))
         for number in [0, *rotation_numbers(self.stream, names)]:
             with suppress(OSError):
@@ -320,7 +320,7 @@ class OtherLogs(Protocol):
         ...
 
     def read_new(self) -> list[Line]:
-        """Return what has come since the last call. Never waits."""
+        """Return the lines that have arrived since the last call. Never waits."""
         ...
 
 
@@ -344,7 +344,7 @@ def tails_of(
 
 
 NewLines = dict[LogFile, list[bytes]]
-"""Lines as they are in their files."""
+"""Unparsed lines, by file."""
 
 
 class LogFiles:
@@ -358,7 +358,7 @@ class LogFiles:
         *,
         boot: str | None = None,
     ) -> None:
-        """Look at `nodes`, or at every node and the supervisors when that is None.
+        """Read `nodes`, or at every node and the supervisors when that is None.
 
         `boot` is the wall time of the last boot, if the files may come from another machine.
         """
@@ -407,8 +407,8 @@ class LogFiles:
     def read_new(self, choose: Callable[[NewLines], NewLines] | None = None) -> list[Line]:
         """Return all lines that were completed since the last call.
 
-        `choose` may leave out lines of this host, or keep them for a later call: a line that
-        nobody wants costs little as long as it is not parsed.
+        `choose` may drop lines of this host, or keep them for a later call. It sees them unparsed,
+        so that an unwanted line costs little.
         """
         new = {file: file.read_raw() for file in self._files.values()}
         chosen = new if choose is None else choose(new)

@@ -1,4 +1,4 @@
-"""Tells heartbeats and their responses from messages that carry entries, in merged log lines."""
+"""Classification of merged log lines into heartbeats and messages that carry entries."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ REMEMBERED_ANSWERS = 10_000
 
 
 class Heartbeats:
-    """Tells heartbeats and their responses from messages that carry entries.
+    """Recognizes the log lines of heartbeats and of their responses.
 
-    A response does not say what it answers. We assume it answers the last AppendEntries that its
-    sender received from that leader. A message that is dropped on arrival does not say what it
-    carried; nearly all of those are heartbeats. Lines must arrive in merged order.
+    A response's line does not name its request. We assume it answers the last AppendEntries that
+    its sender received from that leader. The line of a message that is dropped on arrival does not
+    show its content; nearly all of those are heartbeats. Lines must arrive in merged order.
     """
 
     def __init__(self) -> None:
@@ -22,7 +22,7 @@ class Heartbeats:
         self._answers: OrderedDict[Link, bool] = OrderedDict()
 
     def is_one(self, line: Line) -> bool:
-        """Return whether the line tells of an empty AppendEntries or of the answer to one."""
+        """Return whether the line reports an empty AppendEntries or of the answer to one."""
         fields = line.fields
         beat = fields.get("heartbeat") is True
         kind, peer = fields.get("kind"), str(fields.get("peer"))

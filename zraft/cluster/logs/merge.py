@@ -18,8 +18,8 @@ from collections import OrderedDict
 from collections.abc import Iterable
 from typing import Any, NamedTuple
 
-WINDOW_NS = 250_000_000  # telemetry buffers for 100 ms, and we look every 100 ms
-WINDOW_ELSEWHERE_NS = 600_000_000  # and lines of other hosts need a question and its answer
+WINDOW_NS = 250_000_000  # telemetry buffers for 100 ms, and readers poll every 100 ms
+WINDOW_ELSEWHERE_NS = 600_000_000  # lines of other hosts also need a round trip
 GIVE_UP_NS = 1_000_000_000
 SLACK_NS = 50_000_000
 REMEMBERED_SENDS = 20_000
@@ -28,20 +28,23 @@ Process = tuple[str, int, int]
 """Node, incarnation, pid: `seq` counts per process."""
 
 When = tuple[bool, str, int, str]
-"""Orders lines: whether it is of this boot, else its wall time; CLOCK_MONOTONIC; node."""
+"""A line's sort key: whether it is of this boot, else its wall time; CLOCK_MONOTONIC; node."""
 
 Link = tuple[str, str, str, int, int]
 """Sender, receiver, kind, epoch, frame_seq: these match a send with its receive."""
 
 
 class Line(NamedTuple):
-    """One line of a stream. `place` orders lines of one process; `old` is the wall time of a
-    line from before the last boot, empty for the others."""
+    """One parsed log line.
+
+    `position` orders the lines of one process. `old` is the wall time of a line from before the
+    last boot, and empty for the others.
+    """
 
     node: str
     inc: int
     pid: int
-    place: tuple[int, int]  # seq, and a counter for what stands between two lines
+    position: tuple[int, int]  # seq, and a counter for non-JSON text after that line
     mono_ns: int
     old: str
     trace: bool
@@ -50,12 +53,12 @@ class Line(NamedTuple):
 
     @property
     def process(self) -> Process:
-        """Return what `place` counts in."""
+        """Return the process that wrote the line."""
         return self.node, self.inc, self.pid
 
     @property
     def when(self) -> When:
-        """Return what lines of different processes are ordered by."""
+        """Return the key that orders lines of different processes."""
         return not self.old, self.old, self.mono_ns, self.node
 
 
@@ -80,10 +83,10 @@ def _link(line: Line, event: str, sender: object, receiver: object) -> Link | No
 
 
 class Merger:
-    """Takes lines as they are read and gives them back in order.
+    """A buffer that accepts lines as they are read and returns them in merged order.
 
-    `drain` gives back everything, for files that nobody follows; `ready` gives back what is old
-    enough that nothing can come before it any more; `before` is for files that are read in parts.
+    `drain` returns everything, for files that are read once. `ready` returns the lines that no new
+    line can precede, for files that are followed. `before` is for files that are read in parts.
     """
 
     def __init__(self, window_ns: int = WINDOW_NS) -> None:
@@ -104,7 +107,7 @@ class Merger:
         for line in lines:
             self._added += 1
             queue = self._queues.setdefault(line.process, [])
-            heapq.heappush(queue, (line.place, self._added, line))
+            heapq.heappush(queue, (line.position, self._added, line))
             if (link := sent_link(line)) is not None:
                 self._pending_sends[link] = self._pending_sends.get(link, 0) + 1
             if line.trace and line.mono_ns > self._traced_ns.get(line.node, 0):
@@ -123,7 +126,7 @@ class Merger:
         return self._take(None, edge)
 
     def _take(self, now_ns: int | None, edge: When | None = None) -> list[Line]:
-        """Take the smallest head again and again; a receive waits for its send."""
+        """Repeatedly take the smallest head; a receive waits for its send."""
         result: list[Line] = []
         heads = [self._head(process) for process in self._queues]
         heapq.heapify(heads)

@@ -1,8 +1,8 @@
 """Reads the log files of another host, through its supervisor, while its processes write them.
 
-One question asks for everything new: which files there are, and what each one has behind the place
-where we stopped. So it does not matter how often the connection is lost. `read_new` never waits: a
-host that is silent holds up no line of the others.
+One request fetches everything new: the list of files, and the bytes of each after the last offset
+that was read. So a lost connection loses nothing. `read_new` never blocks: an unresponsive host
+does not delay the lines of the others.
 """
 
 from __future__ import annotations
@@ -31,28 +31,28 @@ if TYPE_CHECKING:
     from zraft.cluster.view import ClusterView
 
 WAIT_MS = 2_000  # for an answer, before a host counts as silent
-AT_ONCE = 16  # full answers that are followed by the next question without a pause
+AT_ONCE = 16  # the most requests per `read_new`, if every reply is full
 
 
 class FilesOfHost(Protocol):
-    """A host that hands out its files: one question at a time."""
+    """A connection that reads a host's files, with one outstanding request at a time."""
 
     name: str
 
     def begin(self, request: ReadFiles) -> None:
-        """Ask, and forget the question before, if it was not answered."""
+        """Send a request, and abandon the previous one if it is unanswered."""
         ...
 
     def take(self, wait_ms: int) -> FilesReply | None:
-        """Return the answer once it is there; None: not within this time."""
+        """Return the reply, or None if it does not arrive within `wait_ms`."""
         ...
 
 
 def open_logs(
-    cluster: ClusterView, nodes: Sequence[str] | None, tell: Callable[[str, bool], None]
+    cluster: ClusterView, nodes: Sequence[str] | None, on_silence: Callable[[str, bool], None]
 ) -> LogFiles:
-    """Return the log files of all hosts of a cluster; `nodes` and `tell` as in `RemoteLogs`."""
-    elsewhere = [RemoteLogs(host, nodes, tell) for host in cluster.files_elsewhere()]
+    """Return the log files of all hosts of a cluster. See `RemoteLogs` for the arguments."""
+    elsewhere = [RemoteLogs(host, nodes, on_silence) for host in cluster.files_elsewhere()]
     return LogFiles(cluster.directory, nodes, elsewhere)
 
 
@@ -69,19 +69,19 @@ class _Cursor:
 class RemoteLogs:
     """All log files of one host, or those of some of its nodes.
 
-    `tell` is called with True when the host falls silent, with False when it is back.
+    `on_silence` is called with True when the host stops responding, and with False when it resumes.
     """
 
     def __init__(
         self,
         host: FilesOfHost,
         nodes: Sequence[str] | None,
-        tell: Callable[[str, bool], None],
+        on_silence: Callable[[str, bool], None],
     ) -> None:
-        """Ask nothing yet. `nodes`: None for all, and the supervisor."""
+        """Follow the logs of `nodes`; if that is None, of all nodes and the supervisor."""
         self._host = host
         self._nodes = nodes
-        self._tell = tell
+        self._on_silence = on_silence
         self._silent = False
         self._asked_ns = 0
         self._waits = False
@@ -106,12 +106,12 @@ class RemoteLogs:
             reply = self._take(0)
             if reply is None:
                 break
-            cursors = [*self._cursors.values()]  # as they were when the question was asked
+            cursors = [*self._cursors.values()]  # as they were when the request was sent
             full = sum(map(len, reply.pieces)) >= MAX_PIECES_BYTES
             for cursor, data in zip(cursors, reply.pieces, strict=False):
                 lines += self._advance(cursor, data, full=full)
             self._add_new()
-            # whoever fills an answer may fill the next one as well: another file comes first
+            # rotate the files, so that one busy file cannot fill every reply
             self._cursors = dict([*self._cursors.items()][1:] + [*self._cursors.items()][:1])
             if not full:
                 break
@@ -140,7 +140,7 @@ class RemoteLogs:
         return reader.stream([Span(read, 0, end), *spans], newest.modified_ns)
 
     def _read(self, entry: FileEntry, start: int, end: int) -> bytes:
-        """Return a part of a file. A host that fell silent is not waited for again."""
+        """Return a part of a file. Do not wait again for a host that has timed out."""
         chunks = []
         while start < end and not self._silent:
             reply = self._ask([Piece(entry.name, entry.inode, start, end - start)])
@@ -174,7 +174,7 @@ class RemoteLogs:
         node, _, stream = name.partition("/")
         return LineReader(node, stream, self._clock)
 
-    # ------------------------------------------------------------------------------------ asking
+    # ---------------------------------------------------------------------------------- requests
 
     def _ask(self, pieces: list[Piece]) -> FilesReply | None:
         self._begin(pieces)
@@ -189,7 +189,7 @@ class RemoteLogs:
         reply = self._host.take(wait_ms)
         if reply is None:
             if clock.monotonic_ns() - self._asked_ns >= WAIT_MS * 1_000_000:
-                self._waits = False  # the next question goes over a new connection
+                self._waits = False  # the next request uses a new connection
                 self._note(silent=True)
             return None
         self._waits = False
@@ -201,15 +201,15 @@ class RemoteLogs:
     def _note(self, *, silent: bool) -> None:
         if silent != self._silent:
             self._silent = silent
-            self._tell(self._host.name, silent)
+            self._on_silence(self._host.name, silent)
 
     def _compare_clocks(self, reply: FilesReply, heard_ns: int) -> None:
-        """Learn how far the host's clocks are from ours; the fastest answer tells best."""
+        """Estimate the host's clock offsets from the reply with the shortest round trip."""
         round_trip_ns = heard_ns - self._asked_ns
         if self._round_trip_ns is not None and round_trip_ns > self._round_trip_ns:
             return
         self._round_trip_ns = round_trip_ns
-        there_ns = heard_ns - round_trip_ns // 2  # when it looked at its clocks, by ours
+        there_ns = heard_ns - round_trip_ns // 2  # local time at which it read its clocks
         wall_ns = clock.wall_time_ns() - round_trip_ns // 2
         self._clock = HostClock(
             boot=stamp(reply.boot_ns - BOOT_SLACK_NS),
@@ -222,5 +222,5 @@ class RemoteLogs:
 
 
 def _beyond(difference_ns: int, round_trip_ns: int) -> int:
-    """Return a difference of two clocks, 0 if it may be none: the answer took as long."""
+    """Return a clock offset, or 0 if it is within the round-trip time."""
     return 0 if abs(difference_ns) <= round_trip_ns else difference_ns

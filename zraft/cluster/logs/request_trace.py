@@ -1,12 +1,12 @@
-"""One request on its way through all nodes, told by their merged log lines.
+"""The path of one request through all nodes, reconstructed from their merged log lines.
 
-Lines about requests have the request's id, and say which entry it became. The other lines know only
-entries, so they are found by index and term. Deaths and new leaders in between belong to the story.
+Lines about requests carry the request id and the entry that it became. The other lines refer only
+to entries, so they are matched by index and term. Exits and leader changes in between are included.
 
-A node says that it has forwarded a request after it did so. If the leader is faster, the two lines
-change places here, and their times are wrong by that much; but times never go back.
+A node logs a forwarded request after it has sent it. If the leader logs it first, the two steps are
+swapped here, and their times are wrong by that much; but times never decrease.
 
-A killed node takes its last lines with it: they reach the file after up to 100 ms.
+A killed node loses its last lines, because lines reach the file after up to 100 ms.
 """
 
 from __future__ import annotations
@@ -27,14 +27,14 @@ A request that was not answered with OK is followed for longer: its entry may st
 Kind = Literal[
     "parked",  # it waits until there is a leader
     "forwarded",  # to the leader, `peers`
-    "reading",  # it waits until a majority has confirmed what it must see
-    "asked",  # a follower asks the leader, `peers`, for that
-    "confirmed",  # the leader tells a follower, `peers`
+    "reading",  # it waits until a majority has confirmed its read index
+    "asked",  # a follower asks the leader, `peers`, for the read index
+    "confirmed",  # the leader replies to a follower, `peers`
     "proposed",  # the leader appends it to its log
     "sent",  # to `peers`
     "lost",  # on its way to `peers`
     "stored",  # it is on this node's disk; `peers`: the leader that sent it
-    "committed",  # the leader knows that a majority has it on disk
+    "committed",  # on the leader: a majority has it on disk
     "applied",  # a follower learns that it is committed
     "truncated",  # the leader, `peers`, has another entry there
     "repeated",  # it arrived again; `index` is that of the first time
@@ -75,7 +75,7 @@ def journey(lines: Iterable[Line], request: str, own: Sequence[Line] | None = No
         is_near = begin_ns <= line.mono_ns and (line.mono_ns <= end_ns or not is_over)
         if is_near and bool(line.old) == bool(own[0].old):
             path.add(line)
-    about = [place for place, step in enumerate(path.steps) if step.step not in OF_NODES]
+    about = [i for i, step in enumerate(path.steps) if step.step not in OF_NODES]
     if not about:
         return []
     steps = path.steps[about[0] : about[-1] + 1]
@@ -87,7 +87,7 @@ def journey(lines: Iterable[Line], request: str, own: Sequence[Line] | None = No
 
 
 def is_decided(own: Sequence[Line]) -> bool:
-    """Return whether a request's own lines leave no entry whose fate later lines may tell."""
+    """Return whether a request's own lines settle its outcome, so later lines cannot matter."""
     has_entry = any(line.fields.get("place") == "proposed" for line in own)
     return own[-1].fields.get("code") == "OK" or (not has_entry and "code" in own[-1].fields)
 
@@ -101,13 +101,13 @@ class _Path:
         self._forwards = [line for line in own if line.fields.get("place") == "forwarded"]
         proposed = [line.fields for line in own if line.fields.get("place") == "proposed"]
         self._entries = {(fields["index"], fields["term"]) for fields in proposed}
-        self._holders: dict[tuple[str, int], int] = {}  # who has such an entry, and of which term
+        self._holders: dict[tuple[str, int], int] = {}  # (node, index) → term of the entry there
         self._sent: dict[tuple[str, Kind, int, int], Step] = {}
-        self._forwarders: dict[str, str] = {}  # who has the request → who forwarded it there
+        self._forwarders: dict[str, str] = {}  # receiving node → forwarding node
         self._readers: set[str] = set()
 
     def add(self, line: Line) -> None:
-        """Add what a line tells of the request, if anything."""
+        """Add the step that a line reports, if it concerns the request."""
         fields = line.fields
         match fields.get("event"):
             case "request.taken" | "request.answered" | "request.repeated":
@@ -144,11 +144,11 @@ class _Path:
             case "request.repeated", _:
                 self._add(line, "repeated", index=index)
             case _, "proposed":
-                self._tell_forward(line)
+                self._add_late_forward(line)
                 self._holders[line.node, index] = fields["term"]
                 self._add(line, "proposed", index=index, term=fields["term"])
             case _, "forwarded" if self._forwarders.get(fields["peer"]) == line.node:
-                pass  # told already
+                pass  # added by `_add_late_forward`
             case _, "forwarded":
                 self._forwarders[fields["peer"]] = line.node
                 self._add(line, "forwarded", peers=[fields["peer"]])
@@ -158,8 +158,8 @@ class _Path:
             case _:
                 self._add(line, "parked")
 
-    def _tell_forward(self, taken: Line) -> None:
-        """Tell how a request came to a leader, if the line about that comes later."""
+    def _add_late_forward(self, taken: Line) -> None:
+        """Add the forwarding step now, if its line comes after the leader's."""
         if taken.node in self._forwarders:
             return
         for line in self._forwards:
@@ -190,7 +190,7 @@ class _Path:
                 pass
 
     def _on_sent(self, line: Line, kind: Kind, index: int, term: int) -> None:
-        """Add one step for all receivers: later copies say nothing new."""
+        """Add one step for all receivers: retransmissions add no step."""
         key = line.node, kind, index, term
         if key not in self._sent:
             self._sent[key] = self._add(line, kind, index=index, term=term)
@@ -207,7 +207,7 @@ def _is_between(index: int, first: int | None, fields: Mapping[str, Any]) -> boo
 def _term_at(index: int, fields: Mapping[str, Any]) -> int | None:
     """Return the term of an entry that a node appended; None if it is another one.
 
-    A node of an older version does not tell the terms.
+    A node of an older version does not log the terms.
     """
     first = fields["first_index"]
     for term, count in fields.get("terms", ()):

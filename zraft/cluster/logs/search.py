@@ -1,4 +1,4 @@
-"""Finds the last log lines that pass some filters, without reading more than it takes."""
+"""Finds the last log lines that pass some filters, without reading more than necessary."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class Filters(NamedTuple):
     where: Condition | None = None
 
     def wants(self, line: Line) -> bool:
-        """Return whether the line passes every filter; heartbeats are another question."""
+        """Return whether the line passes every filter; heartbeats are filtered separately."""
         fields = line.fields
         return (
             self.wants_event(str(fields.get("event")), str(fields.get("level")))
@@ -139,7 +139,7 @@ class _Chooser:
         self._idle: dict[Stream, tuple[Span, int]] = {}  # the last block, if it was left out
 
     def choose(self, block: Block) -> list[When]:
-        """Keep a block or leave it out; return when its lines were written that surely show."""
+        """Keep a block or leave it out; return the times of its lines that will be shown."""
         stream, blocks = block.stream, self.matches.blocks
         is_newest = stream not in blocks  # it orders the other lines, and those that follow
         later = self._idle.pop(stream, None)
@@ -175,7 +175,7 @@ class _Chooser:
 
 
 def _may_be_hidden(line: Line) -> bool:
-    """Return whether `Heartbeats` may call a line one; that depends on the lines before it."""
+    """Return whether `Heartbeats` may match a line; that depends on the lines before it."""
     fields = line.fields
     kind = fields.get("kind")
     return kind == "AppendEntriesResponse" or bool(fields.get("heartbeat", kind == "AppendEntries"))

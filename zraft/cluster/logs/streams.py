@@ -2,7 +2,7 @@
 
 A stream covers what the files held when it was opened, on this host or another. It holds no data
 and no descriptor, so its size costs nothing. Lines that are deleted before they are read are
-missing, and `Stream.incomplete` says so.
+missing, and `Stream.incomplete` is then set.
 """
 
 from __future__ import annotations

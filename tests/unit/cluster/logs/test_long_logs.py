@@ -194,7 +194,7 @@ def test_a_reader_that_fell_behind_catches_up_across_rotations(cluster, monkeypa
         write(path, record("n1", 301, 301))
         merger = Merger()
         lines = [*logblocks.read_new(files, merger), *merger.drain()]
-        assert [line.place[0] for line in lines] == [*range(1, 302)]
+        assert [line.position[0] for line in lines] == [*range(1, 302)]
         assert (files.take_gaps(), files.read_new()) == ([], [])
 
 
@@ -204,7 +204,7 @@ def test_rotation_during_a_search_loses_nothing_and_deletion_is_reported(cluster
         blocks = search(files.streams(), Filters(), count=None, heartbeats=True).blocks
         rotate(path)
         write(path, record("n1", 50, 50))
-        assert [line.place[0] for line in blocks.lines()] == [*range(50)]
+        assert [line.position[0] for line in blocks.lines()] == [*range(50)]
         path.with_name("log.jsonl.1").unlink()
         assert [*blocks.lines()] == []
         assert files.take_gaps() == ["n1/log.jsonl"]
@@ -217,9 +217,9 @@ def test_long_and_unfinished_lines_stay_whole(cluster):
         file.write(record("n1", 3, 3, text="y" * 5000))
     with closing(LogFiles(cluster, None)) as files:
         blocks = search(files.streams(), Filters(), count=None, heartbeats=True).blocks
-        assert [line.place for line in blocks.lines()] == [(1, 0), (2, 0)]
+        assert [line.position for line in blocks.lines()] == [(1, 0), (2, 0)]
         write(path, "")
-        assert [line.place for line in files.read_new()] == [(3, 0)]
+        assert [line.position for line in files.read_new()] == [(3, 0)]
 
 
 def test_another_host_is_read_only_as_far_as_needed(tmp_path):
@@ -231,11 +231,11 @@ def test_another_host_is_read_only_as_far_as_needed(tmp_path):
     host = Host(tmp_path)
     remote = RemoteLogs(host, None, lambda *_: None)
     last = search(remote.streams(), Filters(), count=5, heartbeats=False).blocks
-    assert [line.place[0] for line in last.lines()][-5:] == [*range(1196, 1201)]
+    assert [line.position[0] for line in last.lines()][-5:] == [*range(1196, 1201)]
     assert host.questions < 15
     streams = remote.streams()
     whole = search(streams, Filters(), count=None, heartbeats=False).blocks
-    assert [line.place[0] for line in whole.lines()] == [*range(1, 1201)]
+    assert [line.position[0] for line in whole.lines()] == [*range(1, 1201)]
     host.silent = True
     assert [*whole.lines()] == []
     assert all(stream.incomplete for stream in streams)
@@ -248,7 +248,7 @@ def test_since_reaches_back_before_the_last_boot(cluster, capsys):
     with closing(LogFiles(cluster, None)) as files:
         filters = Filters(since_ns=-(10**19))
         lines = search(files.streams(), filters, count=None, heartbeats=True).blocks.lines()
-        assert [line.place[0] for line in lines if filters.wants(line)] == [1, 2]
+        assert [line.position[0] for line in lines if filters.wants(line)] == [1, 2]
 
 
 @pytest.mark.parametrize("event", ["request.forwarded", "request.parked", "request.rejected"])

@@ -51,7 +51,7 @@ def drained(lines: Sequence[Line]) -> list[tuple[str, int]]:
     """Merge lines of files that nobody follows."""
     merger = Merger()
     merger.add(lines)
-    return [(found.node, found.place[0]) for found in merger.drain()]
+    return [(found.node, found.position[0]) for found in merger.drain()]
 
 
 def test_lines_come_by_time() -> None:
@@ -135,7 +135,7 @@ def test_late_send_is_left_away_once_its_receive_is_out() -> None:
     assert len(merger.ready(10 * MS + GIVE_UP_NS + 1)) == 1
     merger.add([sent("n1", 1, 9, "n2", 7), line("n1", 2, 12)])
     late = merger.ready(10 * MS + GIVE_UP_NS + 2)
-    assert [found.place[0] for found in late] == [2]
+    assert [found.position[0] for found in late] == [2]
     assert merger.late_sends == 1
 
 
@@ -169,8 +169,8 @@ def check_order(lines: Sequence[Line]) -> None:
     all_sends = {(x.node, x.fields["frame_seq"]) for x in lines if x.fields["event"] == "rpc.sent"}
     last = dict.fromkeys({found.process for found in lines}, (0, 0))
     for found in lines:
-        assert found.place > last[found.process]
-        last[found.process] = found.place
+        assert found.position > last[found.process]
+        last[found.process] = found.position
         if found.fields["event"] == "rpc.sent":
             shown.add((found.node, found.fields["frame_seq"]))
         else:
@@ -201,7 +201,7 @@ def test_no_receive_before_its_send_while_following(seed: int, steps: int, lost:
     )
     held: dict[str, float] = {}
     timed = []
-    for arrival, i in sorted(arrivals, key=lambda pair: lines[pair[1]].place):
+    for arrival, i in sorted(arrivals, key=lambda pair: lines[pair[1]].position):
         node = lines[i].node  # a file grows in order
         held[node] = max(held.get(node, 0), arrival)
         timed.append((held[node], i))

@@ -66,7 +66,7 @@ def write(host: Host, *seqs: int, stream: str = "n2/log.jsonl", pad: int = 0) ->
 
 def seqs(lines: list[Line]) -> list[int]:
     """Return the numbers of lines."""
-    return [line.place[0] for line in lines]
+    return [line.position[0] for line in lines]
 
 
 def logs(host: Host, told: list[Any] | None = None) -> RemoteLogs:

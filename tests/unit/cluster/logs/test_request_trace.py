@@ -52,15 +52,15 @@ def test_a_write_through_a_follower() -> None:
         drawn(world.events)
         == """
 request 1: answered after 40.0 ms
-      0.0 ms  n2           gets the request, and passes it on to the leader, n1
+      0.0 ms  n2           gets the request, and forwards it to the leader, n1
      10.0 ms  n1           appends it to its log: entry 2, term 1
      10.0 ms  n1           has it on disk
      10.0 ms  n1           sends it to n2, n3, n4 and n5
-     20.0 ms  n2           has it on disk, and tells n1
-     20.0 ms  n3           has it on disk, and tells n1
-     20.0 ms  n4           has it on disk, and tells n1
-     20.0 ms  n5           has it on disk, and tells n1
-     30.0 ms  n1           knows that a majority has it on disk: it is committed
+     20.0 ms  n2           has it on disk, and acknowledges to n1
+     20.0 ms  n3           has it on disk, and acknowledges to n1
+     20.0 ms  n4           has it on disk, and acknowledges to n1
+     20.0 ms  n5           has it on disk, and acknowledges to n1
+     30.0 ms  n1           commits it: a majority has it on disk
      30.0 ms  n1           applies it, and answers n2
      40.0 ms  n2 n3 n4 n5  applied here, too
      40.0 ms  n2           answers the client"""
@@ -78,9 +78,9 @@ def test_a_read_at_a_follower() -> None:
         drawn(world.events[before:])
         == """
 request 1: answered after 40.0 ms
-      0.0 ms  n3  gets the request, and makes sure that its answer will be new
-      0.0 ms  n3  asks the leader, n1, how new the answer must be
-     30.0 ms  n1  makes sure that it still leads, and tells n3
+      0.0 ms  n3  gets the request, and starts a linearizable read
+      0.0 ms  n3  asks the leader, n1, for a read index
+     30.0 ms  n1  confirms its leadership, and replies to n3
      40.0 ms  n3  answers the client"""
     )
 
@@ -106,23 +106,23 @@ request 1: answered after 140.0 ms
       0.0 ms  n1  has it on disk
       0.0 ms  n1  sends it to n2, n3, n4 and n5
       0.0 ms  n1  loses it on the way to n3, n4 and n5
-     10.0 ms  n2  has it on disk, and tells n1
+     10.0 ms  n2  has it on disk, and acknowledges to n1
     140.0 ms  n1  answers the client: it may be applied later, or never
-   1160.0 ms  n3  leads now, in term 2
-   1690.0 ms  n1  throws it away: the leader, n3, has another entry there
-   1690.0 ms  n2  throws it away: the leader, n3, has another entry there
+   1160.0 ms  n3  becomes the leader in term 2
+   1690.0 ms  n1  discards it: the leader, n3, has another entry there
+   1690.0 ms  n2  discards it: the leader, n3, has another entry there
 request 2: answered after 40.0 ms
       0.0 ms  n3     gets the request, and appends it to its log: entry 3, term 2
       0.0 ms  n3     has it on disk
      20.0 ms  n3     sends it to n1, n2, n4 and n5
-     30.0 ms  n4     has it on disk, and tells n3
-     30.0 ms  n5     has it on disk, and tells n3
-     40.0 ms  n3     knows that a majority has it on disk: it is committed
+     30.0 ms  n4     has it on disk, and acknowledges to n3
+     30.0 ms  n5     has it on disk, and acknowledges to n3
+     40.0 ms  n3     commits it: a majority has it on disk
      40.0 ms  n3     applies it, and answers the client
      50.0 ms  n4 n5  applied here, too
-    530.0 ms  n1     has it on disk, and tells n3
+    530.0 ms  n1     has it on disk, and acknowledges to n3
     530.0 ms  n1     applied here, too
-    530.0 ms  n2     has it on disk, and tells n3
+    530.0 ms  n2     has it on disk, and acknowledges to n3
     530.0 ms  n2     applied here, too"""
     )
 
@@ -145,9 +145,9 @@ def test_a_write_that_waits_for_a_leader() -> None:
         drawn(events)
         == """
 request 1: answered after 55.0 ms
-      0.0 ms  n2  gets the request, and keeps it until there is a leader
+      0.0 ms  n2  gets the request, and queues it until there is a leader
       4.0 ms  n4  is dead
-     35.0 ms  n2  leads now, in term 2
+     35.0 ms  n2  becomes the leader in term 2
      36.0 ms  n2  appends it to its log: entry 9, term 2
      55.0 ms  n2  has applied it before, as entry 7
      55.0 ms  n2  answers the client"""
@@ -168,7 +168,7 @@ def test_a_leader_that_is_faster_than_the_line_about_it() -> None:
         drawn(events)
         == """
 request 1: answered after 9.0 ms
-      0.0 ms  n2  gets the request, and passes it on to the leader, n1
+      0.0 ms  n2  gets the request, and forwards it to the leader, n1
       0.0 ms  n1  appends it to its log: entry 9, term 2
       8.0 ms  n1  applies it, and answers n2
       9.0 ms  n2  answers the client"""

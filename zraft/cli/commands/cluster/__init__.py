@@ -1,9 +1,9 @@
-"""`zraft cluster`: whole clusters.
+"""`zraft cluster`: commands for whole clusters.
 
-hosts      `cluster up` with a hosts file: whether it may begin a cluster, and when all hosts
-           vote.
-join       `zraft cluster invite | join | use`: bring a cluster to more machines.
-lifecycle  `zraft cluster`: start, inspect, wait for and stop whole clusters.
-restart    `zraft cluster restart`: restart nodes one by one without losing the quorum, or all
-           at once.
+group       the command group, and the options that its commands share
+up          `cluster up`
+hosts       the steps of `cluster up` that bootstrap from a hosts file
+lifecycle   `cluster status`, `list`, `wait` and `down`
+restart     `cluster restart`, rolling or all nodes together
+join        `cluster invite`, `join` and `use`: add hosts and remote clients
 """

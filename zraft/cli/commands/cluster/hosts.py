@@ -1,4 +1,4 @@
-"""`cluster up` with a hosts file: whether it may begin a cluster, and when all hosts vote."""
+"""`cluster up` with a hosts file: bootstrapping the cluster, and waiting until all hosts vote."""
 
 from __future__ import annotations
 
@@ -26,12 +26,12 @@ def hosts_path(run: Run, given: Path | None) -> Path | None:
 def place_of_birth(
     run: Run, hosts: HostsFile, address: str, absent: Sequence[str]
 ) -> tuple[str, int] | None:
-    """Return where a new cluster listens on this host; None if there is one elsewhere.
+    """Return the address and port to bootstrap on; None if another host has the cluster.
 
-    If there is one here, it stays where it is.
+    A cluster that already exists on this host keeps its ports.
 
     Raises:
-        ControlError: clusters of this file begin on another host (exit 2).
+        ControlError: only the file's first host may bootstrap (exit 2).
         Unavailable: a host that might have the cluster does not answer (exit 6).
     """
     from zraft.cluster.provision.bootstrap import may_give_birth, take_key
@@ -48,7 +48,7 @@ def place_of_birth(
 
 
 def gather(run: Run, hosts: HostsFile, absent: Sequence[str]) -> list[str]:
-    """Let all hosts of the file in and wait until they vote; return what to tell people."""
+    """Authorize all hosts of the file and wait until they vote; return the lines to print."""
     from zraft.cluster.control import Cluster
     from zraft.cluster.provision.bootstrap import let_in
 

@@ -1,4 +1,4 @@
-"""`zraft cluster invite | join | use`: bring a cluster to more machines.
+"""`zraft cluster invite | join | use`: extend a cluster to more machines.
 
 `join` makes a machine a host with a node of its own; `use` lets it reach a cluster that runs
 elsewhere.
@@ -38,7 +38,7 @@ MAX_USES = 64
 def invite(
     run: Run,
     lasts: Annotated[
-        str, typer.Option("--for", metavar="TIME", help="How long it holds (default: 1h).")
+        str, typer.Option("--for", metavar="TIME", help="Validity of the code (default: 1h).")
     ] = "1h",
     uses: Annotated[
         int | None,
@@ -47,13 +47,13 @@ def invite(
             metavar="N",
             min=1,
             max=MAX_USES,
-            help="For how many machines (default: any number).",
+            help="Number of machines that may use the code (default: unlimited).",
         ),
     ] = None,
 ) -> int:
     """Print the command with which another machine joins the cluster.
 
-    Whoever has it can join: send it as you would send a password.
+    The code is all that a machine needs to join: treat it like a password.
     """
     from zraft.cluster.control import Cluster
     from zraft.cluster.provision.join import invite as make_code
@@ -94,7 +94,7 @@ def join(
     code: Annotated[
         list[str],
         typer.Argument(
-            metavar="CODE", help="What zraft cluster invite has printed; - reads it from stdin."
+            metavar="CODE", help="The code from zraft cluster invite; - reads it from stdin."
         ),
     ],
     host: Annotated[
@@ -102,18 +102,18 @@ def join(
         typer.Option(
             "--host",
             metavar="ADDR[:PORT]",
-            help="Where the others reach this machine (default: the address that leads to them).",
+            help="Address to advertise (default: the local address that routes to the cluster).",
         ),
     ] = None,
     listen: Listen = None,
     replace: Annotated[
         str | None,
-        typer.Option("--replace", metavar="NAME", help="Take the place of a node that is lost."),
+        typer.Option("--replace", metavar="NAME", help="Replace this lost node."),
     ] = None,
 ) -> int:
     """Make this machine a host of a cluster, with a node that votes.
 
-    If it is interrupted, the same command goes on.
+    If it is interrupted, run the same command again to resume.
     """
     from zraft.cluster.provision.credentials import JoinCode
     from zraft.cluster.provision.join import Joining, JoinSpec
@@ -132,7 +132,7 @@ def join(
         with run.out.working("joining"):
             result = Joining(spec, run.environ, lambda event: run.out.progress(event.text)).run()
     except KeyboardInterrupt:
-        run.out.message("\nnot done yet; the same command goes on where it ended")
+        run.out.message("\nnot done yet; run the same command again to resume")
         raise
     document = {
         "schema": "zraft.cluster.join/1",
@@ -166,7 +166,7 @@ def joined_lines(result: JoinResult, tick: str) -> list[str]:
     caught_up = f"caught up {result.entries} entries in {format_ms(result.caught_up_ms)}, votes"
     steps = [f"{tick} {result.host} reaches {reached}", f"{tick} {result.node} joined, {caught_up}"]
     if result.replaced:
-        gone = f"{tick} the former {result.replaced} is out, its key is refused"
+        gone = f"{tick} the former {result.replaced} is removed, its key is refused"
         steps = [steps[0], gone, f"{tick} {result.node} on {result.host} {caught_up}"]
     return ["  " + "   ".join(steps), voters]
 
@@ -185,7 +185,7 @@ def use(
 ) -> int:
     """Install an access file, to reach a cluster that runs elsewhere.
 
-    From then on the cluster has the name of the file on this machine: -C prod for prod.zraft.
+    On this machine, the cluster is then named after the file: -C prod for prod.zraft.
     """
     from zraft.cluster.contexts import use_access
     from zraft.cluster.provision.credentials import parse_access_file
@@ -225,7 +225,7 @@ def _name_after(file: str) -> str:
         return check_cluster_name(path.stem.lower())
     except ControlError as error:
         raise ControlError(
-            f'the cluster would be named after the file, but "{printable(path.stem)}" is no name',
+            f'cannot name the cluster after the file: "{printable(path.stem)}" is not a valid name',
             why=error.why,
             try_=f"zraft cluster use {quoted(file)} -C NAME",
         ) from None

@@ -178,7 +178,7 @@ def wait(
         ),
     ] = None,
 ) -> int:
-    """Wait until all conditions hold at the same time. Exit 6 if the time runs out."""
+    """Wait until all conditions hold at the same time. Exit 6 on timeout."""
     from zraft.cluster.control import Cluster, check_conditions
 
     wanted = conditions or ["leader"]
@@ -195,8 +195,8 @@ def wait(
         "elapsed_ms": result.elapsed_ms,
     }
     leader = f"leader {result.leader} (term {result.term})" if result.leader else "no leader"
-    told = f"{', '.join(wanted)} after {format_ms(result.elapsed_ms)}: {leader}"
-    run.out.result(document, lambda: run.out.message(told))
+    text = f"{', '.join(wanted)} after {format_ms(result.elapsed_ms)}: {leader}"
+    run.out.result(document, lambda: run.out.message(text))
     return EXIT_OK
 
 

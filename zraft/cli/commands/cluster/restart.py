@@ -1,4 +1,4 @@
-"""`zraft cluster restart`: restart nodes one by one without losing the quorum, or all at once."""
+"""`zraft cluster restart`: restart nodes one by one without losing the quorum, or all together."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ def _rolling(run: Run) -> int:
 
     cluster = Cluster.open(run.cluster, run.environ)
     timeout_ms = run.timeout_ms(TIMEOUT_MS)
-    rolling = Rolling(cluster, cluster.act, timeout_ms, lambda event: _tell(run, event))
+    rolling = Rolling(cluster, cluster.act, timeout_ms, lambda event: _show_event(run, event))
     try:
         with run.out.working("restarting"):
             result = rolling.run()
@@ -87,7 +87,7 @@ def _all_at_once(run: Run) -> int:
     return EXIT_OK
 
 
-def _tell(run: Run, event: RestartEvent) -> None:
+def _show_event(run: Run, event: RestartEvent) -> None:
     match event.kind:
         case "waiting":
             run.out.progress(f"waiting: {event.message}")

@@ -1,9 +1,9 @@
 """`zraft doctor`: check this machine and your clusters, and examine what is left of a lost one.
 
 Without arguments it checks the environment and every cluster of this user. With directories, of
-members or of whole clusters, it compares their logs and says which one is the longest, what may be
-lost and what nobody can know. It changes nothing. Only `--new-cluster` creates something: another
-cluster (`cli.commands.doctor.recovery`).
+members or of whole clusters, it compares their logs and reports the longest one, what may be lost,
+and what cannot be determined. It changes nothing; only `--new-cluster` creates a cluster
+(`cli.commands.doctor.recovery`).
 """
 
 from __future__ import annotations
@@ -151,7 +151,7 @@ def _examine(run: Run, given: Sequence[str]) -> int:
 
 
 def find_survivors(directories: Sequence[Path]) -> list[Survivor]:
-    """Read the members' directories that are meant; a cluster's directory means all in it.
+    """Read the given member directories; a cluster directory stands for all its members.
 
     Raises:
         ControlError: none is there, they are of several clusters, or one is there twice.
@@ -251,8 +251,8 @@ def _names(finding: Finding) -> Mapping[int, str]:
     known = {member_id: name for name, member_id in finding.best.member.members}
     known |= {one.member.member_id: one.member.name for one in finding.survivors}
     known |= {member.member_id: member.name for member in finding.configuration.members}
-    everybody = [*finding.configuration.electorate, *finding.missing]
-    return {member: known.get(member, f"{member:016x}") for member in everybody} | known
+    members = [*finding.configuration.electorate, *finding.missing]
+    return {member: known.get(member, f"{member:016x}") for member in members} | known
 
 
 def _last_written(one: Survivor) -> datetime:
@@ -291,7 +291,7 @@ def findings_in_words(finding: Finding) -> list[tuple[str, str]]:
     elif finding.may_be_lost:
         text = (
             f"{gone or 'too many logs are damaged'}, and they are a majority: writes after index"
-            f" {last} that only they acknowledged are lost; nobody can know how many"
+            f" {last} that only they acknowledged are lost; their number is unknown"
         )
         lines.append(("error", text))
     else:

@@ -101,7 +101,7 @@ _EXAMPLE = "zraft doctor /old/n1 /old/n2 --new-cluster rescued -n 3"
 
 
 def replay_cluster(run: Run, survivors: Sequence[Survivor], directories: Sequence[str]) -> int:
-    """Replay the best of the survivors' logs, and say which entries stop the state machine."""
+    """Replay the best of the survivors' logs, and report which entries stop the state machine."""
     if not survivors:
         raise ControlError(
             "--replay needs the directory of a cluster or of a node",
@@ -114,7 +114,7 @@ def replay_cluster(run: Run, survivors: Sequence[Survivor], directories: Sequenc
 def _check_skipped(
     run: Run, best: Survivor, note: Note, skip: Sequence[int], *, accept_loss: bool
 ) -> None:
-    """Refuse to skip too little, which cannot work, or too much, which loses a write."""
+    """Refuse to keep a fatal entry, or to skip a harmless one, which would lose a write."""
     entries = best.log.entries
     first = entries.first_index if best.snapshot is None else best.snapshot.index + 1
     for index in skip:

@@ -3,7 +3,7 @@
 A command that crashes the interpreter, exhausts memory or never returns stops every node, and again
 at each start, because it is in the log. Such a node cannot report which entry it was. So a child
 process replays the log and writes each index to a pipe before it applies the entry. If the child
-dies or falls silent, the last index is the answer, and the next child skips that entry.
+dies or stops writing, the last index is the answer, and the next child skips that entry.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ class FatalEntry(NamedTuple):
 
 
 class _Job(msgspec.Struct):
-    """What a child replays."""
+    """The arguments of a replay child process."""
 
     directory: bytes
     note: Note
@@ -124,10 +124,10 @@ def _try_replay(best: Survivor, note: Note, skip: list[int], timeout_ms: int) ->
         "zraft.cli.commands.doctor.replay",
         msgspec.json.encode(job).decode(),
     ]
-    with open(reader, "rb", buffering=0) as pipe, tempfile.TemporaryFile() as said:
+    with open(reader, "rb", buffering=0) as pipe, tempfile.TemporaryFile() as output:
         with open(writer, "wb"):  # only the child keeps it, so that its end closes the pipe
             child = subprocess.Popen(
-                words, stdin=subprocess.DEVNULL, stdout=said, stderr=said, pass_fds=[writer]
+                words, stdin=subprocess.DEVNULL, stdout=output, stderr=output, pass_fds=[writer]
             )
         try:
             index = 0
@@ -137,8 +137,8 @@ def _try_replay(best: Survivor, note: Note, skip: list[int], timeout_ms: int) ->
                     return index, f"did not return within {timeout_ms / 1000:g}s"
                 if not (data := pipe.read(8192 * _INDEX_BYTES)):
                     code = child.wait()
-                    said.seek(max(0, said.seek(0, os.SEEK_END) - 1000))
-                    return index, _effect(code, said.read())
+                    output.seek(max(0, output.seek(0, os.SEEK_END) - 1000))
+                    return index, _effect(code, output.read())
                 index = int.from_bytes(data[-_INDEX_BYTES:])
             return index, ""
         finally:

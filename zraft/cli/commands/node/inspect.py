@@ -1,11 +1,10 @@
 """`node inspect`: what a node has on disk, whether it runs or not. It only reads.
 
-Everything comes from the node's directory, except one number: a running node is asked, before the
-disk is read, up to which index it knows its entries to be committed. Raft does not store the commit
-index. Without that answer, an entry on one disk is `durable`, and only a majority can say whether
-it is committed. Everything that a snapshot covers is committed.
+Everything comes from the node's directory except the commit index, which Raft does not store: a
+running node is queried for it before the disk is read. Without it, an entry on one disk is only
+`durable`, because commitment depends on a majority. Everything that a snapshot covers is committed.
 
-Damage is shown with its place and with what the next start would do about it. A torn end is zeroed,
+Damage is shown with its position and what the next start would do about it. A torn tail is zeroed,
 because it was never acknowledged. Anything else makes the node refuse to start; then this command
 ends with the same exit code (65).
 """
@@ -51,7 +50,7 @@ class Disk(NamedTuple):
     member: Member
     incarnation: int
     owner: Owner
-    known_commit: int  # 0: nobody said
+    known_commit: int  # 0: unknown
     log: LogFacts
     configuration: Configuration  # the newest one on the disk, committed or not
 
@@ -88,7 +87,7 @@ def inspect_node(run: Run, target: str, part: str, *, last: int | None, index: s
 
 
 def _one_name(cluster: Cluster, target: str) -> str:
-    """Return the node that a target stands for. Only a role makes it ask the nodes."""
+    """Return the node that a target stands for. Only a role needs a query."""
     if target in cluster.file.names:
         return target
     names = resolve([target], views(cluster.statuses(), cluster.table()), random.Random(0))
@@ -121,7 +120,7 @@ def read_disk(cluster: Cluster, name: str) -> Disk:
     known_commit = _ask_commit(cluster, name) if running else 0
     member = open_member(directory)
     log = inspect_log(member.wal_directory, writing=owner.kind != "nobody")
-    # The snapshot is read after the log: what that lacks is in it.
+    # The snapshot is read after the log: it covers any entry that was compacted meanwhile.
     configuration = newest_configuration(log, newest_snapshot(directory))
     incarnation = read_incarnation(directory)
     return Disk(directory, member, incarnation, owner, known_commit, log, configuration)
@@ -184,7 +183,7 @@ def last_term(log: LogFacts) -> int:
 
 
 def recovery_document(disk: Disk) -> dict[str, Any]:
-    """Return what the next start would do about what it finds, in a word and a sentence."""
+    """Return the recovery action of the next start, with its exit code and a description."""
     log = disk.log
     if log.damage is not None:
         return {"action": "refuse", "exit": EXIT_DATA, "says": _damage_text(log.damage)}
@@ -245,31 +244,31 @@ def _configuration_text(disk: Disk) -> str:
 
 def _committed_text(disk: Disk) -> str:
     if disk.known_commit:
-        return f"up to index {disk.known_commit}, says the running node"
+        return f"up to index {disk.known_commit}, according to the running node"
     if disk.log.compacted.index:
         return f"at least up to index {disk.log.compacted.index}, which a snapshot covers"
-    return "unknown: one log does not say what a majority has"
+    return "unknown: one log does not show what a majority has"
 
 
 # --------------------------------------------------------------------------------------------- wal
 
 
 def wal_document(disk: Disk, cluster: str, entries: Entries) -> dict[str, Any]:
-    """Return the given entries of the log, decoded, with their place and status."""
+    """Return the given entries of the log, decoded, with their position and status."""
     log, names = disk.log, disk.names
     rows = []
     for index, term, payload in _each(entries):
         words = describe_entry(payload, names)
-        place = log.places[index - log.entries.first_index]
+        position = log.places[index - log.entries.first_index]
         rows.append(
             {
                 "index": index,
                 "term": term,
                 "type": words.type,
                 "size_bytes": len(payload),
-                "crc": "ok",  # of its batch; what is not ok is `damage`, and no entry
-                "segment": place.segment,
-                "offset": place.offset,
+                "crc": "ok",  # of its batch; a bad batch is reported as `damage` instead
+                "segment": position.segment,
+                "offset": position.offset,
                 "log_time_ms": words.entry.log_time_ms if words.entry else None,
                 "session": words.entry.session if words.entry else None,
                 "sequence": words.entry.sequence if words.entry else None,
@@ -300,7 +299,7 @@ def entry_status(disk: Disk, index: int) -> str:
 
 
 def chosen_entries(log: LogFacts, last: int | None, index: str | None) -> Entries:
-    """Return the entries that `--last N` or `--index A..B` name, all that are kept of them.
+    """Return the entries that `--last N` or `--index A..B` name, as far as the log has them.
 
     Raises:
         ControlError: both are given, or one is not a number or a range (exit 2).

@@ -1,7 +1,7 @@
 """`zraft node transfer-leadership | step-down | campaign`: change the leader on request.
 
-A node answers such a request as soon as it has begun. `--wait` follows it up: who leads a later
-term, how long that took by the new leader's own clock, and when a node accepted the next write.
+A node acknowledges such a request as soon as it has started on it. `--wait` then reports the new
+leader, the duration of the handover by that leader's clock, and the time until the next write.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ def transfer_leadership(
     """Hand leadership over to another node.
 
     This needs no election timeout: the leader brings the other node up to date, then tells it to
-    run for election at once (TimeoutNow).
+    start an election immediately (TimeoutNow).
     """
     goal = aim(run, [to or "leader"], expect_term, seed)
     name = one(goal) if to else ""
@@ -103,12 +103,12 @@ def campaign(
 def _force_election(
     run: Run, action: str, request: StepDown | Campaign, goal: Aim, *, wait: bool
 ) -> int:
-    """Send one control request to each target; with `wait`, follow up the last one."""
+    """Send one control request to each target; with `wait`, measure the effect of the last one."""
     messages: dict[str, str] = {}
     changes: list[LeadershipChange] = []
     measures: Mapping[str, Any] = {}
-    for place, name in enumerate(goal.names):
-        last = wait and place == len(goal.names) - 1
+    for position, name in enumerate(goal.names):
+        last = wait and position == len(goal.names) - 1
 
         def act(name: str = name, last: bool = last) -> LeadershipChange:
             verb = goal.cluster.step_down if action == "step-down" else goal.cluster.campaign
@@ -142,7 +142,7 @@ def _force_election(
 
 
 def base_document(goal: Aim) -> dict[str, Any]:
-    """Return what every such document has, before anything is measured."""
+    """Return the fields that every leadership change reports, without measurements."""
     return {
         "schema": "zraft.node.action/1",
         "ok": True,
@@ -178,12 +178,12 @@ def measured_change(
         "new": {"leader": change.leader, "term": change.term},
         "failover_ms": change.handover_ms,
         "unavailable_ms": unavailable_ms,
-        "unavailable_at_most": True,  # asked only once the new leader was seen
+        "unavailable_at_most": True,  # the probe starts after the new leader is seen
     }
 
 
 def change_text(change: LeadershipChange, document: Mapping[str, Any], *, wait: bool) -> str:
-    """Return who leads now, in one sentence."""
+    """Return one sentence that names the current leader."""
     if not wait:
         return f"{change.old_leader or 'no node'} leads term {change.old_term}: {change.message}"
     if not change.changed:

@@ -1,4 +1,4 @@
-"""`zraft node`: kill, stop, start and pause the processes of nodes, and measure what it costs.
+"""`zraft node`: kill, stop, start and pause the processes of nodes, and measure failovers.
 
 Membership is in `zraft.cli.commands.node.membership`, leadership in
 `zraft.cli.commands.node.leadership`. `--wait` measures the time from the signal to the new leader's
@@ -171,7 +171,7 @@ def _break(
         started_ns = min((r.mono_ns for r in results if r.mono_ns is not None), default=None)
         if started_ns is not None and accepted is not None:
             document = measured(started_ns, accepted, goal.cluster.statuses())
-            document["unavailable_at_most"] = action == "stop"  # asked only once it had ended
+            document["unavailable_at_most"] = action == "stop"  # probed only after the exit
     else:
         results = _do(run, goal, action, for_ms, signal, timeout_ms)
         accepted = None
@@ -265,16 +265,16 @@ def action_lines(
             lines.append(f"{result.name}: {result.message or 'no change needed'}")
             continue
         facts = [goal.described(result.name), f"pid {result.pid}", result.signal or ""]
-        told = ", ".join(fact for fact in facts if fact)
+        details = ", ".join(fact for fact in facts if fact)
         lasting = "" if for_ms is None else f" for {format_ms(for_ms)}"
-        lines.append(f"{_DONE[action]} {result.name} ({told}){lasting}")
+        lines.append(f"{_DONE[action]} {result.name} ({details}){lasting}")
     if "unavailable_ms" in document:
         lines[-1] += f" {failover_text(document)}"
     return [printable(line) for line in lines]
 
 
 def failover_text(document: Mapping[str, Any]) -> str:
-    """Return what the failover cost."""
+    """Return the new leader and the timings of a failover."""
     new = document["new"]
     bound = "at most " if document["unavailable_at_most"] else ""
     unavailable = f"writes unavailable {bound}{document['unavailable_ms']}ms"
@@ -327,8 +327,8 @@ def _repair(run: Run, action: Action, goal: Aim) -> int:
     document["elapsed_ms"] = clock.monotonic_ms() - begun_ms
 
     def human() -> None:
-        told = {one.name for one in caught}
-        rest = [result for result in results if result.name not in told]
+        reported = {one.name for one in caught}
+        rest = [result for result in results if result.name not in reported]
         for line in caught_up_lines(caught):
             run.out.line(line)
         if rest or not results:

@@ -59,19 +59,19 @@ class Steps:
 
     def __init__(self, run: Run) -> None:
         self._out = run.out
-        self._told_ms = clock.monotonic_ms()
+        self._printed_ms = clock.monotonic_ms()
 
     def __call__(self, event: MemberEvent) -> None:
-        """Take one step."""
+        """Show one progress event."""
         text = step_text(event)
         self._out.progress(text)
         if self._out.interactive or self._out.machine:
             return
         now_ms = clock.monotonic_ms()
         lasting = event.kind in {"waiting", "catching-up"}
-        if lasting and now_ms - self._told_ms < TOLD_EVERY_MS:
+        if lasting and now_ms - self._printed_ms < TOLD_EVERY_MS:
             return
-        self._told_ms = now_ms
+        self._printed_ms = now_ms
         self._out.message(text)
 
 
@@ -209,7 +209,7 @@ def add(
             )
     except KeyboardInterrupt:
         run.out.message(
-            f"\nthe node may run without being a member; look: zraft cluster status{run.suffix}"
+            f"\nthe node may run without being a member; check: zraft cluster status{run.suffix}"
             f"   continue: zraft node add {name or 'NAME'}{run.suffix}"
         )
         raise
@@ -268,7 +268,7 @@ def replace(
     """Replace a node whose data is lost or damaged.
 
     A new member takes over its name, gets the data from the other nodes, and votes once it has
-    caught up. So no node votes twice because it forgot its vote. The old directory is renamed,
+    caught up. So a lost vote record cannot cause a double vote. The old directory is renamed,
     never deleted.
     """
     goal = aim(run, [target], None, None)
