@@ -43,7 +43,7 @@ def place_of_birth(
         if not may_give_birth(hosts, me, run.cluster, absent):
             return None
         take_key(run.directory, me)
-        return address or me.place, me.port
+        return address or me.address, me.port
     return address, 0
 
 

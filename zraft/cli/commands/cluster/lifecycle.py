@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any
 
 import typer
 
@@ -22,22 +22,12 @@ from zraft.cli.output import Cell, Output, join_and
 from zraft.cli.render.up import home_short
 from zraft.errors import NotRunning
 
-if TYPE_CHECKING:
-    from zraft.cluster.control import Cluster
-
 WATCH_MS = 1_000
-
-
-def observe(cluster: Cluster, timeout_ms: int = 1_000) -> dict[str, Any]:
-    """Query every node of a cluster and return the status document."""
-    from zraft.cli.render import status
-
-    return status.observe(cluster, timeout_ms)
 
 
 def short_status(name: str, environ: Mapping[str, str]) -> str:
     """Return a few lines about a cluster, for `zraft` without arguments. Never fails."""
-    from zraft.cli.render.status import headline
+    from zraft.cli.render.status import headline, observe
     from zraft.cluster.control import Cluster
     from zraft.errors import ZraftError
 
@@ -78,7 +68,7 @@ def status(
     watch: Annotated[bool, typer.Option("--watch", help="Repeat every second.")] = False,
 ) -> int:
     """Show the state of every node, and where nodes disagree."""
-    from zraft.cli.render.status import print_status
+    from zraft.cli.render.status import observe, print_status
     from zraft.cluster.control import Cluster
 
     cluster = Cluster.open(run.cluster, run.environ)
