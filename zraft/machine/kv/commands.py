@@ -17,7 +17,7 @@ transactions have short forms. Each message is a MessagePack array whose first f
                 SET and TXN, as above, and [TAKE, start, end | nil]   from level 4 on
     queries     [GET, key, revision]   [RANGE, start, end | nil, limit, flags, revision]
                 [LEASES, lease, start]   [LIST_LEASES, after]
-                [WATCH, start, end | nil, after, extra]
+                [WATCH, start, end | nil, after, extra, previous]   [LEVEL]
 
 A range is the keys from `start` (included) to `end` (excluded); `end` nil means the one key
 `start`, and empty means every key from `start` on. The revision of a query is 0 for the newest.
@@ -83,6 +83,7 @@ LEASES = 17
 WATCH = 18
 LIST_LEASES = 19
 ADVANCE = 20
+LEVEL = 21
 
 _LEVELS = {INCR: 2, ADVANCE: WITH_KEY_TTL, **dict.fromkeys(range(COMPACT, LEASES), WITH_HISTORY)}
 """The level that a command needs, unless it is 1."""
@@ -267,12 +268,18 @@ class Watch(NamedTuple):
     """Query the changes of a range after a revision. With `after` 0, get only the current revision.
 
     `extra` is the number of changes in the next revision that an earlier page has covered.
+    `previous` also returns the item that each change replaced; nodes before 0.5.0 ignore it.
     """
 
     start: bytes
     end: bytes | None
     after: int
     extra: int = 0
+    previous: bool = False
+
+
+class LevelQuery(NamedTuple):
+    """Query the level in force. Nodes before 0.5.0 refuse this."""
 
 
 Step = Put | Set | Delete | Get | DeleteRange | Take | Range
@@ -289,7 +296,7 @@ class Txn(NamedTuple):
 Operation = Step | Txn
 LeaseCommand = Grant | Revoke | Renew | Expire
 Command = Put | Set | Delete | Cas | Txn | Incr | Compact | SetBounds | Advance | LeaseCommand
-Query = Get | Range | LeaseQuery | ListLeases | Watch
+Query = Get | Range | LeaseQuery | ListLeases | Watch | LevelQuery
 
 
 def prefix_end(prefix: bytes) -> bytes:
@@ -408,7 +415,13 @@ def encode_advance(by: int) -> bytes:
 def encode_watch(watch: Watch) -> bytes:
     """Return the query for the changes of a range; TooLargeError."""
     start, end = _checked_bound(watch.start), _checked_bound(watch.end)
-    return _checked_body(_pack((WATCH, start, end, watch.after, watch.extra)))
+    fields = WATCH, start, end, watch.after, watch.extra
+    return _checked_body(_pack((*fields, True) if watch.previous else fields))
+
+
+def encode_level_query() -> bytes:
+    """Return the query for the level in force."""
+    return _pack((LEVEL,))  # type: ignore[no-any-return]
 
 
 def encode_compact(revision: int) -> bytes:
@@ -826,5 +839,8 @@ def decode_query(data: bytes) -> tuple[Query, int]:
     if fields[0] == WATCH:
         _need(fields, 5)
         end = None if fields[2] is None else _bound(fields[2])
-        return Watch(_bound(fields[1]), end, _number(fields[3]), _number(fields[4])), 0
+        previous = len(fields) > 5 and fields[5] is True
+        return Watch(_bound(fields[1]), end, _number(fields[3]), _number(fields[4]), previous), 0
+    if fields[0] == LEVEL:
+        return LevelQuery(), 0
     raise CommandError(refusals.UNKNOWN_QUERY)

@@ -13,6 +13,8 @@
     revoke and expire  [revision, deleted, more]
     lease    [revision, nil | [ttl_ms, left_ms, count, [key, …]]]
     leases   [revision, [[lease, ttl_ms, left_ms, count], …], more]
+    changes  [revision, [item, …], through, extra], and if requested [replaced item | nil, …]
+    level    [revision, level]
 
 A range result at an earlier revision has a fifth field, `rest`. If it is not empty, the result,
 including `total`, covers only the keys before it, and the next query starts there.
@@ -212,12 +214,22 @@ class ChangesResult(Answer, frozen=True):
     """The events up to revision `through`, in order; `revision` is the store's current one.
 
     If `extra` is not 0, the page also covers that many changes of the revision after `through`.
+    If the query asked for it, `previous` has the item that each event replaced: None for a new key,
+    and for the events of the revision that `compact` was last called with.
     """
 
     revision: int
     events: list[Event]
     through: int
     extra: int = 0
+    previous: list[KeyValue | None] = []  # noqa: RUF012  # msgspec copies it
+
+
+class LevelResult(Answer, frozen=True):
+    """The level in force."""
+
+    revision: int
+    level: int
 
 
 class TxnResult(TupleResult, frozen=True):
@@ -381,12 +393,22 @@ def decode_leases_result(data: bytes) -> LeasesResult:
 
 
 def decode_changes_result(data: bytes) -> ChangesResult:
-    """Return the content of `[revision, [item, …], through, extra]`; DecodeError."""
+    """Return the content of `[revision, [item, …], through, extra, previous]`; DecodeError."""
     fields = _result(data, 4)
-    if type(fields[1]) is not list:
+    items, replaced = fields[1], fields[4] if len(fields) > 4 else []
+    if type(items) is not list or type(replaced) is not list:
         raise DecodeError("events are not an array")
-    events = [_event(_item(item)) for item in fields[1]]
-    return ChangesResult(fields[0], events, _natural(fields[2]), _natural(fields[3]))
+    if replaced and len(replaced) != len(items):
+        raise DecodeError("events and the items that they replaced differ in number")
+    events = [_event(_item(item)) for item in items]
+    previous = [_maybe_item(item) for item in replaced]
+    return ChangesResult(fields[0], events, _natural(fields[2]), _natural(fields[3]), previous)
+
+
+def decode_level_result(data: bytes) -> LevelResult:
+    """Return the content of `[revision, level]`; DecodeError."""
+    fields = _result(data, 2)
+    return LevelResult(fields[0], _natural(fields[1]))
 
 
 def _event(item: KeyValue) -> Event:

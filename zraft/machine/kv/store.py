@@ -40,6 +40,7 @@ from zraft.machine.kv.commands import (
     Incr,
     LeaseCommand,
     LeaseQuery,
+    LevelQuery,
     ListLeases,
     Put,
     Range,
@@ -222,6 +223,8 @@ class KV:
             return self._list_leases(query.after, ctx)
         if isinstance(query, Watch):
             return self._encoded(kv_watch.news(self._keys, query, self._revision))
+        if isinstance(query, LevelQuery):
+            return encode_result((self._revision, self._level))
         if revision not in {0, self._revision}:
             return self._query_at(query, revision)
         if isinstance(query, Get):
@@ -292,7 +295,8 @@ class KV:
         return kv_watch.changed_keys(self._keys.history, after)
 
     def _encoded(self, changes: kv_watch.News) -> bytes:
-        return encode_result((self._revision, *changes))
+        fields = self._revision, changes.events, changes.through, changes.extra
+        return encode_result((*fields, changes.previous) if changes.previous else fields)
 
     # Commands
 

@@ -10,8 +10,8 @@ resume at any node.
 
 from __future__ import annotations
 
-from bisect import bisect_left
-from collections.abc import Iterator
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import NamedTuple, Protocol, runtime_checkable
 
@@ -44,6 +44,8 @@ class News(NamedTuple):
     events: list[Event]
     through: int
     extra: int = 0
+    previous: Sequence[Event | None] = ()
+    """The item that each event replaced, if the watch asked for them."""
 
 
 @runtime_checkable
@@ -101,26 +103,50 @@ def news(keys: Keys, watch: Watch, revision: int) -> News:
     if len(found) > MAX_PAGE_ITEMS:
         stop = found.pop()
     events = _events(keys, history, block, found, stop)
-    used_bytes = 0
-    for number, (key, value, *_) in enumerate(events):
-        if used_bytes >= MAX_PAGE_BYTES:
-            stop = found[number]
-            del events[number:]
-            break
-        used_bytes += len(key) + len(value) + ITEM_OVERHEAD_BYTES
+    previous = [_replaced(*block.changes[at]) for at in found] if watch.previous else []
+    count = _count_fitting(events, previous)
+    if count < len(events):
+        stop = found[count]
+        del events[count:], previous[count:]
     if stop < len(block.changes):
         following = block.revisions[stop]
-        return News(events, following - 1, stop - bisect_left(block.revisions, following))
-    return News(events, revision if is_last else history.first(position + 1) - 1)
+        extra = stop - bisect_left(block.revisions, following)
+        return News(events, following - 1, extra, previous)
+    return News(events, revision if is_last else history.first(position + 1) - 1, 0, previous)
 
 
-_decode_position = msgspec.msgpack.Decoder(tuple[int, msgspec.Raw, int, int]).decode
+def _replaced(key: bytes, old: Item | None) -> Event | None:
+    return (key, *old[:5]) if old is not None and old[VERSION] else None
+
+
+def _count_fitting(events: list[Event], previous: list[Event | None]) -> int:
+    """Return how many events a page has room for, with the items that they replaced."""
+    used_bytes = 0
+    for number, event in enumerate(events):
+        if used_bytes >= MAX_PAGE_BYTES:
+            return number
+        used_bytes += len(event[0]) + len(event[1]) + ITEM_OVERHEAD_BYTES
+        if previous and (old := previous[number]) is not None:
+            used_bytes += len(old[0]) + len(old[1]) + ITEM_OVERHEAD_BYTES
+    return len(events)
+
+
+class _PageEnd(msgspec.Struct, array_like=True):
+    """An encoded page of changes, without decoding its events."""
+
+    revision: int
+    events: msgspec.Raw
+    through: int
+    extra: int
+
+
+_decode_page_end = msgspec.msgpack.Decoder(_PageEnd).decode
 
 
 def following(watch: Watch, answer: bytes) -> Watch:
     """Return the watch that continues after an encoded page of changes."""
-    _, _, through, extra = _decode_position(answer)
-    return Watch(watch.start, watch.end, through, extra)
+    end = _decode_page_end(answer)
+    return Watch(watch.start, watch.end, end.through, end.extra, watch.previous)
 
 
 def _matching(block: Chapter, watch: Watch, begin: int) -> list[int]:
@@ -137,7 +163,9 @@ def _events(
     """Return the events of the changes at some positions, which are all before `stop`."""
     if not positions:
         return []
-    became: dict[bytes, Item | None] = dict(reversed(block.changes[stop:]))
+    # A key changes once in a revision, so the rest of the first one holds none of these keys.
+    later = max(stop, bisect_right(block.revisions, block.revisions[positions[0]]))
+    became: dict[bytes, Item | None] = dict(reversed(block.changes[later:]))
     end = Moment(history, block.revisions[-1])
     events: list[Event] = []
     for position in reversed(positions):

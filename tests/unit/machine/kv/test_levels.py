@@ -7,9 +7,9 @@ import pytest
 from tests.support.kv_commands import draw, fingerprint
 from tests.support.kv_store import Store
 from zraft.machine.base import CommandError
-from zraft.machine.kv.commands import Range, Watch, encode_range, encode_watch
+from zraft.machine.kv.commands import Range, Watch, encode_level_query, encode_range, encode_watch
 from zraft.machine.kv.leases import LeaseKind
-from zraft.machine.kv.results import decode_changes_result, decode_range_result
+from zraft.machine.kv.results import decode_changes_result, decode_level_result, decode_range_result
 from zraft.machine.levels import WITH_HISTORY, WITH_KEY_TTL
 
 RELEASED = {
@@ -82,3 +82,8 @@ def test_a_store_that_is_often_full_stays_sound_through_upgrade_and_snapshots(se
             leases = store.kv._keys.leases
             kept = [leases[one] for one in leases.after(0)]
             assert all(lease.keys for lease in kept if lease.kind is LeaseKind.OF_KEY)
+
+
+def test_a_query_returns_the_level_in_force() -> None:
+    for level in (1, 4, 5):
+        assert decode_level_result(Store(level).query(encode_level_query())).level == level

@@ -21,7 +21,8 @@ from zraft.machine.kv.commands import (
     encode_txn,
     encode_watch,
 )
-from zraft.machine.kv.results import COMPACTED, ChangesResult, Event, decode_changes_result
+from zraft.machine.kv.refusals import COMPACTED
+from zraft.machine.kv.results import ChangesResult, Event, KeyValue, decode_changes_result
 from zraft.machine.kv.store import KV
 from zraft.machine.levels import NEWEST
 
@@ -62,6 +63,35 @@ def test_each_change_is_told_with_what_it_made_of_the_key() -> None:
     ]
     assert [event.version for event in events] == [1, 2, 0, 1]
     assert [event.create_revision for event in events] == [2, 2, 0, 6]
+
+
+def test_a_watch_can_ask_for_the_replaced_items() -> None:
+    store = Store()
+    store.put(b"a", b"1")
+    store.put(b"a", b"2")
+    store.delete(b"a")
+    store.put(b"a", b"3")
+    store.put(b"a", b"4")
+    assert ask(store, Watch(b"a", None, 1)).previous == []
+    first, second = KeyValue(b"a", b"1", 2, 2, 1), KeyValue(b"a", b"2", 2, 3, 2)
+    again = KeyValue(b"a", b"3", 5, 5, 1)
+    watch = Watch(b"a", None, 1, previous=True)
+    assert ask(store, watch).previous == [None, first, second, None, again]
+    store.apply(encode_compact(3))
+    assert ask(store, watch._replace(after=2)).previous == [None, second, None, again]
+
+
+def test_replaced_items_count_towards_the_size_of_a_page() -> None:
+    store = Store()
+    for key in (b"a", b"b", b"c"):
+        store.put(key, bytes(300_000))
+    store.txn(Txn([], [DeleteRange(b"", b"")]))
+    watch = Watch(b"", b"", 4, previous=True)
+    answer = store.query(encode_watch(watch))
+    page = decode_changes_result(answer)
+    assert [item and item.key for item in page.previous] == [b"a", b"b"]
+    rest = ask(store, kv_watch.following(watch, answer))
+    assert ([item and item.key for item in rest.previous], rest.through) == ([b"c"], 5)
 
 
 def test_nothing_new_lets_a_question_wait() -> None:
