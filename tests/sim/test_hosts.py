@@ -61,14 +61,14 @@ def make_world(hosts: tuple[int, ...]) -> World:
     """Return such a world after a second: there is a leader, and clients are busy."""
     world = World(make_plan(hosts), steps=100_000)
     world.start()
-    world.agenda.run_until(SECOND_US)
+    world.scheduler.run_until(SECOND_US)
     assert world.nodes.leader() is not None
     return world
 
 
 def run(world: World, length_us: int) -> None:
     """Let time pass."""
-    world.agenda.run_until(world.agenda.now_us + length_us)
+    world.scheduler.run_until(world.scheduler.now_us + length_us)
 
 
 def leader_id(world: World) -> MemberId:
@@ -80,7 +80,7 @@ def leader_id(world: World) -> MemberId:
 
 def host_of(world: World, member: MemberId) -> int:
     """Return the host that a node runs on."""
-    return world.scene.places.host_of[member]
+    return world.scene.topology.host_of[member]
 
 
 def test_a_share_of_the_worlds_has_hosts() -> None:
@@ -192,17 +192,17 @@ def renumber(world: World) -> None:
     me = leader_id(world) % 3 + 1
     world.hosts.lose_power(host_of(world, me), 100_000)
     run(world, 50_000)
-    world.scene.places.renumber(host_of(world, me))
+    world.scene.topology.renumber(host_of(world, me))
     run(world, 3 * SECOND_US)
     assert world.nodes[me].raft.leader_id == leader_id(world)
-    assert world.scene.places.infos[me] in world.members.newest.members
+    assert world.scene.topology.infos[me] in world.members.newest.members
 
 
 def sleep_through_changes(world: World) -> None:
     """Let a follower sleep until its leader is one that it does not know; it must find back."""
     me = leader_id(world) % 3 + 1
     world.operators.start()
-    assert world.sleepers.strike(world.nodes[me])
+    assert world.stale_members.inject(world.nodes[me])
     run(world, 6 * SECOND_US)
     assert world.scene.marks.counts["sleeper_found_back"] == 1
 

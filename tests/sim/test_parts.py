@@ -51,14 +51,14 @@ def test_clock_jumps_ahead_only() -> None:
 
 def test_agenda_keeps_the_order_of_planning_at_one_moment() -> None:
     """Two events of one microsecond happen in the order in which they were planned."""
-    agenda = Agenda()
+    scheduler = Agenda()
     seen: list[str] = []
     for name in "abc":
-        agenda.at(7, seen.append, name)
-    agenda.at(3, seen.append, "first")
-    agenda.run_until(10)
+        scheduler.at(7, seen.append, name)
+    scheduler.at(3, seen.append, "first")
+    scheduler.run_until(10)
     assert seen == ["first", "a", "b", "c"]
-    assert agenda.now_us == 10
+    assert scheduler.now_us == 10
 
 
 def test_streams_of_one_seed_are_independent_and_repeatable() -> None:
@@ -113,7 +113,7 @@ def quiet_world() -> World:
     """Return a world with spares that has worked for a while, and in which nothing broke."""
     world = World(draw_plan(WIPED), steps=10)
     world.start()
-    world.agenda.run_until(2_000_000)
+    world.scheduler.run_until(2_000_000)
     return world
 
 
@@ -121,19 +121,19 @@ def test_a_turn_takes_its_time_and_the_next_one_finds_what_came_meanwhile() -> N
     """What comes while a node works on a turn waits, and is taken in as soon as it is through."""
     world = World(replace(draw_plan(WIPED), turn_us=1_000), steps=10)
     world.start()
-    world.agenda.run_until(500_000)
+    world.scheduler.run_until(500_000)
     node = world.nodes[world.members.newest.voters[0]]
-    while node.free_us > world.agenda.now_us:
-        world.agenda.run_until(node.free_us)
+    while node.free_us > world.scheduler.now_us:
+        world.scheduler.run_until(node.free_us)
     node.turn()
     through_us = node.free_us
-    assert through_us >= world.agenda.now_us + 1_000
+    assert through_us >= world.scheduler.now_us + 1_000
     frames: list[tuple[bytes, list[Request]]] = [(b"one", []), (b"two", [])]
     for client, requests in frames:
         node.on_requests(client, requests)
-    world.agenda.run_until(through_us - 1)
+    world.scheduler.run_until(through_us - 1)
     assert node.clients.requests[:2] == frames
-    world.agenda.run_until(through_us)
+    world.scheduler.run_until(through_us)
     assert node.clients.requests == []
     assert node.free_us >= through_us + 1_000
 
@@ -142,22 +142,22 @@ def test_no_second_disk_is_lost_before_the_first_member_is_replaced() -> None:
     """One voter at a time; and no spare, whose loss would prove nothing."""
     world = quiet_world()
     voters = world.members.newest.voters
-    assert all(world.wipes.may_strike(voter) for voter in voters)
-    assert not any(world.wipes.may_strike(spare) for spare in world.scene.ids[len(voters) :])
-    world.wipes.strike(world.nodes[voters[0]])
-    assert not any(world.wipes.may_strike(member) for member in world.scene.ids)
+    assert all(world.wipes.may_wipe(voter) for voter in voters)
+    assert not any(world.wipes.may_wipe(spare) for spare in world.scene.ids[len(voters) :])
+    world.wipes.inject(world.nodes[voters[0]])
+    assert not any(world.wipes.may_wipe(member) for member in world.scene.ids)
 
 
 def lose_every_disk(world: World) -> None:
     """Strike all voters, though nobody may."""
     for voter in world.members.newest.voters:
-        world.wipes.strike(world.nodes[voter])
+        world.wipes.inject(world.nodes[voter])
 
 
 def test_what_is_committed_must_be_on_the_disks_that_are_left() -> None:
     """A lost disk holds nothing: too many of them are found, whoever allowed that."""
     world = quiet_world()
-    assert world.canon.index > 0
+    assert world.committed_log.index > 0
     with pytest.raises(Violation, match="lost its disk, and"):
         lose_every_disk(world)
 
@@ -168,7 +168,7 @@ def test_a_lost_disk_counts_as_what_it_held_and_as_nothing_else() -> None:
     node = world.nodes[world.members.newest.voters[0]]
     last = len(node.shadow.terms)
     term = node.shadow.terms[-1]
-    world.wipes.strike(node)
+    world.wipes.inject(node)
     assert world.wipes.lost_holders(last, term) == [node.member_id]
     assert world.wipes.lost_holders(last, term + 1) == []
     assert world.wipes.lost_holders(last + 1, term) == []
@@ -184,18 +184,18 @@ def test_an_acknowledgement_under_way_commits_though_its_disk_is_lost() -> None:
     me = leader.member_id
     follower, other = (voter for voter in world.members.newest.voters if voter != me)
     world.network.links[me][other].cuts = 1
-    node, agenda = world.nodes[follower], world.agenda
-    end_us = agenda.now_us + 1_000_000
+    node, scheduler = world.nodes[follower], world.scheduler
+    end_us = scheduler.now_us + 1_000_000
     while not (
-        len(world.nodes[other].shadow.terms) <= world.canon.index < len(node.shadow.terms)
-        and node.local_us <= agenda.now_us
+        len(world.nodes[other].shadow.terms) <= world.committed_log.index < len(node.shadow.terms)
+        and node.local_us <= scheduler.now_us
     ):
-        assert agenda.now_us < end_us
-        agenda.run_until(agenda.now_us + 5)
+        assert scheduler.now_us < end_us
+        scheduler.run_until(scheduler.now_us + 5)
     stored = len(node.shadow.terms)
-    world.wipes.strike(node)
-    agenda.run_until(agenda.now_us + 20_000)
-    assert world.canon.index == stored
+    world.wipes.inject(node)
+    scheduler.run_until(scheduler.now_us + 20_000)
+    assert world.committed_log.index == stored
 
 
 def shadow() -> Shadow:

@@ -1,4 +1,4 @@
-"""The load generator in this process, for measurements in which every request has to succeed."""
+"""An in-process write load, for measurements in which every request must succeed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The load generator under `zraft bench` and the scripts that measure: one client, one loop.
+"""The load generator of `zraft bench` and the benchmark scripts: one client, one loop.
 
     closed loop   a new request leaves whenever one ends: how much can the cluster do?
     open loop     requests are due at a fixed rate: how long do they take at that rate?
@@ -35,7 +35,7 @@ READY = "ready"
 
 
 class Load(msgspec.Struct, frozen=True, kw_only=True):
-    """What one client does. It stops after `count` requests or `duration_ms`; give at least one."""
+    """One client's load. It stops after `count` requests or `duration_ms`; set at least one."""
 
     count: int | None = None
     duration_ms: int | None = None
@@ -75,7 +75,7 @@ class Histogram(msgspec.Struct):
             self.counts[bucket] = self.counts.get(bucket, 0) + count
 
     def percentile_ms(self, percent: float) -> float:
-        """Return the latency that so many percent of the requests did not exceed; 0 if empty."""
+        """Return the latency at a percentile; 0 if the histogram is empty."""
         left = len(self) * percent / 100
         for bucket in sorted(self.counts):
             left -= self.counts[bucket]
@@ -85,7 +85,7 @@ class Histogram(msgspec.Struct):
 
 
 class Tally(msgspec.Struct, kw_only=True):
-    """The requests that ended within some time. Only those that succeeded have a latency."""
+    """The results of the requests that finished in an interval. Only successes have a latency."""
 
     until_s: float = 0  # since the load began
     writes: Histogram = msgspec.field(default_factory=Histogram)
@@ -93,11 +93,11 @@ class Tally(msgspec.Struct, kw_only=True):
     failed: int = 0
     unknown: int = 0
     unsent: int = 0  # due in an open loop that never caught up
-    error: str = ""  # of the first one that did not succeed
+    error: str = ""  # of the first failure
 
     @property
     def latencies(self) -> Histogram:
-        """Those of writes and reads together."""
+        """The latencies of writes and reads together."""
         both = Histogram(dict(self.writes.counts))
         both.merge(self.reads)
         return both
@@ -136,7 +136,7 @@ def generate(
 
     Args:
         key_of: instead of `load.key`.
-        on_reply: hears of each success, with its time in monotonic nanoseconds.
+        on_reply: called for each success, with its time in monotonic nanoseconds.
     """
     key_of, draws = key_of or load.key, random.Random(load.first)
     value, timeout = draws.randbytes(load.size_bytes), load.timeout_ms / 1000
@@ -178,7 +178,7 @@ def generate(
             if on_reply is not None:
                 on_reply(outcome, now_ns)
     tally.until_s = (now_ns - start_ns) / SECOND_NS
-    if load.rate:  # the last request has its share of the time, too
+    if load.rate:  # include the time slot of the last request
         tally.unsent, tally.until_s = count - sent, max(tally.until_s, sent / load.rate)
     yield tally
 
@@ -195,19 +195,19 @@ def _limits(load: Load) -> tuple[int, int]:
 
 
 def main() -> None:
-    """For each line with a load, write a line per tally, then `READY`. The argument: a cluster."""
+    """Run each load from stdin on the cluster in `argv[1]`; print its tallies, then `READY`."""
 
-    def say(line: str) -> None:
+    def emit(line: str) -> None:
         sys.stdout.write(line + "\n")
         sys.stdout.flush()
 
     signal.signal(signal.SIGPIPE, signal.SIG_DFL)  # end quietly once the parent is gone
     with Client(sys.argv[1]) as client:
-        say(READY)
+        emit(READY)
         for line in sys.stdin:
             for tally in generate(client, msgspec.json.decode(line, type=Load)):
-                say(msgspec.json.encode(tally).decode())
-            say(READY)
+                emit(msgspec.json.encode(tally).decode())
+            emit(READY)
 
 
 if __name__ == "__main__":

@@ -37,7 +37,7 @@ class Generators:
             first = load.first + number * load.keys // count
             share = replace(load, rate=load.rate / count, first=first)
             assert process.stdin is not None
-            with contextlib.suppress(BrokenPipeError):  # reading says what became of it
+            with contextlib.suppress(BrokenPipeError):  # reading its output reports the exit
                 process.stdin.write(msgspec.json.encode(share) + b"\n")
                 process.stdin.flush()
         yield from map(total, zip_longest(*map(_tallies, self._processes), fillvalue=Tally()))
@@ -60,7 +60,7 @@ def start_generators(cluster: str, count: int, environ: Mapping[str, str]) -> It
             stack.callback(process.kill)
             processes.append(process)
         for process in processes:
-            total(_tallies(process))  # there are none before it is ready
+            total(_tallies(process))  # waits for `READY`
         yield Generators(processes)
 
 

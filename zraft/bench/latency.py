@@ -1,4 +1,4 @@
-"""How long single operations took, and the resulting rate per second."""
+"""Latency percentiles and operation rates."""
 
 from __future__ import annotations
 

@@ -15,26 +15,26 @@ COLORS = ("#0072b2", "#d55e00", "#009e73")  # Okabe and Ito's: safe for the colo
 
 
 class Chart(NamedTuple):
-    """Lines over common places, which are evenly spaced. Values are drawn from zero."""
+    """A line chart over evenly spaced x values (`places`). The y axis starts at zero."""
 
     title: str
-    axis: str  # what the places are
+    axis: str  # the label of the x axis
     places: Sequence[str]
     lines: Mapping[str, Sequence[float]]
 
 
 def figure(value: float) -> str:
-    """Return a measured value for people: 0.412, 12.3, 21,480."""
+    """Format a measured value: 0.412, 12.3, 21,480."""
     return f"{value:,.0f}" if abs(value) >= 100 else f"{value:.3g}"
 
 
 def bars(chart: Chart) -> list[str]:
-    """Return the first line of a chart as text, with a bar for each place."""
+    """Return the first series of a chart as text, with a bar for each x value."""
     values = next(iter(chart.lines.values()))
     longest, width = max(values) or 1, max(map(len, chart.places))
     rows = [
-        f"  {place:>{width}} {'█' * math.ceil(BAR_COLUMNS * value / longest)} {figure(value)}"
-        for place, value in zip(chart.places, values, strict=True)
+        f"  {label:>{width}} {'█' * math.ceil(BAR_COLUMNS * value / longest)} {figure(value)}"
+        for label, value in zip(chart.places, values, strict=True)
     ]
     return [chart.title, *rows]
 
@@ -53,7 +53,7 @@ def svg(charts: Sequence[Chart]) -> str:
 def _shapes(chart: Chart) -> Iterator[str]:
     ticks = _ticks(max(max(values) for values in chart.lines.values()))
     count = len(chart.places)
-    xs = [LEFT + (RIGHT - LEFT) * place // max(1, count - 1) for place in range(count)]
+    xs = [LEFT + (RIGHT - LEFT) * position // max(1, count - 1) for position in range(count)]
 
     def y_of(value: float) -> int:
         return round(BOTTOM - (BOTTOM - TOP) * value / ticks[-1])
@@ -63,8 +63,8 @@ def _shapes(chart: Chart) -> Iterator[str]:
     for tick in ticks:
         yield f'<path d="M{LEFT} {y_of(tick)}H{RIGHT}" stroke="#ddd"/>'
         yield _text(LEFT - 8, y_of(tick) + 4, figure(tick), 'text-anchor="end"')
-    for place in range(0, count, math.ceil(count / MAX_LABELS)):
-        yield _text(xs[place], BOTTOM + 18, chart.places[place])
+    for position in range(0, count, math.ceil(count / MAX_LABELS)):
+        yield _text(xs[position], BOTTOM + 18, chart.places[position])
     for number, (name, values) in enumerate(chart.lines.items()):
         color, points = COLORS[number], [*zip(xs, map(y_of, values), strict=True)]
         path = " ".join(f"{x},{y}" for x, y in points)

@@ -1,1 +1,10 @@
-"""Simulation and checking, shipped because users need them too."""
+"""Simulation and correctness checking. They are shipped so that users can test their own code.
+
+bare/        test harnesses for the Raft core alone
+sim/         the deterministic simulator
+zoo/         deliberate bugs that the simulator must detect
+checker/     history checkers: linearizability, the store, locks and queues
+live/        load and faults against real processes (`zraft check run`)
+kv_workload  random transactions, shared by `sim` and `live`
+rng          named, seeded random streams
+"""

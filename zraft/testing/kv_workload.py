@@ -1,7 +1,7 @@
-"""What a client of the store asks for, at random, and how its questions and answers are encoded.
+"""A random transaction workload, and conversions between histories and the store's encoding.
 
-Check runs on real processes and the simulator use it. It knows requests as histories describe them
-(`zraft.testing.checker.store_history`), so what was asked and what is judged are the same.
+`zraft check run` and the simulator both use it. Requests are drawn in the history format
+(`zraft.testing.checker.store_history`), so the checker sees exactly what was sent.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ class StoreUser:
         self.lease = 0
         """The lease that half of its keys get, if there is one."""
         self.newest = 1
-        """The newest revision that it knows."""
+        """The newest revision that it has seen."""
         self._draws = draws
         self._number = number
         self._keys = keys
@@ -74,8 +74,10 @@ class StoreUser:
             return self._change(txn)
         if kind == "scan":
             return replace(txn, then=[Scan(PREFIX)])
-        past = self.newest - self._draws.below(min(RECENT, self.newest)) if kind == "past" else 0
-        return replace(txn, then=[Get(self._key())], at=past)
+        at_revision = (
+            self.newest - self._draws.below(min(RECENT, self.newest)) if kind == "past" else 0
+        )
+        return replace(txn, then=[Get(self._key())], at=at_revision)
 
     def _key(self) -> str:
         return f"{PREFIX}{self._draws.below(self._keys)}"
@@ -91,7 +93,9 @@ class StoreUser:
         conditions = [self._condition(key) for key in keys[: draws.below(3)]]
         steps: list[Step] = [self._put(keys[0])]
         steps += [Delete(key) if draws.chance(0.3) else self._put(key) for key in keys[1:]]
-        steps.insert(draws.below(len(steps) + 1), Get(keys[-1]))  # it sees what was done before it
+        steps.insert(
+            draws.below(len(steps) + 1), Get(keys[-1])
+        )  # reads the transaction's own writes
         others: list[Step] = [Get(key) for key in keys]
         if draws.chance(0.2):
             others.append(self._put(self._key()))
@@ -106,7 +110,7 @@ class StoreUser:
         return Condition("modified", key, "<", item.modified + 1)
 
     def learn(self, txn: Txn) -> None:
-        """Remember what an answer says about the keys."""
+        """Update the cached keys from a transaction's result."""
         self.newest = max(self.newest, txn.revision)
         steps = txn.then if txn.succeeded else txn.otherwise
         for step, answer in zip(steps, txn.answers, strict=True):
@@ -163,19 +167,19 @@ def _operation(step: Step) -> commands.Operation:
 
 
 def with_answer(txn: Txn, body: bytes, return_ns: int) -> Txn:
-    """Return a transaction with what the store answered; DecodeError."""
-    succeeded, told = True, list[Response]()
+    """Return a transaction with its result; DecodeError if the reply is malformed."""
+    succeeded, responses = True, list[Response]()
     if not is_query(txn):
         result = decode_txn_result(body)
-        revision, succeeded, told = result.revision, result.succeeded, result.responses
+        revision, succeeded, responses = result.revision, result.succeeded, result.responses
     elif isinstance(txn.then[0], Get):
         found = decode_get_result(body)
-        revision, told = found.revision, [found.item]
+        revision, responses = found.revision, [found.item]
     else:
         page = decode_range_result(body)
-        revision, told = page.revision, [page]
+        revision, responses = page.revision, [page]
     steps = txn.then if succeeded else txn.otherwise
-    answers = [_answer(step, one) for step, one in zip(steps, told, strict=True)]
+    answers = [_answer(step, one) for step, one in zip(steps, responses, strict=True)]
     return replace(
         txn,
         succeeded=succeeded,
@@ -186,15 +190,15 @@ def with_answer(txn: Txn, body: bytes, return_ns: int) -> Txn:
     )
 
 
-def _answer(step: Step, told: Response) -> Answer:
-    if isinstance(told, KeyValue):
-        return [_item(told)]
-    if isinstance(told, RangeResult):
-        return [_item(item) for item in told.items]
+def _answer(step: Step, response: Response) -> Answer:
+    if isinstance(response, KeyValue):
+        return [_item(response)]
+    if isinstance(response, RangeResult):
+        return [_item(item) for item in response.items]
     if isinstance(step, Get):
         return []
-    assert told is None or isinstance(told, int)
-    return told
+    assert response is None or isinstance(response, int)
+    return response
 
 
 def _item(item: KeyValue) -> Item:
@@ -203,7 +207,7 @@ def _item(item: KeyValue) -> Item:
 
 
 def item_of(event: Event) -> Item:
-    """Return what a watcher heard, as histories have it."""
+    """Convert a watch event to the history format."""
     value = event.value.decode() if event.version else None
     created, version = event.create_revision, event.version
     return Item(event.key.decode(), value, created, event.revision, version, event.lease)

@@ -1,6 +1,6 @@
-"""Randomness of the simulator: one independent stream per purpose, all derived from the seed.
+"""Seeded random streams: one independent stream per purpose.
 
-With separate streams, a change in one place does not change the luck of all others. Only `random()`
+With separate streams, an extra draw in one component does not affect the others. Only `random()`
 and `getrandbits()` are used, because Python promises to keep them the same across versions.
 """
 
@@ -15,7 +15,7 @@ T = TypeVar("T")
 
 
 class Draws:
-    """One stream; satisfies every `Random` protocol of the production code."""
+    """One named random stream; satisfies every `Random` protocol of the production code."""
 
     __slots__ = ("getrandbits", "random")
 
@@ -38,15 +38,15 @@ class Draws:
         return low + int(self.random() * (high - low + 1))
 
     def exponential(self, mean: float) -> int:
-        """Return a whole number with this mean, distributed like gaps between random events."""
+        """Return an exponentially distributed whole number with this mean."""
         return int(-math.log(1.0 - self.random()) * mean)
 
     def pick(self, choices: Sequence[T]) -> T:
-        """Return one of them."""
+        """Return a uniformly chosen element."""
         return choices[int(self.random() * len(choices))]
 
     def weighted(self, choices: Sequence[tuple[T, float]]) -> T:
-        """Return one of them, by weight."""
+        """Return an element, chosen by weight."""
         left = self.random() * sum(weight for _, weight in choices)
         for choice, weight in choices:
             left -= weight
@@ -55,7 +55,7 @@ class Draws:
         return choices[-1][0]
 
     def shuffled(self, values: Sequence[T]) -> list[T]:
-        """Return them in a random order."""
+        """Return the values in a random order."""
         result = list(values)
         for last in range(len(result) - 1, 0, -1):
             other = self.below(last + 1)

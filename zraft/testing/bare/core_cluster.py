@@ -51,7 +51,7 @@ _CODEC = EntryCodec()
 class CrashPoint(Enum):
     """Where a member crashes while it handles a Ready."""
 
-    AFTER_MESSAGES = "after-messages"  # it sent what may leave early; nothing is on disk
+    AFTER_MESSAGES = "after-messages"  # early messages are sent; nothing is on disk
     AFTER_PERSIST = "after-persist"  # data is on disk; the answers never leave
 
 
@@ -74,7 +74,10 @@ class Member:
 
 
 class CoreCluster:
-    """See the module. Member ids are 1 … n; lists of members are always in that order."""
+    """N Raft cores with manually driven messages, timers and crashes.
+
+    Member ids are 1 … n; lists of members are always in that order.
+    """
 
     def __init__(
         self,
@@ -116,13 +119,13 @@ class CoreCluster:
         return [member.member_id for member in self.members.values() if member.raft is not None]
 
     def leaders(self) -> list[MemberId]:
-        """Return the members that believe they lead."""
+        """Return the members that are in the leader role."""
         return [member_id for member_id in self.up() if self.raft(member_id).role is Role.LEADER]
 
     def leader(self) -> MemberId:
         """Return the leader of the highest term; there must be one."""
         leaders = self.leaders()
-        assert leaders, "nobody leads"
+        assert leaders, "there is no leader"
         return max(leaders, key=lambda member_id: self.raft(member_id).term)
 
     def terms(self, member_id: MemberId) -> list[int]:
@@ -133,7 +136,7 @@ class CoreCluster:
     # Start and crash
 
     def restart(self, member_id: MemberId) -> None:
-        """Start a member from its disk; ForeignDataError if the disk was lost for good."""
+        """Start a member from its disk; ForeignDataError if the disk was wiped."""
         member = self.members[member_id]
         assert member.raft is None, f"{member_id} runs"
         recovered = member.disk.recover(self.configuration)
@@ -159,7 +162,7 @@ class CoreCluster:
         self.safety.forget(member_id)
 
     def wipe(self, member_id: MemberId) -> None:
-        """Let a member lose its disk for good, and its process with it, if that is running."""
+        """Destroy a member's disk permanently, and crash the member if it is running."""
         if self.members[member_id].raft is not None:
             self.crash(member_id)
         self.members[member_id].disk.lose()
@@ -186,7 +189,7 @@ class CoreCluster:
         self, member_id: MemberId, *steps: tuple[ChangeKind, MemberId]
     ) -> EntryId | ChangeRefused:
         """Ask a member for a change of membership; all steps are one change."""
-        changes = [MemberChange(kind, MemberInfo(who, f"n{who}")) for kind, who in steps]
+        changes = [MemberChange(kind, MemberInfo(member, f"n{member}")) for kind, member in steps]
         begun = self.raft(member_id).change_members(changes, now_ms=self.now_ms)
         self._check(member_id)
         return begun
@@ -215,13 +218,13 @@ class CoreCluster:
         return refusal
 
     def stall(self, member_id: MemberId, late_ms: int) -> None:
-        """Let time pass in which a member did not run; the member learns that first."""
+        """Advance the clock as if a member had stalled, and report the stall to its core."""
         self.now_ms += late_ms
         self.raft(member_id).on_stall(late_ms, now_ms=self.now_ms)
         self._check(member_id)
 
     def campaign(self, member_id: MemberId) -> bool:
-        """Let a member run for election at once, without a pre-vote."""
+        """Start an election immediately, without a pre-vote."""
         started = self.raft(member_id).campaign(now_ms=self.now_ms)
         self._check(member_id)
         return started
@@ -235,7 +238,7 @@ class CoreCluster:
         self._check(member_id)
 
     def receive(self, message: Message) -> None:
-        """Deliver a message that no member has to have sent."""
+        """Deliver a message, which may be one that no member sent."""
         if self.members[message.dst].raft is not None:
             self.raft(message.dst).step(message, now_ms=self.now_ms)
             self._check(message.dst)
@@ -243,7 +246,7 @@ class CoreCluster:
     # Snapshots: here a file is one chunk, whose bytes are the id of the last entry it covers
 
     def take_snapshot(self, member_id: MemberId) -> SnapshotMeta:
-        """Let a member durably store a snapshot of what it has applied, and cut its log."""
+        """Store a snapshot of a member's applied state, and compact its log."""
         member, raft = self.members[member_id], self.raft(member_id)
         index = raft.state.applied_index
         term = raft.state.log.term(index)
@@ -309,7 +312,7 @@ class CoreCluster:
     # Ready
 
     def handle_ready(self, member_id: MemberId, *, crash: CrashPoint | None = None) -> Ready | None:
-        """Do what one Ready says, in its order; return it, or None if there is none."""
+        """Handle one Ready in the required order; return it, or None if there is none."""
         member, raft = self.members[member_id], self.raft(member_id)
         ready = raft.ready()
         if ready is None:
@@ -428,7 +431,7 @@ class CoreCluster:
         self.now_ms = end_ms
 
     def elect(self, member_id: MemberId) -> None:
-        """Make a member the leader and deliver everything; first the others' stickiness ends."""
+        """Elect a member and deliver all messages, after waiting out leader stickiness."""
         self.now_ms += self.settings.election_max_ms
         assert self.campaign(member_id)
         self.stabilise()

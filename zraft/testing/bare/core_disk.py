@@ -1,4 +1,4 @@
-"""What a member of a `CoreCluster` finds after a crash: a disk that is a plain value."""
+"""The in-memory disk of a bare core."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class StoredSnapshot(NamedTuple):
 
 
 class Disk:
-    """What one member finds after a crash: its log after `compacted`, and its newest snapshot."""
+    """The durable state of one member: its log after `compacted`, and its newest snapshot."""
 
     __slots__ = ("compacted", "hard_state", "lost", "payloads", "snapshot", "terms")
 
@@ -47,12 +47,12 @@ class Disk:
         self.lost = False
 
     def lose(self) -> None:
-        """Forget everything for good: no member starts from this disk again."""
+        """Erase the disk permanently: no member starts from it again."""
         self.write([], HardState())
         self.lost = True
 
     def save(self, ready: Ready) -> None:
-        """Persist what a Ready wants to persist; entries replace all from their first index on."""
+        """Persist the contents of a Ready; its entries overwrite the log from their first index."""
         if ready.hard_state is not None:
             self.hard_state = ready.hard_state
         if ready.snapshot is not None:
@@ -67,7 +67,7 @@ class Disk:
             self.payloads[kept:] = ready.entries.payloads
 
     def compact(self, first_index: int) -> None:
-        """Forget the entries before `first_index`."""
+        """Discard the entries before `first_index`."""
         count = first_index - self.compacted.index - 1
         if count > 0:
             self.compacted = EntryId(first_index - 1, self.terms[count - 1])

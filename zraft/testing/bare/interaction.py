@@ -15,12 +15,12 @@ returns it with the current output. A test compares the two, and a person reads 
     deliver|drop|duplicate [2 3] [from=1] [kind=AppendEntries] [number=2] [drop=3] [newest-first]
     inject 2->1 RequestVote term=3 last=1/1          a message that no member sent
     crash 2 [after-messages|after-persist] · restart 2 · pause-apply 2 · resume-apply 2
-    wipe 2                                           it loses its disk and its process, for good
-    snapshot 1                                       take one of what is applied, and cut the log
+    wipe 2                                           destroy its disk and crash it
+    snapshot 1                                       snapshot the applied state, compact the log
     isolate 1 2 · cut 1->2 · heal                    messages over a cut link are lost
     stabilise [2 3] [quiet]                          Readys and messages until nothing is left
     change 1 add=4 remove=2 · config [3]             one change, all at once; the newest members
-    told-removed 2 index=7                           a member says: removed since that index
+    told-removed 2 index=7                           notify it of its removal at that index
     log [3] · status [1] · invariants
 """
 
@@ -95,7 +95,7 @@ def parse_settings(pairs: dict[str, str]) -> Settings:
 
 
 class Interaction:
-    """Runs commands against one cluster. See the module for the language."""
+    """Runs script commands against one `CoreCluster` and returns their output."""
 
     def __init__(self) -> None:
         self._cluster: CoreCluster | None = None
@@ -266,8 +266,8 @@ class Interaction:
             steps += [(kinds[name], int(member)) for member in members.split(",")]
         begun = self.cluster.change(words.member(), *steps)
         if isinstance(begun, ChangeRefused):
-            whom = f" {begun.member}" if begun.member else ""
-            return [f"refused: {begun.reason.value}{whom}"]
+            member = f" {begun.member}" if begun.member else ""
+            return [f"refused: {begun.reason.value}{member}"]
         return [f"begun as {begun.index}/{begun.term}"]
 
     def _told_removed(self, words: Words) -> list[str]:
@@ -409,8 +409,8 @@ class Interaction:
         lines: list[str] = []
         deliveries = 0
         while True:
-            living = [str(member_id) for member_id in ids if member_id in cluster.up()]
-            step = self._flush(Words(living, {}))
+            running = [str(member_id) for member_id in ids if member_id in cluster.up()]
+            step = self._flush(Words(running, {}))
             delivered = self._deliver(Words([str(member_id) for member_id in ids], {}))
             deliveries += len(delivered)
             lines += [*step, *delivered]
@@ -433,7 +433,9 @@ class Interaction:
         for member_id in self.cluster.up():
             invariants.check_full(self.cluster.raft(member_id).state)
         safety = self.cluster.safety
-        led = ", ".join(f"{term}: {who}" for term, who in sorted(safety.leader_of_term.items()))
+        led = ", ".join(
+            f"{term}: {leader}" for term, leader in sorted(safety.leader_of_term.items())
+        )
         return [f"hold; leaders by term {{{led}}}; committed {len(safety.committed)}"]
 
 

@@ -1,6 +1,6 @@
-"""Messages, Readys and states of the core in one short line each, and messages back from it.
+"""A one-line text form of the core's messages, Readys and states, and a parser for messages.
 
-For people: golden files, traces of the simulator, failures of tests. `index/term` names an entry.
+Golden files, simulator traces and test failures use it. `index/term` identifies an entry.
 """
 
 from __future__ import annotations
@@ -136,7 +136,7 @@ def notice_text(notice: Notice) -> str:
 
 
 def ready_text(member_id: MemberId, ready: Ready) -> list[str]:
-    """Return a Ready line by line: why it was created, then what it says to do, in order."""
+    """Return a Ready line by line: its notices, then its actions in order."""
     lines = [f"ready {member_id}"]
     lines += [f"  {notice_text(notice)}" for notice in ready.notices]
     lines += [f"  send {message_text(message)}" for message in ready.messages]
@@ -163,7 +163,7 @@ def ready_text(member_id: MemberId, ready: Ready) -> list[str]:
 
 
 def status_text(member_id: MemberId, raft: Raft | None) -> list[str]:
-    """Return a member's state and, if it leads, what it knows about its peers."""
+    """Return a member's state and, for a leader, the progress of its peers."""
     if raft is None:
         return [f"{member_id} down"]
     st = raft.state

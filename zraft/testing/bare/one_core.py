@@ -1,4 +1,4 @@
-"""One core with imagined peers: you create their messages, and the core's own are collected.
+"""One core with scripted peers: the test supplies their messages and collects the core's.
 
 Use this for rules that a single node must obey, whatever the others do. Every input also handles
 the Readys that follow: persisted, sent, applied, advanced. `said` collects everything that the core
@@ -38,12 +38,12 @@ from zraft.testing.bare.core_disk import Disk, StoredSnapshot, payload_at
 
 
 def snapshot_payloads(meta: SnapshotMeta) -> list[bytes]:
-    """Return what an imagined peer's snapshot covers: made-up entries, all of its last term."""
+    """Return the payloads in a scripted peer's snapshot: made-up entries of its last term."""
     return [payload_at(index, meta.term) for index in range(1, meta.index + 1)]
 
 
 class Solo:
-    """One of `members`, by default the first, with a log of the given terms on its disk."""
+    """One core in a cluster of `members`, starting with a log of the given terms on its disk."""
 
     def __init__(
         self,
@@ -92,7 +92,7 @@ class Solo:
 
     @property
     def peers(self) -> list[MemberId]:
-        """The imagined members."""
+        """The ids of the scripted peers."""
         return list(self.configuration.voters[1:])
 
     @property
@@ -141,7 +141,7 @@ class Solo:
     # Time
 
     def wait(self, for_ms: int, *, inbox_empty: bool = True) -> list[Message]:
-        """Let time pass at once, run the timer, and return what was sent."""
+        """Advance the clock in one step, run the timer, and return what was sent."""
         self.now_ms += for_ms
         self.raft.on_timer(now_ms=self.now_ms, inbox_empty=inbox_empty)
         return self.flush()
@@ -151,7 +151,7 @@ class Solo:
         deadline_ms = self.raft.state.election_deadline_ms
         return self.wait(max(0, deadline_ms - self.now_ms))
 
-    # Messages from imagined peers
+    # Messages from scripted peers
 
     def step(self, message: Message) -> list[Message]:
         """Handle a message; return what was sent."""
@@ -232,7 +232,7 @@ class Solo:
     # Snapshots
 
     def take_snapshot(self) -> SnapshotMeta:
-        """Store a snapshot of everything applied, and cut the log."""
+        """Store a snapshot of everything applied, and compact the log."""
         st = self.raft.state
         meta = self.snapshot_meta(st.applied_index, st.log.term(st.applied_index) or 0)
         self.disk.snapshot = StoredSnapshot(meta, tuple(self.applied))
@@ -256,7 +256,7 @@ class Solo:
         return self.flush()
 
     def installed(self, src: MemberId, last: tuple[int, int]) -> list[Message]:
-        """Handle the news that a peer installed a snapshot; return what was sent."""
+        """Handle a peer's acknowledgement of a snapshot; return what was sent."""
         return self.step(
             InstallSnapshotResponse(src, self.me, self.raft.term, *last, 0, installed=True)
         )

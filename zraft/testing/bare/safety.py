@@ -22,7 +22,7 @@ Holders = Callable[[int, int], list[MemberId]]
 
 @dataclass(slots=True)
 class Safety:
-    """What was seen so far in one cluster."""
+    """Checks the safety properties of one cluster against everything observed so far."""
 
     leader_of_term: dict[int, MemberId] = field(default_factory=dict)
     committed: list[tuple[int, int]] = field(default_factory=list)
@@ -33,7 +33,7 @@ class Safety:
     _logs: dict[MemberId, Entries] = field(default_factory=dict)
 
     def forget(self, member_id: MemberId) -> None:
-        """Learn that a member crashed: its state machine starts again from the first entry."""
+        """Reset the state of a crashed member: its state machine restarts from the first entry."""
         self.applied_index.pop(member_id, None)
         self._leader_logs.pop(member_id, None)
         self._logs.pop(member_id, None)
@@ -71,7 +71,7 @@ class Safety:
                 check_log_matching(mine, entries)
 
     def _check_compacted(self, compacted: EntryId) -> None:
-        """Check that what was cut was committed, with the right last term."""
+        """Check that the compacted entries were committed, with the right last term."""
         if compacted.index:
             assert compacted.index <= len(self.committed), f"{compacted} was never committed"
             term, _ = self.committed[compacted.index - 1]

@@ -1,13 +1,15 @@
-"""Turn "there is no order" into something a person can check: which operation, and which others.
+"""Shrinks a linearizability violation to a few operations, and explains it.
 
-The operation that cannot be placed is the first one, by return time, whose answer no order explains
-together with everything that returned before it. Operations that were still running then count only
-as requested. Its **core** is made small by weakening: a read is dropped, and a write becomes one
-with an unknown outcome that never ends. Weakening only allows more orders. So if there is still
-none, the answers in the core contradict each other whatever the other operations did, and so does
-the whole history. (Shrinkers usually drop writes, but that would invent contradictions: a read of a
-value that no one wrote.) `is_minimal` is true if no operation of the core can be weakened further;
-otherwise the time for shrinking ran out.
+The offending operation is the first one, by return time, whose result no order explains together
+with everything that returned before it. Operations that were still running then are treated as
+having unknown outcomes.
+
+The **core** of the counterexample is shrunk by weakening: a read is dropped, and a write gets an
+unknown outcome. Weakening only allows more orders. So if there is still none, the results in the
+core contradict each other whatever the other operations did, and the whole history is not
+linearizable. (Shrinkers usually drop writes, but that would invent contradictions: a read of a
+value that was never written.) `is_minimal` is true if no operation of the core can be weakened
+further; otherwise the time for shrinking ran out.
 """
 
 from __future__ import annotations
@@ -60,30 +62,30 @@ def explain(part: Sequence[Operation], found: SearchResult, *, max_ms: int) -> C
         max_ms: how long to make the core smaller.
     """
     operations = happened(part)
-    guilty = _find_guilty(operations, found)
-    end_ns = guilty.return_ns
+    offender = _find_offender(operations, found)
+    end_ns = offender.return_ns
     assert end_ns is not None
-    before = [op for op in operations if op.invoke_ns <= end_ns and op is not guilty]
+    before = [op for op in operations if op.invoke_ns <= end_ns and op is not offender]
     certain = _returned_by(before, end_ns)
-    states, has_others = _states(before, certain, guilty)
-    core, is_minimal = _shrink(before, certain, guilty, clock.monotonic_ms() + max_ms)
+    states, has_others = _states(before, certain, offender)
+    core, is_minimal = _shrink(before, certain, offender, clock.monotonic_ms() + max_ms)
     return Counterexample(
-        key=guilty.key,
-        operation=guilty,
-        why=_why(guilty, part, [] if has_others else states),
+        key=offender.key,
+        operation=offender,
+        why=_describe(offender, part, [] if has_others else states),
         states=states,
         has_other_states=has_others,
         concurrent=[
-            op for op in before if op.return_ns is None or op.return_ns >= guilty.invoke_ns
+            op for op in before if op.return_ns is None or op.return_ns >= offender.invoke_ns
         ],
-        core=sorted([*core, guilty], key=lambda op: (op.invoke_ns, op is guilty)),
+        core=sorted([*core, offender], key=lambda op: (op.invoke_ns, op is offender)),
         is_minimal=is_minimal,
         count=len(part),
     )
 
 
 def weaken(op: Operation) -> list[Operation]:
-    """Return what is left of an operation if its answer is not believed: nothing, or a maybe."""
+    """Discard an operation's result: drop a read, and give a write an unknown outcome."""
     if fit_of(op)[0] != "writes":
         return []
     return [msgspec.structs.replace(op, status="unknown", return_ns=None, output=None)]
@@ -104,11 +106,11 @@ def _returned_by(operations: Sequence[Operation], time_ns: int) -> list[Operatio
     return [op for op in operations if op.return_ns is not None and op.return_ns <= time_ns]
 
 
-def _find_guilty(operations: Sequence[Operation], found: SearchResult) -> Operation:
-    """Return the first answer, by return time, that everything known by then cannot explain.
+def _find_offender(operations: Sequence[Operation], found: SearchResult) -> Operation:
+    """Return the first operation, by return time, that contradicts everything before it.
 
-    The search stops there or earlier, because it also knows the answers of operations that were
-    still running, and those may be the wrong ones. More answers never allow more orders, so
+    The search stops there or earlier, because it also uses the results of operations that were
+    still running, and those may be the wrong ones. More results never allow more orders, so
     bisection finds the first one.
     """
     assert found.place is not None
@@ -124,7 +126,7 @@ def _find_guilty(operations: Sequence[Operation], found: SearchResult) -> Operat
 
     stuck = operations[found.place]
     searched = bool(found.states)  # otherwise an earlier one may exist
-    low = next((place for place, op in enumerate(done) if op is stuck and searched), 0)
+    low = next((at for at, op in enumerate(done) if op is stuck and searched), 0)
     high = len(done) - 1
     if contradicts(low):
         high = low
@@ -138,14 +140,14 @@ def _find_guilty(operations: Sequence[Operation], found: SearchResult) -> Operat
 
 
 def _states(
-    before: Sequence[Operation], certain: Sequence[Operation], guilty: Operation
+    before: Sequence[Operation], certain: Sequence[Operation], offender: Operation
 ) -> tuple[list[Value | None], bool]:
-    """Return the values that the key can have had when `guilty` returned, and if there are others.
+    """Return the key's possible values when `offender` returned, and whether there are others.
 
-    A read that nothing can explain replaces `guilty`, so that the search tries all orders and stops
-    there.
+    A read that nothing can explain replaces `offender`, so that the search tries all orders and
+    stops there.
     """
-    probe = msgspec.structs.replace(guilty, op="get", expected=None, value=None, output=NOWHERE)
+    probe = msgspec.structs.replace(offender, op="get", expected=None, value=None, output=NOWHERE)
     operations = [*_with_certain(before, set(map(id, certain))), probe]
     until_ms = clock.monotonic_ms() + STATES_MS
 
@@ -165,20 +167,22 @@ def _states(
 
 
 def _shrink(
-    before: Sequence[Operation], certain: Sequence[Operation], guilty: Operation, until_ms: int
+    before: Sequence[Operation], certain: Sequence[Operation], offender: Operation, until_ms: int
 ) -> tuple[list[Operation], bool]:
-    """Return the smallest set of certain operations found that contradicts `guilty`."""
+    """Return the smallest set of certain operations found that contradicts `offender`."""
 
     def is_late() -> bool:
         return clock.monotonic_ms() >= until_ms
 
     def contradicts(some: Sequence[Operation]) -> bool:
-        problem = compile_key([*_with_certain(before, set(map(id, some))), guilty])
+        problem = compile_key([*_with_certain(before, set(map(id, some))), offender])
         found = search(problem, max_configurations=CORE_CONFIGURATIONS, is_late=is_late)
         return found.verdict == "not-linearizable"
 
     by_return = sorted(certain, key=lambda op: op.return_ns or 0)
-    related = [op for op in by_return if guilty.output is not None and op.value == guilty.output]
+    related = [
+        op for op in by_return if offender.output is not None and op.value == offender.output
+    ]
     core = list(by_return)
     size = 4
     while size < len(by_return) and not is_late():
@@ -215,15 +219,15 @@ def _leave_out(
     return core, True
 
 
-def _why(op: Operation, part: Sequence[Operation], states: Sequence[Value | None]) -> str:
-    """Say in one sentence what is wrong with an operation's answer."""
+def _describe(op: Operation, part: Sequence[Operation], states: Sequence[Value | None]) -> str:
+    """Describe in one sentence what is wrong with an operation's result."""
     match op.op:
         case "get" if op.output is None:
             return "a read found no such key, but it existed"
         case "get" if any(other.op in {"append", "incr"} for other in part):
-            return _why_read_of_sum(op, states)
+            return _describe_read_of_sum(op, states)
         case "get":
-            return _why_read(op, part)
+            return _describe_read(op, part)
         case "cas" if op.output is True and op.expected is None:
             return "a cas that expected no key returned true, but the key existed"
         case "cas" if op.output is True:
@@ -242,8 +246,8 @@ def _why(op: Operation, part: Sequence[Operation], states: Sequence[Value | None
             return f"a {op.op} has no place in any order"
 
 
-def _why_read_of_sum(op: Operation, states: Sequence[Value | None]) -> str:
-    """Say what is wrong with a read of a key whose values grow."""
+def _describe_read_of_sum(op: Operation, states: Sequence[Value | None]) -> str:
+    """Describe what is wrong with a read of a key that has appends or increments."""
     seen = op.output
     longer = [isinstance(s, str) and isinstance(seen, str) and s.startswith(seen) for s in states]
     if longer and all(longer):
@@ -251,7 +255,7 @@ def _why_read_of_sum(op: Operation, states: Sequence[Value | None]) -> str:
     return f"a read returned {spell(seen)}, which no order of operations gives"
 
 
-def _why_read(op: Operation, part: Sequence[Operation]) -> str:
+def _describe_read(op: Operation, part: Sequence[Operation]) -> str:
     assert op.return_ns is not None
     writers = [other for other in part if other.is_write and other.value == op.output]
     done = [other for other in writers if other.status != "fail" and fit_of(other)[0] == "writes"]
@@ -266,7 +270,7 @@ def _why_read(op: Operation, part: Sequence[Operation]) -> str:
 
 
 def spell(value: Value | bool | None) -> str:
-    """Return a value as people read it: strings in quotes, long ones cut; null is "no key"."""
+    """Format a value for display: strings in quotes, long ones cut; null is "no key"."""
     if value is None:
         return "no key"
     if isinstance(value, str):

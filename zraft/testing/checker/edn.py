@@ -1,4 +1,4 @@
-"""Reads EDN, the notation of Jepsen's histories (https://github.com/edn-format/edn), as a stream.
+"""A streaming parser for EDN (https://github.com/edn-format/edn), Jepsen's history format.
 
 nil, booleans, integers and strings become Python's; vectors and lists become tuples; maps become
 dicts, also if they have a tag, as records do. A keyword is a `Keyword`. A checker only compares all
@@ -50,13 +50,13 @@ class EdnError(ValueError):
     """The text is not EDN."""
 
     def __init__(self, line: int, why: str) -> None:
-        """Say where and why."""
+        """Record the line number and the cause."""
         super().__init__(why)
         self.line = line
 
 
 def spell(value: Any) -> str:
-    """Return a value as EDN; equal values are spelled alike."""
+    """Format a value as EDN; equal values give equal text."""
     match value:
         case Keyword():
             return f":{value}"
@@ -81,7 +81,7 @@ def read_forms(
     With `unwrap`, the items of a vector or list at the top level are yielded one by one instead.
 
     Raises:
-        EdnError: at the first fault.
+        EdnError: at the first syntax error.
     """
     stack: list[tuple[str, int, list[Any]]] = []  # what is open, its line, and the items around it
     items: list[Any] = []

@@ -1,4 +1,4 @@
-"""Reads a history in any format that we know. Its first characters tell which one it is."""
+"""Detects the format of a history from its first lines, and reads it."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ _EVENTS = {
 
 @dataclass(slots=True)
 class History:
-    """The operations on single keys in a file, or its lines about the store.
+    """A parsed history file: either single-key operations or store lines.
 
     `succeeded` counts what has an outcome to check. With Jepsen's formats, `model` and
     `assumptions` say how the file was read, and `initial` gives registers their first values.
@@ -64,7 +64,7 @@ def read_any_history(
         initial: the values that a register may begin with, if not those of the model.
 
     Raises:
-        HistoryError: it is no history; names file, line and cause (exit 65).
+        HistoryError: it is not a history; names file, line and cause (exit 65).
         ControlError: it cannot be opened.
     """
     lines = numbered_lines(source)
@@ -104,7 +104,7 @@ def read_any_history(
 
 
 def _head(lines: Iterator[tuple[int, str]]) -> list[tuple[int, str]]:
-    """Take lines from the first that is not blank, enough to tell the format."""
+    """Take enough non-blank lines to detect the format."""
     head: list[tuple[int, str]] = []
     for number, text in lines:
         if text.strip():
@@ -126,16 +126,16 @@ def _format_of(head: list[tuple[int, str]]) -> Format:
         why = "a history in JSON has one object on each line"
         raise LineError(number, "this object spans several lines", why, "convert it: jq -c . FILE")
     try:
-        fields = msgspec.json.decode(first, type=_Telltale)
+        fields = msgspec.json.decode(first, type=_FormatFields)
     except (msgspec.DecodeError, RecursionError):
-        return "zraft"  # whose reader says what is wrong
+        return "zraft"  # its reader reports the error
     if fields.op is None and fields.f is not None:
         return "jepsen-json"
     return "zraft-store" if fields.op in store_history.OPS else "zraft"
 
 
-class _Telltale(msgspec.Struct):
-    """The fields that tell the formats in JSON apart."""
+class _FormatFields(msgspec.Struct):
+    """The fields that distinguish the JSON formats."""
 
     op: str | None = None
     f: str | None = None

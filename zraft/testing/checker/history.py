@@ -1,17 +1,17 @@
-"""Histories: what clients asked, when, and what answer they got. One JSON object per line.
+"""The format of single-key histories: one JSON object per operation and line.
 
     {"process":"c3.0","op":"cas","key":"k17","expected":"c1.4;","value":"c3.9;","output":true,
      "invoke":1720000123,"return":1720009876,"status":"ok","note":{"node":"n2","index":812}}
 
 `op` is get, put, delete, cas, append or incr. `output` is the answer: for get a value or null (no
 such key), for cas and delete true or false, for append and incr the new value. Except for get, null
-means that the client did not look. `status` is ok, fail (certainly NOT applied) or unknown
+means that the result was not recorded. `status` is ok, fail (certainly NOT applied) or unknown
 (`return` is null: it may take effect at any later time, or never). `invoke` and `return` are
 nanoseconds on one clock that all clients share (CLOCK_MONOTONIC of one host, or a simulator's). A
 value is a string or a number. A key that was never written reads as null. Other fields are ignored.
-`note` is for people, and for a second check: the node that answered, the log index, the term.
+`note` has the node that answered, the log index and the term, for display and for `log_order`.
 
-This module reads, checks and writes this format. It does not judge: see `linearizability`.
+This module reads, validates and writes the format. The checker is in `linearizability`.
 """
 
 from __future__ import annotations
@@ -54,21 +54,21 @@ class HistoryError(DecodeError):
 
 
 class LineError(Exception):
-    """A fault in one line, for a caller that knows the file's name."""
+    """An error in one line, to which the caller adds the file's name."""
 
     def __init__(self, line: int, what: str, why: str, try_: str | tuple[str, ...] = ()) -> None:
-        """Say where, what and why; the texts may quote the file."""
+        """Record the line number and the message parts, which may quote the file."""
         super().__init__(what)
         self.line, self.what, self.why, self.try_ = line, what, why, try_
 
     def in_file(self, name: str) -> HistoryError:
-        """Return the error for people."""
+        """Return the user-facing error for the file `name`."""
         what = f"{name}:{self.line}: {printable(self.what)}"
         return HistoryError(what, why=printable(self.why), try_=self.try_)
 
 
 class Operation(msgspec.Struct, frozen=True, kw_only=True):
-    """One operation of one client, and how it ended. See the module for the fields."""
+    """One client operation with its invocation time, return time, status and result."""
 
     process: str | int
     op: Kind
@@ -193,8 +193,8 @@ def encode_operation(op: Operation) -> bytes:
 def numbered_lines(source: Source) -> Iterator[tuple[int, str]]:
     """Yield the lines of a history with their numbers. All of it may be on one line.
 
-    The whole text is read before the first line is parsed. Operations take several times the
-    memory of their lines, and a pipe does not tell beforehand that it will exceed the limit.
+    The whole text is read before the first line is parsed. Operations take several times the memory
+    of their lines, and the size of a pipe's input is not known in advance.
     """
     try:
         if source != STDIN and stat.S_ISDIR(os.stat(source).st_mode):
@@ -226,7 +226,7 @@ def _drain_lines(pieces: deque[bytes]) -> Iterator[str]:
 
 
 def decode_lines(lines: Iterable[tuple[int, str]], decode: Callable[[bytes], T]) -> Iterator[T]:
-    """Yield what numbered lines of JSON say; empty ones are allowed. LineError names the line."""
+    """Decode numbered JSON lines, skipping blank ones. LineError names a bad line."""
     for number, text in lines:
         if text.strip():
             try:
@@ -236,7 +236,7 @@ def decode_lines(lines: Iterable[tuple[int, str]], decode: Callable[[bytes], T])
 
 
 def read_decoded(path: Path, decode: Callable[[bytes], T]) -> list[T]:
-    """Return what the lines of a file that a run has recorded say, however long the run was.
+    """Decode all lines of a file that a run recorded, without a size limit.
 
     Raises:
         HistoryError: a line breaks the format, or the file cannot be read (exit 65).
@@ -263,7 +263,7 @@ def write_history(path: Path, operations: Iterable[Operation]) -> None:
 class HistoryWriter:
     """Writes operations to a file as they end. Each one must obey the format.
 
-    Lines are buffered until `flush` or `close`. A history is a diagnosis, so it is not synced.
+    Lines are buffered until `flush` or `close`. A history is diagnostic data, so it is not synced.
     """
 
     def __init__(self, path: Path) -> None:
@@ -290,7 +290,7 @@ class HistoryWriter:
         self.count += 1
 
     def flush(self) -> None:
-        """Hand all lines to the system, so that others can read them."""
+        """Flush the buffer, so that other processes can read all lines."""
         self._file.flush()
 
     def close(self) -> None:

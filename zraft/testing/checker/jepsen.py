@@ -23,7 +23,7 @@ from zraft.testing.checker.jepsen_events import Event, shown
 
 
 class Model(NamedTuple):
-    """What a history of a register leaves open. `initial`: the values that it may begin with."""
+    """The semantics of a register, which a history leaves open. `initial`: its first values."""
 
     name: str
     nil_is_read: bool
@@ -50,7 +50,7 @@ _HELD = "held"
 class Converted(NamedTuple):
     """The operations of a history, and what was assumed to get them.
 
-    `initial` are the operations of `INITIAL`. `succeeded` counts those that say something.
+    `initial` are the operations of `INITIAL`. `succeeded` counts those with a result to check.
     """
 
     operations: list[Operation]
@@ -133,7 +133,7 @@ class _Pairing:
                     why = f"it invoked {shown(call.invocation.f)} in line {call.invocation.line}"
                     raise _unpaired(event, f"completes {shown(event.f)}", why)
                 yield _Call(call.invoked, call.invocation, self.events, event)
-            elif event.type != "info":  # a lone :info is a remark, as those of a nemesis are
+            elif event.type != "info":  # a lone :info is only a remark, like a nemesis event
                 raise _unpaired(event, "completes an operation", "it has not invoked one")
         yield from pending.values()
 

@@ -1,4 +1,4 @@
-"""The events of a Jepsen history, from EDN, from JSON lines or from the lines of a log.
+"""Parsers for Jepsen events in EDN, JSON lines and log lines.
 
     {:process 0, :type :invoke, :f :cas, :value [1 4]}
     {"process": 0, "type": "invoke", "f": "cas", "value": [1, 4]}
@@ -77,7 +77,7 @@ def log_events(lines: Lines) -> Iterator[Event]:
         if process == ":nemesis":
             yield Event(number, "nemesis", kind, None, None)
             continue
-        # What follows the value is an error, in any words.
+        # Anything after the value is an error message.
         columns = re.split(r"\t+", rest.strip(), maxsplit=2)
         forms = (form for _, form in read_forms([(number, " ".join(columns[:2]))]))
         try:

@@ -1,14 +1,13 @@
-"""The judge: is there an order of the operations that explains every answer the clients got?
+"""The linearizability checker for single-key operations.
 
 `check_history` takes operations on any number of keys and returns linearizable, not-linearizable or
-undecided. A history is linearizable if the part of each key is (Herlihy and Wing's locality), so
-each key is judged alone. The judge first tries the order of the log, if the writes have their
-indices (`log_order`). Then it searches (`search`) for an order of what `problem` prepares.
+undecided. A history is linearizable if the subhistory of each key is (Herlihy and Wing's locality),
+so each key is checked separately. The checker first tries the order of the log, if the writes have
+their indices (`log_order`). Otherwise it searches for an order (`problem`, `search`).
 
-If the search for a key is hard, it first gets a small budget, and a large one when all others are
-done. So one hard key cannot hide a violation on another. `undecided` means that a limit was
-reached, never that something is wrong. If there is no order, `counterexample` makes the
-contradiction small and puts it into words.
+Every key first gets a small search budget; hard keys get a large one when all others are done. So
+one hard key cannot hide a violation on another. `undecided` means that a limit was reached, never
+that something is wrong. If there is no order, `counterexample` shrinks and explains the violation.
 """
 
 from __future__ import annotations
@@ -57,7 +56,7 @@ def check_history(
     max_configurations: int = MAX_CONFIGURATIONS,
     use_index: bool = True,
 ) -> CheckResult:
-    """Judge a history.
+    """Check a history for linearizability.
 
     Args:
         operations: in any order.
@@ -70,15 +69,15 @@ def check_history(
     end_ms = None if timeout_ms is None else began_ms + timeout_ms
     parts = partition(operations)
     result = CheckResult("linearizable", sum(map(len, parts.values())), len(parts))
-    judge = _Judge(result, end_ms, use_index)
+    checker = _Checker(result, end_ms, use_index)
     small = min(FIRST_CONFIGURATIONS, max_configurations)
-    hard = [key for key, part in parts.items() if not judge.decide(key, part, small)]
+    hard = [key for key, part in parts.items() if not checker.decide(key, part, small)]
     for key in hard:
-        if small == max_configurations or not judge.decide(key, parts[key], max_configurations):
+        if small == max_configurations or not checker.decide(key, parts[key], max_configurations):
             result.undecided.append(key)
     explained = result.not_linearizable[:MAX_COUNTEREXAMPLES]
     for key in explained:
-        found = judge.violations[key]
+        found = checker.violations[key]
         max_ms = EXPLAIN_MS // len(explained)
         result.counterexamples.append(explain(parts[key], found, max_ms=max_ms))
     if result.not_linearizable:
@@ -97,7 +96,7 @@ def partition(operations: Iterable[Operation]) -> dict[str, list[Operation]]:
     return parts
 
 
-class _Judge:
+class _Checker:
     """Decides one key after another, and collects the result."""
 
     def __init__(self, result: CheckResult, end_ms: int | None, use_index: bool) -> None:
@@ -107,11 +106,11 @@ class _Judge:
         self._use_index = use_index
 
     def is_late(self) -> bool:
-        """Tell whether the time is up."""
+        """Return whether the time is up."""
         return self._end_ms is not None and clock.monotonic_ms() >= self._end_ms
 
     def decide(self, key: str, part: Sequence[Operation], max_configurations: int) -> bool:
-        """Judge one key; return whether it is now decided."""
+        """Check one key; return whether it is now decided."""
         operations = happened(part)
         indexed = self._use_index and is_indexed(operations)
         if indexed and follows_index(operations):

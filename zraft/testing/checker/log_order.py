@@ -1,4 +1,4 @@
-"""A second check, in linear time: does the order of the log explain what the clients saw?
+"""A linear-time fast path: checks whether the order of the log is a linearization.
 
 If every successful write has its log index (`note.index`), there is no need to search. The log is
 an order of all writes, and for a correct system no other order is better. This module replays the
@@ -9,9 +9,9 @@ or a note may be wrong. Then the search decides. If it finds an order that diffe
 `linearizability` reports that, because a log whose indices contradict what clients saw is a bug of
 the system or of its notes.
 
-The first point is enough. The points that an operation may take are an interval: after all writes
-that returned before it was invoked, and before all that were invoked after it returned. An earlier
-point only leaves more room to later operations.
+Taking the first fitting point is sufficient. The points that an operation may take are an interval:
+after all writes that returned before it was invoked, and before all that were invoked after it
+returned. An earlier point only leaves more room for later operations.
 """
 
 from __future__ import annotations
@@ -65,8 +65,8 @@ def follows_index(operations: Sequence[Operation]) -> bool:
         latest_begin.append(begin_ns)
         earliest_end.append(end_ns)
     earliest_end.append(NEVER_NS)
-    for place in range(len(earliest_end) - 2, -1, -1):  # of all writes after a point
-        earliest_end[place] = min(earliest_end[place], earliest_end[place + 1])
+    for position in range(len(earliest_end) - 2, -1, -1):  # of all writes after a point
+        earliest_end[position] = min(earliest_end[position], earliest_end[position + 1])
     return _place_others(others, effects, states, latest_begin, earliest_end)
 
 
@@ -77,22 +77,22 @@ def _place_others(
     latest_begin: list[int],
     earliest_end: list[int],
 ) -> bool:
-    """Place what changed nothing. Point i is after i writes; the value there is states[i]."""
+    """Place the read-only operations. Point i is after i writes, with the value states[i]."""
     points_of: dict[int, list[int]] = {}
     for point, state in enumerate(states):
         points_of.setdefault(state, []).append(point)
-    under_way: list[tuple[int, int]] = []  # heap of (return, point)
+    running: list[tuple[int, int]] = []  # heap of (return, point)
     highest = 0  # the latest point of operations that returned before this one was invoked
     for op in sorted(others, key=lambda other: other.invoke_ns):
         assert op.return_ns is not None
-        while under_way and under_way[0][0] < op.invoke_ns:
-            highest = max(highest, heappop(under_way)[1])
+        while running and running[0][0] < op.invoke_ns:
+            highest = max(highest, heappop(running)[1])
         low = max(highest, bisect_left(earliest_end, op.invoke_ns))
         high = bisect_right(latest_begin, op.return_ns) - 1
         fit = _first_fit(op, effects, states, points_of, low, high)
         if fit is None:
             return False
-        heappush(under_way, (op.return_ns, fit))
+        heappush(running, (op.return_ns, fit))
     return True
 
 
@@ -108,6 +108,6 @@ def _first_fit(
     number = effects.number(value)
     if kind == "finds":
         points = points_of.get(number, [])
-        place = bisect_left(points, low)
-        return points[place] if place < len(points) and points[place] <= high else None
+        position = bisect_left(points, low)
+        return points[position] if position < len(points) and points[position] <= high else None
     return next((point for point in range(low, high + 1) if states[point] != number), None)

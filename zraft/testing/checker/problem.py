@@ -1,4 +1,4 @@
-"""Prepare one key's history for the search: what must be placed, what may be, and by when.
+"""Prepares one key's history for the search: required and optional operations, with windows.
 
 `compile_key` turns operations into `Level`s: one for every operation that returned and must be
 placed, ordered by return time. It takes these steps, none of which changes the verdict:
@@ -40,7 +40,7 @@ Groups = tuple[tuple[int, tuple[int, ...]], ...]
 
 
 class Option(NamedTuple):
-    """A class of unknown writes: `effect`, the place of its count, how many were invoked by now."""
+    """A class of unknown writes: its `effect`, its counter's bit field, and the number invoked."""
 
     effect: int
     shift: int
@@ -49,9 +49,9 @@ class Option(NamedTuple):
 
 
 class Level(NamedTuple):
-    """What is pending when an operation, the level's own, returns.
+    """The operations that are pending when one operation, the level's own, returns.
 
-    `bit` is its place in the masks of this level. `wanted` is the value that it must find if it
+    `bit` is its bit in the masks of this level. `wanted` is the value that it must find if it
     changes nothing (otherwise -1). `groups` are the pending writes by effect, each with the bits of
     its members, ordered by return time. `fits[value]` is the mask of the pending operations that
     find exactly this value. `misfits` are those that must not find the value under which
@@ -72,12 +72,12 @@ class Level(NamedTuple):
 
 @dataclass(slots=True)
 class KeyProblem:
-    """See the module. `guards` has a bit above the count of each class of unknown writes."""
+    """The search problem of one key. `guards` has a bit above each counter of unknown writes."""
 
     effects: Effects
     levels: list[Level]
     guards: int
-    impossible: int | None  # it found what no one can have written: no search needed
+    impossible: int | None  # an operation that read an unwritten value; no search
 
 
 @dataclass(slots=True)
@@ -93,28 +93,28 @@ class _Windows:
         self.begin_ns = [op.invoke_ns for op in self.operations]
         self.end_ns = [_end_of(op) for op in self.operations]
 
-    def must_be_placed(self, place: int) -> bool:
+    def must_be_placed(self, position: int) -> bool:
         """Whether an operation certainly happened."""
-        return self.operations[place].status == "ok" or place in self.closed
+        return self.operations[position].status == "ok" or position in self.closed
 
-    def is_sure(self, place: int) -> bool:
+    def is_sure(self, position: int) -> bool:
         """Whether a cas or delete certainly found what it needs."""
-        op = self.operations[place]
-        return (op.status == "ok" and op.output is True) or place in self.closed
+        op = self.operations[position]
+        return (op.status == "ok" and op.output is True) or position in self.closed
 
-    def rank(self, place: int) -> int:
+    def rank(self, position: int) -> int:
         """Return the order of returns in the same nanosecond: first those whose value was seen."""
-        return 1 if self.end_ns[place] == self.operations[place].return_ns else 2
+        return 1 if self.end_ns[position] == self.operations[position].return_ns else 2
 
-    def found(self, place: int) -> Value | None:
+    def found(self, position: int) -> Value | None:
         """Return the value that an operation certainly found, or None."""
-        op = self.operations[place]
+        op = self.operations[position]
         if op.op == "get":
             found = op.output if op.status == "ok" else None
             assert found is not True
             assert found is not False
             return found
-        return op.expected if op.op == "cas" and self.is_sure(place) else None
+        return op.expected if op.op == "cas" and self.is_sure(position) else None
 
 
 def _end_of(op: Operation) -> int:
@@ -132,17 +132,17 @@ class _Writers:
         self._counts = any(op.op == "incr" for op in operations)
         texts = {op.value for op in operations if op.op == "append"}
         self._endings = tuple(text for text in texts if isinstance(text, str))
-        for place, op in enumerate(operations):
+        for position, op in enumerate(operations):
             if op.op == "put" or (op.op == "cas" and fit_of(op)[0] == "writes"):
                 assert op.value is not None
                 known_ns = self._first_ns.get(op.value, NEVER_NS)
-                self._sole[op.value] = place if known_ns == NEVER_NS else -1
+                self._sole[op.value] = position if known_ns == NEVER_NS else -1
                 self._first_ns[op.value] = min(known_ns, op.invoke_ns)
 
     def sole(self, value: Value) -> int | None:
         """Return the only operation that can have written a value, or None."""
-        place = self._sole.get(value, -1)
-        return None if place < 0 or self._is_sum(value) else place
+        position = self._sole.get(value, -1)
+        return None if position < 0 or self._is_sum(value) else position
 
     def could_be_by(self, value: Value, time_ns: int) -> bool:
         """Return whether an operation that can have written it had begun by then."""
@@ -153,19 +153,19 @@ class _Writers:
 
 
 def _close_windows(windows: _Windows) -> int | None:
-    """Do step 2. Readers are taken by their ends, so each window is closed only once, correctly.
+    """Narrow the windows (step 2). Readers are sorted by end, so each window closes only once.
 
-    Return the first one that found what no one can have written by then, or None.
+    Return the first reader of a value that cannot have been written by then, or None.
     """
     operations = windows.operations
     writers = _Writers(operations)
     begin_ns, end_ns = windows.begin_ns, windows.end_ns
     finders = [
-        place
-        for place, op in enumerate(operations)
-        if op.status == "ok" and windows.found(place) is not None
+        position
+        for position, op in enumerate(operations)
+        if op.status == "ok" and windows.found(position) is not None
     ]
-    finders.sort(key=lambda place: end_ns[place])
+    finders.sort(key=lambda position: end_ns[position])
     impossible: int | None = None
     for first in finders:
         value = windows.found(first)
@@ -201,7 +201,7 @@ class _Pending:
         self._shifts = shifts
         self._free: list[int] = []
         self._bits: dict[int, int] = {}
-        self._writes: list[tuple[int, int, int, int]] = []  # (end, rank, place, effect), sorted
+        self._writes: list[tuple[int, int, int, int]] = []  # (end, rank, index, effect), sorted
         self._fits: dict[int, int] = {}
         self._misfit_at: dict[int, int] = {}
         self._misfits = 0
@@ -209,25 +209,25 @@ class _Pending:
         self._groups: Groups | None = ()
         self._options: tuple[tuple[Option, ...], dict[int, tuple[Option, ...]]] | None = ((), {})
 
-    def begin(self, place: int) -> None:
+    def begin(self, position: int) -> None:
         """Handle the invocation of an operation that must be placed."""
         bit = self._free.pop() if self._free else 1 << len(self._bits)
-        self._bits[place] = bit
-        self._toggle(place, bit)
+        self._bits[position] = bit
+        self._toggle(position, bit)
 
-    def end(self, place: int) -> None:
+    def end(self, position: int) -> None:
         """Handle its return, which creates its level."""
-        bit = self._bits.pop(place)
+        bit = self._bits.pop(position)
         self._free.append(bit)
-        self._toggle(place, bit)
+        self._toggle(position, bit)
 
     def begin_unknown(self, effect: int) -> None:
         """Handle the invocation of a write with an unknown outcome."""
         self._invoked[effect] = self._invoked.get(effect, 0) + 1
         self._options = None
 
-    def _toggle(self, place: int, bit: int) -> None:
-        op = self._windows.operations[place]
+    def _toggle(self, position: int, bit: int) -> None:
+        op = self._windows.operations[position]
         kind, value = fit_of(op)
         if kind == "finds":
             number = self._effects.number(value)
@@ -237,15 +237,15 @@ class _Pending:
             self._misfit_at = _with_bit(self._misfit_at, number, bit)
             self._misfits ^= bit
         else:
-            effect = self._effects.effect_of(op, sure=self._windows.is_sure(place))
-            entry = (self._windows.end_ns[place], self._windows.rank(place), place, effect)
-            if place in self._bits:
+            effect = self._effects.effect_of(op, sure=self._windows.is_sure(position))
+            entry = (self._windows.end_ns[position], self._windows.rank(position), position, effect)
+            if position in self._bits:
                 insort(self._writes, entry)
             else:
                 self._writes.remove(entry)
             self._groups = None
 
-    def level(self, place: int) -> Level:
+    def level(self, position: int) -> Level:
         """Return the level of an operation that is about to return."""
         if self._groups is None:
             groups: dict[int, tuple[int, ...]] = {}
@@ -255,10 +255,10 @@ class _Pending:
         if self._options is None:
             self._options = self._list_options()
         options, cas_options = self._options
-        kind, value = fit_of(self._windows.operations[place])
+        kind, value = fit_of(self._windows.operations[position])
         wanted = self._effects.number(value) if kind == "finds" else -1
         return Level(
-            self._bits[place],
+            self._bits[position],
             wanted,
             self._groups,
             self._fits,
@@ -266,7 +266,7 @@ class _Pending:
             self._misfit_at,
             options,
             cas_options,
-            place,
+            position,
         )
 
     def _list_options(self) -> tuple[tuple[Option, ...], dict[int, tuple[Option, ...]]]:
@@ -336,14 +336,14 @@ def compile_key(
         return KeyProblem(effects, [], 0, impossible)
     begins, ends = [], []
     sizes: dict[int, int] = {}
-    for place, op in enumerate(operations):
-        if windows.must_be_placed(place):
-            begins.append((windows.begin_ns[place], 0, place, -1))
-            ends.append((windows.end_ns[place], windows.rank(place), place, -1))
+    for position, op in enumerate(operations):
+        if windows.must_be_placed(position):
+            begins.append((windows.begin_ns[position], 0, position, -1))
+            ends.append((windows.end_ns[position], windows.rank(position), position, -1))
         else:
             effect = effects.effect_of(op, sure=False)
             sizes[effect] = sizes.get(effect, 0) + 1
-            begins.append((windows.begin_ns[place], 0, place, effect))
+            begins.append((windows.begin_ns[position], 0, position, effect))
     shifts: dict[int, tuple[int, int]] = {}
     guards = shift = 0
     for effect, size in sizes.items():
@@ -353,12 +353,12 @@ def compile_key(
         shift += width + 1
     pending = _Pending(effects, windows, shifts)
     levels = []
-    for _, is_end, place, effect in sorted(begins + ends):
+    for _, is_end, position, effect in sorted(begins + ends):
         if is_end:
-            levels.append(pending.level(place))
-            pending.end(place)
+            levels.append(pending.level(position))
+            pending.end(position)
         elif effect >= 0:
             pending.begin_unknown(effect)
         else:
-            pending.begin(place)
+            pending.begin(position)
     return KeyProblem(effects, levels, guards, None)

@@ -1,13 +1,13 @@
-"""Do locks and queues keep their promises?
+"""Checks the guarantees of locks and queues. The rules are:
 
-    two holders   two clients could count on the same lock, or the same job, at one moment
+    two holders   two clients held the same lock, or the same job, at one moment
     token         a token was given twice, or a later holder has a smaller one
     fence         the store accepted a holder's write after the lock had gone to the next one
-    lost          a job was accepted, and nobody acknowledged it
+    lost          a job was accepted and never acknowledged
     redone        a job was delivered again after its acknowledgement
-    invented      a job was delivered that nobody put, or whose put failed
+    invented      a job was delivered that was never put, or whose put failed
 
-A history with a queue must go on until the queue is empty: a job that is left counts as lost.
+A history with a queue must continue until the queue is empty: a job that is left counts as lost.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from zraft.testing.checker.violation import Complaint
 
 
 def check_locks(holds: Sequence[Locked]) -> Iterator[Complaint]:
-    """Yield the promises that locks broke."""
+    """Yield the violations of lock guarantees."""
     yield from _check_exclusion(holds)
     for name, group in groupby(sorted(holds, key=attrgetter("name", "wrote")), attrgetter("name")):
         for one, later in pairwise(hold for hold in group if hold.wrote):
@@ -32,7 +32,7 @@ def check_locks(holds: Sequence[Locked]) -> Iterator[Complaint]:
 
 
 def check_queue(puts: Sequence[Enqueued], deliveries: Sequence[Delivered]) -> Iterator[Complaint]:
-    """Yield the promises that a queue broke."""
+    """Yield the violations of queue guarantees."""
     yield from _check_exclusion(deliveries)
     possible = {put.name for put in puts if put.status != "fail"}
     done: dict[str, Delivered] = {}
@@ -50,7 +50,7 @@ def check_queue(puts: Sequence[Enqueued], deliveries: Sequence[Delivered]) -> It
         last = newest.get(put.name)
         exists = put.status == "ok" or last is not None
         if exists and put.name not in done and (last is None or last.status == "fail"):
-            why = f"job {put.name} of {put.process} is gone, and nobody acknowledged it"
+            why = f"job {put.name} of {put.process} is gone, and was never acknowledged"
             yield Complaint("lost", last.token if last else 0, put.invoke_ns, why)
 
 
@@ -62,7 +62,7 @@ def _check_exclusion(holds: Sequence[Held]) -> Iterator[Complaint]:
             if one.token == later.token:
                 why = f'{one.process} and {later.process} both got token {one.token} of "{name}"'
                 yield Complaint("token", later.token, later.return_ns, why)
-        # A client that heard of its turn too late never counted on it.
+        # A client whose grant arrived after its lease could have expired never held it.
         for one, later in pairwise(hold for hold in in_order if hold.until_ns > hold.return_ns):
             if later.until_ns <= one.return_ns:
                 why = f'{one.process} held "{name}" after {later.process}, with a smaller token'

@@ -1,4 +1,4 @@
-"""Search for an order that explains one key's history: Wing and Gong's algorithm, with Lowe's memo.
+"""The search for a linearization of one key: Wing and Gong's algorithm with Lowe's memoization.
 
 J. Wing, C. Gong, "Testing and Verifying Concurrent Objects" (1993); G. Lowe, "Testing for
 Linearizability" (2017). The search goes through the returns in order. It places an operation as
@@ -38,7 +38,7 @@ class SearchResult:
 
     `place` is the operation that cannot be placed: there is an order for everything that returned
     before it, but none that includes it. `states` are the values that the key can have when it
-    returns. There are none if it found what no one can have written, which needs no search.
+    returns. There are none if it read a value that was never written, which needs no search.
     """
 
     verdict: Verdict
@@ -68,32 +68,32 @@ def search(
     stack: list[Configuration] = [(0, 0, 0, ABSENT)]
     count = furthest = 0
     while stack:
-        place, mask, used, state = stack.pop()
-        while place < last:
-            level = levels[place]
+        depth, mask, used, state = stack.pop()
+        while depth < last:
+            level = levels[depth]
             mask |= level.fits.get(state, 0)
             if level.misfits:
                 mask |= level.misfits & ~level.misfit_at.get(state, 0)
             if not mask & level.bit:
                 break
             mask ^= level.bit
-            place += 1
+            depth += 1
         else:
             return SearchResult("linearizable", count)
         key = mask << STATE_BITS | state
-        before = seen[place].get(key)
+        before = seen[depth].get(key)
         if before is None:
-            seen[place][key] = [used]
+            seen[depth][key] = [used]
         elif _is_dominated(used, before, problem.guards):
             continue
         else:
             before.append(used)
-        furthest = max(furthest, place)
+        furthest = max(furthest, depth)
         count += 1
         full = count >= max_configurations or len(stack) > STACK_FACTOR * max_configurations
         if full or (not count % LOOK_EVERY and is_late()):
             return SearchResult("undecided", count)
-        _push_next(problem, level, (place, mask, used, state), stack)
+        _push_next(problem, level, (depth, mask, used, state), stack)
     states = tuple(sorted({key & ((1 << STATE_BITS) - 1) for key in seen[furthest]}))
     return SearchResult("not-linearizable", count, levels[furthest].place, states)
 
@@ -110,7 +110,7 @@ def _push_next(
     """Add the possible next steps. The first to try is pushed last: what the level's own operation
     waits for, then writes by return time, then unknown ones.
     """
-    place, mask, used, state = at
+    depth, mask, used, state = at
     tables, apply = problem.effects.tables, problem.effects.apply
     wanted = level.wanted
     fitting: list[Configuration] = []
@@ -122,7 +122,7 @@ def _push_next(
             if after is None:
                 after = apply(option.effect, state)
             if after >= 0 and after != state:
-                stack.append((place, mask, used + (1 << option.shift), after))
+                stack.append((depth, mask, used + (1 << option.shift), after))
     for effect, bits in reversed(level.groups):
         for bit in bits:
             if not mask & bit:
@@ -134,5 +134,5 @@ def _push_next(
             after = apply(effect, state)
         if after >= 0:
             chosen = fitting if after == wanted else stack
-            chosen.append((place, mask | bit, used, after))
+            chosen.append((depth, mask | bit, used, after))
     stack += fitting

@@ -1,4 +1,4 @@
-"""Histories of the store: transactions over several keys, watches, leases, locks and queues.
+"""The format of store histories: transactions, watches, leases, locks and queues.
 
 One JSON object per line, in any order:
 
@@ -13,14 +13,14 @@ A *txn* is any request about keys: a plain read is one without conditions. Its s
 `["put", key, value, lease]`, `["delete", key]`, `["get", key]` and `["scan", prefix]`. Their
 answers are null, how many were deleted, and for both reads a list of items. An item is
 `[key, value, created, modified, version, lease]`. With `at`, the reads are about that older
-revision. Each value is written once, so that it tells who wrote it.
+revision. Each value is written once, so that it identifies its writer.
 
-A *watch* line is one answer that a watcher got: all changes of keys with the prefix after revision
+A *watch* line is one response to a watcher: all changes of keys with the prefix after revision
 `after`, up to and including `through`. A deleted key has a null value, and version 0. `newest` is
 the store's revision at the node that answered. A *lease* line is a grant or a renewal.
 
 A *lock* line is one time that a client held the lock `name`: it got `token` at `return`, and could
-count on it `until` then. Its `status` is that of a write that checked the token, and `wrote` that
+rely on it until `until`. Its `status` is that of a write that checked the token, and `wrote` that
 write's revision. An *enqueue* line is the put of the job `name`, which no other job has. A
 *delivery* line is like a lock line, for a job; its `status` is that of the acknowledgement.
 
@@ -41,7 +41,7 @@ Relation = Literal["=", "!=", "<", ">"]
 
 
 class Item(msgspec.Struct, frozen=True, array_like=True):
-    """A key as the store holds it, or what a change made of it: version 0 if it was deleted."""
+    """A stored key, or a watch event for it; version 0 means that it was deleted."""
 
     key: str
     value: str | None
@@ -88,11 +88,11 @@ class Scan(msgspec.Struct, frozen=True, array_like=True, tag="scan"):
 
 Step = Put | Get | Delete | Scan
 Answer = int | list[Item] | None
-"""Of a step: null for a put, how many a delete deleted, and what a get or a scan found."""
+"""A step's result: null for a put, the count for a delete, the items for a get or a scan."""
 
 
 class Txn(msgspec.Struct, frozen=True, kw_only=True, tag_field="op", tag="txn"):
-    """One transaction of one client. See the module for the fields."""
+    """One transaction: its conditions, both branches, and its result if it was acknowledged."""
 
     process: str
     conditions: list[Condition] = msgspec.field(name="if", default_factory=list)
@@ -109,7 +109,7 @@ class Txn(msgspec.Struct, frozen=True, kw_only=True, tag_field="op", tag="txn"):
 
 
 class Heard(msgspec.Struct, frozen=True, kw_only=True, tag_field="op", tag="watch"):
-    """One answer to a watcher: everything between two revisions."""
+    """One watch response: all events after the revision `after`, up to `through`."""
 
     process: str
     prefix: str
@@ -123,7 +123,7 @@ class Heard(msgspec.Struct, frozen=True, kw_only=True, tag_field="op", tag="watc
 
 
 class Lease(msgspec.Struct, frozen=True, kw_only=True, tag_field="op", tag="lease"):
-    """A lease was granted or renewed: it lasts for its whole time from then on."""
+    """A lease grant or renewal, which restarts the TTL."""
 
     process: str
     lease: int
@@ -135,7 +135,7 @@ class Lease(msgspec.Struct, frozen=True, kw_only=True, tag_field="op", tag="leas
 
 
 class Held(msgspec.Struct, frozen=True, kw_only=True, tag_field="op"):
-    """A client had something to itself, from `return_ns` to `until_ns`."""
+    """Exclusive ownership of a lock or a job, from `return_ns` to `until_ns`."""
 
     process: str
     name: str
@@ -147,17 +147,17 @@ class Held(msgspec.Struct, frozen=True, kw_only=True, tag_field="op"):
 
 
 class Locked(Held, frozen=True, kw_only=True, tag="lock"):
-    """A client held a lock. `wrote`: the revision of its write; 0 if none is known."""
+    """One acquisition of a lock. `wrote`: the revision of its fenced write; 0 if unknown."""
 
     wrote: Number = 0
 
 
 class Delivered(Held, frozen=True, kw_only=True, tag="delivery"):
-    """A worker had a job."""
+    """One delivery of a job to a worker."""
 
 
 class Enqueued(msgspec.Struct, frozen=True, kw_only=True, tag_field="op", tag="enqueue"):
-    """A client put a job into the queue."""
+    """The submission of a job to the queue."""
 
     process: str
     name: str
@@ -195,18 +195,18 @@ def find_fault(line: Line) -> str | None:
 
 
 def has_outcome(line: Line) -> bool:
-    """Return whether a line tells of something that certainly happened, and can be wrong."""
+    """Return whether a line has a result that can be checked."""
     if isinstance(line, Heard):
         return bool(line.events)
     return isinstance(line, Held) or (isinstance(line, Txn) and line.status == "ok")
 
 
 def decode_line(data: bytes) -> Line:
-    """Return what one line says; HistoryError if it breaks a rule of the format."""
+    """Decode one line; HistoryError if it breaks a rule of the format."""
     try:
         line = _decoder.decode(data)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-        raise HistoryError("this is no line of a history of the store", why=str(error)) from None
+        raise HistoryError("this is not a line of a store history", why=str(error)) from None
     fault = find_fault(line)
     if fault is not None:
         raise HistoryError("this line breaks a rule of the format", why=fault)

@@ -1,4 +1,4 @@
-"""What the store has to do with a transaction: a model of a page, to judge the real one by."""
+"""A small reference model of the store's transactions."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ Items = dict[str, Item]
 
 
 class Effect(NamedTuple):
-    """What a transaction answers, and what it makes of its keys."""
+    """The results of a transaction, and its changes to the keys."""
 
     succeeded: bool
     answers: list[Answer]
@@ -28,7 +28,7 @@ def run(items: Items, txn: Txn, revision: int) -> Effect:
 
 
 def take(items: Items, changes: Items) -> None:
-    """Let changes happen."""
+    """Apply changes to the model's keys."""
     for key, item in changes.items():
         if item.version:
             items[key] = item
@@ -72,10 +72,10 @@ def _holds(item: Item | None, condition: Condition) -> bool:
 
 
 def _do(items: Items, changes: Items, step: Step, revision: int) -> Answer:
-    """Do one step; it sees what the steps before it did."""
+    """Execute one step; it sees the changes of the earlier steps."""
     match step:
         case Put(key, value, lease):
-            old = _now(items, changes, key)
+            old = _current(items, changes, key)
             if old is None:
                 changes[key] = Item(key, value, revision, revision, 1, lease)
             else:
@@ -83,22 +83,23 @@ def _do(items: Items, changes: Items, step: Step, revision: int) -> Answer:
                 changes[key] = Item(key, value, old.created, revision, version, lease)
             return None
         case Delete(key):
-            if _now(items, changes, key) is None:
+            if _current(items, changes, key) is None:
                 return 0
             changes[key] = Item(key, None, 0, revision, 0)
             return 1
         case Get(key):
-            found = _now(items, changes, key)
+            found = _current(items, changes, key)
             return [] if found is None else [found]
         case _:
             keys = sorted({*items, *changes})
             return [
                 item
                 for key in keys
-                if key.startswith(step.prefix) and (item := _now(items, changes, key)) is not None
+                if key.startswith(step.prefix)
+                and (item := _current(items, changes, key)) is not None
             ]
 
 
-def _now(items: Items, changes: Items, key: str) -> Item | None:
+def _current(items: Items, changes: Items, key: str) -> Item | None:
     item = changes.get(key) or items.get(key)
     return None if item is None or item.version == 0 else item

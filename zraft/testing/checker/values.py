@@ -1,13 +1,13 @@
-"""What operations do to one key, with small numbers instead of values.
+"""Numbers the values of one key and the effects of its operations, for the search.
 
 `Effects` numbers the values of one key's history and the effects of its operations, and says which
 value results from an effect. It does not deal with time.
 
-**Values that no one looks for are one value.** An operation *looks for* a value if it can tell it
-apart from others: a get returned it, a cas expects it, an append or incr returned it. All other
-strings behave alike: no get returns them, no cas matches them, and a delete finds something. So
-they share one number. All other numeric values share another. This merges states of the search and
-makes writes interchangeable, without changing the verdict.
+**Values that no operation looks for are merged.** An operation *looks for* a value if it can
+distinguish it from others: a get returned it, a cas expects it, an append or incr returned it. All
+other strings behave alike: no get returns them, no cas matches them, and a delete finds something.
+So they share one number. All other numeric values share another. This merges states of the search
+and makes writes interchangeable, without changing the verdict.
 
 A cas with an unknown outcome looks for what it expects only if another operation looks for what it
 writes. Otherwise it replaces one indistinguishable value by another. If the history has appends, a
@@ -56,14 +56,14 @@ class Effects:
         self._appends = self._incrs = False
         self._looked_for: set[Value] = set()
         for op in operations:
-            self._look(op)
-        self._look_through(operations)
+            self._note_observed(op)
+        self._note_unknown_cas(operations)
         if concrete and not self._appends:
             written = (op.value for op in operations if op.status == "ok")
             self._looked_for.update(value for value in written if value is not None)
         self._texts = sorted(v for v in self._looked_for if isinstance(v, str))
 
-    def _look(self, op: Operation) -> None:
+    def _note_observed(self, op: Operation) -> None:
         done = op.status == "ok"
         match op.op:
             case "cas":
@@ -81,7 +81,7 @@ class Effects:
         if done and op.output is not None:
             self._looked_for.add(op.output)
 
-    def _look_through(self, operations: list[Operation]) -> None:
+    def _note_unknown_cas(self, operations: list[Operation]) -> None:
         """Add what unknown cas expect, if the value that they write is looked for."""
         maybe = [op for op in operations if op.op == "cas" and op.status != "ok"]
         if self._appends or self._incrs:
@@ -118,8 +118,8 @@ class Effects:
             return value in self._looked_for
         if self._concrete:
             return True
-        place = bisect_left(self._texts, value)  # those that begin with it come from here on
-        return place < len(self._texts) and self._texts[place].startswith(value)
+        position = bisect_left(self._texts, value)  # those that begin with it come from here on
+        return position < len(self._texts) and self._texts[position].startswith(value)
 
     def is_unseen(self, text: str) -> bool:
         """Return whether a text is in no value that is looked for."""
@@ -145,9 +145,9 @@ class Effects:
                 key = ("cas", self.number(op.expected), self.number(op.value), sure)
             case "append":
                 assert isinstance(op.value, str)
-                told = op.output if op.status == "ok" else None
-                unseen = told is None and self.is_unseen(op.value)
-                key = ("append", UNSEEN if unseen else op.value, told)
+                output = op.output if op.status == "ok" else None
+                unseen = output is None and self.is_unseen(op.value)
+                key = ("append", UNSEEN if unseen else op.value, output)
             case "incr":
                 key = (
                     "incr",

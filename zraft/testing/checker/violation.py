@@ -1,4 +1,4 @@
-"""What the judges of the store, of locks and of queues say about a history that cannot be."""
+"""The violations that the checkers of the store, of locks and of queues report."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ MAX_ITEMS = 3
 
 
 class Complaint(NamedTuple):
-    """A promise that was broken: the name of the rule, where and how; `at_ns`: when it showed."""
+    """One violation: the rule, the revision, when it became visible, and a description."""
 
     rule: str
     revision: int
@@ -19,7 +19,7 @@ class Complaint(NamedTuple):
 
 
 def spell(answer: Answer) -> str:
-    """Return an answer or some changes in a few words."""
+    """Format a step's result or a list of events briefly."""
     if not isinstance(answer, list):
         return "nothing" if answer is None else str(answer)
     words = [_spell_item(item) for item in answer[:MAX_ITEMS]]

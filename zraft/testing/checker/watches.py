@@ -1,12 +1,12 @@
-"""Did each watcher hear every change once, in order, and all of a revision together?
+"""Checks that each watcher received every change once, in order, and each revision atomically.
 
-    missed      a change between two revisions is not among what was heard of them
-    torn        some changes of a revision are there, and others are missing
-    doubled     a change was heard twice
-    order       a change was heard after a later one, or outside its turn
-    wrong       a change was heard that did not happen, or not like that
+    missed      a change is absent from the response that covers its revision
+    torn        a response has some changes of a revision, but not all
+    doubled     a change was delivered twice
+    order       a change was delivered after a later one, or in the wrong response
+    wrong       a delivered change did not happen, or differs from the real one
 
-Who goes on at another node must go on where it stood: so the first rule covers reconnections.
+Each response must continue where the last one ended, so these rules also cover reconnections.
 """
 
 from __future__ import annotations
@@ -24,8 +24,8 @@ Changes = Mapping[int, Mapping[str, Item]]
 
 
 def check_watches(heard: Sequence[Heard], changes: Changes) -> list[Complaint]:
-    """Compare what watchers heard with what changed."""
-    known: dict[str, _Truth] = {}
+    """Compare watch responses with the actual changes."""
+    known: dict[str, _ExpectedEvents] = {}
     complaints = []
     in_order = sorted(heard, key=attrgetter("process", "return_ns", "through"))
     for _, group in groupby(in_order, key=attrgetter("process")):
@@ -33,19 +33,19 @@ def check_watches(heard: Sequence[Heard], changes: Changes) -> list[Complaint]:
         complaints += [
             complaint
             for one, following in pairwise(answers)
-            if (complaint := _check_place(one, following)) is not None
+            if (complaint := _check_continues(one, following)) is not None
         ]
         for answer in answers:
             if answer.prefix not in known:
-                known[answer.prefix] = _Truth(changes, answer.prefix)
-            truth = known[answer.prefix].between(answer.after, answer.through)
-            complaint = _check_events(answer, truth)
+                known[answer.prefix] = _ExpectedEvents(changes, answer.prefix)
+            expected = known[answer.prefix].between(answer.after, answer.through)
+            complaint = _check_events(answer, expected)
             if complaint is not None:
                 complaints.append(complaint)
     return complaints
 
 
-class _Truth:
+class _ExpectedEvents:
     """All changes of the keys with a prefix."""
 
     def __init__(self, changes: Changes, prefix: str) -> None:
@@ -62,42 +62,42 @@ class _Truth:
         return self._items[begin:end]
 
 
-def _check_place(one: Heard, following: Heard) -> Complaint | None:
-    """A watcher goes on where it stands."""
+def _check_continues(one: Heard, following: Heard) -> Complaint | None:
+    """Check that a response continues where the previous one ended."""
     if following.after == one.through:
         return None
     rule = "missed" if following.after > one.through else "doubled"
-    why = f"{one.process} heard everything until {one.through}, then all after {following.after}"
+    why = f"{one.process} received up to {one.through}, then resumed after {following.after}"
     return Complaint(rule, following.after, following.return_ns, why)
 
 
-def _check_events(answer: Heard, truth: list[Item]) -> Complaint | None:
-    if answer.events == truth:
+def _check_events(answer: Heard, expected: list[Item]) -> Complaint | None:
+    if answer.events == expected:
         return None
     at_ns = answer.return_ns
     events = sorted(answer.events, key=attrgetter("modified", "key"))  # any order in a revision
     revisions = [event.modified for event in answer.events]
-    if events == truth and revisions == sorted(revisions):
+    if events == expected and revisions == sorted(revisions):
         return None
-    who = f"{answer.process} heard of {answer.after + 1} to {answer.through}"
-    told = {(event.modified, event.key): event for event in events}
-    true = {(item.modified, item.key): item for item in truth}
-    missing = [true[place] for place in true if place not in told]
-    extra = [told[place] for place in told if place not in true]
+    span = f"{answer.process} received revisions {answer.after + 1} to {answer.through}"
+    received = {(event.modified, event.key): event for event in events}
+    real = {(item.modified, item.key): item for item in expected}
+    missing = [real[event_id] for event_id in real if event_id not in received]
+    extra = [received[event_id] for event_id in received if event_id not in real]
     if missing:
         revision = missing[0].modified
         rule = "torn" if any(event.modified == revision for event in events) else "missed"
-        return Complaint(rule, revision, at_ns, f"{who}, but not of {spell(missing)}")
+        return Complaint(rule, revision, at_ns, f"{span}, but not {spell(missing)}")
     if extra:
         is_early = not answer.after < extra[0].modified <= answer.through
         rule = "order" if is_early else "wrong"
-        return Complaint(rule, extra[0].modified, at_ns, f"{who}, and of {spell(extra)}")
-    if len(told) < len(events):
+        return Complaint(rule, extra[0].modified, at_ns, f"{span}, with the extra {spell(extra)}")
+    if len(received) < len(events):
         again = next(one for one, following in pairwise(events) if one == following)
-        return Complaint("doubled", again.modified, at_ns, f"{who}, and twice of {spell([again])}")
-    if events == truth:
+        return Complaint("doubled", again.modified, at_ns, f"{span}, with {spell([again])} twice")
+    if events == expected:
         later = next(one for one, following in pairwise(revisions) if one > following)
-        return Complaint("order", later, at_ns, f"{who}, and of {later} before an earlier revision")
-    wrong = next(place for place in true if told[place] != true[place])
-    why = f"{who}, and of {spell([told[wrong]])}; it was {spell([true[wrong]])}"
+        return Complaint("order", later, at_ns, f"{span}, with {later} before an earlier revision")
+    wrong = next(event_id for event_id in real if received[event_id] != real[event_id])
+    why = f"{span}, with {spell([received[wrong]])}; it was {spell([real[wrong]])}"
     return Complaint("wrong", wrong[0], at_ns, why)

@@ -1,1 +1,14 @@
-"""Real processes under load and faults, and a verdict on what the clients saw."""
+"""Consistency tests against real processes under load and faults (`zraft check run`).
+
+runner       runs one test: cluster, load, faults and verdict
+workloads    the available workloads, with their final reads and checkers
+drivers      starts, monitors and stops the load processes
+load         the load process for single-key operations
+store_load   the load process for transactions and watches
+recipe_load  its clients for locks and queues
+nemesis      process and link faults, and the registry of all fault kinds
+operations   administrative operations as faults: membership, transfers, snapshots
+target       the cluster under test, and the choice of victims
+resources    detects descriptor and memory leaks
+recorded     clients that record a history, for `zraft.checked`
+"""

@@ -1,4 +1,4 @@
-"""The processes that create the load. The run starts, counts and stops them, and leaves none."""
+"""Starts, monitors and stops the load processes of a check run."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class Driver:
     """One load process. Reading its standard output never blocks."""
 
     def __init__(self, module: str, spec: LoadSpec, environ: Mapping[str, str]) -> None:
-        """Start it."""
+        """Start the process."""
         self.counts = Counts()
         self._buffer = b""
         self._process = subprocess.Popen(
@@ -33,14 +33,14 @@ class Driver:
             env=dict(environ),
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
-            start_new_session=True,  # Ctrl-C is for the run, which stops this process in order
+            start_new_session=True,  # Ctrl-C goes to the run, which stops this gracefully
         )
         assert self._process.stdout is not None
         self.descriptor = self._process.stdout.fileno()
         os.set_blocking(self.descriptor, False)
 
     def read(self) -> bool:
-        """Read what it reported; return False if it has closed its output because it ends."""
+        """Read the process's latest counts; return False once it has closed its output."""
         while True:
             try:
                 data = os.read(self.descriptor, 65536)
@@ -53,12 +53,12 @@ class Driver:
                 self.counts = _counts.decode(lines[-1])
 
     def ask_to_stop(self) -> None:
-        """Tell it to start no new operations."""
+        """Close the process's stdin, so that it starts no new operations."""
         assert self._process.stdin is not None
         self._process.stdin.close()
 
     def finish(self, timeout_ms: int) -> None:
-        """Wait until it has ended; SupervisorError if it does not end, or failed."""
+        """Wait for the process to exit; SupervisorError on a timeout or a failure."""
         try:
             code = self._process.wait(timeout_ms / 1000)
         except subprocess.TimeoutExpired:
@@ -69,7 +69,7 @@ class Driver:
             )
 
     def close(self) -> None:
-        """Kill it."""
+        """Kill the process and close its pipes."""
         self._process.kill()
         self._process.wait()
         for pipe in (self._process.stdin, self._process.stdout):
@@ -103,7 +103,7 @@ class Drivers:
             self.watch(100)
 
     def watch(self, duration_ms: int) -> None:
-        """Let time pass and keep counting; SupervisorError if a process ends in the meantime."""
+        """Collect counts for `duration_ms`; SupervisorError if a process exits meanwhile."""
         end_ms = clock.now_ms() + duration_ms
         by_descriptor = {driver.descriptor: driver for driver in self._all}
         while (left_ms := end_ms - clock.now_ms()) > 0:
@@ -123,7 +123,7 @@ class Drivers:
         )
 
     def stop(self) -> None:
-        """Let every operation end. Then the history is complete."""
+        """Stop the load and wait for all operations to finish, which completes the history."""
         for driver in self._all:
             driver.ask_to_stop()
         for driver in self._all:

@@ -1,4 +1,4 @@
-"""The load of a check run: a process with several clients, and the history of their answers.
+"""The load process for single-key operations: several clients, and their history.
 
     python -m zraft.testing.live.load SPEC          SPEC: a LoadSpec as JSON
 
@@ -7,8 +7,8 @@ continues under a new process id, because the old operation may still take effec
 written once. One operation in four goes to a single node, drawn at random, so that nodes that
 should not answer get the chance to do so. The others go to the leader.
 
-Every 200 ms a line on standard output says what has ended so far (`Counts` as JSON). Any input on
-standard input, or its end, stops the load; the process ends when every operation has. Times are
+Every 200 ms a line on standard output reports the finished operations (`Counts` as JSON). Any input
+on standard input, or its end, stops the load; the process exits when all have finished. Times are
 CLOCK_MONOTONIC, taken before an operation is given to the client and after its end is known. So a
 time window may look longer than it was, but never shorter.
 """
@@ -119,8 +119,8 @@ class Load:
         self._spec = spec
         self._client = client
         self._history = history
-        self._seen: dict[str, str | None] = {}  # the last value that a key was read or written with
-        self._under_way: dict[int, Call] = {}
+        self._seen: dict[str, str | None] = {}  # the last value seen for each key
+        self._in_flight: dict[int, Call] = {}
         now_ms = clock.now_ms()
         self._callers = [
             Caller(number, random.Random(f"{spec.seed}/{number}"), now_ms)
@@ -129,32 +129,32 @@ class Load:
         self._idle = list(self._callers)
 
     def run(self) -> None:
-        """Work until told to stop, then until every operation has ended."""
+        """Run until stdin closes, then until every operation has finished."""
         stdin = select.poll()
         stdin.register(STDIN, select.POLLIN)
-        tell_ms = clock.now_ms()
+        report_ms = clock.now_ms()
         stopping = False
-        while not stopping or self._under_way:
+        while not stopping or self._in_flight:
             now_ms = clock.now_ms()
-            if now_ms >= tell_ms:
-                self._tell()
-                tell_ms = now_ms + TELL_EVERY_MS
+            if now_ms >= report_ms:
+                self._report()
+                report_ms = now_ms + TELL_EVERY_MS
             if not stopping:
                 self._begin_due(now_ms)
-            wait_ms = self._wait_ms(now_ms, tell_ms)
-            if stdin.poll(0 if self._under_way else wait_ms):
+            wait_ms = self._wait_ms(now_ms, report_ms)
+            if stdin.poll(0 if self._in_flight else wait_ms):
                 stopping = True
             for finished in self._client.wait(timeout=wait_ms / 1000):
                 self._end(finished)
-        self._tell()
+        self._report()
 
-    def _wait_ms(self, now_ms: int, tell_ms: int) -> int:
-        due_ms = min((caller.due_ms for caller in self._idle), default=tell_ms)
-        return max(0, min(due_ms, tell_ms) - now_ms)
+    def _wait_ms(self, now_ms: int, report_ms: int) -> int:
+        due_ms = min((caller.due_ms for caller in self._idle), default=report_ms)
+        return max(0, min(due_ms, report_ms) - now_ms)
 
-    def _tell(self) -> None:
+    def _report(self) -> None:
         self._history.flush()
-        with contextlib.suppress(BrokenPipeError):  # the run was killed; our stdin says so, too
+        with contextlib.suppress(BrokenPipeError):  # the run was killed; stdin is closed too
             os.write(STDOUT, msgspec.json.encode(self.counts) + b"\n")
 
     def _begin_due(self, now_ms: int) -> None:
@@ -184,11 +184,11 @@ class Load:
             timeout=self._spec.timeout_ms / 1000,
             at=node,
         )
-        self._under_way[request_id] = call
+        self._in_flight[request_id] = call
 
     def _end(self, finished: Finished) -> None:
         """Record how an operation ended."""
-        call = self._under_way.pop(finished.request_id)
+        call = self._in_flight.pop(finished.request_id)
         caller = call.caller
         self._idle.append(caller)
         fields: dict[str, Any] = {
@@ -221,7 +221,7 @@ class Load:
         return {"node": node, "index": reply.index, "term": reply.term}
 
     def _learn(self, call: Call, output: Value | None) -> None:
-        """Remember a key's value, so that a cas has a chance."""
+        """Remember a key's value, so that a later cas can succeed."""
         if call.key == COUNTER:
             return
         if call.op == "get":
@@ -270,7 +270,7 @@ def _decode(call: Call, body: bytes) -> Value | None:
 
 
 def main() -> None:
-    """Run what the command line says."""
+    """Run the `LoadSpec` given on the command line."""
     spec = msgspec.json.decode(sys.argv[1], type=LoadSpec)
     with Client(spec.cluster) as client, HistoryWriter(Path(spec.path)) as history:
         Load(spec, client, history).run()

@@ -1,9 +1,8 @@
-"""What breaks a cluster during a check run: one class per kind of fault, and the registry of them.
+"""Process and link faults for a check run, and the registry of all fault kinds.
 
-A nemesis breaks one thing when it is told to (`strike`) and undoes it when its time is over
-(`undo`). It draws from the run's generator only, and what it reports is what really happened: a
-kill that found nobody to kill is None. A new kind is a class with these two methods, named in
-`NEMESES`.
+A nemesis injects one fault (`strike`) and reverts it when its time is up (`undo`). It uses only the
+run's random generator, and reports only what really happened: a kill that found no victim returns
+None. To add a kind, write a class with these two methods and list it in `NEMESES`.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ from zraft.protocol.supervisor import Action
 from zraft.testing.live.operations import Membership, Snapshot, Transfer
 from zraft.testing.live.target import Field, Strike
 
-GRACE_MS = 3_000  # a fault heals by itself so long after it should have been undone
+GRACE_MS = 3_000  # a fault heals itself this long after it should have been undone
 OWNER = "check"
 MAX_LINKS = 4
 
@@ -28,12 +27,12 @@ MAX_LINKS = 4
 class Nemesis(Protocol):
     """One kind of fault."""
 
-    def strike(self, field: Field) -> Strike | None:
-        """Break something, and return what; None when there was nothing to break."""
+    def strike(self, target: Field) -> Strike | None:
+        """Inject a fault and describe it; return None if there was no target."""
         ...
 
-    def undo(self, field: Field, strike: Strike) -> None:
-        """End a fault whose time is over; note in it how often it was felt."""
+    def undo(self, target: Field, strike: Strike) -> None:
+        """Revert a fault whose time is up, and record how often it had an effect."""
         ...
 
 
@@ -44,13 +43,13 @@ class _Signal:
         self._action = action
         self._most_ms = most_ms
 
-    def strike(self, field: Field) -> Strike | None:
-        """Do it to one node."""
-        name = field.victim()
+    def strike(self, target: Field) -> Strike | None:
+        """Kill or pause one node."""
+        name = target.victim()
         if name is None:
             return None
-        for_ms = field.rng.randint(50, self._most_ms)
-        (result,) = field.cluster.act(self._action, [name], for_ms=for_ms)
+        for_ms = target.rng.randint(50, self._most_ms)
+        (result,) = target.cluster.act(self._action, [name], for_ms=for_ms)
         if result.failure is not None or not result.changed:
             return None
         return Strike(
@@ -61,12 +60,12 @@ class _Signal:
             until_ms=clock.now_ms() + for_ms,
         )
 
-    def undo(self, field: Field, strike: Strike) -> None:
-        """Do nothing: the supervisor starts and resumes."""
+    def undo(self, target: Field, strike: Strike) -> None:
+        """Do nothing: the supervisor restarts or resumes the node."""
 
 
 Maker = Callable[[Field, int], FaultView]
-"""Puts a fault on the links of a cluster, for so many ms, and returns it."""
+"""Injects a link fault with a duration in ms, and returns it."""
 
 
 class _Links:
@@ -75,13 +74,13 @@ class _Links:
     def __init__(self, make: Maker, most_ms: int) -> None:
         self._make = make
         self._most_ms = most_ms
-        self._ids: dict[int, str] = {}  # the ids of the faults of strikes, by their beginnings
+        self._ids: dict[int, str] = {}  # fault ids, by start time
 
-    def strike(self, field: Field) -> Strike | None:
-        """Put the fault in force in all living nodes."""
-        for_ms = field.rng.randint(300, self._most_ms)
+    def strike(self, target: Field) -> Strike | None:
+        """Inject the fault on all running nodes."""
+        for_ms = target.rng.randint(300, self._most_ms)
         began_ns = clock.monotonic_ns()
-        fault = self._make(field, for_ms + GRACE_MS)
+        fault = self._make(target, for_ms + GRACE_MS)
         self._ids[began_ns] = fault.id
         nodes = sorted({name for link in fault.links for name in link})
         sides = " | ".join(",".join(group) for group in fault.groups)
@@ -96,54 +95,54 @@ class _Links:
             hits=0,
         )
 
-    def undo(self, field: Field, strike: Strike) -> None:
-        """Heal it, and note how many messages it met."""
+    def undo(self, target: Field, strike: Strike) -> None:
+        """Heal the fault, and record how many messages it affected."""
         with contextlib.suppress(NotFound):  # it took longer than the grace, and healed by itself
-            healed = field.cluster.faults.heal(self._ids.pop(strike.began_ns))
+            healed = target.cluster.faults.heal(self._ids.pop(strike.began_ns))
             strike.hits = sum(fault.hits for fault in healed)
 
 
-def _some(field: Field) -> list[str]:
+def _minority(target: Field) -> list[str]:
     """Return a random minority of the nodes, often with the leader in it."""
-    names = list(field.names)
-    size = field.rng.randint(1, max(1, (len(names) - 1) // 2))
-    field.rng.shuffle(names)
-    leader = field.leader()
-    if leader is not None and field.rng.random() < 0.5:
+    names = list(target.names)
+    size = target.rng.randint(1, max(1, (len(names) - 1) // 2))
+    target.rng.shuffle(names)
+    leader = target.leader()
+    if leader is not None and target.rng.random() < 0.5:
         names.sort(key=lambda name: name != leader)  # a node that was just added is not among them
     return sorted(names[:size])
 
 
-def _partition(field: Field, for_ms: int) -> FaultView:
-    return field.cluster.faults.partition([_some(field)], for_ms=for_ms, owner=OWNER)
+def _partition(target: Field, for_ms: int) -> FaultView:
+    return target.cluster.faults.partition([_minority(target)], for_ms=for_ms, owner=OWNER)
 
 
-def _one_way(field: Field, for_ms: int) -> FaultView:
-    """Let some nodes hear nobody, or nobody hear them."""
-    some = _some(field)
-    rest = [name for name in field.names if name not in some]
-    pair = (some, rest) if field.rng.random() < 0.5 else (rest, some)
-    return field.cluster.faults.one_way(*pair, for_ms=for_ms, owner=OWNER)
+def _one_way(target: Field, for_ms: int) -> FaultView:
+    """Cut either the incoming or the outgoing links of a minority."""
+    minority = _minority(target)
+    rest = [name for name in target.names if name not in minority]
+    pair = (minority, rest) if target.rng.random() < 0.5 else (rest, minority)
+    return target.cluster.faults.one_way(*pair, for_ms=for_ms, owner=OWNER)
 
 
-def _links_of(field: Field) -> list[tuple[str, str]]:
-    some = _some(field)
-    return [link for link in field.cluster.faults.all_links() if set(link) & set(some)]
+def _links_of(target: Field) -> list[tuple[str, str]]:
+    minority = _minority(target)
+    return [link for link in target.cluster.faults.all_links() if set(link) & set(minority)]
 
 
 def _some_messages(kind: FaultKind, *rates: float) -> Maker:
-    """Return a maker of faults that change a part of the messages of some links."""
+    """Return a `Maker` for faults that affect a share of the messages on some links."""
 
-    def make(field: Field, for_ms: int) -> FaultView:
-        links, rate = _links_of(field), field.rng.choice(rates)
-        delay_ms = field.rng.choice((5, 50, 200)) if kind == "delay" else 0
-        return field.cluster.faults.put(
+    def make(target: Field, for_ms: int) -> FaultView:
+        links, rate = _links_of(target), target.rng.choice(rates)
+        delay_ms = target.rng.choice((5, 50, 200)) if kind == "delay" else 0
+        return target.cluster.faults.put(
             kind,
             links,
             rate=rate,
             delay_ms=delay_ms,
             jitter_ms=delay_ms // 2,
-            seed=field.rng.getrandbits(31),
+            seed=target.rng.getrandbits(31),
             for_ms=for_ms,
             owner=OWNER,
         )
@@ -167,7 +166,7 @@ NEMESES: dict[str, Callable[[], Nemesis]] = {
 }
 
 PILING = frozenset({"kill", "pause"})
-"""Kinds of which the next one does not wait for the end of the last."""
+"""The fault kinds that may overlap with themselves."""
 
 
 def parse_nemeses(text: str) -> list[str]:

@@ -1,8 +1,8 @@
-"""Clients of a check run that take locks, and others that work on a queue.
+"""The lock and queue clients of a check run.
 
-Now and then one of them falls silent for about as long as its lease lasts, and then carries on as
-if nothing had happened, like a process that was paused. Its write or its acknowledgement must be
-refused if the lock or the job has gone to another client meanwhile.
+Occasionally a client stops sending for about one lease TTL and then continues, like a process that
+was paused. Its write or its acknowledgement must be refused if another client got the lock or the
+job meanwhile.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ JOB_WAIT_S = 0.05
 
 
 def outcome_of(error: RequestError) -> Status:
-    """Return how a write ended that raised."""
+    """Return the history status of a write that raised `error`."""
     return "unknown" if error.maybe_applied else "fail"
 
 
@@ -44,13 +44,13 @@ class PausingClient(AsyncClient):
     _silent_until_ms = 0
 
     async def call(self, *arguments: Any, **options: Any) -> CallResult:
-        """Send a request, once the silence is over."""
+        """Send a request, after any current pause."""
         if (left_ms := self._silent_until_ms - clock.now_ms()) > 0:
             await asyncio.sleep(left_ms / 1000)
         return await super().call(*arguments, **options)
 
     async def hold(self, draws: Draws, left: Callable[[], float]) -> int:
-        """Spend some time holding a lease; return until when this client could count on it."""
+        """Hold a lease for a random time; return until when the client could rely on it."""
         trusted_ns = clock.monotonic_ns() + round(left() * 1e9) - ROUNDING_NS
         takes_ms = draws.below(WORK_MS)
         if draws.chance(CHANCE_SILENT):
@@ -74,9 +74,9 @@ class Holder(_User):
     """Takes one of a few locks, and writes with its token."""
 
     async def work(self, stop: asyncio.Event) -> None:
-        """Work until told to stop."""
+        """Take locks until `stop` is set."""
         while not stop.is_set():
-            with suppress(RequestError, LockLost):  # it got no lock, or the history has the hold
+            with suppress(RequestError, LockLost):  # not acquired, or already recorded
                 await self._hold(self._draws.pick(LOCKS))
 
     async def _hold(self, name: str) -> None:
@@ -103,10 +103,10 @@ class Holder(_User):
 
 
 class Worker(_User):
-    """Puts jobs, and takes somewhat more often, so that the queue stays short."""
+    """Enqueues jobs and consumes them, slightly faster, so that the queue stays short."""
 
     async def work(self, stop: asyncio.Event) -> None:
-        """Work until told to stop."""
+        """Enqueue and consume jobs until `stop` is set."""
         numbers = itertools.count(1)
         while not stop.is_set():
             if self._draws.chance(0.8):

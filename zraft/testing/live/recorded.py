@@ -1,9 +1,8 @@
-"""Clients that remember what they asked and what they were told, for the judge.
+"""Clients that record their operations for the linearizability checker.
 
-A `Recording` collects the operations of several clients of one cluster. It understands requests
-about single keys of the key-value store, which is what `zraft.testing.checker.linearizability` can
-judge. If a client changed keys in another way, `unjudged` says how, because a verdict on the rest
-would mean nothing.
+A `Recording` collects the operations of several clients of one cluster. It covers requests for
+single keys of the key-value store, which is what `zraft.testing.checker.linearizability` can check.
+Any other kind of write is listed in `unjudged`, because it makes a verdict on the rest meaningless.
 """
 
 from __future__ import annotations
@@ -39,11 +38,11 @@ from zraft.machine.kv.results import (
 from zraft.protocol.client import Consistency, Flag
 from zraft.testing.checker.history import Kind, Operation, Value
 
-_MAX_DIGITS = 100  # more than `incr` counts with; `int` refuses thousands
+_MAX_DIGITS = 100  # more than `incr` supports; `int` refuses thousands
 
 
 class Asked(NamedTuple):
-    """A request that has begun."""
+    """A recorded invocation that has no result yet."""
 
     process: str
     op: Kind
@@ -54,7 +53,7 @@ class Asked(NamedTuple):
 
 
 class Recording:
-    """What all clients of a cluster did with its keys, from the first request on."""
+    """The single-key operations of all clients of a cluster, from its first request on."""
 
     def __init__(self) -> None:
         """Begin with an empty store."""
@@ -63,14 +62,14 @@ class Recording:
         self._clients = 0
 
     def new_process(self) -> str:
-        """Return the name of one more client."""
+        """Return a process name for a new client."""
         self._clients += 1
         return f"c{self._clients}"
 
     def begin(
         self, process: str, body: bytes, consistency: Consistency, flags: Flag
     ) -> Asked | None:
-        """Note that a request begins; None if it is not about the present value of one key."""
+        """Record an invocation; None unless it concerns the current value of a single key."""
         if flags != Flag.NONE or consistency is Consistency.STALE:
             return None
         try:
@@ -80,25 +79,25 @@ class Recording:
         if asked is None:
             return None
         op, key, expected, value = asked
-        return Asked(process, op, str(_seen(key)), expected, value, clock.monotonic_ns())
+        return Asked(process, op, str(_decoded(key)), expected, value, clock.monotonic_ns())
 
     def _read(self, body: bytes) -> tuple[Kind, bytes, Value | None, Value | None] | None:
         match decode_query(body):
             case Get(key), 0:
                 return "get", key, None, None
             case _:
-                return None  # the past, or a range: nothing depends on such an answer
+                return None  # a historical or range read, which is safe to omit
 
     def _write(self, body: bytes) -> tuple[Kind, bytes, Value | None, Value | None] | None:
         match command := decode_command(body):
             case Put(key, value):
-                return "put", key, None, _seen(value)
+                return "put", key, None, _decoded(value)
             case Delete(key):
                 return "delete", key, None, None
             case Incr(key, by):
                 return "incr", key, None, by
             case Cas(key, expect, value):
-                return "cas", key, None if expect is None else _seen(expect), _seen(value)
+                return "cas", key, None if expect is None else _decoded(expect), _decoded(value)
             case Compact() | Grant() | Renew():  # these change no key
                 return None
             case Set():
@@ -109,7 +108,7 @@ class Recording:
                 return None
 
     def end(self, asked: Asked | None, outcome: CallResult | RequestError | None) -> None:
-        """Note an answer, or an error. None: the call was interrupted, and nobody knows."""
+        """Record a result or an error. None means an interrupted call with an unknown outcome."""
         if asked is None:
             return
         if isinstance(outcome, CallResult):
@@ -129,8 +128,8 @@ class Recording:
         self.operations.append(Operation(**asked._asdict(), **how))
 
 
-def _seen(data: bytes) -> Value:
-    """Return a value as the judge sees it: `incr` counts with the digits that `put` wrote."""
+def _decoded(data: bytes) -> Value:
+    """Decode a value for the checker. Digits become an int, because `incr` can add to them."""
     text = data.decode(errors="backslashreplace")
     digits = text.removeprefix("-")
     is_digits = len(digits) <= _MAX_DIGITS and digits.isascii() and digits.isdigit()
@@ -141,7 +140,7 @@ def _output(asked: Asked, body: bytes) -> Value | bool | None:
     match asked.op:
         case "get":
             item = decode_get_result(body).item
-            return None if item is None else _seen(item.value)
+            return None if item is None else _decoded(item.value)
         case "incr":
             return decode_incr_result(body).value
         case "delete":
@@ -153,7 +152,7 @@ def _output(asked: Asked, body: bytes) -> Value | bool | None:
 
 
 class RecordedClient(Client):
-    """A `zraft.Client` whose calls are in a recording."""
+    """A `zraft.Client` that adds its calls to a `Recording`."""
 
     def __init__(
         self, cluster: str, recording: Recording, *, timeout: float, environ: Mapping[str, str]
@@ -179,7 +178,7 @@ class RecordedClient(Client):
 
 
 class AsyncRecordedClient(AsyncClient):
-    """A `zraft.AsyncClient` whose calls are in a recording."""
+    """A `zraft.AsyncClient` that adds its calls to a `Recording`."""
 
     def __init__(
         self, cluster: str, recording: Recording, *, timeout: float, environ: Mapping[str, str]

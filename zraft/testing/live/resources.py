@@ -1,4 +1,4 @@
-"""What a process holds (file descriptors and memory), and what must not grow during a run.
+"""Detects leaks of file descriptors and memory in the nodes of a check run.
 
 A restarted node is compared with its previous process: the limits apply to a node across restarts.
 They are generous, because a leader holds more than a follower, and a node that sends a snapshot

@@ -1,16 +1,15 @@
-"""A check run: a cluster of its own, clients, faults, and the verdict.
+"""Runs one consistency test: a private cluster, clients, faults, and the verdict.
 
     up ──▶ load ──▶ faults for the given time ──▶ heal, everything runs, traffic flows again
-       ──▶ last reads of every key ──▶ down ──▶ the judge
+       ──▶ last reads of every key ──▶ down ──▶ check the history
 
 The run owns everything that it starts. The cluster lives in a temporary directory and is gone at
 the end, even after an interrupt. The run directory stays: `history.jsonl`, `faults.jsonl`,
 `run.json` with the verdict, and the logs of the processes. Traces, which are long, stay only if
 something was wrong: `zraft dashboard export --from` shows them.
 
-**A quiet run proves nothing.** If the clients got little done, if one kind of fault hardly ever
-happened, or if there was no traffic after the healing, the run is inconclusive, whatever the judge
-says about its history. A violation stays a violation.
+**A run without enough activity is inconclusive**: too few operations succeeded, one kind of fault
+hardly ever happened, or there was no traffic after the healing. A violation is reported regardless.
 """
 
 from __future__ import annotations
@@ -49,12 +48,12 @@ SETTLE_MS = 1_000  # of traffic after everything was healed
 WHOLE_MS = 30_000
 TELL_EVERY_MS = 2_000
 STEP_MS = (100, 900)  # between two faults
-ENOUGH_EVERY_MS = 6_000  # faults of each kind, at least
+ENOUGH_EVERY_MS = 6_000  # at least one fault per this time, shared among the kinds
 CRASHED = " crashed: "
 
 
 class RunSpec(msgspec.Struct, frozen=True, kw_only=True):
-    """What to run."""
+    """The parameters of a check run."""
 
     nemeses: list[str]
     time_ms: int
@@ -68,7 +67,7 @@ class RunSpec(msgspec.Struct, frozen=True, kw_only=True):
 
 @dataclass(slots=True)
 class Progress:
-    """News from a run in progress: what happened, or None for a mere count."""
+    """A progress report: the latest event, or None for a periodic count."""
 
     at_ms: int
     what: str | None
@@ -77,7 +76,7 @@ class Progress:
 
 @dataclass(slots=True)
 class RunResult:
-    """The result of a run. `shortfalls` say why it proves too little; if empty, it counts."""
+    """The result of a run. `shortfalls` lists the reasons why it is inconclusive, if any."""
 
     spec: RunSpec
     check: Verdict
@@ -103,7 +102,7 @@ def run_check(
     with _own_cluster(spec, directory, environ) as (cluster, variables):
         run = _Run(spec, directory, cluster, variables, tell)
         run.work()
-    tell(run.progress(f"judging {_merge_history(directory)} operations"))
+    tell(run.progress(f"checking {_merge_history(directory)} operations"))
     check = WORKLOADS[spec.workload].judge(directory / HISTORY)
     result = RunResult(
         spec, check, run.counts, run.faults, len(run.terms) - 1, run.shortfalls(), run.crashes
@@ -115,15 +114,15 @@ def run_check(
     return result
 
 
-class _Begun(msgspec.Struct):
+class _InvokeTime(msgspec.Struct):
     invoke: int
 
 
 def _merge_history(directory: Path) -> int:
-    """Make one file of what all clients saw, in the order in which they asked; count the lines."""
+    """Merge the clients' histories into one file, by invocation time; return the line count."""
     parts = [*directory.glob("clients-*.jsonl")]
     lines = [line for path in parts for line in path.read_bytes().splitlines(keepends=True)]
-    begun = msgspec.json.Decoder(_Begun)
+    begun = msgspec.json.Decoder(_InvokeTime)
     lines.sort(key=lambda line: begun.decode(line).invoke)
     (directory / HISTORY).write_bytes(b"".join(lines))
     for path in parts:
@@ -149,7 +148,7 @@ def _summary(result: RunResult) -> dict[str, Any]:
 def _own_cluster(
     spec: RunSpec, directory: Path, environ: Mapping[str, str]
 ) -> Iterator[tuple[Cluster, dict[str, str]]]:
-    """Start a cluster that is hidden from others; at the end, only its logs are left."""
+    """Start a private cluster; on exit, keep its logs and remove everything else."""
     base = Path(tempfile.mkdtemp(prefix="zc"))  # short: socket paths start with it
     home, sockets = base / "h", base / "r"
     for path in (home, sockets):
@@ -172,13 +171,13 @@ def _keep_logs(source: Path, target: Path) -> None:
     for path in sorted(source.glob("*/*")):
         is_log = path.name.startswith(("log.jsonl", "trace.jsonl"))
         if is_log or (path.name == "err" and path.stat().st_size):
-            place = target / path.parent.name
-            place.mkdir(parents=True, exist_ok=True)
-            shutil.move(path, place / path.name)
+            folder = target / path.parent.name
+            folder.mkdir(parents=True, exist_ok=True)
+            shutil.move(path, folder / path.name)
 
 
 class _Run:
-    """The run while the cluster lives."""
+    """The phases of a run that need the cluster."""
 
     def __init__(
         self,
@@ -196,28 +195,28 @@ class _Run:
         self._directory = directory
         self._cluster = cluster
         self._variables = variables
-        self._tell = tell
+        self._report = tell
         self._workload = WORKLOADS[spec.workload]
-        self._field = Field(cluster, random.Random(spec.seed))
+        self._target = Field(cluster, random.Random(spec.seed))
         self._nemeses: dict[str, Nemesis] = {kind: NEMESES[kind]() for kind in spec.nemeses}
         self._active: list[Strike] = []
         self._began_ms = clock.now_ms()
-        self._told_ms = 0
+        self._reported_ms = 0
         self._ok_after_heal = 0
         self._resources: dict[str, Resources] = {}
 
     def progress(self, what: str | None) -> Progress:
-        """Return the current news."""
+        """Return a progress report with the current counts."""
         return Progress(clock.now_ms() - self._began_ms, what, self.counts)
 
     def work(self) -> None:
-        """Load, break, heal, read everything again."""
+        """Run the load and the faults, heal the cluster, and do the final reads."""
         drivers = Drivers(self._workload.module, self._load_specs(), self._variables)
         try:
             drivers.wait_for_traffic()
             self._resources = self._measure()
             self._began_ms = clock.now_ms()
-            self._rage(drivers)
+            self._run_faults(drivers)
             self._heal(drivers)
             before = drivers.counts.ok
             drivers.watch(SETTLE_MS)
@@ -246,7 +245,7 @@ class _Run:
         specs = [
             LoadSpec(
                 cluster=NAME,
-                nodes=self._field.names,
+                nodes=self._target.names,
                 clients=roles.clients[number::PROCESSES],
                 watchers=roles.watchers[number::PROCESSES],
                 holders=roles.holders[number::PROCESSES],
@@ -261,19 +260,19 @@ class _Run:
         ]
         return [one for one in specs if one.clients or one.holders or one.workers]
 
-    def _rage(self, drivers: Drivers) -> None:
-        """Break things until the time is up."""
-        rng = self._field.rng
+    def _run_faults(self, drivers: Drivers) -> None:
+        """Inject faults until the time is up."""
+        rng = self._target.rng
         end_ms = self._began_ms + self._spec.time_ms
         while (now_ms := clock.now_ms()) < end_ms:
             self._undo_due(now_ms)
             self.counts = drivers.counts
             kinds = [kind for kind in self._nemeses if not self._is_active(kind)]
             if kinds:
-                self._strike(rng.choice(kinds))
-            elif now_ms >= self._told_ms + TELL_EVERY_MS:
-                self._told_ms = now_ms
-                self._tell(self.progress(None))
+                self._inject(rng.choice(kinds))
+            elif now_ms >= self._reported_ms + TELL_EVERY_MS:
+                self._reported_ms = now_ms
+                self._report(self.progress(None))
             self._note_term()
             drivers.watch(max(1, min(rng.randint(*STEP_MS), end_ms - clock.now_ms())))
 
@@ -281,17 +280,17 @@ class _Run:
         """Return whether a kind must wait. Link faults do; kills and pauses may overlap."""
         return kind not in PILING and any(strike.kind == kind for strike in self._active)
 
-    def _strike(self, kind: str) -> None:
-        strike = self._nemeses[kind].strike(self._field)
+    def _inject(self, kind: str) -> None:
+        strike = self._nemeses[kind].strike(self._target)
         if strike is not None:
             self._active.append(strike)
-            self._told_ms = clock.now_ms()
-            self._tell(self.progress(strike.what))
+            self._reported_ms = clock.now_ms()
+            self._report(self.progress(strike.what))
 
     def _undo_due(self, now_ms: int) -> None:
         for strike in [strike for strike in self._active if strike.until_ms <= now_ms]:
             self._active.remove(strike)
-            self._nemeses[strike.kind].undo(self._field, strike)
+            self._nemeses[strike.kind].undo(self._target, strike)
             if strike.hits != 0:
                 self.faults[strike.kind] += 1
             with open(self._directory / "faults.jsonl", "ab") as file:
@@ -317,7 +316,7 @@ class _Run:
         self._cluster.wait_for(["leader"], timeout_ms=WHOLE_MS)
         self._note_term()
         self.counts = drivers.counts
-        self._tell(self.progress("everything healed"))
+        self._report(self.progress("everything healed"))
 
     def _read_last(self) -> None:
         with (
@@ -325,11 +324,11 @@ class _Run:
             (self._directory / "clients-last.jsonl").open("wb") as file,
         ):
             for read in self._workload.read_last:
-                lines = read(client, self._field.names, self._spec.keys)
+                lines = read(client, self._target.names, self._spec.keys)
                 file.writelines(line + b"\n" for line in lines)
 
     def _note_crashes(self) -> None:
-        """Record every process that ended without being told to, and machines that differ."""
+        """Record unexpected process exits, and state hashes that differ between nodes."""
         for name, row in self._cluster.table().items():
             end = row.last_exit
             if end is not None and not end.expected:
@@ -345,7 +344,7 @@ class _Run:
                 self.crashes.append(f"the nodes' states differ: {hashes}")
 
     def shortfalls(self) -> list[str]:
-        """Say why this run proves too little."""
+        """Return the reasons why this run is inconclusive."""
         spec = self._spec
         found = []
         enough = self._workload.enough_per_s * spec.time_ms // 1000

@@ -1,15 +1,15 @@
-"""The load of a check run on the store: clients that write transactions, and others that watch.
+"""The load process for store workloads: clients that run transactions, and watchers.
 
     python -m zraft.testing.live.store_load SPEC          SPEC: a LoadSpec as JSON
 
-This is a program as users write them: each client is an `AsyncClient` in one event loop. Writers
-run transactions over several keys, read keys as they are or as they were, hold leases, and now and
-then compact the store. Watchers hear what changes. Some leave, and go on later where they stand, or
-ask a single node. The first watcher hears of all keys from the beginning on, because only watchers
-can tell what became of a write whose outcome is unknown. `recipe_load` has more clients.
+It uses the public API: each client is an `AsyncClient`, all in one event loop. Writers run
+multi-key transactions, read current and historical values, hold leases, and occasionally compact
+the store. Some watchers disconnect and later resume, or use a single node. The first watcher, the
+witness, covers all keys from the first revision, because only watch events reveal the outcome of an
+unacknowledged write. The lock and queue clients are in `recipe_load`.
 
-When the load is told to stop, the writers end first. The watchers go on until they have heard of
-everything that was written here.
+When the load is stopped, the writers finish first. The watchers continue until they have received
+everything that this process wrote.
 
 Input and output are those of `zraft.testing.live.load`.
 """
@@ -39,23 +39,23 @@ from zraft.testing.live.recipe_load import Holder, PausingClient, Worker, outcom
 from zraft.testing.rng import Draws
 
 TTL_MS = (300, 1500)
-CHANCE_LEASE = 0.02  # of a writer without a lease, to take one before a request
+CHANCE_LEASE = 0.02  # per request, that a writer without a lease takes one
 CHANCE_RENEW = 0.05
 COMPACT_EVERY_MS = 4_000
-CHANCE_LEAVE = 0.02  # of a watcher, after an answer
+CHANCE_LEAVE = 0.02  # per response, that a watcher disconnects
 AWAY_MS = 500
-PATIENCE_S = 1.0  # of a watcher with a single node
+PATIENCE_S = 1.0  # the timeout of a watcher that uses a single node
 
 
 class Recorder:
-    """Writes the history, and counts."""
+    """Writes the history file and counts outcomes."""
 
     def __init__(self, file: BinaryIO) -> None:
         self.counts = Counts()
         self.written = 1
         """The newest revision that a writer here has seen."""
         self.witnessed = 1
-        """The first watcher here has heard everything up to this revision."""
+        """The revision up to which the witness has received all events."""
         self._file = file
 
     def write(self, line: Line) -> None:
@@ -65,32 +65,32 @@ class Recorder:
             setattr(self.counts, line.status, getattr(self.counts, line.status) + 1)
 
     def tell(self) -> None:
-        """Say on standard output what has ended so far."""
+        """Flush the history and print the counts."""
         self._file.flush()
-        with contextlib.suppress(BrokenPipeError):  # the run was killed; our stdin says so, too
+        with contextlib.suppress(BrokenPipeError):  # the run was killed; stdin is closed too
             os.write(STDOUT, msgspec.json.encode(self.counts) + b"\n")
 
 
 class Writer:
-    """A client with one request at a time. After an unknown outcome it goes on under a new name."""
+    """A client with one request at a time. It takes a new name after an unknown outcome."""
 
     def __init__(
-        self, spec: LoadSpec, number: int, client: zraft.AsyncClient, to: Recorder
+        self, spec: LoadSpec, number: int, client: zraft.AsyncClient, recorder: Recorder
     ) -> None:
         self._spec = spec
         self._number = number
         self._kv = client.kv
         self._client = client
-        self._recorder = to
+        self._recorder = recorder
         self._draws = Draws(spec.seed, f"writer {number}")
         self._user = StoreUser(self._draws, number, spec.keys)
-        self._lives = 0
+        self._incarnation = 0
         self._ttl_ms = 0
-        self._old = 1  # a revision
+        self._compact_at = 1  # the revision to compact next
         self._compact_ms = 0
 
     async def work(self, stop: asyncio.Event) -> None:
-        """Work until it is told to stop."""
+        """Run transactions until `stop` is set."""
         draws = self._draws
         while not stop.is_set():
             due_ms = clock.now_ms() + self._spec.interval_ms
@@ -98,17 +98,17 @@ class Writer:
                 await self._hold()
             if self._number == self._spec.clients[0] and self._compact_ms <= clock.now_ms():
                 await self._compact()
-            await self._ask()
+            await self._run_txn()
             await asyncio.sleep(max(0, due_ms - clock.now_ms()) / 1000)
 
     async def _compact(self) -> None:
-        with contextlib.suppress(RequestError):  # somebody else did it before, or nobody can now
-            await self._kv.compact(self._old)
-        self._old = self._recorder.witnessed
+        with contextlib.suppress(RequestError):  # already compacted, or the cluster is unavailable
+            await self._kv.compact(self._compact_at)
+        self._compact_at = self._recorder.witnessed
         self._compact_ms = clock.now_ms() + COMPACT_EVERY_MS
 
-    async def _ask(self) -> None:
-        txn = self._user.draw(f"c{self._number}.{self._lives}", clock.monotonic_ns())
+    async def _run_txn(self) -> None:
+        txn = self._user.draw(f"c{self._number}.{self._incarnation}", clock.monotonic_ns())
         draws = self._draws
         node = draws.pick(self._spec.nodes) if draws.chance(CHANCE_OWN_NODE) else None
         try:
@@ -116,11 +116,11 @@ class Writer:
         except RequestError as error:
             note: dict[str, object] = {"error": error.what, "why": error.why}
             if outcome_of(error) == "unknown":
-                self._lives += 1
+                self._incarnation += 1
                 self._recorder.write(replace(txn, note=note))
             else:
                 if isinstance(error, InvalidCommand):
-                    self._user.lease = 0  # it has ended
+                    self._user.lease = 0  # the lease expired
                 ended_ns = clock.monotonic_ns()
                 self._recorder.write(replace(txn, status="fail", return_ns=ended_ns, note=note))
             return
@@ -131,7 +131,7 @@ class Writer:
         self._recorder.write(txn)
 
     async def _hold(self) -> None:
-        """Take a lease, or renew it; who is late takes another one next time."""
+        """Take a lease or renew it; an expired one is replaced on the next call."""
         lease, invoke_ns = self._user.lease, clock.monotonic_ns()
         try:
             if not lease:
@@ -141,7 +141,7 @@ class Writer:
                 self._user.lease = 0
                 return
         except RequestError:
-            self._user.lease = 0  # it ends by itself, if there is one
+            self._user.lease = 0  # the lease, if granted, is left to expire
             return
         self._user.lease = lease
         self._recorder.write(
@@ -157,27 +157,27 @@ class Writer:
 
 
 class Watcher:
-    """A client that watches. If it comes too late it missed something, and has a new name."""
+    """A client that watches a prefix. After a `Compacted` error it restarts under a new name."""
 
     def __init__(
-        self, spec: LoadSpec, number: int, client: zraft.AsyncClient, to: Recorder
+        self, spec: LoadSpec, number: int, client: zraft.AsyncClient, recorder: Recorder
     ) -> None:
         self._spec = spec
         self._number = number
         self._kv = client.kv
-        self._recorder = to
+        self._recorder = recorder
         self._draws = Draws(spec.seed, f"watcher {number}")
-        self._lives = 0
+        self._incarnation = 0
         self._prefix = PREFIX + (
             str(self._draws.below(spec.keys)) if self._draws.chance(0.5) else ""
         )
-        self._through: int | None = None  # it begins with what comes
+        self._through: int | None = None  # None: start at the current revision
         self._is_witness = number == min(spec.watchers)
         if self._is_witness:
             self._prefix, self._through = PREFIX, 1
 
     async def work(self, last: asyncio.Future[int]) -> None:
-        """Watch until it has heard of everything up to a revision, once that is known."""
+        """Watch until `last` is set and all events up to that revision have arrived."""
         while not (last.done() and self._through is not None and self._through >= last.result()):
             draws = self._draws
             alone = draws.chance(CHANCE_OWN_NODE)
@@ -190,10 +190,10 @@ class Watcher:
             try:
                 await self._listen(changes, last)
             except Compacted as error:
-                self._lives += 1
+                self._incarnation += 1
                 self._through = error.oldest - 1
             except RequestError:
-                continue  # where it stands, and perhaps with another node
+                continue  # resume at the same revision, perhaps on another node
             if not last.done():
                 await asyncio.sleep(draws.below(AWAY_MS) / 1000)
 
@@ -202,31 +202,35 @@ class Watcher:
     ) -> None:
         invoke_ns = clock.monotonic_ns()
         while True:
-            told = await anext(changes)
+            response = await anext(changes)
             self._recorder.write(
                 Heard(
-                    process=f"w{self._number}.{self._lives}",
+                    process=f"w{self._number}.{self._incarnation}",
                     prefix=self._prefix,
-                    after=told.through if self._through is None else self._through,
-                    through=told.through,
-                    newest=told.revision,
-                    events=[item_of(event) for event in told.events],
+                    after=response.through if self._through is None else self._through,
+                    through=response.through,
+                    newest=response.revision,
+                    events=[item_of(event) for event in response.events],
                     invoke_ns=invoke_ns,
                     return_ns=clock.monotonic_ns(),
-                    note={"node": told.node, "index": told.index, "term": told.term},
+                    note={"node": response.node, "index": response.index, "term": response.term},
                 )
             )
-            self._through = told.through
-            if not told.events and told.through == told.revision:  # that ends a subscription
+            self._through = response.through
+            if (
+                not response.events and response.through == response.revision
+            ):  # that ends a subscription
                 invoke_ns = clock.monotonic_ns()
             if self._is_witness:
-                self._recorder.witnessed = told.through
-            if self._draws.chance(CHANCE_LEAVE) or (last.done() and told.through >= last.result()):
+                self._recorder.witnessed = response.through
+            if self._draws.chance(CHANCE_LEAVE) or (
+                last.done() and response.through >= last.result()
+            ):
                 return
 
 
 async def run(spec: LoadSpec, recorder: Recorder) -> None:
-    """Let all clients work until told to stop, and until the watchers have heard of all that."""
+    """Run all clients until stdin closes and the watchers have caught up."""
     loop = asyncio.get_running_loop()
     stop, last = asyncio.Event(), loop.create_future()
     loop.add_reader(STDIN, stop.set)
@@ -237,7 +241,7 @@ async def run(spec: LoadSpec, recorder: Recorder) -> None:
             clients.push_async_callback(one.close)
             return one
 
-        telling = tasks.create_task(_tell(recorder))
+        reporting = tasks.create_task(_report_periodically(recorder))
         watching = [
             tasks.create_task(Watcher(spec, number, await client(), recorder).work(last))
             for number in spec.watchers
@@ -255,18 +259,18 @@ async def run(spec: LoadSpec, recorder: Recorder) -> None:
         await asyncio.gather(*writing)
         last.set_result(recorder.written)
         await asyncio.gather(*watching)
-        telling.cancel()
+        reporting.cancel()
     recorder.tell()
 
 
-async def _tell(recorder: Recorder) -> None:
+async def _report_periodically(recorder: Recorder) -> None:
     while True:
         recorder.tell()
         await asyncio.sleep(TELL_EVERY_MS / 1000)
 
 
 def main() -> None:
-    """Run what the command line says."""
+    """Run the `LoadSpec` given on the command line."""
     spec = msgspec.json.decode(sys.argv[1], type=LoadSpec)
     with Path(spec.path).open("wb") as file:
         asyncio.run(run(spec, Recorder(file)))

@@ -1,4 +1,4 @@
-"""The cluster as a nemesis sees it, and the rules for breaking it."""
+"""The cluster under test, as the nemeses use it."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class Strike:
 
 
 class Field:
-    """The cluster as a nemesis sees it, and the rules for breaking it."""
+    """The cluster, its node names and the run's random generator; chooses the victims of faults."""
 
     def __init__(self, cluster: Cluster, rng: random.Random) -> None:
         self.cluster = cluster
@@ -37,17 +37,17 @@ class Field:
         return None if seen is None else seen.leader
 
     def victim(self) -> str | None:
-        """Return a node to break, every other time the leader; None if enough are broken.
+        """Return a node to break, half of the time the leader; None if enough are broken.
 
-        Usually a majority stays intact, so that there is something to get wrong. One time in eight,
+        Usually a majority stays intact, so that requests can still succeed. One time in eight,
         there is no limit.
         """
         rows = self.cluster.table()
-        whole = [name for name in self.names if name in rows and rows[name].state == "running"]
+        running = [name for name in self.names if name in rows and rows[name].state == "running"]
         limit = len(self.names) if self.rng.random() < 0.125 else (len(self.names) - 1) // 2
-        if not whole or len(self.names) - len(whole) >= limit:
+        if not running or len(self.names) - len(running) >= limit:
             return None
         leader = self.leader()
-        if leader in whole and self.rng.random() < 0.5:
+        if leader in running and self.rng.random() < 0.5:
             return leader
-        return self.rng.choice(whole)
+        return self.rng.choice(running)

@@ -1,4 +1,4 @@
-"""What clients do in a check run, what is read at its end, and who judges it."""
+"""The workloads of `zraft check run`."""
 
 from __future__ import annotations
 
@@ -42,27 +42,27 @@ class Roles(NamedTuple):
 
 
 class Workload(NamedTuple):
-    """See the module. Some percent of the clients watch, hold locks or work; the others write."""
+    """A load program, its final reads, its checker, and the percentage of clients in each role."""
 
     module: str  # the program of a load process
     read_last: Sequence[Callable[[Client, Sequence[str], int], Iterator[bytes]]]
-    """Each returns lines of the history: what the nodes, or so many keys, hold in the end."""
+    """Final reads. Each takes the nodes and the key count, and yields history lines."""
     judge: Callable[[Path], Verdict]
     watching: int = 0
     holding: int = 0
     working: int = 0
     enough_per_s: int = 20
-    """So many operations must succeed. Holding a lock or doing a job takes several requests."""
+    """Required successes per second. Holding a lock or doing a job takes several requests."""
 
     def deal(self, clients: int) -> Roles:
-        """Give each of so many clients its role."""
+        """Assign roles to `clients` clients; those without a special role write."""
         shares = accumulate((0, self.watching, self.holding, self.working))
         borders = [clients * percent // 100 for percent in (*shares, 100)]
         return Roles._make([*range(begin, end)] for begin, end in pairwise(borders))
 
 
 def _last_of_registers(client: Client, _: Sequence[str], keys: int) -> Iterator[bytes]:
-    """Read every key again: at the latest, a lost acknowledged write shows here."""
+    """Read every key again, which reveals any lost acknowledged write."""
     for number in range(keys):
         key = f"k{number}"
         invoke_ns = clock.monotonic_ns()
@@ -82,7 +82,7 @@ def _last_of_registers(client: Client, _: Sequence[str], keys: int) -> Iterator[
 
 
 def _last_of_store(client: Client, nodes: Sequence[str], _: int) -> Iterator[bytes]:
-    """Read all keys, and from each node everything that it still knows of the past."""
+    """Read all keys, and the retained watch history of each node."""
     read = Txn(
         process="last", then=[Scan(PREFIX)], invoke_ns=clock.monotonic_ns(), status="unknown"
     )
@@ -94,7 +94,9 @@ def _last_of_store(client: Client, nodes: Sequence[str], _: int) -> Iterator[byt
         while through < read.revision:
             asked_ns = clock.monotonic_ns()
             try:
-                told = next(client.kv.changes(PREFIX, from_revision=through + 1, within=0, at=node))
+                response = next(
+                    client.kv.changes(PREFIX, from_revision=through + 1, within=0, at=node)
+                )
             except Compacted as error:
                 through = error.oldest - 1
                 continue
@@ -103,18 +105,18 @@ def _last_of_store(client: Client, nodes: Sequence[str], _: int) -> Iterator[byt
                     process=f"last of {node}",
                     prefix=PREFIX,
                     after=through,
-                    through=told.through,
-                    newest=told.revision,
-                    events=[item_of(event) for event in told.events],
+                    through=response.through,
+                    newest=response.revision,
+                    events=[item_of(event) for event in response.events],
                     invoke_ns=asked_ns,
                     return_ns=clock.monotonic_ns(),
                 )
             )
-            through = told.through
+            through = response.through
 
 
 def _last_of_queue(client: Client, *_: object) -> Iterator[bytes]:
-    """Empty the queue. A job that never becomes visible stays, and the judge calls it lost."""
+    """Drain the queue. A job that never becomes visible is reported as lost."""
     queue = client.queue(QUEUE)
     with suppress(TimedOut):
         while queue.size():
@@ -132,26 +134,26 @@ def _last_of_queue(client: Client, *_: object) -> Iterator[bytes]:
             yield encode_line(delivered)
 
 
-def _judge_registers(path: Path) -> CheckResult:
+def _check_registers(path: Path) -> CheckResult:
     return check_history(read_history(path), timeout_ms=JUDGE_MS)
 
 
-def _judge_store(path: Path) -> StoreResult:
+def _check_store(path: Path) -> StoreResult:
     return check_store(read_store_history(path))
 
 
 WORKLOADS = {
-    "register": Workload(load.__name__, [_last_of_registers], _judge_registers),
-    "txn": Workload(store_load.__name__, [_last_of_store], _judge_store),
-    "watch": Workload(store_load.__name__, [_last_of_store], _judge_store, watching=75),
-    "lock": Workload(store_load.__name__, [], _judge_store, holding=100, enough_per_s=5),
+    "register": Workload(load.__name__, [_last_of_registers], _check_registers),
+    "txn": Workload(store_load.__name__, [_last_of_store], _check_store),
+    "watch": Workload(store_load.__name__, [_last_of_store], _check_store, watching=75),
+    "lock": Workload(store_load.__name__, [], _check_store, holding=100, enough_per_s=5),
     "queue": Workload(
-        store_load.__name__, [_last_of_queue], _judge_store, working=100, enough_per_s=5
+        store_load.__name__, [_last_of_queue], _check_store, working=100, enough_per_s=5
     ),
     "mixed": Workload(
         store_load.__name__,
         [_last_of_store, _last_of_queue],
-        _judge_store,
+        _check_store,
         watching=50,
         holding=20,
         working=10,

@@ -1,19 +1,25 @@
-"""The deterministic simulator: production `Server`, `Wal` and `KV` in a world made from one seed.
+"""The deterministic simulator: the production `Server`, `Wal` and `KV` in a simulated world.
 
-Everything around them is simulated: network, disks, processes, clocks, clients, and bad luck. One
-seed decides all of it, so you can repeat a failing run step by step.
+The network, disks, processes, clocks, clients and faults are simulated. One seed determines all of
+them, so a failing run can be replayed step by step.
 
-    agenda      the heap of what happens when             draws       randomness, by stream
-    plan        what a seed decides before it starts      clock       a node's drifting clock
-    network     links that lose, delay, duplicate, cut    storage     the log and its true shadow
-    node        one simulated process around a `Server`   clients     `ClientCore`s that never rest
-    nemesis     what breaks, and when                     invariants  what must hold after each step
-    places      which host a node is on                   hosts       how they and their wires fail
-    finding     how nodes on several hosts meet           sleepers    who misses changes of members
-    marks       which rare situations were reached        trace       the hash, and the last steps
-    world       connects all these                        runner      one seed from start to verdict
-    campaign    many seeds, on all cores, resumable        own_*       for a user's own machine
+    runner     runs the phases of one seed and returns its outcome
+    plan       the settings, faults and workload that a seed selects
+    world      creates and connects the parts of one run
+    scene      the plan, scheduler, trace and marks that all parts share
+    env/       simulated time, disks, network and node processes
+    clients/   simulated clients
+    faults/    fault injection and simulated operators
+    checks/    invariants and history checks
+    marks      coverage counters for rare situations
+    trace      the trace hash and the last steps of a run
+    listener   the interface for observing a run
+    recorder   a listener that produces log lines for the dashboard
+    report     an outcome as JSON or text
+    campaign   runs many seeds in parallel, resumably
+    worker     the worker process of a campaign
+    on_dask    runs a campaign on a Dask cluster
 
 These rules keep it deterministic: draw with `random()` and `getrandbits()` only; never iterate over
-a set; no real clock, no `id()` and no `hash()` may decide anything.
+a set; never depend on a real clock, `id()` or `hash()`.
 """

@@ -1,9 +1,9 @@
-"""Many seeds over several processes, resumable: `scripts/campaign --seeds 0..3000 --time 30`.
+"""Run many seeds in parallel, resumably: `scripts/campaign --seeds 0..3000 --time 30`.
 
-The first line of the progress file says what is run; then there is one line per finished seed. If
-you start a campaign again with the same file, it continues where it stopped. A campaign with
-another version, Python or time refuses the file, because its seeds mean different runs. A campaign
-fails if a seed failed, or if it never reached one of the situations that every campaign must reach.
+The progress file has a header line, then one line per finished seed. A campaign that is restarted
+with the same file continues where it stopped. The file is refused if the zraft version, Python
+version or simulated time differs, because the same seeds would give different runs. A campaign
+fails if a seed fails, or if no seed reaches one of the required marks.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ FORMAT = "zraft.sim.campaign/1"
 
 @dataclass(slots=True)
 class Totals:
-    """The sum of a campaign's seeds."""
+    """The totals over a campaign's finished seeds."""
 
     seeds: int = 0
     events: int = 0
@@ -71,7 +71,7 @@ class Totals:
             "  faults: " + ", ".join(f"{kind} {n}" for kind, n in sorted(self.faults.items())),
         ]
         if self.undecided_keys:
-            lines.append(f"  the judge gave up on {self.undecided_keys} keys")
+            lines.append(f"  the checker gave up on {self.undecided_keys} keys")
         for mark in REQUIRED:
             lines.append(f"  {self.marks.get(mark, 0):8}  {mark}: {REQUIRED[mark]}")
         for document in self.failed:
@@ -84,7 +84,7 @@ class Worker:
     """One process of a campaign, and the seed that it is running."""
 
     def __init__(self, time_s: float, bug: str | None = None) -> None:
-        """Start the process; with `bug`, it has one of the zoo."""
+        """Start the process; `bug` names a bug from the zoo to plant in it."""
         self.seed: int | None = None
         self.since_ms = 0
         self._bytes = b""
@@ -104,7 +104,7 @@ class Worker:
         self.fd = self.process.stdout.fileno()
 
     def give(self, seed: int) -> None:
-        """Make it run a seed."""
+        """Send a seed to the process."""
         self.seed, self.since_ms = seed, clock.monotonic_ms()
         stdin = self.process.stdin
         assert stdin is not None
@@ -124,7 +124,7 @@ class Worker:
         return document
 
     def run(self, seed: int) -> dict[str, Any]:
-        """Make it run a seed, and wait for the outcome."""
+        """Run a seed in the process and wait for its outcome."""
         self.give(seed)
         while (document := self.read()) is None:
             pass
@@ -148,7 +148,7 @@ class Progress:
         self.done: set[int] = set()
         self.totals = Totals()
         self._path = path
-        self._told_ms = clock.monotonic_ms()
+        self._reported_ms = clock.monotonic_ms()
         python = ".".join(platform.python_version_tuple()[:2])
         head = {"format": FORMAT, "version": __version__, "python": python, "time_s": time_s}
         if path is None:
@@ -178,9 +178,9 @@ class Progress:
                 file.write(msgspec.json.encode(kept if document["ok"] else document) + b"\n")
 
     def tell(self, waiting: int) -> None:
-        """Say how far the campaign is, if the last time was a while ago."""
-        if clock.monotonic_ms() - self._told_ms > REPORT_MS:
-            self._told_ms = clock.monotonic_ms()
+        """Print the progress, at most once per `REPORT_MS`."""
+        if clock.monotonic_ms() - self._reported_ms > REPORT_MS:
+            self._reported_ms = clock.monotonic_ms()
             done, failed = self.totals.seeds, len(self.totals.failed)
             sys.stderr.write(f"{done} seeds done, {waiting} to go, {failed} failed\n")
 
@@ -193,7 +193,7 @@ def run_campaign(
     progress: Progress,
     tell: bool = False,
 ) -> Totals:
-    """Run the seeds that `progress` does not have; return the sum of all.
+    """Run the seeds that are not in `progress` yet; return the totals of the campaign.
 
     Raises:
         ChildProcessError: a process ended, or hangs.
@@ -244,7 +244,7 @@ def _on_dask(scheduler: str, seeds: range, time_s: float, progress: Progress) ->
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Run a campaign from the command line; return 0 if all is well."""
+    """Run a campaign from the command line; return 0 if it passes."""
     parser = argparse.ArgumentParser(prog="scripts/campaign", description=__doc__)
     parser.add_argument("--seeds", type=parse_seeds, default=range(200), help="A..B (0..200)")
     parser.add_argument("--time", type=float, default=15.0, help="simulated seconds per seed (15)")

@@ -1,4 +1,4 @@
-"""Who hears what happens in a simulated world, beside the checks. Usually nobody."""
+"""The interface for observing a simulated run."""
 
 from __future__ import annotations
 
@@ -15,22 +15,22 @@ Life = Literal["started", "stopped", "killed", "paused", "resumed"]
 
 
 class Listener:
-    """Does nothing. `zraft.testing.sim.recorder` writes down what it hears."""
+    """An observer whose methods do nothing; `Recorder` overrides them."""
 
     def on_world(self, world: World) -> None:
-        """The world is complete, and nothing has happened yet."""
+        """Called once the world is built, before anything happens."""
 
     def on_life(self, member_id: MemberId, what: Life) -> None:
-        """A process starts or ends, or is paused or resumed."""
+        """Called when a process starts, ends, is paused or is resumed."""
 
     def on_notice(self, member_id: MemberId, notice: Notice) -> None:
-        """A core has reported a fact."""
+        """Called for each notice from a core."""
 
     def on_sent(self, message: Message) -> None:
-        """A message left its sender."""
+        """Called when a message is sent."""
 
     def on_lost(self, message: Message) -> None:
-        """It will never arrive: a fault took it, or nobody is there."""
+        """Called when a message is dropped by a fault, or because its receiver is down."""
 
     def on_arrived(self, message: Message) -> None:
-        """It reached its receiver; `message` is the object that was sent."""
+        """Called when a message is delivered; `message` is the object that was sent."""

@@ -1,8 +1,8 @@
 """Run the seeds of a campaign on a Dask cluster: `scripts/campaign --dask tcp://scheduler:8786`.
 
-Dask finds workers, and gives the seeds of a lost one to the others. A worker starts the program
-that a campaign on one machine uses, too, once for each seed: seeds don't share a process with the
-worker's threads, and a worker that has been up for weeks runs the zraft that is installed now.
+Dask schedules the seeds, and reassigns those of a lost worker. For each seed, the Dask worker
+starts the same subprocess as a local campaign does. So seeds do not share a process with the
+worker's threads, and a long-running worker uses the zraft that is currently installed.
 """
 
 from __future__ import annotations
@@ -30,14 +30,17 @@ TASK = """(
         timeout=timeout_s,
     ),
 )"""
-"""What a worker evaluates. It is text, because a worker that can't unpickle its task ends: this one
-needs neither zraft nor our Python, so a worker that lacks them can say so."""
+"""The expression that a Dask worker evaluates.
+
+It is text because a worker exits if it cannot unpickle a task. This one needs neither zraft nor the
+same Python version, so a worker that lacks them can report the error.
+"""
 
 
 def run_campaign_on_dask(
     scheduler: str, seeds: Iterable[int], *, time_s: float, progress: Progress
 ) -> Totals:
-    """Run the seeds that `progress` does not have; return the sum of all.
+    """Run the seeds that are not in `progress` yet; return the totals of the campaign.
 
     Raises:
         ConfigError: no scheduler answers, or a worker has another zraft or Python.
@@ -66,7 +69,7 @@ def run_campaign_on_dask(
 
 
 def _outcome(worker: str, process: subprocess.CompletedProcess[bytes], own: str) -> dict[str, Any]:
-    """Return what a worker's process found out; ConfigError if it was not our program."""
+    """Parse a worker's outcome; ConfigError if it failed or ran another version."""
     if process.returncode != 0:
         raise ConfigError(
             f"the worker {worker} could not run a seed",

@@ -1,4 +1,4 @@
-"""What a seed decides before anything happens (swarm testing).
+"""The settings, faults and workload that a seed selects before its run (swarm testing).
 
 Each kind of fault is on or off for a whole seed, and those that are on have their own rates. A run
 with all faults at once would hide what a run with two faults shows. Settings are drawn too: small
@@ -40,7 +40,7 @@ FAULTS = (
 
 HOST_FAULTS = ("host-power", "cut-wire", "firewall")
 HOSTS_SHARE = 0.4
-"""How many worlds spread their nodes over several hosts."""
+"""The share of worlds that spread their nodes over several hosts."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,10 +69,10 @@ class Plan:
     sync_us: int
     slow_sync: float
     slow_sync_us: int
-    apply_us: int  # per look at the clock while applying
+    apply_us: int  # per clock read while applying
 
     drifts_ppm: tuple[int, ...]
-    hint: float  # that a survivor learns of a death at once
+    hint: float  # probability that a peer gets a peer-down hint after a crash
     late_hint: float
 
     faults: tuple[tuple[str, float], ...]  # kind and weight
@@ -85,37 +85,37 @@ class Plan:
     processes: int
     think_us: int  # mean
     timeout_ms: int
-    scatter: float  # that an operation goes only to a node drawn at random
+    scatter: float  # probability that an operation goes only to a random node
     keys: int
-    padding_bytes: int  # of values, at most
+    padding_bytes: int  # the most padding in a value
     heals_all: bool
 
-    sessions: float = 0.0  # of the clients: their writes have names and are repeated
-    resolves: float = 0.0  # of their unknown outcomes: they ask what became of them
-    closes: float = 0.0  # that a client ends its session after an operation
-    lease_reads: float = 0.0  # of the reads; with leases on
+    sessions: float = 0.0  # share of clients that write in sessions and retry
+    resolves: float = 0.0  # share of unknown outcomes that those clients resolve
+    closes: float = 0.0  # probability that a client ends its session after an operation
+    lease_reads: float = 0.0  # share of reads, if leases are on
     stale_reads: float = 0.0
-    bounded: float = 0.0  # of the stale ones
+    bounded: float = 0.0  # share of stale reads that have a staleness bound
     bound_ms: int = 1
 
     spares: int = 0  # nodes that are not members at first
     change_gap_us: int = 0  # mean time between changes of membership; 0: none
 
     upgrade_us: int = 0  # nodes that start earlier run an older version
-    old_level: int = NEWEST.number - 1  # the highest that this version can run
+    old_level: int = NEWEST.number - 1  # the highest feature level of that version
     turn_us: int = 50  # how long a turn of a node takes, besides its disk
 
     hosts: tuple[int, ...] = ()  # the host of each member; none: all share one
-    far_us: int = 0  # how much longer a message takes to another host
-    loss: float = 0.0  # that a packet between hosts is lost, and sent again
+    far_us: int = 0  # extra latency between hosts
+    loss: float = 0.0  # probability that a packet between hosts is retransmitted
 
-    watchers: int = 0  # of the store; with them come transactions, leases and compactions
+    watchers: int = 0  # store watchers; also enables transactions, leases and compactions
     lockers: int = 0  # processes that compete for a lock, in some worlds with watchers
-    machine: str = ""  # `package.module:Class` of a user's, instead of the store
+    machine: str = ""  # a user's `package.module:Class` to run instead of the store
 
 
 def draw_plan(seed: int, *, nodes: int | None = None) -> Plan:
-    """Return what `seed` decides; `nodes` overrides the number of members."""
+    """Draw the plan of `seed`; `nodes` overrides the number of members."""
     draws = Draws(seed, "plan")
     drawn_nodes = draws.weighted(((3, 46.0), (5, 38.0), (1, 4.0), (2, 4.0), (4, 4.0), (7, 4.0)))
     count = drawn_nodes if nodes is None else nodes
@@ -197,7 +197,7 @@ def _draw_sessions(plan: Plan, draws: Draws) -> Plan:
 
 
 def _draw_endings(plan: Plan, draws: Draws) -> Plan:
-    """Draw which clients ask about unknown outcomes, and close sessions; see `_draw_wipes`."""
+    """Draw how often clients resolve unknown outcomes and close their sessions."""
     resolves, closes = draws.pick((0.0, 0.5, 1.0, 1.0)), draws.pick((0.0, 0.0, 0.01, 0.1))
     if not plan.sessions:
         return plan
@@ -205,10 +205,10 @@ def _draw_endings(plan: Plan, draws: Draws) -> Plan:
 
 
 def _draw_reads(plan: Plan, draws: Draws) -> Plan:
-    """Draw the levels of reads. Leases rely on clocks and, if configured, on hints of a death.
+    """Draw the consistency levels of reads.
 
-    In a world with leases no clock jumps (`Nemesis`), and if hints are wrong or late, they end no
-    promise.
+    Leases rely on clocks and, if configured, on peer-down hints. So `Nemesis` makes no clock jumps
+    in a world with leases, and `hint_ends_promise` is off if hints can be wrong or late.
     """
     lease = draws.chance(0.5) and plan.settings.check_quorum
     trusts_hints = draws.chance(0.5)
@@ -238,8 +238,7 @@ def _draw_members(plan: Plan, draws: Draws) -> Plan:
 def _draw_wipes(plan: Plan, draws: Draws) -> Plan:
     """Draw whether members lose their disks, if operators can replace them.
 
-    This comes last and uses a stream of its own, so that worlds without wipes are the same as
-    before.
+    This uses its own random stream, so that it does not affect the rest of the plan.
     """
     wipes, weight = draws.chance(0.6), 1.0 + draws.random()
     if not wipes or not plan.spares:
@@ -250,14 +249,14 @@ def _draw_wipes(plan: Plan, draws: Draws) -> Plan:
 def _draw_hosts(plan: Plan, draws: Draws) -> Plan:
     """Draw which nodes share a host, and how far the hosts are from each other.
 
-    Over tcp a refused connection proves nothing, so no promise ends because of it, and a learner
-    has to answer for a while before it gets a vote. With the timeouts of `configs/wan.toml`, hosts
-    can be farther apart.
+    Over TCP a refused connection does not prove that a process is dead, so `hint_ends_promise` is
+    off, and a learner must respond for a while before it is promoted. With the timeouts of
+    `configs/wan.toml`, hosts can be farther apart.
     """
     on_each = draws.pick((1, 1, 2))
     if not draws.chance(HOSTS_SHARE) or plan.nodes <= on_each:
         return plan
-    if plan.spares == 1:  # a sleeper has to miss more than one who joins
+    if plan.spares == 1:  # a stale member must miss more than one join
         plan = replace(plan, spares=2, drifts_ppm=(*plan.drifts_ppm, plan.drifts_ppm[0]))
     settings = plan.settings._replace(hint_ends_promise=False, steady_ms=STEADY_MS)
     fault_us = plan.fault_us
@@ -276,17 +275,17 @@ def _draw_hosts(plan: Plan, draws: Draws) -> Plan:
         far_us=far_us,
         loss=draws.pick((0.0, 0.0001, 0.002)),
         faults=(*plan.faults, *kinds),
-        upgrade_us=0,  # older versions know only one host
+        upgrade_us=0,  # older versions support only one host
     )
-    has_sleepers = plan.spares and on_each == 1 and settings.election_min_ms < 750
-    return _with_sleepers(plan) if has_sleepers else plan
+    has_stale_members = plan.spares and on_each == 1 and settings.election_min_ms < 750
+    return _with_stale_members(plan) if has_stale_members else plan
 
 
-def _with_sleepers(plan: Plan) -> Plan:
-    """Let members sleep while all the spares join.
+def _with_stale_members(plan: Plan) -> Plan:
+    """Add the fault that keeps a member down while all the spares join.
 
-    That takes time. With a voter asleep, any other fault can cost the cluster its leader, so these
-    are rarer and shorter here.
+    That takes time. With a voter down, any other fault can cost the cluster its leader, so other
+    faults are rarer and shorter here.
     """
     others = tuple(fault for fault in plan.faults if fault[0] != "wipe")
     return replace(plan, faults=(*others, ("sleep", 6.0)), fault_gap_us=1_000_000, fault_us=300_000)

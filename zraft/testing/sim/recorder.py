@@ -1,7 +1,7 @@
-"""Writes what happens in a simulated world as the log lines that real nodes would write.
+"""Records a simulated run as the log lines that real nodes would write.
 
-So `zraft dashboard export` shows a seed as it shows a cluster. What the supervisor would report is
-here as well: processes that end or pause, and links that are cut.
+This lets `zraft dashboard export` show a seed like a real cluster. The supervisor's events are
+included: process exits, pauses and cut links.
 """
 
 from __future__ import annotations
@@ -25,74 +25,74 @@ CUT = "cut links"
 
 
 def name_of(member_id: MemberId) -> str:
-    """Return what a member is called."""
+    """Return a member's node name."""
     return f"n{member_id}"
 
 
 class Recorder(Listener):
-    """See the module. `entries` are the payloads of all entries, by index and term."""
+    """A listener that builds log lines. `entries` has all entry payloads, by index and term."""
 
     def __init__(self) -> None:
         self.entries: dict[tuple[int, int], bytes] = {}
         self._world: World
         self._lines: list[Line] = []
-        self._sent: dict[int, tuple[int, Message]] = {}  # by identity: equal ones may be on the way
+        self._sent: dict[int, tuple[int, Message]] = {}  # by id(): equal ones can be in flight
         self._cut: list[tuple[str, str]] = []
 
     def lines(self) -> list[Line]:
         """Return the lines in the order of their times.
 
-        A node that works is ahead of the world's clock: its disk has not answered yet.
+        A node that waits for its disk is ahead of the world's clock.
         """
         return sorted(self._lines, key=lambda line: line.mono_ns)
 
     def on_world(self, world: World) -> None:
-        """Look at this world from now on."""
+        """Attach to a world."""
         self._world = world
 
     def on_life(self, member_id: MemberId, what: Life) -> None:
-        """Say what the supervisor would; only the node itself says that it is up."""
+        """Log a process event as the supervisor would; a node logs its own start."""
         if what == "started":
-            self._say(member_id, "node.ready", elapsed_ms=0)
+            self._log(member_id, "node.ready", elapsed_ms=0)
             return
         at_us, name = self._now_us(member_id), name_of(member_id)
         if what in {"paused", "resumed"}:
-            self._supervised(at_us, f"process.{what}", name=name)
+            self._log_supervisor(at_us, f"process.{what}", name=name)
         else:
             signal = "SIGKILL" if what == "killed" else ""
-            self._supervised(at_us, "process.exited", name=name, signal=signal)
+            self._log_supervisor(at_us, "process.exited", name=name, signal=signal)
 
     def on_notice(self, member_id: MemberId, notice: Notice) -> None:
-        """Write it; keep the entries that it tells of."""
+        """Log a notice, and keep the payloads of appended entries."""
         if isinstance(notice, EntriesAppended):
             log = self._world.nodes[member_id].raft.state.log
             for index in range(notice.first_index, notice.last_index + 1):
                 self.entries[index, log.term(index) or 0] = log.payload(index)
         fields = {name: getattr(notice, name) for name in EVENTS[notice.event].fields}
-        self._say(member_id, notice.event, **fields)
+        self._log(member_id, notice.event, **fields)
 
     def on_sent(self, message: Message) -> None:
-        """Number it, so that its arrival can be told from that of its double."""
+        """Log a sent message, with a number that distinguishes it from equal ones."""
         self._sent[id(message)] = len(self._sent) + 1, message
-        self._tell(message.src, "rpc.sent", message.dst, message)
+        self._log_message(message.src, "rpc.sent", message.dst, message)
 
     def on_lost(self, message: Message) -> None:
-        """Its sender would find a dead connection, or a fault in force."""
-        self._tell(message.src, "rpc.dropped", message.dst, message, reason="sent_dropped")
+        """Log a dropped message at its sender."""
+        self._log_message(message.src, "rpc.dropped", message.dst, message, reason="sent_dropped")
 
     def on_arrived(self, message: Message) -> None:
-        """Write it into the receiver's log."""
-        self._tell(message.dst, "rpc.received", message.src, message)
+        """Log a delivered message at its receiver."""
+        self._log_message(message.dst, "rpc.received", message.src, message)
 
-    def _tell(
-        self, who: MemberId, event: str, peer: MemberId, message: Message, **more: object
+    def _log_message(
+        self, member_id: MemberId, event: str, peer: MemberId, message: Message, **more: object
     ) -> None:
         number, _ = self._sent[id(message)]
-        self._say(who, event, peer=peer, epoch=0, frame_seq=number, **facts(message), **more)
+        self._log(member_id, event, peer=peer, epoch=0, frame_seq=number, **facts(message), **more)
 
-    def _say(self, who: MemberId, event: str, **fields: object) -> None:
-        self._look_at_links()
-        node = self._world.nodes[who]
+    def _log(self, member_id: MemberId, event: str, **fields: object) -> None:
+        self._log_link_changes()
+        node = self._world.nodes[member_id]
         moment: dict[str, object] = {}
         if node.server is not None:
             state = node.raft.state
@@ -107,13 +107,15 @@ class Recorder(Listener):
             }
             if (due_ms := timer_ms(node.raft, node.now_ms())) is not None:
                 moment["due_ms"] = due_ms
-        self._write(self._now_us(who), name_of(who), event, with_names(moment | fields, name_of))
+        self._write(
+            self._now_us(member_id), name_of(member_id), event, with_names(moment | fields, name_of)
+        )
 
     def _now_us(self, member_id: MemberId) -> int:
-        """Return the time at a node, which may still be working on what came before."""
-        return max(self._world.agenda.now_us, self._world.nodes[member_id].local_us)
+        """Return the time at a node, which may still be busy with an earlier turn."""
+        return max(self._world.scheduler.now_us, self._world.nodes[member_id].local_us)
 
-    def _look_at_links(self) -> None:
+    def _log_link_changes(self) -> None:
         links = self._world.network.all_links()
         cut = [(name_of(link.src), name_of(link.dst)) for link in links if not link.carries]
         if cut == self._cut:
@@ -121,12 +123,12 @@ class Recorder(Listener):
         self._cut = cut
         event = "fault.injected" if cut else "fault.cleared"
         rule = {"fault": CUT, "rule": "partition", "links": cut}
-        self._supervised(self._world.agenda.now_us, event, **rule)
+        self._log_supervisor(self._world.scheduler.now_us, event, **rule)
 
-    def _supervised(self, at_us: int, event: str, **fields: object) -> None:
+    def _log_supervisor(self, at_us: int, event: str, **fields: object) -> None:
         self._write(at_us, SUPERVISOR, event, fields)
 
     def _write(self, at_us: int, node: str, event: str, fields: dict[str, Any]) -> None:
-        place = len(self._lines)
+        position = len(self._lines)
         line = {"node": node, "event": event, **fields}
-        self._lines.append(Line(node, 0, 0, (place, 0), at_us * 1000, "", False, b"", line))
+        self._lines.append(Line(node, 0, 0, (position, 0), at_us * 1000, "", False, b"", line))

@@ -1,4 +1,4 @@
-"""Outcomes as JSON for programs, and as text for the person who has to find the bug."""
+"""The outcome of a seed as JSON or as text."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def to_document(outcome: Outcome) -> dict[str, Any]:
 
 
 def summary(outcome: Outcome) -> list[str]:
-    """Return what a person wants to know about a seed."""
+    """Return a short text report of an outcome."""
     sign = "✗" if outcome.violations else "✓"
     faults = sum(outcome.faults.values())
     simulated_ms, elapsed_ms = outcome.simulated_ms, outcome.elapsed_ms

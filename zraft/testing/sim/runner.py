@@ -1,4 +1,4 @@
-"""One seed from start to verdict: a safety phase, then a healed quorum that must make progress.
+"""Runs one seed: a safety phase under faults, then a healed quorum that must make progress.
 
     safety     faults and load; every invariant after every step
     progress   a quorum, or everything, is healed; a leader within ten election timeouts, then a
@@ -36,7 +36,7 @@ from zraft.testing.sim.trace import STEPS_KEPT, Violation
 from zraft.testing.sim.world import World
 
 BREAKS = (AssertionError, ArithmeticError, LookupError, TypeError, ValueError, AttributeError)
-"""What production code raises when it is wrong; `Violation` is an AssertionError."""
+"""The exceptions that indicate a bug in production code; `Violation` is an AssertionError."""
 
 LEADER_TIMEOUTS = 10
 REST_TIMEOUTS = 20
@@ -44,9 +44,9 @@ PROBE_DEADLINE_MS = 5000
 SLACK = 1.15  # clocks drift
 
 FINDS_US = 3_000_000
-"""How long a node needs to find the others at new addresses: it asks once a second."""
+"""How long a node needs to find its peers at new addresses; it retries once a second."""
 WATCHERS_US = 15_000_000
-"""How long a watcher may need to leave several nodes that say nothing, one after the other."""
+"""How long a watcher may need to fail over from several unresponsive nodes in turn."""
 CALM_US = 3_000_000
 """How long a user's machine runs before the faults: some worlds commit very little under them."""
 RESENT = 6
@@ -69,10 +69,10 @@ class Outcome:
     marks: dict[str, int] = field(default_factory=dict)
     violations: list[str] = field(default_factory=list)
     phase: str = "safety"
-    undecided_keys: int = 0  # on which the judge gave up
+    undecided_keys: int = 0  # keys on which the checker gave up
     trace: list[str] = field(default_factory=list)  # the last steps, as text
-    flags: str = ""  # what else `replay` needs
-    machine: str = ""  # a user's
+    flags: str = ""  # extra flags for `replay`
+    machine: str = ""  # a user's state machine, if any
 
     @property
     def replay(self) -> str:
@@ -82,7 +82,7 @@ class Outcome:
 
     @property
     def arguments(self) -> str:
-        """Return what names this run on a command line."""
+        """The command-line arguments that identify this run."""
         return f"{self.seed} --time {self.time_s:g}s{self.flags}"
 
 
@@ -104,33 +104,33 @@ class Simulation:
         self.outcome = Outcome(plan.seed, time_s, machine=plan.machine)
         self.world = World(plan, steps=steps, listener=listener)
         self._scene = self.world.scene
-        self._agenda = self.world.agenda
+        self._scheduler = self.world.scheduler
         self._answers: dict[MemberId, Reply] = {}
 
     def run(self) -> Outcome:
-        """Run all phases; the outcome has what they found."""
+        """Run all phases and return the outcome."""
         outcome, world = self.outcome, self.world
         started_ms = clock.monotonic_ms()
         collected = gc.isenabled()
-        places: list[str] = []
+        frames: list[str] = []
         gc.disable()  # nothing of a world becomes garbage before its end
         try:
             self._phases()
-        except ConfigError:  # a user's machine cannot be simulated: that is no verdict
+        except ConfigError:  # the user's machine cannot be simulated; not a violation
             raise
         except (*BREAKS, RecursionError, ZraftError) as error:
             outcome.violations.append(f"{outcome.phase}: {type(error).__name__}: {error}")
             if not isinstance(error, Violation):
-                places = _places(error)
+                frames = _frames(error)
         finally:
             if collected:
                 gc.enable()
         outcome.elapsed_ms = clock.monotonic_ms() - started_ms
         outcome.trace_hash = self._scene.trace.hexdigest()
         if outcome.violations or self._wants_trace:
-            outcome.trace = self._scene.trace.lines() + places
-        outcome.events = self._agenda.events
-        outcome.simulated_ms = self._agenda.now_us // 1000
+            outcome.trace = self._scene.trace.lines() + frames
+        outcome.events = self._scheduler.events
+        outcome.simulated_ms = self._scheduler.now_us // 1000
         outcome.operations = len(world.history.operations)
         for operation in world.history.operations:
             outcome.statuses[operation.status] = outcome.statuses.get(operation.status, 0) + 1
@@ -145,10 +145,10 @@ class Simulation:
         world.start()
         calm_us = CALM_US if self.plan.machine else 0
         if calm_us:
-            self._agenda.run_until(calm_us)
+            self._scheduler.run_until(calm_us)
         self.world.nemesis.start()
         world.operators.start()
-        self._agenda.run_until(calm_us + int(outcome.time_s * 1_000_000))
+        self._scheduler.run_until(calm_us + int(outcome.time_s * 1_000_000))
         outcome.phase = "progress"
         healed = self._await_members(self._heal())
         self._await_leader(healed)
@@ -181,13 +181,13 @@ class Simulation:
         draws = self._scene.draws("heal")
         ids = draws.shuffled(self._scene.ids)
         # If the membership changes, the quorum depends on what the logs contain.
-        everybody = plan.heals_all or plan.change_gap_us > 0
-        count = len(ids) if everybody else plan.nodes // 2 + 1
+        heals_all = plan.heals_all or plan.change_gap_us > 0
+        count = len(ids) if heals_all else plan.nodes // 2 + 1
         chosen = tuple(sorted(ids[:count]))
         self._scene.note(f"heal {' '.join(map(str, chosen))}")
         world.restarts = False
         world.hosts.end_faults()
-        world.sleepers.wake()
+        world.stale_members.wake()
         world.network.heal(chosen)
         world.network.settle = lambda: None  # type: ignore[method-assign]  # no fault ends later
         lost = world.wipes.held
@@ -196,7 +196,7 @@ class Simulation:
             self._leave_broken(world.nodes[member_id], draws)
         for node in healed:
             node.next_sync_us = 0
-            node.fuse.put_out()
+            node.crash_trigger.disarm()
             if node.is_stopping:
                 node.crash(power=False, how="stopped")  # it was about to end anyway
             if node.server is None:
@@ -205,11 +205,11 @@ class Simulation:
         return healed
 
     def _leave_broken(self, node: SimNode, draws: Draws) -> None:
-        """A member that is not healed: down, paused, cut off, or, worst of all, cut off one way."""
+        """Leave a member broken: down, paused, isolated, or cut off in one direction."""
         settings = self.plan.settings
         choices = ["down", "hung", "cut off", "mute"]
         if settings.pre_vote and settings.check_quorum:
-            choices.append("deaf")  # without both, a leader that hears no one stays forever
+            choices.append("deaf")  # without both, a leader that receives nothing stays
         how = draws.pick(choices)
         self._scene.note(f"left {node.member_id} {how}")
         if how == "down":
@@ -219,8 +219,8 @@ class Simulation:
         else:
             node.resume()
         for link in self.world.network.all_links():
-            speaks, hears = link.src == node.member_id, link.dst == node.member_id
-            if (speaks and how != "deaf") or (hears and how != "mute"):
+            outgoing, incoming = link.src == node.member_id, link.dst == node.member_id
+            if (outgoing and how != "deaf") or (incoming and how != "mute"):
                 link.cuts += 1 << 20
 
     def _timeouts_us(self, count: int) -> int:
@@ -229,12 +229,12 @@ class Simulation:
     def _wait(self, what: str, limit_us: int, done: object) -> None:
         """Run the world until `done()`; Violation if that takes longer than the limit."""
         assert callable(done)
-        agenda = self._agenda
-        end_us = agenda.now_us + limit_us
+        scheduler = self._scheduler
+        end_us = scheduler.now_us + limit_us
         while not done():
-            if agenda.now_us >= end_us:
+            if scheduler.now_us >= end_us:
                 raise Violation(f"no progress: {what} within {limit_us // 1000} ms")
-            agenda.run_until(min(agenda.now_us + 5_000, end_us))
+            scheduler.run_until(min(scheduler.now_us + 5_000, end_us))
 
     def _await_members(self, healed: list[SimNode]) -> list[SimNode]:
         """Wait until no log has an unfinished change of membership; return the healed members.
@@ -244,7 +244,7 @@ class Simulation:
         world = self.world
         if self.plan.change_gap_us:
             for client in world.clients:
-                client.hush()  # with a window of one entry, a learner never catches up
+                client.quiesce()  # with a window of one entry, a learner never catches up
             limit_us = 2 * self._timeouts_us(LEADER_TIMEOUTS) + self._busy_us(healed)
             limit_us += self._missing_us(healed)
             if world.operators.active:  # a replacement may have to wait for a change in progress
@@ -255,7 +255,7 @@ class Simulation:
                 if leader is None or not is_settled(leader, world.wipes):
                     return False
                 agreed = leader.raft.configuration
-                return not any(  # or who has it may lead next, and complete it
+                return not any(  # a node with a newer one may lead next and commit it
                     node.raft.configuration.index > agreed.index
                     for node in healed
                     if node.member_id in agreed.everybody
@@ -271,12 +271,12 @@ class Simulation:
         self._wait("a leader", limit_us, lambda: self._leader(healed) is not None)
 
     def _busy_us(self, healed: list[SimNode]) -> int:
-        """Return how long the healed nodes are still busy with what came before the healing.
+        """Return how long the healed nodes need for the work that was pending at the healing.
 
-        That is a sync under way, and the messages in an inbox: where a turn reads one of them, a
-        leader can be a second behind, and believes that long that its followers follow.
+        That is a sync in progress, and the messages in an inbox. If a turn reads only one message,
+        a leader can be a second behind, and keeps seeing old acknowledgements for that long.
         """
-        plan, now_us = self.plan, self._agenda.now_us
+        plan, now_us = self.plan, self._scheduler.now_us
         turn_us = plan.turn_us + plan.sync_us
         finds_us = FINDS_US if plan.hosts else 0
         return finds_us + max(
@@ -299,7 +299,7 @@ class Simulation:
         """Let all clients finish; then every healed node must complete a write."""
         world = self.world
         for client in world.clients:
-            client.hush()
+            client.quiesce()
         limit_us = self.plan.timeout_ms * 2000
         self._wait(
             "all clients done",
@@ -313,15 +313,15 @@ class Simulation:
                 raise Violation(f"no progress: a write was answered {answer.code} {answer.body!r}")
 
     def _write(self, healed: list[SimNode], node: SimNode, body: bytes) -> Reply:
-        """Send a write to a node until the state machine has taken or refused it."""
+        """Retry a write through a node until the state machine has accepted or refused it."""
         answer = self._write_through(node, body)
-        end_us = self._agenda.now_us + PROBE_DEADLINE_MS * 1000 + self._missing_us(healed)
+        end_us = self._scheduler.now_us + PROBE_DEADLINE_MS * 1000 + self._missing_us(healed)
         while answer.code not in {Code.OK, Code.INVALID}:
-            if self._agenda.now_us >= end_us:
+            if self._scheduler.now_us >= end_us:
                 raise Violation(f"no progress: a write was answered {answer.code} {answer.body!r}")
             # It is busy with requests whose clients are gone, or a slow disk cost a leader its
             # role, or the quorum needs a node that is still receiving a snapshot.
-            self._agenda.run_until(self._agenda.now_us + 100_000)
+            self._scheduler.run_until(self._scheduler.now_us + 100_000)
             answer = self._write_through(node, body)
         return answer
 
@@ -347,10 +347,10 @@ class Simulation:
         self._wait("equal logs", limit_us, lambda: _are_equal(healed))
 
     def _await_watchers(self) -> None:
-        """Everybody who watches hears of what was written, whichever node has served them."""
+        """Wait until every watcher has received all writes, from whichever node."""
         client = self.world.store_client
-        if client is not None and self.world.history.level >= WITH_HISTORY:  # or nobody can watch
-            self._wait("news for all watchers", WATCHERS_US, lambda: not client.behind)
+        if client is not None and self.world.history.level >= WITH_HISTORY:  # watches need it
+            self._wait("events for all watchers", WATCHERS_US, lambda: not client.behind)
 
     def _missing_us(self, healed: list[SimNode]) -> int:
         """Return how long it may take until the shortest log is as long as the longest.
@@ -374,11 +374,11 @@ class Simulation:
         return missing_us + 2 * behind * (at_rate_us + in_pieces_us)
 
     def _rest(self, healed: list[SimNode]) -> None:
-        """Nothing asks or breaks: leader and term must stay."""
+        """Check that the leader and the term stay the same without requests and faults."""
         if not (self.plan.settings.pre_vote and self.plan.settings.check_quorum):
             return  # without them, a node that is cut off raises the term at any time
         before = [(node.raft.term, node.raft.leader_id) for node in healed]
-        self._agenda.run_until(self._agenda.now_us + self._timeouts_us(REST_TIMEOUTS))
+        self._scheduler.run_until(self._scheduler.now_us + self._timeouts_us(REST_TIMEOUTS))
         after = [(node.raft.term, node.raft.leader_id) for node in healed]
         if after != before and not self._may_change():
             raise Violation(f"terms do not rest: (term, leader) {before}, then {after}")
@@ -389,7 +389,7 @@ class Simulation:
         return plan.slow_sync > 0
 
     def _check_store(self, healed: list[SimNode]) -> None:
-        """Check what the level in force promises; an old member may keep it low."""
+        """Run the store checks that the current feature level supports."""
 
         def wait(what: str, done: Callable[[], bool]) -> None:
             limit_us = self._timeouts_us(LEADER_TIMEOUTS) + self._busy_us(healed)
@@ -415,7 +415,7 @@ def _are_equal(healed: list[SimNode]) -> bool:
     ) and any(state.role is Role.LEADER for state in states)
 
 
-def _places(error: BaseException) -> list[str]:
+def _frames(error: BaseException) -> list[str]:
     """Return where an exception in production code came from, innermost last."""
     lines: list[str] = []
     trace = error.__traceback__

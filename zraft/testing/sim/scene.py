@@ -1,4 +1,4 @@
-"""What all parts of one simulated world share: its plan, its time, its trace and its marks."""
+"""The state that all parts of one simulated world share."""
 
 from __future__ import annotations
 
@@ -13,9 +13,22 @@ from zraft.testing.sim.trace import Trace
 
 
 class Scene:
-    """See the module. `ids` are 1 … n, followed by spare ones that are not members at first."""
+    """The plan, scheduler, trace and marks of one run.
 
-    __slots__ = ("agenda", "base", "ids", "listener", "marks", "places", "plan", "reach", "trace")
+    `ids` are the initial members 1 … n, followed by the spares.
+    """
+
+    __slots__ = (
+        "base",
+        "ids",
+        "listener",
+        "marks",
+        "plan",
+        "reach",
+        "scheduler",
+        "topology",
+        "trace",
+    )
 
     def __init__(self, plan: Plan, *, steps: int, listener: Listener) -> None:
         """Begin at time 0; the trace keeps the last `steps` steps."""
@@ -23,16 +36,16 @@ class Scene:
         self.listener = listener
         self.ids: tuple[MemberId, ...] = tuple(range(1, plan.nodes + plan.spares + 1))
         self.base = Configuration(self.ids[: plan.nodes])
-        self.places = Places(self.ids, plan.hosts)
-        self.agenda = Agenda()
+        self.topology = Places(self.ids, plan.hosts)
+        self.scheduler = Agenda()
         self.trace = Trace(steps)
         self.marks = Marks()
         self.reach = self.marks.reach
 
     def draws(self, stream: str) -> Draws:
-        """Return a stream of draws of this world's seed."""
+        """Return the named random stream of this run's seed."""
         return Draws(self.plan.seed, stream)
 
     def note(self, text: str) -> None:
         """Add a step to the trace, as an interaction file shows it."""
-        self.trace.step(self.agenda.now_us, text)
+        self.trace.step(self.scheduler.now_us, text)

@@ -1,4 +1,4 @@
-"""What happened: a hash over everything, and the last steps in the notation of interaction files.
+"""The trace of a run: a hash of all steps, and the last steps in the notation of `bare`.
 
 The hash covers every step with its time, so two runs with the same hash are the same run. Steps are
 kept as values. They are turned into bytes for the hash many at a time, and into text only when
@@ -24,14 +24,14 @@ _PADDING = re.compile(r"\.{4,}")
 
 
 class Violation(AssertionError):
-    """A property that must hold is broken; the text says which one, and how."""
+    """A checked property does not hold; the message says which one, and how."""
 
 
 class Trace:
-    """See the module."""
+    """Hashes every step of a run and keeps the most recent ones."""
 
     def __init__(self, steps: int = STEPS_KEPT) -> None:
-        """Keep the last `steps` steps for people."""
+        """Keep the last `steps` steps for display."""
         self._hash = blake2b(digest_size=16)
         self._steps: deque[tuple[int, str, object]] = deque(maxlen=steps)
         self._keep = self._steps.append
@@ -66,7 +66,7 @@ class Trace:
         return self._hash.hexdigest()
 
     def _hash_all(self) -> None:
-        """Values are never mutated, so their bytes can wait; one call converts them all."""
+        """Hash the pending steps in one call. They are never mutated, so this can be deferred."""
         self._hash.update(self._pack(self._unhashed))
         self._unhashed.clear()
 

@@ -1,4 +1,4 @@
-"""A process of a campaign: reads seeds, one per line, and answers each with its outcome as JSON.
+"""A campaign worker: reads one seed per line and writes each outcome as JSON.
 
 Run it as `python -m zraft.testing.sim.worker --time-s 15 [--bug NAME]`. A planted bug exists only
 in its process, so no experiment affects the next. A campaign uses several processes to use several
@@ -24,9 +24,9 @@ TRACE_LINES = 300
 
 
 def program() -> str:
-    """Return what decides the outcome of a seed: zraft's version and source, and Python's version.
+    """Return the zraft version, source hash and Python version, which determine a seed's run.
 
-    The source, because two checkouts of the same version may differ.
+    The source hash is needed because two checkouts of the same version may differ.
     """
     top = Path(zraft.__file__).parent
     source = hashlib.sha256()
@@ -37,15 +37,15 @@ def program() -> str:
 
 
 def main(arguments: list[str]) -> int:
-    """Answer until there is nothing more to read."""
+    """Run seeds from stdin until it ends."""
     time_s = float(arguments[arguments.index("--time-s") + 1])
     if "--bug" not in arguments:
-        return _answer(time_s)
+        return _serve(time_s)
     with planted(arguments[arguments.index("--bug") + 1]):
-        return _answer(time_s)
+        return _serve(time_s)
 
 
-def _answer(time_s: float) -> int:
+def _serve(time_s: float) -> int:
     this = program()
     gc.freeze()  # what is imported stays, so collections need not visit it again
     for line in sys.stdin:

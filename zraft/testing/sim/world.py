@@ -1,8 +1,7 @@
-"""The world of one seed: members, links, clients, and how they hear of each other.
+"""The simulated world of one seed: nodes, network, clients, faults and checks.
 
-It creates the parts, carries requests from node to node, and carries the answers back. It also
-decides what the others notice when a process ends: hints to the peers, lost connections for nodes
-that forwarded requests and for clients, and a restart some time later.
+It also routes forwarded requests and replies, and schedules the effects of a process exit: hints to
+the peers, lost connections for forwarding nodes and clients, and a restart some time later.
 """
 
 from __future__ import annotations
@@ -40,38 +39,46 @@ CLIENT_LATENCY_US = 200
 
 
 class World:
-    """See the module. Only this class creates parts; each gets the others that it needs."""
+    """Creates all parts of a run and passes each one its dependencies."""
 
     def __init__(self, plan: Plan, *, steps: int, listener: Listener | None = None) -> None:
         listener = listener or Listener()
         scene = self.scene = Scene(plan, steps=steps, listener=listener)
-        self.agenda = scene.agenda
-        self._luck = scene.draws("world")
-        canon = self.canon = Canon()
+        self.scheduler = scene.scheduler
+        self._rng = scene.draws("world")
+        committed_log = self.committed_log = Canon()
         nodes = self.nodes = Nodes()
-        members = self.members = MemberChecks(scene, canon, nodes)
-        wipes = self.wipes = Wipes(scene, canon, nodes, members)
-        reads = ReadChecks(scene, canon, nodes)
+        members = self.members = MemberChecks(scene, committed_log, nodes)
+        wipes = self.wipes = Wipes(scene, committed_log, nodes, members)
+        reads = ReadChecks(scene, committed_log, nodes)
         history = self.history = (OwnHistory if plan.machine else History)(scene, reads)
         checks = Invariants(
-            scene, canon, nodes, members=members, wipes=wipes, reads=reads, history=history
+            scene, committed_log, nodes, members=members, wipes=wipes, reads=reads, history=history
         )
         network = self.network = Network(scene, nodes)
         for member_id in scene.ids:
             nodes[member_id] = SimNode(
-                scene, member_id, network=network, canon=canon, checks=checks, outside=self
+                scene,
+                member_id,
+                network=network,
+                committed_log=committed_log,
+                checks=checks,
+                outside=self,
             )
-        finding = Finding(scene, nodes, network)
-        if scene.places.hosts:
+        discovery = Finding(scene, nodes, network)
+        if scene.topology.hosts:
             for node in nodes.values():
-                node.finding = finding
-        self.hosts = Hosts(scene, nodes, network, finding, self._on_boot)
-        sleepers = self.sleepers = Sleepers(scene, nodes, members, finding, self._restart)
-        self.operators = Operators(scene, nodes, network, members, wipes, sleepers, finding)
-        network.on_candidate = self.operators.on_asked
-        self.nemesis = Nemesis(scene, nodes, network, members, wipes, self.hosts, sleepers)
+                node.discovery = discovery
+        self.hosts = Hosts(scene, nodes, network, discovery, self._on_boot)
+        stale_members = self.stale_members = Sleepers(
+            scene, nodes, members, discovery, self._restart
+        )
+        self.operators = Operators(scene, nodes, network, members, wipes, stale_members, discovery)
+        network.on_candidate = self.operators.on_vote_request
+        self.nemesis = Nemesis(scene, nodes, network, members, wipes, self.hosts, stale_members)
         self.clients: list[ClientShell] = [
-            SimClient(scene, nodes, canon, history, number) for number in range(1, plan.clients + 1)
+            SimClient(scene, nodes, committed_log, history, number)
+            for number in range(1, plan.clients + 1)
         ]
         if isinstance(history, OwnHistory):
             self.clients = [OwnClient(scene, nodes, history)]
@@ -94,12 +101,12 @@ class World:
         for client in self.clients:
             client.start()
 
-    # The end of a process, and what follows
+    # Process exits
 
     def on_death(self, dead: SimNode) -> None:
-        """A process ended: the kernel closes its connections, and others notice, or do not.
+        """Close the connections of a process that ended, and schedule its restart.
 
-        When a host loses its power, nobody hears of it before the host is back.
+        After a power cut, the connections are closed only when the host boots.
         """
         if not self.nodes.up():
             self.scene.reach("all_down")
@@ -107,102 +114,103 @@ class World:
             return
         self._close_connections(dead)
         if self.restarts:
-            down_us = self._luck.exponential(self.scene.plan.down_us)
-            self.agenda.after(1000 + down_us, self._restart, dead)
+            down_us = self._rng.exponential(self.scene.plan.down_us)
+            self.scheduler.after(1000 + down_us, self._restart, dead)
 
     def _on_boot(self, node: SimNode) -> None:
-        """A node's host has power again: it refuses the old connections, and starts the node."""
+        """Reset a node's old connections and start it, after its host has booted."""
         self._close_connections(node)
         self._restart(node)
 
     def _close_connections(self, dead: SimNode) -> None:
-        agenda, luck, plan = self.agenda, self._luck, self.scene.plan
-        life = dead.incarnation
+        scheduler, rng, plan = self.scheduler, self._rng, self.scene.plan
+        incarnation = dead.incarnation
         for node in self.nodes.values():
             if node is dead:
                 continue
             far_us = self.network.links[dead.member_id][node.member_id].far_us
-            if luck.chance(plan.hint):
-                late_us = luck.below(300_000) if luck.chance(plan.late_hint) else 0
+            if rng.chance(plan.hint):
+                late_us = rng.below(300_000) if rng.chance(plan.late_hint) else 0
                 # Its connection ends after all that it sent; then a new one is tried, and refused.
-                delay_us = 3 * far_us + 100 + luck.below(2000) + late_us
-                agenda.after(delay_us, self._hint, (node, dead, life))
-            agenda.after(far_us + 100 + luck.below(3000), self._lose_forwards, (node, dead))
+                delay_us = 3 * far_us + 100 + rng.below(2000) + late_us
+                scheduler.after(delay_us, self._hint, (node, dead, incarnation))
+            scheduler.after(far_us + 100 + rng.below(3000), self._lose_forwards, (node, dead))
         for client in self.clients:
-            agenda.after(100 + luck.below(1000), client.on_node_lost, dead.member_id)
+            scheduler.after(100 + rng.below(1000), client.on_node_lost, dead.member_id)
 
     def _restart(self, node: SimNode) -> None:
         if node.server is None and self.restarts and node.can_start:
             node.start()
 
-    def _hint(self, who: tuple[SimNode, SimNode, int]) -> None:
-        """A raw connection was refused; late news may come when the peer runs again."""
-        node, dead, life = who
+    def _hint(self, hint: tuple[SimNode, SimNode, int]) -> None:
+        """Deliver a peer-down hint, which may arrive after the peer has restarted."""
+        node, dead, incarnation = hint
         if node.server is None or not self.network.links[node.member_id][dead.member_id].carries:
             return
-        self.agenda.events += 1
+        self.scheduler.events += 1
         self.scene.note(f"peer-down {node.member_id} {dead.member_id}")
-        node.on_down(dead.member_id, life)
+        node.on_down(dead.member_id, incarnation)
 
-    def _lose_forwards(self, who: tuple[SimNode, SimNode]) -> None:
-        node, dead = who
+    def _lose_forwards(self, hint: tuple[SimNode, SimNode]) -> None:
+        node, dead = hint
         if node.server is not None:
             node.on_forwarded(ForwardBatch(dead.member_id, [], lost=True))
 
     # Requests between nodes, and replies
 
     def forward(self, node: SimNode, leader: MemberId, requests: list[Request]) -> bool:
-        """Take a frame of requests that a follower forwards, if the leader's process is there.
+        """Send a frame of forwarded requests; return False if the leader's process is down.
 
-        A cut link loses frames that were taken, like a connection that never ends. So does a host
-        without power.
+        A cut link or a host without power accepts the frame and loses it, like a hung connection.
         """
         if self.nodes[leader].server is None and self.nodes[leader].has_power:
             return False
-        if node.finding is not None and not node.finding.connects(node, leader):
+        if node.discovery is not None and not node.discovery.connects(node, leader):
             return False
         self.scene.reach("forwarded_request")
         name = b"n%d.%d" % (node.member_id, node.incarnation)
-        life = self.nodes[leader].incarnation
+        incarnation = self.nodes[leader].incarnation
         at_us = node.local_us + self._latency_us(node.member_id, leader)
-        self.agenda.at(at_us, self._arrive_forward, (node.member_id, leader, life, name, requests))
+        self.scheduler.at(
+            at_us, self._arrive_forward, (node.member_id, leader, incarnation, name, requests)
+        )
         return True
 
     def _latency_us(self, src: MemberId, dst: MemberId) -> int:
         plan, far_us = self.scene.plan, self.network.links[src][dst].far_us
-        return far_us + plan.latency_us + self._luck.below(plan.jitter_us + 1)
+        return far_us + plan.latency_us + self._rng.below(plan.jitter_us + 1)
 
-    def _arrive_forward(self, cargo: tuple[MemberId, MemberId, int, bytes, list[Request]]) -> None:
-        src, leader, life, name, requests = cargo
+    def _arrive_forward(self, args: tuple[MemberId, MemberId, int, bytes, list[Request]]) -> None:
+        src, leader, incarnation, name, requests = args
         node = self.nodes[leader]
         carries = self.network.links[src][leader].carries
-        if node.server is None or node.incarnation != life or not carries:
+        if node.server is None or node.incarnation != incarnation or not carries:
             return
-        self.agenda.events += 1
-        self.scene.trace.state(self.agenda.now_us, src, leader, len(requests))
+        self.scheduler.events += 1
+        self.scene.trace.state(self.scheduler.now_us, src, leader, len(requests))
         node.on_requests(name, requests)
 
     def answer(self, node: SimNode, client: bytes, replies: list[Reply]) -> None:
-        """Take a frame of replies to a client, or to the node that forwarded the requests."""
-        kind, (number, life) = client[:1], map(int, client[1:].split(b"."))
+        """Send a frame of replies to a client, or to the node that forwarded the requests."""
+        kind, (number, incarnation) = client[:1], map(int, client[1:].split(b"."))
         if kind == b"p":
             assert self.on_probe_reply is not None
             self.on_probe_reply(number, replies)
         elif kind == b"c":
-            at_us = node.local_us + CLIENT_LATENCY_US + self._luck.below(CLIENT_LATENCY_US)
-            cargo = (node.member_id, node.incarnation, replies)
-            self.agenda.at(at_us, self.clients[number - 1].on_replies, cargo)
+            at_us = node.local_us + CLIENT_LATENCY_US + self._rng.below(CLIENT_LATENCY_US)
+            args = (node.member_id, node.incarnation, replies)
+            self.scheduler.at(at_us, self.clients[number - 1].on_replies, args)
         else:
             at_us = node.local_us + self._latency_us(node.member_id, number)
-            cargo_home = (node.member_id, number, life, replies)
-            self.agenda.at(at_us, self._arrive_replies, cargo_home)
+            forwarded = (node.member_id, number, incarnation, replies)
+            self.scheduler.at(at_us, self._arrive_replies, forwarded)
 
-    def _arrive_replies(self, cargo: tuple[MemberId, MemberId, int, list[Reply]]) -> None:
-        leader, follower, life, replies = cargo
+    def _arrive_replies(self, args: tuple[MemberId, MemberId, int, list[Reply]]) -> None:
+        leader, follower, incarnation, replies = args
         node = self.nodes[follower]
         carries = self.network.links[leader][follower].carries
-        if node.server is None or node.incarnation != life or not carries:
+        if node.server is None or node.incarnation != incarnation or not carries:
             return
-        self.agenda.events += 1
-        self.scene.trace.state(self.agenda.now_us, leader, follower, len(replies))
+        self.scheduler.events += 1
+        self.scene.trace.state(self.scheduler.now_us, leader, follower, len(replies))
         node.on_forwarded(ForwardBatch(leader, replies, lost=False))

@@ -1,1 +1,6 @@
-"""The bug zoo: bugs of real systems, planted in our own code to test the tests."""
+"""The bug zoo: bugs of real systems, planted in our own code to test the tests.
+
+catalog     the list of bugs, `planted`, and the patches for the Raft core
+node_bugs   patches for disks, sessions and state digests
+store_bugs  patches for watches, leases, the quota, transactions and locks
+"""

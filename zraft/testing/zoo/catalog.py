@@ -1,9 +1,9 @@
-"""The bug zoo: bugs of real systems, planted in our own code to test the tests.
+"""The catalog of planted bugs, and the patches for the Raft core.
 
-A simulator that finds nothing proves nothing until it has found these. Each bug replaces one or two
-functions of the production code while `planted` is active; the production code itself does not know
-about it. Plant a bug in a process of its own, or leave `planted` before you run anything else: it
-restores what it replaced. Every experiment needs a control: the same seeds without a bug.
+These bugs validate the simulator, which must find each of them. A bug replaces one or two
+production functions while `planted` is active; the production code has no hooks for it. Plant a bug
+in a separate process, or leave `planted`, which restores the originals, before running anything
+else. Every experiment needs a control: the same seeds without a bug.
 """
 
 from __future__ import annotations
@@ -98,7 +98,7 @@ def _forget_vote(self: Raft, me: MemberId, recovered: Recovered, **rest: Any) ->
     _init(self, me, recovered._replace(hard_state=hard_state), **rest)
 
 
-def _say_votes_early(self: RaftState, message: Message) -> None:
+def _send_votes_early(self: RaftState, message: Message) -> None:
     if isinstance(message, RequestVoteResponse):
         self.messages.append(message)
     else:
@@ -110,7 +110,7 @@ def _always_up_to_date(self: RaftLog, last_log_index: int, last_log_term: int) -
 
 
 def _count_votes_twice(st: RaftState, m: RequestVoteResponse) -> None:
-    """Count a duplicate yes as one from a member that has not answered."""
+    """Count a duplicate grant as the vote of a member that has not answered."""
     attempt = st.attempt
     if attempt is not None and m.granted and attempt.vote_term == m.vote_term:
         doubled = m.pre_vote == (st.role is Role.PRE_CANDIDATE) and attempt.votes.get(m.src)
@@ -151,7 +151,7 @@ def _commit_by_own_disk(st: RaftState) -> None:
         replication.advance_commit(st, index)
 
 
-def _keep_news(st: RaftState, progress: Progress) -> None:
+def _skip_commit_notification(st: RaftState, progress: Progress) -> None:
     progress.sent_commit = st.commit_index
 
 
@@ -171,18 +171,18 @@ def _on_append_entries(
 ) -> None:
     """The production function with one of two lines changed."""
     if m.term < st.term:
-        replication._answer(st, m, success=False)  # a copy of its neighbour
+        replication._answer(st, m, success=False)  # as in production
         return
     replication.hear_leader(st, m.src, m.term)
     below = m.prev_log_index < st.log.compacted.index
     if not below and st.log.term(m.prev_log_index) != m.prev_log_term:
-        replication._refuse(st, m)  # a copy of its neighbour
+        replication._refuse(st, m)  # as in production
         return
-    replication._append_new(st, m)  # a copy of its neighbour
+    replication._append_new(st, m)  # as in production
     last = st.log.last_index
     replication.advance_commit(st, min(m.leader_commit, last if commits_all else m.last_new_index))
     match = last if acknowledges_all else m.last_new_index
-    replication._answer(st, m, success=True, match_index=match)  # a copy of its neighbour
+    replication._answer(st, m, success=True, match_index=match)  # as in production
 
 
 def _commit_past_match(st: RaftState, m: AppendEntries) -> None:
@@ -219,7 +219,7 @@ def _reuse_read_ids(st: RaftState) -> int:
 
 
 def _lease_from_answers(st: RaftState) -> int:
-    """Count from when the answers arrived, not from when their round was sent."""
+    """Start the lease when the acknowledgements arrived, not when their round was sent."""
     leadership = st.leadership
     if leadership is None or not st.settings.lease or leadership.sent_timeout_now:
         return 0
@@ -263,7 +263,7 @@ def _won_by_new_voters(
 
 
 def _commit_by_committed(st: RaftState) -> None:
-    """Count by the newest committed configuration, as if only that were in force."""
+    """Use the newest committed configuration for the quorum, not the newest in the log."""
     leadership = st.leadership
     assert leadership is not None
     known = {peer: left.progress for peer, left in leadership.leaving.items()}
@@ -282,7 +282,7 @@ def _end_promise_always(st: RaftState) -> None:
     st.promise_until_ms = 0
 
 
-def _call_it_steady(self: Progress, now_ms: int, gap_ms: int) -> None:
+def _mark_steady(self: Progress, now_ms: int, gap_ms: int) -> None:
     _on_contact(self, now_ms, gap_ms)
     if self.catch_up is not None:
         self.catch_up.steady_since_ms = 0
@@ -307,12 +307,12 @@ def _needed_unless_committed(st: RaftState, index: int, term: int) -> str | None
 
 ZOO = {
     "state-from-the-clock": Bug(
-        "replicas compute something of their own into their states",
+        "the replicated state depends on a local value, such as the time",
         "etcd #13766: members of one cluster with different data",
         (Patch(Replica, "apply", apply_by_the_clock),),
     ),
     "digests-of-different-indices": Bug(
-        "digests are compared that were taken after different entries",
+        "digests from different log indices are compared",
         "hash checks of live systems, which alarm about replicas that are merely behind",
         (Patch(DigestWatch, "_tell", tell_newest),),
     ),
@@ -322,9 +322,9 @@ ZOO = {
         (Patch(Raft, "__init__", _forget_vote),),
     ),
     "vote-before-sync": Bug(
-        "a vote leaves before it is on disk",
+        "a vote is sent before it is on disk",
         "etcd #14370 for acknowledgements, sofa-jraft #1245",
-        (Patch(RaftState, "say", _say_votes_early),),
+        (Patch(RaftState, "say", _send_votes_early),),
     ),
     "commit-old-term-by-counting": Bug(
         "a leader commits entries of older terms because a majority holds them (Figure 8)",
@@ -332,7 +332,7 @@ ZOO = {
         (Patch(replication, "maybe_commit", _commit_by_counting),),
     ),
     "truncate-on-every-append": Bug(
-        "an append removes all that stands after it, conflict or not",
+        "an append truncates the entries after it, even without a conflict",
         "openraft 9540c904, raftos #26, CCF #5991",
         (Patch(replication, "_append_new", _truncate_always),),
     ),
@@ -361,12 +361,12 @@ ZOO = {
         ),
     ),
     "stale-read-without-quorum": Bug(
-        "a leader answers reads without asking whether it still leads",
+        "a leader answers reads without confirming that it still leads",
         "etcd #20418, Xraft",
         (Patch(reads, "maybe_confirm", _confirm_alone),),
     ),
     "read-ids-reused": Bug(
-        "a follower asks for an index under the number of an earlier question",
+        "a follower reuses the id of an earlier ReadIndex request",
         "etcd #20418, #21399",
         (Patch(reads, "_next_id", _reuse_read_ids),),
     ),
@@ -376,27 +376,27 @@ ZOO = {
         (Patch(leases, "lease_until_ms", _lease_from_answers),),
     ),
     "refusal-ends-promise": Bug(
-        "voters take a refused connection for the leader's death, and forget what they promised it",
+        "voters treat a refused connection as the leader's death, and stop honouring its lease",
         "zraft 0.1.0 over tcp: behind a firewall that answers with RST, 967 reads were stale",
         (Patch(leases, "end_promise", _end_promise_always),),
     ),
     "lease-survives-transfer": Bug(
-        "a leader keeps its lease after it told another node to stand",
+        "a leader keeps its lease after sending TimeoutNow",
         "openraft #1747, etcd-io/raft #99",
         (Patch(leases, "lease_until_ms", _lease_after_timeout_now),),
     ),
     "transfer-before-caught-up": Bug(
-        "TimeoutNow leaves before the target holds the whole log",
+        "TimeoutNow is sent before the target holds the whole log",
         "thesis §3.10 read without its second step",
         (Patch(transfer, "maybe_hand_over", _hand_over_early),),
     ),
     "vote-at-first-contact": Bug(
-        "a learner gets its vote as soon as it has the log, over a line that comes and goes",
+        "a learner is promoted as soon as it has the log, even over an unstable connection",
         "moby #23784, etcd #6420: a new voter that could not be reached took the quorum",
-        (Patch(Progress, "on_contact", _call_it_steady),),
+        (Patch(Progress, "on_contact", _mark_steady),),
     ),
     "nobody-hears-of-moves": Bug(
-        "nobody learns from a member where it is now, nor who joined while it slept",
+        "address announcements are ignored, so moved and stale members stay unreachable",
         "consul #1580, rqlite #695: no leader ever again after all addresses had changed",
         (Patch(Moves, "on_here", _ignore_here),),
     ),
@@ -414,7 +414,7 @@ ZOO = {
         (Patch(replication, "maybe_commit", _commit_by_committed),),
     ),
     "wiped-node-keeps-its-id": Bug(
-        "a node whose disk is gone makes a new log and goes on under its old id",
+        "a node whose disk is gone creates a new log and continues under its old id",
         "braft #292, openraft #898: followers that start again with an empty directory",
         (
             Patch(sim_node, "open_disk", open_or_make),
@@ -427,22 +427,22 @@ ZOO = {
         (Patch(snapshots, "_covered", _needed_unless_in_log),),
     ),
     "snapshot-drops-suffix": Bug(
-        "a snapshot of a prefix takes the place of the whole log",
+        "a snapshot of a prefix replaces the whole log",
         "camunda #6092; Raft Fig. 13 read without its sixth rule",
         (Patch(snapshots, "_covered", _needed_unless_committed),),
     ),
     "repeats-known-at-the-door-only": Bug(
-        "repetitions are found when a request arrives, and not when its entry is applied",
+        "duplicates are detected when a request arrives, but not when its entry is applied",
         "thesis §6.3 read without its last step",
         (Patch(Sessions, "begin", begin_anew),),
     ),
     "only-the-last-result-kept": Bug(
-        "of each session the newest result is kept, though many writes are under way",
+        "a session keeps only its newest result, although several writes are in flight",
         "thesis §6.3 for clients with one request at a time, used for others",
         (Patch(Sessions, "keep", keep_the_last),),
     ),
     "session-expires-by-local-clock": Bug(
-        "each node decides by its own clock whether a session is over",
+        "each node decides by its own clock whether a session has expired",
         "databend #7325, copycat #40: expiry by the time of the replica, not of the entry",
         (
             Patch(Server, "flush", flush_by_the_clock),
@@ -455,9 +455,9 @@ ZOO = {
         (Patch(replication, "maybe_commit", _commit_by_own_disk),),
     ),
     "idle-leader-keeps-news": Bug(
-        "followers hear of a commit only with the next entry or heartbeat",
+        "followers learn of a commit only with the next entry or heartbeat",
         "hashicorp/raft: up to twice CommitTimeout later",
-        (Patch(replication, "_send_news", _keep_news),),
+        (Patch(replication, "_send_news", _skip_commit_notification),),
     ),
     "duplicate-reply-counted-twice": Bug(
         "a vote that arrives twice counts twice",
@@ -465,32 +465,32 @@ ZOO = {
         (Patch(election, "on_request_vote_response", _count_votes_twice),),
     ),
     "watch-resumes-at-now": Bug(
-        "a watcher that asks again, or at another node, misses what happened in between",
+        "a watcher that resumes, on any node, misses the events in between",
         "ZooKeeper's one-time watches, by design",
         (Patch(KV, "watch", store_bugs.watch_from_now),),
     ),
     "watch-repeats-a-revision": Bug(
-        "a watcher hears the revision at which it resumes a second time",
+        "a watcher receives the revision at which it resumes a second time",
         "etcd #17247 also doubled events",
         (Patch(KV, "news", store_bugs.news_with_the_last),),
     ),
     "compaction-not-told": Bug(
-        "a watcher that comes too late skips what was compacted, and is not told",
+        "a watch from a compacted revision silently skips the compacted events",
         "etcd #18089 and #19179 also lost events to compaction",
         (Patch(KV, "news", store_bugs.news_of_what_is_left),),
     ),
     "one-event-for-each-revision": Bug(
-        "a watcher hears only one of the changes of a transaction",
+        "a watcher receives only one of the changes of a transaction",
         "a revision taken for the id of an event",
         (Patch(KV, "news", store_bugs.news_one_for_each_revision),),
     ),
     "lease-ends-at-election": Bug(
-        "leases end early under a new leader whose clock is ahead",
+        "leases expire early under a new leader whose clock is ahead",
         "expiry by wall clocks, as in Redlock",
         (Patch(roles, "_last_log_time_ms", store_bugs.log_time_of_a_fast_clock),),
     ),
     "renewal-only-acknowledged": Bug(
-        "a lease ends although its renewal was acknowledged",
+        "a lease expires although its renewal was acknowledged",
         "etcd #15247: an old leader revoked renewed leases",
         (Patch(Leases, "renew", store_bugs.renew_nothing),),
     ),
@@ -531,7 +531,7 @@ ZOO = {
         (Patch(wait_queue, "in_order", store_bugs.in_order_of_names),),
     ),
     "token-goes-back": Bug(
-        "tokens count the clients in line, so a later holder can get a smaller one",
+        "tokens count the waiters, so a later holder can get a smaller one",
         "a counter that ends with the lock's keys",
         (Patch(wait_queue, "in_order", store_bugs.with_tokens_of_the_line),),
     ),

@@ -1,6 +1,6 @@
-"""The bugs of the zoo beside the core: what a node does with its disk, sessions and states.
+"""Planted bugs in a node's handling of disks, sessions and state digests.
 
-See `zraft.testing.zoo.catalog`, which names them and says who had them.
+`zraft.testing.zoo.catalog` names them and lists the systems that had them.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ def lose_and_forget(self: Disk) -> None:
 
 
 def open_or_make(node: SimNode, report: Report) -> tuple[SimStorage, SnapshotStore]:
-    """Make a new log where there is none, as a start with "create it if it is missing" does."""
+    """Create a new log if there is none, instead of refusing to start."""
     directory = log_directory(node.member_id)
     if directory.name not in node.disk.listdir(directory.parent):
         node.mount(make_disk(node.member_id, node.base))
@@ -47,7 +47,7 @@ _keep = Sessions.keep
 def begin_anew(
     self: Sessions, session_id: int, sequence: int, ack_below: int, log_time_ms: int
 ) -> Session | Kept:
-    """Look at the session, and not at whether the command was run before."""
+    """Execute a command without checking whether it was executed before."""
     found = _begin(self, session_id, sequence, ack_below, log_time_ms)
     session = self._table.get(session_id)
     return session if session is not None and sequence in session.results else found
@@ -68,7 +68,7 @@ _here = {"now_ms": 0}  # the clock of the node that applies
 
 
 def flush_by_the_clock(self: Server, *, now_ms: int) -> bool:
-    """Apply with the node's own clock at hand."""
+    """Flush, and expose the node's local clock to `begin_by_the_clock`."""
     _here["now_ms"] = now_ms
     return _flush(self, now_ms=now_ms)
 
@@ -76,7 +76,7 @@ def flush_by_the_clock(self: Server, *, now_ms: int) -> bool:
 def begin_by_the_clock(
     self: Sessions, session_id: int, sequence: int, ack_below: int, log_time_ms: int
 ) -> Session | Kept:
-    """End a session that was not used for too long by this node's clock, and by no other."""
+    """Expire a session by the node's local clock instead of log time."""
     session, now_ms = self._table.get(session_id), _here["now_ms"]
     if session is not None:
         used_ms = _used_here_ms.get(session, now_ms)
@@ -100,7 +100,7 @@ def apply_by_the_clock(self: Replica, index: int, payload: bytes) -> Outcome:
 
 
 def tell_newest(self: DigestWatch, view: View) -> None:
-    """The production function, but with the digest of now under the index of the last multiple."""
+    """Report the newest digest under the index of the last checkpoint."""
     digest = self._history.at(self._history.last_index)
     if digest is not None:
         report = DigestPurpose.REPORT

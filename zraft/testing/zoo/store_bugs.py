@@ -1,8 +1,8 @@
-"""The bugs of the zoo in the key-value store: watches, leases, transactions and locks.
+"""Planted bugs in the key-value store: watches, leases, transactions and locks.
 
-All nodes have them alike, so comparing states finds none of them; only the checker of the store's
-history does, or the last phase of a simulation (`zraft.testing.sim.checks.store`).
-See `zraft.testing.zoo.catalog`, which names them.
+All nodes have the same bug, so comparing their states finds none of them. Only the store checker
+does, or the last phase of a simulation (`zraft.testing.sim.checks.store`).
+`zraft.testing.zoo.catalog` names them.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ def watch_from_now(self: KV, query: bytes) -> Watch:
 
 
 def news_with_the_last(self: KV, watch: Watch) -> bytes | None:
-    """Take the revision that the watcher has for the first one that it wants."""
+    """Deliver the watcher's last revision again."""
     if _news(self, watch) is None:
         return None
     earlier = watch._replace(after=max(_oldest(self), watch.after - 1))
@@ -47,7 +47,7 @@ def news_with_the_last(self: KV, watch: Watch) -> bytes | None:
 
 
 def news_of_what_is_left(self: KV, watch: Watch) -> bytes | None:
-    """Go on at the oldest revision, without saying that others were compacted."""
+    """Resume at the oldest retained revision without reporting the compaction."""
     return _news(self, watch._replace(after=max(_oldest(self), watch.after)))
 
 
@@ -74,7 +74,7 @@ def log_time_of_a_fast_clock(st: RaftState) -> int:
 
 
 def renew_nothing(self: Leases, lease_ids: Iterable[int], log_time_ms: int) -> list[int]:
-    """Acknowledge renewals that do not reach the state which decides about expiry."""
+    """Acknowledge renewals without extending the leases."""
     return [lease_id for lease_id in lease_ids if lease_id not in self]
 
 
@@ -93,7 +93,7 @@ def add_with_timer(self: Leases, lease_id: int, ttl_ms: int, ends_ms: int, kind:
 
 
 def pop_timers_when_asked(self: Leases) -> int:
-    """Drop the timers of ended leases when asked for the next one. Only a leader asks."""
+    """Drop the timers of ended leases only in this call, which only a leader makes."""
     timers = vars(self).get("timers", [])
     while timers and timers[0][1] not in self:
         heappop(timers)
@@ -117,11 +117,11 @@ def refuse_before_trimming(keys: Keys, history: History, writes: Sequence[Write]
 
 
 def check_nothing(keys: Keys, path: Path) -> None:
-    """Leave each check to its step."""
+    """Skip the up-front validation of a transaction."""
 
 
 def check_and_set(keys: Keys, part: Set, revision: int) -> Fields | None:
-    """Refuse a put when its turn has come, after the steps before it."""
+    """Validate a put only when it executes, after the earlier steps have been applied."""
     check_set(keys, part)
     return do_set(keys, part, revision)
 
@@ -130,11 +130,11 @@ def check_and_set(keys: Keys, part: Set, revision: int) -> Fields | None:
 
 
 def in_order_of_names(items: Iterable[KeyValue]) -> list[Place]:
-    """Take the order of a scan for the order of arrival."""
+    """Order waiters by key instead of by arrival."""
     return sorted(in_order(items))
 
 
 def with_tokens_of_the_line(items: Iterable[KeyValue]) -> list[Place]:
-    """Count tokens within the line, so that they go back when it gets shorter."""
-    line = in_order(items)
-    return [place._replace(token=len(line) + at) for at, place in enumerate(line)]
+    """Derive tokens from the wait queue's length, so that they decrease when it shrinks."""
+    waiters = in_order(items)
+    return [waiter._replace(token=len(waiters) + at) for at, waiter in enumerate(waiters)]

@@ -1,7 +1,6 @@
-"""The canon: the one committed log, as far as any node has known it to be committed.
+"""The reference copy of the committed log, which the checks compare nodes and clients with.
 
-For each index it has the term, a hash over all entries up to it, and the lowest term in which a
-node knew it to be committed. All checks compare nodes and clients with it.
+It extends to the highest commit index that any node has reached.
 """
 
 from __future__ import annotations
@@ -10,27 +9,27 @@ from hashlib import blake2b
 
 
 class Canon:
-    """See the module."""
+    """For each committed index: the entry's term, the term of its commit, and a prefix hash."""
 
     def __init__(self) -> None:
-        """Begin with the empty log."""
+        """Start with an empty log."""
         self.terms: list[int] = []
         self.committed_in: list[int] = []
         self.chains = [b""]
 
     @property
     def index(self) -> int:
-        """The last index that any node has known to be committed."""
+        """The highest commit index that any node has reached."""
         return len(self.terms)
 
     def add(self, term: int, payload: bytes, *, known_in: int) -> None:
-        """Add the next entry, which a node knows to be committed in the term `known_in`."""
+        """Append the next entry, which a node first marked as committed in the term `known_in`."""
         self.terms.append(term)
         self.committed_in.append(known_in)
         self.chains.append(chained(self.chains[-1], term, payload))
 
     def terms_to(self, index: int) -> list[int]:
-        """Return the terms of the entries up to `index`, all of which are known."""
+        """Return the terms of the entries up to `index`, which must be committed."""
         assert index <= len(self.terms)
         return self.terms[:index]
 

@@ -1,16 +1,15 @@
-"""What the clients saw, compared with what was committed.
+"""Checks of client results against the committed log.
 
-Two judges look at the same history. This one knows the log. Every acknowledged operation names the
-index at which it happened, so this judge checks real time, values and "at most once" in linear
-time, as soon as an answer arrives. The other one (`zraft.testing.checker.linearizability`) knows
-only the history, and looks at it at the end.
+Every acknowledged operation carries the index at which it took effect. This module uses that index
+to check real-time order, values and at-most-once execution in linear time, as each reply arrives.
+`zraft.testing.checker.linearizability` checks the same history at the end, without the log.
 
 A write of a session may be in the log more than once. Its first entry takes effect
 (`SessionModel`), so an answer that names another entry reveals a second execution.
 
-Each operation has a floor: the last index that any node knew to be committed before the operation
-was invoked. A linearizable read below its floor is stale. A write at or below its floor happened
-before it began.
+Each operation has a floor: the highest commit index on any node when the operation was invoked. A
+linearizable read below its floor is stale. A write at or below its floor took effect before it was
+invoked.
 """
 
 from __future__ import annotations
@@ -61,7 +60,7 @@ _LEVEL = int(EntryType.LEVEL)
 COUNTER = b"n"
 """The key that incr adds to. Nothing else writes to it."""
 _UNIQUE = frozenset({"put", "cas", "incr"})
-"""Operations of these kinds all differ, so an entry of the log shows which one it is."""
+"""Operations of these kinds have unique bodies, so a log entry identifies its operation."""
 
 
 @dataclass(slots=True, eq=False)
@@ -71,7 +70,7 @@ class Operation:
     process: str
     kind: str  # get, put, delete, cas, incr
     key: bytes
-    value: bytes | None  # of an incr: how much it adds, in digits
+    value: bytes | None  # for an incr: the increment, in digits
     expected: bytes | None
     body: bytes
     invoke_us: int
@@ -82,8 +81,8 @@ class Operation:
     index: int = 0
     term: int = 0
     consistency: int = Consistency.WRITE
-    bound_ms: int = 0  # of a stale read
-    committed_at: int = 0  # where the log has a write with a unique value
+    bound_ms: int = 0  # the staleness bound of a stale read
+    committed_at: int = 0  # the log index of a write with a unique value
 
 
 def decode_output(kind: str, result: bytes) -> bool | bytes | None:
@@ -99,10 +98,10 @@ def decode_output(kind: str, result: bytes) -> bool | bytes | None:
 
 
 class History:
-    """See the module."""
+    """Records client operations and compares their results with a model of the committed log."""
 
     def __init__(self, scene: Scene, reads: ReadChecks) -> None:
-        self._agenda = scene.agenda
+        self._scheduler = scene.scheduler
         self._reach = scene.reach
         self._reads = reads
         self.operations: list[Operation] = []
@@ -111,14 +110,14 @@ class History:
         self._changes: dict[bytes, tuple[list[int], list[bytes | None]]] = {}
         self._states: dict[int, int] = {}  # digests, by index
         self.level = 1
-        """Of the replicated state."""
-        self.witness = StoreWitness(scene.agenda) if scene.plan.watchers else None
+        """The feature level of the replicated state."""
+        self.witness = StoreWitness(scene.scheduler) if scene.plan.watchers else None
         self._results: list[tuple[bytes, object] | None] = [None]  # by index: body and outcome
 
     # The log
 
     def on_committed(self, index: int, entry: Entry) -> None:
-        """Take the next committed entry, and run it on the model."""
+        """Apply the next committed entry to the model."""
         assert index == len(self._results)
         if entry.type == _SESSION:
             self._sessions.on_session_entry(index, entry)
@@ -128,7 +127,7 @@ class History:
             self._results.append(None)
             return
         if level_of(entry.body) > self.level:
-            self._results.append(None)  # a leader of the version before took it for garbage
+            self._results.append(None)  # a leader of an older version took it as malformed
             return
         if self.witness is not None:
             self.witness.on_command(index, entry)
@@ -146,7 +145,7 @@ class History:
             self._reach("unknown_applied")
 
     def on_applied(self, member_id: int, index: int, digest: int) -> None:
-        """A node has applied the log up to an index: all must have the same state there."""
+        """Check that all nodes have the same state digest at the same applied index."""
         if self._states.setdefault(index, digest) != digest:
             raise Violation(f"{member_id} has another state at {index}")
 
@@ -156,7 +155,7 @@ class History:
             self._change(index, command.key, command.value)
             return None
         if isinstance(command, Txn | Compact | SetBounds | LeaseCommand):
-            return None  # see `StoreClient`, whose keys are others
+            return None  # from `StoreClient`, which uses other keys
         if isinstance(command, Cas):
             succeeded = self.value_at(command.key, index) == command.expect
             if succeeded:
@@ -180,19 +179,19 @@ class History:
     def value_at(self, key: bytes, index: int) -> bytes | None:
         """Return a key's value once everything up to `index` is applied."""
         indices, values = self._changes.get(key, ([], []))
-        place = bisect_right(indices, index)
-        return values[place - 1] if place else None
+        position = bisect_right(indices, index)
+        return values[position - 1] if position else None
 
     # The clients
 
     def invoke(self, operation: Operation) -> None:
-        """An operation begins."""
+        """Record the invocation of an operation."""
         self.operations.append(operation)
         if operation.kind in _UNIQUE:
             self._by_body[operation.body] = operation
 
     def on_ok(self, operation: Operation, reply: Reply) -> None:
-        """An operation was answered; compare the answer with the log.
+        """Check a successful operation against the log.
 
         Raises:
             Violation: it is not in the log, has another index, is outside its time, or has another
@@ -222,7 +221,7 @@ class History:
             )
 
     def on_fail(self, operation: Operation) -> None:
-        """An operation was certainly not applied, and never will be."""
+        """Record a definite failure, and check that the operation is not in the log."""
         operation.status = "fail"
         if operation.bound_ms:
             self._reach("stale_read_refused")
@@ -230,53 +229,56 @@ class History:
             raise Violation(f"{operation.kind} {operation.value!r} failed, and is in the log")
 
     def on_unknown(self, operation: Operation) -> None:
-        """The outcome of an operation is unknown."""
+        """Record that the outcome of an operation is unknown."""
         operation.status = "unknown"
         if operation.committed_at:
             self._reach("unknown_applied")
 
     def on_resolved(self, operation: Operation, name: Name, reply: Reply) -> None:
-        """A client asked what became of a write of a session, and got a final answer.
+        """Check the final answer to a request that resolves a session write.
 
-        From then on the write counts as acknowledged, or as failed: whatever the log says later
-        must agree.
+        From then on the write counts as acknowledged or as failed, and later entries must agree.
 
         Raises:
-            Violation: the log says something else, or nothing.
+            Violation: the log gives another resolution, or none.
         """
-        told = decode_resolution(reply.body)
-        word = self._sessions.words.get(reply.index)
-        if word != (name, told.fate, told.index):
-            raise Violation(f"{name} was resolved at {reply.index} as {told}; the log says {word}")
-        if told.fate is Fate.APPLIED and self._results[told.index] is None:
+        resolution = decode_resolution(reply.body)
+        logged = self._sessions.resolutions.get(reply.index)
+        if logged != (name, resolution.fate, resolution.index):
+            raise Violation(
+                f"{name} was resolved at {reply.index} as {resolution}; the log says {logged}"
+            )
+        if resolution.fate is Fate.APPLIED and self._results[resolution.index] is None:
             self.on_found_withdrawn(operation)  # applied, and refused
-        elif told.fate is Fate.APPLIED:
+        elif resolution.fate is Fate.APPLIED:
             self._reach("write_resolved_applied")
-            self.on_found_applied(operation, reply._replace(index=told.index, body=told.result))
-        elif told.fate is Fate.WITHDRAWN:
+            self.on_found_applied(
+                operation, reply._replace(index=resolution.index, body=resolution.result)
+            )
+        elif resolution.fate is Fate.WITHDRAWN:
             self._reach("write_resolved_not_applied")
             self.on_found_withdrawn(operation)
         elif operation.status == "unknown":
-            raise Violation(f"{name} was forgotten, and its client never said that it may be")
+            raise Violation(f"{name} was forgotten before its client acknowledged it")
 
     def on_found_applied(self, operation: Operation, reply: Reply) -> None:
-        """An unknown outcome became known: the write was applied, as this reply says."""
+        """Record that a write with an unknown outcome was applied, with the result in `reply`."""
         output = decode_output(operation.kind, reply.body)
         if operation.status == "unknown":
-            operation.return_us, operation.term = self._agenda.now_us, reply.term
+            operation.return_us, operation.term = self._scheduler.now_us, reply.term
             operation.output = output
             self.on_ok(operation, reply)
         elif (operation.status, operation.index, operation.output) != ("ok", reply.index, output):
             raise Violation(f"done at {reply.index}, and gave {output!r}: {operation}")
 
     def on_found_withdrawn(self, operation: Operation) -> None:
-        """An unknown outcome became known: the write was not applied, and never will be."""
+        """Record that a write with an unknown outcome was not applied and never will be."""
         if operation.status == "ok":
             raise Violation(f"withdrawn, after it was done: {operation}")
         self.on_fail(operation)
 
     def finish(self) -> None:
-        """The run is over: what is not in the log now was not applied."""
+        """Count the unknown writes that had not reached the log by the end of the run."""
         for operation in self.operations:
             had_own_value = operation.kind in _UNIQUE
             if operation.status == "unknown" and had_own_value and not operation.committed_at:

@@ -1,8 +1,8 @@
-"""What must hold after every step, checked at the cost of what the step changed.
+"""Safety invariants, checked incrementally after every step.
 
-Every node is compared with the canon, the one committed log, as it moves. No whole log is ever
-checked again. Log Matching is proven by induction: (index, term) identifies an entry, and each node
-that gets one must get the same payload, with the same term before it.
+Each change on a node is compared with the committed log, so no whole log is ever checked again. Log
+Matching is proven by induction: (index, term) identifies an entry, and each node that stores it
+must have the same payload and the same preceding term.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ FULL_CHECK_ENTRIES = 600
 
 @dataclass(slots=True)
 class View:
-    """What was last seen of one node's current process."""
+    """The last observed state of one node's current process."""
 
     term: int = 0
     commit: int = 0
@@ -72,26 +72,26 @@ class View:
     terms: list[int] = field(default_factory=list)  # of its log in memory, according to its Readys
     led_term: int = 0
     matches: dict[MemberId, int] = field(default_factory=dict)
-    floors: dict[int, int] = field(default_factory=dict)  # what each read must see
+    floors: dict[int, int] = field(default_factory=dict)  # the lowest valid index of each read
     hinted_term: int = 0
     turns: int = 0
 
 
 @dataclass(slots=True)
 class Memory:
-    """What one member has said in all its lives: it must not take it back."""
+    """The highest term and the votes that a member has sent, across all its incarnations."""
 
     term: int = 0
     votes: dict[int, MemberId] = field(default_factory=dict)  # by term
 
 
 class Invariants:
-    """See the module."""
+    """Checks every Ready, outgoing message and finished turn of every node."""
 
     def __init__(
         self,
         scene: Scene,
-        canon: Canon,
+        committed_log: Canon,
         nodes: Nodes,
         *,
         members: MemberChecks,
@@ -99,35 +99,35 @@ class Invariants:
         reads: ReadChecks,
         history: History,
     ) -> None:
-        """The other parts are told what concerns them: commits, notices, vote requests."""
-        self._agenda = scene.agenda
+        """Commits and notices are passed on to `members`, `wipes`, `reads` and `history`."""
+        self._scheduler = scene.scheduler
         self._trace = scene.trace
         self._reach = scene.reach
-        self._canon = canon
+        self._committed_log = committed_log
         self._nodes = nodes
         self._members = members
         self._wipes = wipes
         self._reads = reads
         self._history = history
         self._views = {member_id: View() for member_id in scene.ids}
-        self._memories = {member_id: Memory() for member_id in scene.ids}
+        self._promises = {member_id: Memory() for member_id in scene.ids}
         self._leaders: dict[int, MemberId] = {}
         self._entries: dict[tuple[int, int], tuple[int, bytes]] = {}
-        self.snapshots = SnapshotWatch(canon, scene.marks)
+        self.snapshots = SnapshotWatch(committed_log, scene.marks)
 
-    # A process starts
+    # Process start
 
     def on_start(self, node: SimNode) -> None:
-        """A process has read its log: it must still have everything that the member said."""
-        shadow, memory = node.shadow, self._memories[node.member_id]
+        """Check that a restarted process recovered the term and vote that it had promised."""
+        shadow, promised = node.shadow, self._promises[node.member_id]
         state = node.raft.state
         view = self._views[node.member_id] = View(term=state.term, terms=list(shadow.terms))
         if state.snapshot is not None:
             view.handed = view.applied = state.snapshot.index
-            view.chain = self._canon.chains[view.handed]
-        if shadow.hard_state.term < memory.term:
+            view.chain = self._committed_log.chains[view.handed]
+        if shadow.hard_state.term < promised.term:
             raise Violation(
-                f"{node.member_id} said term {memory.term}, and recovers {shadow.hard_state}"
+                f"{node.member_id} sent term {promised.term}, and recovers {shadow.hard_state}"
             )
         if (state.term, state.voted_for) != shadow.hard_state:
             raise Violation(
@@ -135,16 +135,16 @@ class Invariants:
                 f"{state.voted_for}; durable is {shadow.hard_state}"
             )
 
-    # A Ready is handled
+    # Ready handling
 
     def on_ready(self, node: SimNode, ready: Ready) -> None:
-        """A Ready was handed out; none of it is done yet."""
+        """Check a Ready before the node handles it."""
         view, state = self._views[node.member_id], node.raft.state
         if ready.restore is not None:
             index = ready.restore.index
             self.snapshots.check_restored(node, ready.restore, handed=view.handed, log=view.terms)
-            view.terms = self._canon.terms_to(index)
-            view.handed, view.chain = index, self._canon.chains[index]
+            view.terms = self._committed_log.terms_to(index)
+            view.handed, view.chain = index, self._committed_log.chains[index]
         if ready.entries is not None:
             self._check_entries(node, view, state, ready, ready.entries)
         if state.commit_index > view.commit:
@@ -154,7 +154,7 @@ class Invariants:
         for read in ready.reads:
             floor = view.floors.pop(read.read_id, None)
             if floor is None:
-                raise Violation(f"{node.member_id} serves read {read.read_id}, asked by nobody")
+                raise Violation(f"{node.member_id} serves read {read.read_id} without a request")
             if read.index < floor:
                 raise Violation(
                     f"{node.member_id} serves a read at {read.index}; {floor} was "
@@ -166,11 +166,11 @@ class Invariants:
             self._reach("read_retried")
 
     def on_read_asked(self, node: SimNode, read_id: int) -> None:
-        """A linearizable read begins: it must see everything that is known to be committed."""
-        self._views[node.member_id].floors[read_id] = len(self._canon.terms)
+        """Record the current commit index, which a new linearizable read must reach."""
+        self._views[node.member_id].floors[read_id] = len(self._committed_log.terms)
 
     def on_lease_read(self, node: SimNode, index: int) -> None:
-        """A leader answers a read under its lease."""
+        """Check a read that a leader serves under its lease."""
         self._reads.on_lease_read(node, index)
 
     def _check_entries(
@@ -199,26 +199,26 @@ class Invariants:
             self._members.on_appended(state.configurations.since(first - 1))
 
     def _note_commit(self, node: SimNode, view: View, state: RaftState) -> None:
-        """A node's commit index increased: it extends the canon, or repeats it."""
-        canon, log = self._canon.terms, state.log
+        """Check that newly committed entries match the committed log, or extend it."""
+        committed_log, log = self._committed_log.terms, state.log
         if log.last_index > len(view.terms):
-            raise Violation(f"{node.member_id} has entries that no Ready told")
+            raise Violation(f"{node.member_id} has entries that were in no Ready")
         for index in range(view.commit + 1, state.commit_index + 1):
             term = log.term(index)
-            if index <= log.compacted.index and index <= len(canon):
+            if index <= log.compacted.index and index <= len(committed_log):
                 continue  # in a snapshot: see `SnapshotWatch`
             assert term is not None
-            if index <= len(canon):
-                if canon[index - 1] != term:
+            if index <= len(committed_log):
+                if committed_log[index - 1] != term:
                     raise Violation(
                         f"State Machine Safety: {node.member_id} commits {index}/{term}"
-                        f", committed was {index}/{canon[index - 1]}"
+                        f", committed was {index}/{committed_log[index - 1]}"
                     )
                 continue
             holders = self._holders(index, term)
             self._members.check_held(index, term, holders, state.configurations)
             payload = log.payload(index)
-            self._canon.add(term, payload, known_in=state.term)
+            self._committed_log.add(term, payload, known_in=state.term)
             entry = decode_entry(payload)
             if entry.type == _LEVEL:
                 self._check_level(decode_level(entry.body).number, state.configurations.at(index))
@@ -227,17 +227,17 @@ class Invariants:
                 self._wipes.on_committed(*changed)
             self._history.on_committed(index, entry)
         view.commit = state.commit_index
-        self._reads.on_committed(len(canon))
+        self._reads.on_committed(len(committed_log))
 
     def _check_level(self, level: int, configuration: Configuration) -> None:
-        """A level of the replicated state is committed: the program of each member must know it."""
+        """Check that every member's version supports a feature level that is being committed."""
         self._reach("level_raised")
         for member in configuration.everybody:
             if self._nodes[member].level < level:
                 raise Violation(f"level {level} is in force, which the program of {member} lacks")
 
     def _holders(self, index: int, term: int) -> list[MemberId]:
-        """Return who has an entry on disk, or had it when the disk was lost; see `Wipes`."""
+        """Return the members that have an entry on disk, or had it when their disk was lost."""
         lost = self._wipes.lost_holders(index, term)
         return lost + [
             node.member_id
@@ -253,7 +253,10 @@ class Invariants:
         for term, payload in zip(entries.terms, entries.payloads, strict=True):
             index += 1
             chain = chained(chain, term, payload)
-            if index >= len(self._canon.chains) or chain != self._canon.chains[index]:
+            if (
+                index >= len(self._committed_log.chains)
+                or chain != self._committed_log.chains[index]
+            ):
                 raise Violation(
                     f"State Machine Safety: {node.member_id} applies another log up to {index}"
                 )
@@ -262,14 +265,14 @@ class Invariants:
     # Messages
 
     def on_send(self, node: SimNode, messages: Sequence[Message]) -> None:
-        """A node sends something, which must be durable on its disk by now if it is a promise."""
+        """Check that the terms, votes and acknowledgements in outgoing messages are durable."""
         shadow = node.shadow
         durable = shadow.hard_state
-        memory = self._memories[node.member_id]
+        promised = self._promises[node.member_id]
         for message in messages:
             if message.term > durable.term:
-                raise Violation(f"{node.member_id} says term {message.term}; durable is {durable}")
-            memory.term = message.term if message.term > memory.term else memory.term
+                raise Violation(f"{node.member_id} sends term {message.term}; durable is {durable}")
+            promised.term = message.term if message.term > promised.term else promised.term
             kind = type(message)
             if kind is AppendEntriesResponse:
                 assert isinstance(message, AppendEntriesResponse)
@@ -292,13 +295,13 @@ class Invariants:
 
     def _check_vote(self, node: SimNode, term: int, candidate: MemberId) -> None:
         durable = node.shadow.hard_state
-        # A later durable term keeps the promise too: no node votes in a term that is over.
+        # A later durable term keeps the promise too: no node votes in an earlier term.
         if durable.term == term and durable.voted_for != candidate:
             raise Violation(
                 f"{node.member_id} votes for {candidate} in term {term}; durable is "
                 f"{node.shadow.hard_state}"
             )
-        votes = self._memories[node.member_id].votes
+        votes = self._promises[node.member_id].votes
         if votes.setdefault(term, candidate) != candidate:
             raise Violation(f"{node.member_id} votes for {votes[term]} and {candidate} in {term}")
 
@@ -306,7 +309,7 @@ class Invariants:
         index, terms = message.match_index, node.shadow.terms
         if message.term < node.shadow.hard_state.term:
             # One Ready handled an append of the old term and one of the new term that replaced it.
-            # The disk shows the end of both; the message says what was true in between.
+            # The disk has the state after both; the message describes the state in between.
             return
         if index > len(terms):
             raise Violation(f"{node.member_id} acknowledges {index}; durable is {len(terms)}")
@@ -324,7 +327,7 @@ class Invariants:
     # The end of a turn
 
     def on_turn(self, node: SimNode) -> None:
-        """A node finished a turn: check everything that may have moved."""
+        """Check everything that may have changed during a node's turn."""
         view, state = self._views[node.member_id], node.raft.state
         server = node.server
         last_index, commit_index, term = state.log.last_index, state.commit_index, state.term
@@ -347,7 +350,7 @@ class Invariants:
             self._reach("parked_request")
         if node.storage.replaced is not None:
             self._check_replaced(node)
-        self._trace.state(self._agenda.now_us, node.member_id, term, last_index, commit_index)
+        self._trace.state(self._scheduler.now_us, node.member_id, term, last_index, commit_index)
         view.turns += 1
         if view.turns % FULL_CHECK_EVERY == 0 and last_index < FULL_CHECK_ENTRIES:
             invariants.check_full(state)
@@ -402,10 +405,10 @@ class Invariants:
         if first != node.member_id:
             raise Violation(f"Election Safety: {first} and {node.member_id} lead term {term}")
         mine = self._views[node.member_id].terms
-        must = len(self._canon.terms)
-        while must and self._canon.committed_in[must - 1] >= term:
+        must = len(self._committed_log.terms)
+        while must and self._committed_log.committed_in[must - 1] >= term:
             must -= 1
-        if mine[:must] != self._canon.terms[:must]:
+        if mine[:must] != self._committed_log.terms[:must]:
             raise Violation(
                 f"Leader Completeness: {node.member_id} leads term {term} without all "
                 f"that is committed up to {must}"
@@ -414,18 +417,20 @@ class Invariants:
             self._reach("two_leaders")
 
     def _check_replaced(self, node: SimNode) -> None:
-        """A disk overwrote entries: committed entries must still be on a quorum."""
+        """Check that committed entries are still on a quorum after a disk overwrote entries."""
         first = node.storage.replaced
         assert first is not None
         node.storage.replaced = None
-        for index in range(first, min(len(self._canon.terms), len(node.shadow.terms) + 1) + 1):
-            term = self._canon.terms[index - 1]
+        for index in range(
+            first, min(len(self._committed_log.terms), len(node.shadow.terms) + 1) + 1
+        ):
+            term = self._committed_log.terms[index - 1]
             self._members.check_still_held(index, term, self._holders(index, term))
 
     # Marks
 
     def on_notice(self, node: SimNode, notice: Notice) -> None:
-        """The core reported a fact."""
+        """Count the marks for a notice from the core, and run the checks that it triggers."""
         if isinstance(notice, EntriesAppended):
             return  # these two are the most frequent, and no check needs them
         if isinstance(notice, CommitAdvanced):
@@ -449,7 +454,7 @@ class Invariants:
             case VoteDenied(pre_vote=True, reason="leader_alive" | "is_leader"):
                 reach("pre_vote_refused")
             case VoteGranted(pre_vote=False):
-                votes = self._memories[node.member_id].votes
+                votes = self._promises[node.member_id].votes
                 if votes.get(notice.term, NOBODY) == notice.peer:
                     reach("revoted_same")
             case ProgressChanged(reason="refused"):

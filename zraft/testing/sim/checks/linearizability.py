@@ -1,7 +1,7 @@
-"""Give the clients' history to the judge, which knows only what the clients saw.
+"""Adapters from the simulated clients' histories to `zraft.testing.checker`.
 
-The run has already compared every answer with the log. This asks another question: can the answers
-be explained without the log? So it leaves out the indices, and the judge has to find an order.
+The run has already compared every reply with the log. This check is independent of the log: it
+ignores the indices, so the checker has to search for a linearization.
 """
 
 from __future__ import annotations
@@ -24,17 +24,17 @@ CLOCK_ERROR = 0.06  # clocks drift by up to 5 %
 
 
 def judge(operations: Sequence[Operation]) -> list[str]:
-    """Return the keys on which the search gave up.
+    """Check linearizability; return the keys on which the search gave up.
 
     Raises:
         Violation: no order of the operations explains what the clients saw.
     """
-    judged = [
+    checked = [
         to_judged(operation)
         for operation in operations
         if operation.status != "open" and operation.consistency != Consistency.STALE
     ]
-    result = check_history(judged, max_configurations=MAX_CONFIGURATIONS, use_index=False)
+    result = check_history(checked, max_configurations=MAX_CONFIGURATIONS, use_index=False)
     if result.not_linearizable:
         texts = [
             f"key {found.key}: {found.operation.op} by {found.operation.process}: {found.why}"
@@ -45,22 +45,22 @@ def judge(operations: Sequence[Operation]) -> list[str]:
 
 
 def judge_store(lines: Sequence[Line], *, times_leases: bool) -> None:
-    """Judge what the client of the store saw, beside what the log says.
+    """Check the history of the store's clients, together with the events from the witness.
 
     Raises:
         Violation: an answer, a watcher, a lease or a lock was wrong.
     """
-    judged = [line for line in lines if times_leases or not isinstance(line, Lease)]
-    if not times_leases:  # when clocks jump, only its token protects the holder of a lock
-        judged = [replace(one, until_ns=0) if isinstance(one, Locked) else one for one in judged]
-    result = check_store(judged, clock_error=CLOCK_ERROR)
+    checked = [line for line in lines if times_leases or not isinstance(line, Lease)]
+    if not times_leases:  # when clocks jump, only the fencing token protects a lock holder
+        checked = [replace(one, until_ns=0) if isinstance(one, Locked) else one for one in checked]
+    result = check_store(checked, clock_error=CLOCK_ERROR)
     if result.verdict != "consistent":
         texts = [f"{rule}, revision {at}: {why}" for rule, at, _, why in result.complaints]
         raise Violation(f"the store: {'; '.join(texts) or f'unexplained {result.unexplained}'}")
 
 
 def to_judged(operation: Operation) -> Judged:
-    """Return an operation in the format of histories; simulated microseconds as nanoseconds."""
+    """Convert an operation to the checker's format, with simulated time in nanoseconds."""
     status: Status = "unknown"
     if operation.status in {"ok", "fail"}:
         status = "ok" if operation.status == "ok" else "fail"

@@ -1,12 +1,12 @@
-"""What must hold for the membership of a simulated world while operators change it.
+"""Invariants of membership changes.
 
-    safety     committed entries are on a majority of each part of the configuration in force
-    one step   each committed configuration follows from the one before: joint first, then its end
-    one time   a leader has at most one that is not committed
-    who votes  with several hosts, a learner gets its vote only after it was there for a while
-    who leads  only a member with a vote in a configuration that counts, or may still count
+    safety      committed entries are on a majority of each part of the configuration in force
+    order       each committed configuration follows from the previous one: enter joint, then leave
+    one change  a leader has at most one uncommitted configuration
+    promotion   with several hosts, a learner is promoted only after it was present for a while
+    leadership  a leader is a voter in a configuration that is in force, or may still be
 
-Majorities are counted here by hand: a check must not trust the arithmetic that it checks.
+This module counts majorities itself, so that it does not depend on the code that it checks.
 """
 
 from __future__ import annotations
@@ -45,17 +45,17 @@ _CONFIG = int(EntryType.CONFIG)  # plain numbers: enum members are slower
 
 
 class MemberChecks:
-    """What has been seen of the configurations of one world; see the module."""
+    """Tracks the configurations of one run and checks the membership invariants."""
 
-    def __init__(self, scene: Scene, canon: Canon, nodes: Nodes) -> None:
+    def __init__(self, scene: Scene, committed_log: Canon, nodes: Nodes) -> None:
         self._reach = scene.reach
-        self._canon = canon
+        self._committed_log = committed_log
         self._nodes = nodes
         self._committed = [scene.base]
         self._appended: list[Configuration] = []  # by any node, whether committed later or not
-        self._agenda = scene.agenda
+        self._scheduler = scene.scheduler
         self._clocks_jump = "clock-jump" in dict(scene.plan.faults)
-        self._learning_us: dict[MemberId, int] = {}  # when a member without a vote was first seen
+        self._learning_us: dict[MemberId, int] = {}  # when each learner was first seen
 
     @property
     def newest(self) -> Configuration:
@@ -63,24 +63,24 @@ class MemberChecks:
         return self._committed[-1]
 
     def on_appended(self, configurations: Sequence[Configuration]) -> None:
-        """A node is about to store configurations, which it may have sent already."""
+        """Record configurations that a node is about to store, and may have sent already."""
         self._appended += configurations
         for configuration in configurations:
             for learner in configuration.learners:
-                self._learning_us.setdefault(learner, self._agenda.now_us)
+                self._learning_us.setdefault(learner, self._scheduler.now_us)
 
     def is_changing(self) -> bool:
         """Return whether any node has a configuration that may still be committed.
 
-        One that was replaced counts too, until something else is committed in its place.
+        An overwritten one counts too, until another entry is committed at its index.
         """
         known = [*self._appended, *(node.raft.configuration for node in self._nodes.up())]
-        return any(configuration.index > self._canon.index for configuration in known)
+        return any(configuration.index > self._committed_log.index for configuration in known)
 
     # The committed log
 
     def on_committed(self, index: int, entry: Entry) -> tuple[Configuration, Configuration] | None:
-        """An entry became part of the committed log; return the old and the new configuration."""
+        """Check a committed entry; if it is a configuration, return the old and the new one."""
         if entry.type != _CONFIG:
             return None
         new, old = decode_configuration(entry.body)._replace(index=index), self._committed[-1]
@@ -100,31 +100,31 @@ class MemberChecks:
     def check_held(
         self, index: int, term: int, holders: Collection[MemberId], along: Configurations
     ) -> None:
-        """An entry is committed by a node that knows the configurations `along` its log.
+        """Check that a committed entry is on a quorum; `along` are the node's configurations.
 
         The configuration in force was either the newest one at that index or the next one: the
         change after that begins only when this entry is committed.
         """
         at, *later = along.since(index)
         in_force = [at] if at.index == index else [at, *later[:1]]
-        if not any(_decides(holders, configuration) for configuration in in_force):
+        if not any(_is_quorum(holders, configuration) for configuration in in_force):
             raise Violation(
                 f"{index}/{term} is committed, and durable on {holders} only; in force: {in_force}"
             )
 
     def check_still_held(self, index: int, term: int, holders: Collection[MemberId]) -> None:
-        """A disk overwrote entries: committed ones must still be where they count."""
+        """Check that a committed entry is still on a quorum after a disk overwrote entries."""
         newest = self.newest
         in_force = [newest]
         if index > newest.index:
             in_force += [one for one in self._appended if one.index > newest.index]
-        if not any(_decides(holders, configuration) for configuration in in_force):
+        if not any(_is_quorum(holders, configuration) for configuration in in_force):
             raise Violation(f"{index}/{term} was committed, and is durable on {holders} only now")
 
     # Leaders
 
     def check_leader(self, node: SimNode, state: RaftState) -> None:
-        """A leader finished a turn."""
+        """Check that a leader has at most one uncommitted configuration."""
         if state.configuration.index <= state.commit_index:
             return  # the newest is committed, and so is everything before it
         uncommitted = [c for c in state.configurations.along if c.index > state.commit_index]
@@ -134,7 +134,7 @@ class MemberChecks:
             raise Violation(f"{node.member_id} leads with two changes under way: {uncommitted}")
 
     def check_elected(self, node: SimNode, state: RaftState) -> None:
-        """A member leads a term for the first time."""
+        """Check that a newly elected leader is a voter."""
         counting = state.configurations.since(state.commit_index)
         if not any(state.me in configuration.electorate for configuration in counting):
             raise Violation(f"{node.member_id} leads term {state.term} without a vote")
@@ -142,18 +142,18 @@ class MemberChecks:
             self._reach("config_inherited")
 
     def check_promoted(self, node: SimNode, member: MemberId) -> None:
-        """A leader is about to give a learner its vote."""
+        """Check that a learner was present long enough before a leader promotes it."""
         if member not in self._learning_us:
             return  # the leader was replaced, and the next one has done it already
         steady_ms = node.raft.state.settings.steady_ms
-        learning_us = self._agenda.now_us - self._learning_us[member]
+        learning_us = self._scheduler.now_us - self._learning_us[member]
         if learning_us * DRIFT < steady_ms * 1000 - ROUNDING_US and not self._clocks_jump:
             raise Violation(f"{member} gets a vote after {learning_us // 1000} ms, not {steady_ms}")
 
     # Marks
 
     def on_notice(self, notice: Notice) -> None:
-        """The core of a node reported a fact."""
+        """Count the membership marks for a notice from the core."""
         reach = self._reach
         match notice:
             case ConfigCommitted(outgoing=(_, *_)):
@@ -172,7 +172,7 @@ class MemberChecks:
                 pass
 
 
-def _decides(holders: Collection[MemberId], configuration: Configuration) -> bool:
+def _is_quorum(holders: Collection[MemberId], configuration: Configuration) -> bool:
     return all(
         2 * sum(voter in holders for voter in voters) > len(voters)
         for voters in (configuration.voters, configuration.outgoing)

@@ -1,12 +1,12 @@
-"""What reads promise besides their values, and the rules for leadership transfers.
+"""Invariants of lease reads, bounded stale reads and leadership transfers.
 
-    lease          while a leader's lease is valid, by its own clock, no node leads a later term; so
-                   at most one node can serve under a lease at any moment
-    after a        no lease in a term in which a TimeoutNow was sent; and it is sent only to a node
-    TimeoutNow     whose disk has the leader's whole log
-    lease read     sees everything that any node knows to be committed when it is judged
-    stale read     with a limit: sees everything that was committed as long ago as it says, and
-                   says no more than the limit
+    lease        while a leader's lease is valid by its own clock, no node leads a later term, so
+                 at most one node can serve under a lease at any moment
+    TimeoutNow   a leader holds no lease in a term in which it sent TimeoutNow, and sends it only
+                 to a node whose disk has the leader's whole log
+    lease read   sees everything that is committed on any node when it is served
+    stale read   with a bound: the reported staleness is within the bound, and the read sees
+                 everything that was committed that long ago
 
 Clocks drift by up to 5 % here, so two of them by 10 %, which leases allow for. So while a node
 measures 1 ms, up to 1.06 ms may pass in the world.
@@ -35,29 +35,29 @@ ROUNDING_US = 2_000  # clocks are read in whole milliseconds
 
 
 class ReadChecks:
-    """See the module."""
+    """Checks leader leases, the freshness of reads, and the targets of leadership transfers."""
 
-    def __init__(self, scene: Scene, canon: Canon, nodes: Nodes) -> None:
-        self._agenda = scene.agenda
+    def __init__(self, scene: Scene, committed_log: Canon, nodes: Nodes) -> None:
+        self._scheduler = scene.scheduler
         self._reach = scene.reach
-        self._canon = canon
+        self._committed_log = committed_log
         self._nodes = nodes
         self._times_us: list[int] = [0]
         self._indices: list[int] = [0]
 
     def on_committed(self, index: int) -> None:
-        """Everything up to `index` is known to be committed from now on."""
-        self._times_us.append(self._agenda.now_us)
+        """Record the time at which `index` was first committed."""
+        self._times_us.append(self._scheduler.now_us)
         self._indices.append(index)
 
     def committed_at(self, time_us: int) -> int:
-        """Return what was known to be committed at a moment."""
+        """Return the highest commit index on any node at a given time."""
         return self._indices[max(0, bisect_right(self._times_us, time_us) - 1)]
 
     # Leases
 
     def on_turn(self, node: SimNode) -> None:
-        """A node finished a turn: check its lease, and the others' if it is a new leader."""
+        """After a leader's turn, check that no deposed or transferring leader holds a lease."""
         state, server = node.raft.state, node.server
         if state.leadership is None:
             return
@@ -71,20 +71,19 @@ class ReadChecks:
             gave_up = leadership is not None and leadership.sent_timeout_now
             term = old.raft.state.term
             later = len(leaders) > 1 and [n.member_id for n in leaders if n.raft.state.term > term]
-            # The last node that became the leader, and still leads, may have a lease or not: no
-            # need to look.
+            # The leader of the highest term may hold a lease unless it sent TimeoutNow.
             if (gave_up or later) and self._has_lease(old):
                 why = f"{later} lead later terms" if later else "it sent TimeoutNow"
                 raise Violation(f"{old.member_id} has a lease, and {why}")
 
     def _has_lease(self, node: SimNode) -> bool:
         """Return whether a leader would now serve under its lease."""
-        now_ms = node.clock.local_ms(self._agenda.now_us)
+        now_ms = node.clock.local_ms(self._scheduler.now_us)
         return node.raft.lease_left_ms(now_ms) > 0
 
     def on_lease_read(self, node: SimNode, index: int) -> None:
-        """A leader answers without asking: it must see everything known to be committed."""
-        committed = self._canon.index
+        """Check that a read under a lease sees everything that is committed."""
+        committed = self._committed_log.index
         if index < committed:
             raise Violation(f"{node.member_id} serves a lease read at {index} of {committed}")
         self._reach("lease_read")
@@ -111,19 +110,19 @@ class ReadChecks:
     # Transfers
 
     def check_target(self, node: SimNode, message: TimeoutNow) -> None:
-        """A leader tells a node to run for election: its disk must have the leader's log."""
+        """Check that the target of a TimeoutNow has the leader's log on disk."""
         state, theirs = node.raft.state, self._nodes[message.dst].shadow.terms
         last = state.log.last_id
         if state.me not in state.configuration.voters:
-            # It is leaving, and what it did not commit may be lost.
+            # The leader is leaving, so its uncommitted entries may be lost.
             last = EntryId(state.commit_index, state.log.term(state.commit_index) or 0)
         if len(theirs) < last.index or theirs[last.index - 1] != last.term:
             raise Violation(
-                f"{node.member_id} tells {message.dst} to stand, which lacks entries up to {last}"
+                f"{node.member_id} sends TimeoutNow to {message.dst}, which lacks entry {last}"
             )
 
     def on_notice(self, notice: Notice) -> None:
-        """The core reported a fact."""
+        """Count the transfer and lease marks for a notice from the core."""
         if type(notice) is TransferEnded:
             self._reach("transfer_done" if notice.outcome == "done" else "transfer_given_up")
         elif type(notice) is LeaseDropped:

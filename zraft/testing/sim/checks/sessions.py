@@ -1,9 +1,9 @@
-"""What the log says about sessions, according to a model that contains only the rule (thesis §6.3).
+"""A reference model of client sessions (Raft thesis §6.3).
 
-The first committed entry of a named command executes it, if its session is open and has not expired
-by log time. No other entry does. If a client asks what became of a command, the answer is final:
-one that was not executed is withdrawn, and never will be. The model has no snapshots, no sweeps and
-no limits, because what makes the production table fast and small must not change its answers.
+The first committed entry with a given request id executes the command, if its session is open and
+has not expired by log time. Later entries with that id do not. A resolution is final: a command
+that has not been executed is withdrawn and never will be. The model has no snapshots, sweeps or
+limits, because the optimizations of the production table must not change its answers.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from zraft.testing.sim.marks import Marks
 
 
 class Word(NamedTuple):
-    """The state of a write from one entry on; `index` is where it was executed."""
+    """The expected answer to a resolve request; `index` is where the write was executed."""
 
     name: Name
     fate: Fate
@@ -33,11 +33,11 @@ class ModelSession:
     ttl_ms: int
     used_ms: int
     ack_below: int = 1
-    executed: dict[int, int] = field(default_factory=dict)  # sequences, with the index
+    executed: dict[int, int] = field(default_factory=dict)  # log index by sequence number
     withdrawn: set[int] = field(default_factory=set)
 
     def resolve(self, name: Name) -> Word:
-        """Say what became of a write, and withdraw one that was not executed."""
+        """Return the fate of a write, and withdraw it if it was not executed."""
         sequence = name[1]
         if sequence < self.ack_below:
             return Word(name, Fate.FORGOTTEN)
@@ -48,13 +48,13 @@ class ModelSession:
 
 
 class SessionModel:
-    """See the module. Entries arrive in order."""
+    """Decides which commands execute. It must be given all committed entries in order."""
 
     def __init__(self, marks: Marks) -> None:
         self._marks = marks
         self._sessions: dict[int, ModelSession] = {}
-        self.words: dict[int, Word] = {}
-        """The right answer for each entry that asks, by its index."""
+        self.resolutions: dict[int, Word] = {}
+        """The expected answer to each resolve entry, by its index."""
 
     def on_session_entry(self, index: int, entry: Entry) -> None:
         """Handle an entry about a session."""
@@ -71,10 +71,10 @@ class SessionModel:
             self._marks.reach("session_closed")
             del self._sessions[entry.session]
         elif op is SessionOp.RESOLVE:
-            self.words[index] = session.resolve((entry.session, entry.sequence))
+            self.resolutions[index] = session.resolve((entry.session, entry.sequence))
 
     def _use(self, entry: Entry) -> ModelSession | None:
-        """Return an entry's session, which counts as a use; None if it has ended."""
+        """Return an entry's session and refresh it; None if it is closed or has expired."""
         session = self._sessions.get(entry.session)
         if session is None or entry.log_time_ms - session.used_ms >= session.ttl_ms:
             self._sessions.pop(entry.session, None)

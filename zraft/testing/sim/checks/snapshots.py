@@ -1,9 +1,8 @@
-"""What must hold for snapshots, and which of their situations a run has reached.
+"""Invariants and coverage marks for snapshots.
 
-A snapshot represents the canon up to its index. No node may apply part of it, go back to an older
-one, drop the entries after it in a log that agrees, or say that it is installed before it is
-durable. The digest, which must be equal on all nodes at the same index, shows that its state is
-right.
+A snapshot represents the committed log up to its index. No node may apply part of one, go back to
+an older one, drop matching log entries that follow it, or acknowledge it before it is durable. The
+contents are checked through the state digest, which must be equal on all nodes at the same index.
 """
 
 from __future__ import annotations
@@ -33,16 +32,16 @@ FAILURES = {"snapshot.failed", "snapshot.refused", "snapshot.damaged"}
 
 
 class SnapshotWatch:
-    """See the module."""
+    """Checks installed snapshots against the committed log, and failures against disk faults."""
 
-    def __init__(self, canon: Canon, marks: Marks) -> None:
-        self._terms = canon.terms
+    def __init__(self, committed_log: Canon, marks: Marks) -> None:
+        self._terms = committed_log.terms
         self._reach = marks.reach
 
     def check_restored(
         self, node: SimNode, meta: SnapshotMeta, *, handed: int, log: Sequence[int]
     ) -> None:
-        """A node's state and log are replaced; `log` are the terms that its log had.
+        """Check a snapshot that replaces a node's state and log; `log` has the old log's terms.
 
         Raises:
             Violation: that undoes something, or differs from what was committed.
@@ -56,27 +55,27 @@ class SnapshotWatch:
             raise Violation(f"{me} drops what follows {meta.last_id} in its log, for a snapshot")
 
     def check_answer(self, node: SimNode, answer: InstallSnapshotResponse) -> None:
-        """A node says that it has everything up to an index: it must be durable there."""
+        """Check that a snapshot is durable on the node that acknowledges it."""
         index, shadow = answer.last_included_index, node.shadow
         if answer.installed and shadow.terms[:index] != self._terms[:index]:
             raise Violation(f"{node.member_id} says that {index} is installed; it is not durable")
 
     def on_report(self, node: SimNode, event: str) -> None:
-        """A node reported an event. Snapshots fail only because of a disk fault.
+        """Count the mark for an event, and check that snapshots fail only because of a disk fault.
 
         Raises:
-            Violation: one failed without it.
+            Violation: a snapshot failed without a disk fault.
         """
         if event in FAILURES:
-            if not node.fuse.error:
+            if not node.crash_trigger.error:
                 raise Violation(f"{node.member_id}: {event}, and nothing was wrong")
-            node.fuse.error = False
+            node.crash_trigger.error = False
         mark = MARKS.get(event)
         if mark is not None:
             self._reach(mark)
 
     def on_notice(self, notice: Notice) -> None:
-        """The core reported a fact."""
+        """Count the snapshot marks for a notice from the core."""
         match notice:
             case LogCompacted():
                 self._reach("log_compacted")

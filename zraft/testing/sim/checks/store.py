@@ -1,11 +1,11 @@
-"""The last phase of a run: leases end and free what they held, whatever happened before.
+"""The last phase of a run: liveness and resource checks of the store after all faults.
 
     expiry     every lease that is due expires on every healed node, also under a leader that
                lost entries of its own and leads again
     quota      a store that was full takes writes once it is emptied, and one key never fills it
     memory     no follower holds more than the leader
 
-No history shows these faults: each answer is correct, but something never happens.
+A history cannot reveal these bugs: every reply is correct, but something never happens.
 """
 
 from __future__ import annotations
@@ -73,7 +73,7 @@ class StoreChecks:
         me, voters = leader.member_id, leader.raft.configuration.voters
         others = [node for node in self._healed if node is not leader and node.member_id in voters]
         if len(others) <= len(voters) // 2:
-            return  # they could not elect another one
+            return  # the others could not elect a leader
         due_soon = Set(b"expires", b"", ttl_ms=settings.election_min_ms // 2)
         self._accept("a key with a ttl", encode_set(due_soon))
         links = [link for link in world.network.all_links() if me in {link.src, link.dst}]
@@ -82,16 +82,16 @@ class StoreChecks:
             link.cuts += 1
         write = Request(0, 0, 0, 0, 1000, Consistency.WRITE, Flag.NONE, encode_put(b"lost", b""))
         requests = [write._replace(request_id=number) for number in range(LOST_WRITES)]
-        leader.on_requests(b"p0.0", requests)  # a probe of no member: nothing reads the answers
-        world.agenda.run_until(world.agenda.now_us + 3_000 * settings.election_max_ms)
+        leader.on_requests(b"p0.0", requests)  # from no member, so the replies are discarded
+        world.scheduler.run_until(world.scheduler.now_us + 3_000 * settings.election_max_ms)
         for link in links:
             link.cuts = max(0, link.cuts - 1)  # the end of an earlier fault may have mended it
         self._await_one_index()
         successor = world.nodes.leader()
         if successor is not None and successor.server is not None and successor is not leader:
-            successor.server.transfer(me, now_ms=successor.clock.local_ms(world.agenda.now_us))
+            successor.server.transfer(me, now_ms=successor.clock.local_ms(world.scheduler.now_us))
             successor.maybe_turn()
-            world.agenda.run_until(world.agenda.now_us + 1_000 * settings.election_max_ms)
+            world.scheduler.run_until(world.scheduler.now_us + 1_000 * settings.election_max_ms)
             if world.nodes.leader() is leader:
                 world.scene.reach("leader_returned")
 

@@ -1,7 +1,7 @@
-"""What the log does to the keys of `StoreClient`, from a store that nobody can cut off.
+"""A reference replica that records every change to the keys of `StoreClient`.
 
-It runs what is committed, as every replica does, and hears of each change. The judge needs that for
-transactions whose outcome is unknown. Those that were answered it runs on a model of its own.
+It applies the committed log directly, so no fault affects it. The checker needs its events for
+transactions whose outcome is unknown; it replays acknowledged ones on its own model.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ from zraft.testing.sim.env.scheduler import Agenda
 
 
 class StoreWitness:
-    """See the module."""
+    """Applies committed commands to a private store and records the resulting watch events."""
 
-    def __init__(self, agenda: Agenda) -> None:
-        self._agenda = agenda
+    def __init__(self, scheduler: Agenda) -> None:
+        self._scheduler = scheduler
         self._store = KV()
-        self._store.level = NEWEST.number  # below level 4 nobody hears of anything
+        self._store.level = NEWEST.number  # watches need level 4
         self._through = self._store.revision
         self._lines: list[Heard] = []
 
@@ -37,13 +37,13 @@ class StoreWitness:
             store.apply(ctx, entry.body)
         if store.revision > before:
             start = PREFIX.encode()
-            question = encode_watch(Watch(start, prefix_end(start), before))
-            told = decode_changes_result(store.query(ctx, question))
-            if told.events:
-                self._hear([item_of(event) for event in told.events])
+            query = encode_watch(Watch(start, prefix_end(start), before))
+            changes = decode_changes_result(store.query(ctx, query))
+            if changes.events:
+                self._record([item_of(event) for event in changes.events])
 
-    def _hear(self, events: list[Item]) -> None:
-        now_ns = self._agenda.now_us * 1000
+    def _record(self, events: list[Item]) -> None:
+        now_ns = self._scheduler.now_us * 1000
         revision = self._store.revision
         self._lines.append(
             Heard(
@@ -60,6 +60,6 @@ class StoreWitness:
         self._through = revision
 
     def lines(self) -> list[Heard]:
-        """Return what it heard until now."""
-        self._hear([])
+        """Return the watch responses recorded so far."""
+        self._record([])
         return self._lines

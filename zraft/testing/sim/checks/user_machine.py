@@ -1,11 +1,11 @@
 """Checks of a user's state machine, for which the simulator has no model.
 
-Beside the nodes, three more replicas apply each committed entry, so that a failure has a cause:
+Three extra replicas apply each committed entry, so that a failure can be traced to its cause:
 
-    exception        the first one raised something that its code did not mean to
-    nondeterminism   its twin did something else; or, in the end, another process did
-    snapshot         the third one, which keeps being restored from snapshots, did something else
-    divergence       a node did something else
+    exception        the first replica raised an unintended exception
+    nondeterminism   the second replica, or at the end another process, reached a different state
+    snapshot         the third replica, which is regularly restored from snapshots, diverged
+    divergence       a node reached a different state
 
 Run as a program, this module is that other process: it applies the log on its stdin.
 """
@@ -42,7 +42,7 @@ HASH_SEEDS = ("1", "2")
 
 
 class OwnHistory(History):
-    """See the module."""
+    """A `History` for a user's machine: it compares replicas instead of using a model."""
 
     def __init__(self, scene: Scene, reads: ReadChecks) -> None:
         super().__init__(scene, reads)
@@ -69,7 +69,7 @@ class OwnHistory(History):
                 f"nondeterminism: {self._entry(index)} did different things on two equal replicas."
                 " Does it use a clock, random numbers or a global variable?"
             )
-        if frozen is not None:  # read only now, after a command, as a node may
+        if frozen is not None:  # read only after a later command, as on a real node
             self._restore(frozen, *before)
         self._restored.apply(index, payload)
         if self._restored.digest() != self._digests[-1]:
@@ -92,14 +92,14 @@ class OwnHistory(History):
             )
 
     def invoke(self, operation: Operation) -> None:
-        """A request begins. Try a query here too, where its exceptions are seen."""
+        """Record an invocation. Run a query locally too, to detect its exceptions."""
         self.operations.append(operation)
         if operation.kind == "query":
             self._first.query(operation.body)
             self._check_errors(operation.body)
 
     def on_ok(self, operation: Operation, reply: Reply) -> None:
-        """A request was answered. Results are part of the digests, which `on_applied` compares."""
+        """Record a success. Results are part of the digests, which `on_applied` compares."""
         operation.status, operation.index = "ok", reply.index
 
     def on_applied(self, member_id: int, index: int, digest: int) -> None:

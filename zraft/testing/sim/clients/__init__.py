@@ -1,15 +1,10 @@
 """Simulated clients. Each runs the production `ClientCore`.
 
-kv            Simulated clients: production `ClientCore`s over simulated connections, always
-              busy.
-lock          A simulated client whose processes compete for one lock, in the steps that
-              `client.lock` takes.
-session_use   What a simulated client does with its session besides writing.
-shell         The shell of a simulated client around a production `ClientCore`: connections,
-              frames, timers.
-store         A simulated client that uses the store: transactions, the past, leases,
-              compactions and watches.
-user_calls    Random requests for a user's state machine.
-user_machine  A simulated client of a user's state machine: random requests, the writes in a
-              session.
+shell         the base class: connections, frames and timers around a `ClientCore`
+kv            single-key reads and writes
+session_use   resolving unknown outcomes and closing sessions, for `kv`
+store         transactions, historical reads, leases, compactions and watches
+lock          processes that compete for a lock
+user_machine  the client of a user's state machine
+user_calls    random requests for a user's state machine
 """

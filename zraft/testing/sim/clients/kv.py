@@ -1,10 +1,10 @@
-"""Simulated clients: production `ClientCore`s over simulated connections, always busy.
+"""A simulated client that continuously reads and writes single keys.
 
-A client has a few processes. Each runs one operation at a time, pauses, and continues. After an
-unknown outcome it continues under a new name, as a judge of histories requires. Written values are
-unique. Some operations go only to a node drawn at random: a client that always asks the leader it
-knows would never see what a replaced leader answers. In some worlds clients write in sessions, and
-repeat lost writes under the same name. `SessionUse` has what else they do with their sessions.
+A client has a few processes, each of which runs one operation at a time with pauses in between.
+After an unknown outcome a process continues under a new name, as linearizability checkers require.
+Written values are unique. Some operations go only to a random node, because a client that always
+follows the leader would never see the replies of a deposed one. In some worlds clients write in
+sessions and retry lost writes with the same request id; see `SessionUse`.
 """
 
 from __future__ import annotations
@@ -41,27 +41,27 @@ if TYPE_CHECKING:
 
 KINDS = (("put", 4.0), ("get", 4.0), ("cas", 1.5), ("delete", 0.5), ("incr", 0.5))
 COUNTED = 0.1
-"""How many of the gets read the counter."""
+"""The share of gets that read the counter."""
 LEASED = 8
-"""One write in so many gives its key a lease, if it is a put."""
+"""One in this many writes attaches a lease to its key, if it is a put."""
 LEASE_MS = 3_600_000
-"""No simulation lasts as long, so the key stays."""
+"""Longer than any simulation, so the key never expires."""
 
 
 class SimClient(ClientShell):
-    """See the module."""
+    """Runs random gets, puts, compare-and-swaps, deletes and increments, and records them."""
 
     def __init__(
-        self, scene: Scene, nodes: Nodes, canon: Canon, history: History, number: int
+        self, scene: Scene, nodes: Nodes, committed_log: Canon, history: History, number: int
     ) -> None:
         super().__init__(scene, nodes, number, scene.draws(f"client {number}"))
         self._trace = scene.trace
         self._reach = scene.reach
         self._ids = scene.ids
-        self._canon = canon
+        self._committed_log = committed_log
         self._history = history
         self._open: dict[int, tuple[int, Operation]] = {}
-        self._lives: dict[int, int] = {}
+        self._incarnations: dict[int, int] = {}
         self._seen: dict[bytes, bytes | None] = {}
         self._values = 0
         self._sessions = SessionUse(scene, history, number, self._core, self._pump)
@@ -71,16 +71,16 @@ class SimClient(ClientShell):
         """Operations that have not ended."""
         return len(self._open) + self._sessions.outstanding
 
-    def hush(self) -> None:
+    def quiesce(self) -> None:
         """Start no new operations."""
         self.quiet = self._sessions.quiet = True
 
     def start(self) -> None:
-        """Let the processes start."""
+        """Schedule the first operation of each process."""
         plan = self._plan
         for process in range(self._number - 1, plan.processes, plan.clients):
-            self._lives[process] = 0
-            self._agenda.after(self._draws.exponential(plan.think_us), self._step, process)
+            self._incarnations[process] = 0
+            self._scheduler.after(self._draws.exponential(plan.think_us), self._step, process)
 
     # Operations
 
@@ -89,7 +89,7 @@ class SimClient(ClientShell):
         if self.quiet:
             return
         draws, plan = self._draws, self._plan
-        self._agenda.events += 1
+        self._scheduler.events += 1
         kind = draws.weighted(KINDS)
         counts = kind == "incr" or (kind == "get" and draws.chance(COUNTED))
         key = COUNTER if counts else b"k%d" % draws.below(plan.keys)
@@ -102,7 +102,7 @@ class SimClient(ClientShell):
         consistency = Consistency.WRITE
         if kind == "incr":
             self._values += 1
-            by = self._values * (plan.clients + 1) + self._number  # nobody else adds as much
+            by = self._values * (plan.clients + 1) + self._number  # unique across clients
             value = b"%d" % by
             body = encode_incr(key, by)
         elif kind == "put":
@@ -120,16 +120,16 @@ class SimClient(ClientShell):
             body, consistency = encode_get(key), self._level()
         is_bounded = consistency == Consistency.STALE and draws.chance(plan.bounded)
         bound_ms = plan.bound_ms if is_bounded else 0
-        now_us = self._agenda.now_us
+        now_us = self._scheduler.now_us
         operation = Operation(
-            f"p{process}.{self._lives[process]}",
+            f"p{process}.{self._incarnations[process]}",
             kind,
             key,
             value,
             expected,
             body,
             now_us,
-            self._canon.index,
+            self._committed_log.index,
             consistency=consistency,
             bound_ms=bound_ms,
         )
@@ -150,7 +150,7 @@ class SimClient(ClientShell):
         self._pump()
 
     def _level(self) -> Consistency:
-        """Return what a read may see."""
+        """Draw the consistency level of a read."""
         draws, plan = self._draws, self._plan
         if draws.chance(plan.stale_reads):
             return Consistency.STALE
@@ -160,7 +160,7 @@ class SimClient(ClientShell):
         if self._sessions.take(finished):
             return
         process, operation = self._open.pop(finished.request_id)
-        operation.return_us = self._agenda.now_us
+        operation.return_us = self._scheduler.now_us
         outcome = finished.outcome
         if isinstance(outcome, Reply):
             operation.output = self._output(operation, outcome.body)
@@ -170,7 +170,7 @@ class SimClient(ClientShell):
         elif isinstance(outcome, OutcomeUnknown | SessionExpired):
             if isinstance(outcome, SessionExpired):
                 self._reach("session_expired")
-            self._lives[process] += 1
+            self._incarnations[process] += 1
             self._history.on_unknown(operation)
             if isinstance(outcome, OutcomeUnknown):
                 self._sessions.on_unknown(operation, outcome)
@@ -178,7 +178,7 @@ class SimClient(ClientShell):
             self._history.on_fail(operation)
         self._sessions.maybe_end()
         pause_us = 1 + self._draws.exponential(self._plan.think_us)
-        self._agenda.after(pause_us, self._step, process)
+        self._scheduler.after(pause_us, self._step, process)
 
     def _output(self, operation: Operation, body: bytes) -> object:
         key = operation.key

@@ -1,4 +1,4 @@
-"""A simulated client whose processes compete for one lock, in the steps that `client.lock` takes.
+"""A simulated client whose processes compete for one lock, using the protocol of `client.lock`.
 
 A holder makes one write that checks its token. Then it renews the lock, releases it, or dies and
 lets it expire. In the end `zraft.testing.checker.recipes` checks exclusion, tokens and those
@@ -48,7 +48,7 @@ Process = Generator[Ask | None, bytes, None]
 
 
 class LockClient(ClientShell):
-    """See the module."""
+    """Runs competing lock holders and records each acquisition in `holds`."""
 
     def __init__(self, scene: Scene, nodes: Nodes, number: int) -> None:
         super().__init__(scene, nodes, number, scene.draws("client of the lock"))
@@ -62,38 +62,38 @@ class LockClient(ClientShell):
         return len(self._waiting)
 
     def start(self) -> None:
-        """Let all processes begin."""
+        """Start all processes."""
         for number in range(self._plan.lockers):
             self._resume((self._compete(f"l{number}"), None))
 
     def _finish(self, finished: Finished) -> None:
         process = self._waiting.pop(finished.request_id)
-        self._agenda.after(1, self._resume, (process, finished.outcome))
+        self._scheduler.after(1, self._resume, (process, finished.outcome))
 
-    def _resume(self, cargo: tuple[Process, Reply | ZraftError | None]) -> None:
-        process, outcome = cargo
+    def _resume(self, args: tuple[Process, Reply | ZraftError | None]) -> None:
+        process, outcome = args
         if self.quiet:
             return
-        self._agenda.events += 1
+        self._scheduler.events += 1
         if isinstance(outcome, ZraftError):
             ask = process.throw(outcome)
         else:
             ask = next(process) if outcome is None else process.send(outcome.body)
         if ask is None:
             pause_us = 1 + self._draws.exponential(self._plan.think_us)
-            self._agenda.after(pause_us, self._resume, (process, None))
+            self._scheduler.after(pause_us, self._resume, (process, None))
             return
-        now_ms = self._agenda.now_us // 1000
+        now_ms = self._scheduler.now_us // 1000
         request_id = self._core.submit(*ask, timeout_ms=self._plan.timeout_ms, now_ms=now_ms)
         self._waiting[request_id] = process
         self._pump()
 
-    # What a process does
+    # The steps of a process
 
     def _compete(self, name: str) -> Process:
         while True:
             yield None
-            with suppress(RequestError):  # its place in the line expires
+            with suppress(RequestError):  # its waiter key expires
                 yield from self._take_turn(name, self._draws.between(*TTL_MS))
 
     def _take_turn(self, name: str, ttl_ms: int) -> Process:
@@ -102,7 +102,7 @@ class LockClient(ClientShell):
         yield None
         key = b"%s%016x" % (PREFIX, lease)
         yield Ask(codec.encode_set(codec.Set(key, name.encode(), lease)))
-        token = yield from self._wait_in_line(key)
+        token = yield from self._wait_in_queue(key)
         if not token:
             return
         self._reach("lock_taken")
@@ -118,18 +118,18 @@ class LockClient(ClientShell):
         self.holds.append(hold)
         yield from self._hold(len(self.holds) - 1, key, lease, ttl_ms)
 
-    def _wait_in_line(self, key: bytes) -> Generator[Ask, bytes, int]:
-        """Return the token once this key is the first, or 0 if it expired before."""
+    def _wait_in_queue(self, key: bytes) -> Generator[Ask, bytes, int]:
+        """Return the fencing token once this key heads the wait queue, or 0 if it expired."""
         while True:
             found = results.decode_range_result((yield Ask(LINE, Consistency.LINEARIZABLE)))
-            line = wait_queue.in_order(found.items)
-            keys = [place.key for place in line]
+            waiters = wait_queue.in_order(found.items)
+            keys = [waiter.key for waiter in waiters]
             if key not in keys:
                 return 0
             if key == keys[0]:
-                return line[0].token
-            question = WatchPosition(keys[keys.index(key) - 1], found.revision + 1).question()
-            yield Ask(question, Consistency.LINEARIZABLE, Flag.WAIT)
+                return waiters[0].token
+            query = WatchPosition(keys[keys.index(key) - 1], found.revision + 1).question()
+            yield Ask(query, Consistency.LINEARIZABLE, Flag.WAIT)
 
     def _hold(self, at: int, key: bytes, lease: int, ttl_ms: int) -> Process:
         holds = self.holds
@@ -153,9 +153,9 @@ class LockClient(ClientShell):
             yield Ask(codec.encode_revoke(lease))
 
     def _now_ns(self) -> int:
-        return self._agenda.now_us * 1000
+        return self._scheduler.now_us * 1000
 
 
 def _ends_ns(sent_ns: int, ttl_ms: int) -> int:
-    """Return until when a lease is certain, although the leader's clock may be fast."""
+    """Return the earliest time at which a lease can expire, if the leader's clock is fast."""
     return sent_ns + int(ttl_ms * 1_000_000 * (1 - CLOCK_ERROR)) - ROUNDING_NS

@@ -1,13 +1,14 @@
-"""What a simulated client does with its session besides writing.
+"""Session operations of a simulated client: resolving unknown outcomes and closing sessions.
 
-Some clients ask what became of a write whose outcome is unknown (`Client.resolve`), at once or
-after a while, when copies of the write may still be in flight. The answer is final, and everything
-in the log must agree with it from then on (`History.on_resolved`). Some clients are impatient, and
-at the same time send the write again under its name (`Client.repeat`). The first of the two in the
-log decides, and both answers must agree. Some clients now and then end their session and continue
-in a new one. As in production, a session is not closed while it has unfinished writes or unknown
-outcomes: it stays in the cluster until it expires, and can be asked. A closed session is used once
-more, which must be refused.
+Some clients resolve a write whose outcome is unknown (`Client.resolve`), immediately or after a
+delay, while copies of the write may still be in flight. The answer is final, and the log must agree
+with it from then on (`History.on_resolved`). Some also resend the write with the same request id at
+the same time (`Client.repeat`). Whichever reaches the log first decides, and both replies must
+agree.
+
+Some clients occasionally end their session and continue in a new one. As in production, a session
+with unfinished writes or unknown outcomes is not closed: it stays in the cluster until it expires,
+so its writes can be resolved. A closed session is used once more, which must be refused.
 """
 
 from __future__ import annotations
@@ -32,11 +33,11 @@ if TYPE_CHECKING:
 IMPATIENT = 0.3
 
 MAX_ASKED = 8
-"""How often a client asks about one write without getting an answer."""
+"""How often a client retries a resolve request that gets no answer."""
 
 
 class Question(NamedTuple):
-    """What became of a write? `asked` counts the earlier attempts."""
+    """A request to resolve a write; `asked` counts the earlier attempts."""
 
     operation: Operation
     name: Name
@@ -44,7 +45,7 @@ class Question(NamedTuple):
 
 
 class SessionUse:
-    """See the module. `session` is the one to write in, or None."""
+    """Resolves writes and closes sessions for one client. `session` is the current one, or None."""
 
     def __init__(
         self,
@@ -54,7 +55,7 @@ class SessionUse:
         core: ClientCore,
         pump: Callable[[], None],
     ) -> None:
-        self._agenda = scene.agenda
+        self._scheduler = scene.scheduler
         self._trace = scene.trace
         self._plan = scene.plan
         self._history = history
@@ -64,7 +65,7 @@ class SessionUse:
         self._draws = scene.draws(f"sessions of client {number}")
         uses_one = self._draws.chance(scene.plan.sessions)
         self.session = ClientSession() if uses_one else None
-        self._questions: dict[int, Question] = {}  # in progress, by request
+        self._resolves: dict[int, Question] = {}  # in progress, by request
         self._repeats: dict[int, Operation] = {}
         self._closing: dict[int, int] = {}  # sessions
         self._closed: dict[int, int] = {}  # sessions to use once more
@@ -73,11 +74,11 @@ class SessionUse:
     @property
     def outstanding(self) -> int:
         """Requests that have not ended."""
-        asking = len(self._questions) + len(self._repeats)
-        return asking + len(self._closing) + len(self._closed)
+        resolving = len(self._resolves) + len(self._repeats)
+        return resolving + len(self._closing) + len(self._closed)
 
     def _submit(self, body: bytes, flags: Flag, name: Name) -> int:
-        now_us = self._agenda.now_us
+        now_us = self._scheduler.now_us
         request_id = self._core.submit(
             body,
             Consistency.WRITE,
@@ -87,17 +88,17 @@ class SessionUse:
             name=name,
         )
         self._trace.state(now_us, self._number, request_id, *name)
-        self._agenda.after(1, self._send)  # not now: the core may be handing out results
+        self._scheduler.after(1, self._send)  # not now: the core may be handing out results
         return request_id
 
     def _send(self, _: None) -> None:
         self._pump()
 
     def take(self, finished: Finished) -> bool:
-        """Handle the end of a request if it is one of these; return whether it is."""
+        """Handle a finished request if this object submitted it; return whether it did."""
         request_id, outcome = finished.request_id, finished.outcome
-        if request_id in self._questions:
-            self._on_answer(self._questions.pop(request_id), outcome)
+        if request_id in self._resolves:
+            self._on_answer(self._resolves.pop(request_id), outcome)
         elif request_id in self._repeats:
             self._on_repeated(self._repeats.pop(request_id), outcome)
         elif request_id in self._closing:
@@ -110,33 +111,33 @@ class SessionUse:
             return False
         return True
 
-    # Asking
+    # Resolving
 
     def on_unknown(self, operation: Operation, error: OutcomeUnknown) -> None:
-        """The outcome of a write is unknown: some clients ask."""
+        """Schedule a resolve request for a write with an unknown outcome, in some cases."""
         if self.session is not None and self._draws.chance(self._plan.resolves):
             assert error.request_id is not None
-            self._ask_later(Question(operation, parse_name(error.request_id)))
+            self._resolve_later(Question(operation, parse_name(error.request_id)))
 
-    def _ask_later(self, question: Question) -> None:
-        at_once = self._draws.chance(0.5)
-        pause_us = 1 if at_once else 1 + self._draws.exponential(self._plan.fault_us)
-        self._agenda.after(pause_us, self._ask, question)
+    def _resolve_later(self, pending: Question) -> None:
+        immediately = self._draws.chance(0.5)
+        pause_us = 1 if immediately else 1 + self._draws.exponential(self._plan.fault_us)
+        self._scheduler.after(pause_us, self._resolve, pending)
 
-    def _ask(self, question: Question) -> None:
+    def _resolve(self, pending: Question) -> None:
         if self.quiet:
             return
-        self._agenda.events += 1
-        operation, name, _ = question
-        self._questions[self._submit(encode_op(SessionOp.RESOLVE), Flag.SESSION, name)] = question
+        self._scheduler.events += 1
+        operation, name, _ = pending
+        self._resolves[self._submit(encode_op(SessionOp.RESOLVE), Flag.SESSION, name)] = pending
         if self._draws.chance(IMPATIENT):
             self._repeats[self._submit(operation.body, Flag.NONE, name)] = operation
 
-    def _on_answer(self, question: Question, outcome: Reply | ZraftError) -> None:
+    def _on_answer(self, pending: Question, outcome: Reply | ZraftError) -> None:
         if isinstance(outcome, Reply):
-            self._history.on_resolved(question.operation, question.name, outcome)
-        elif not isinstance(outcome, SessionExpired) and question.asked < MAX_ASKED:
-            self._ask_later(question._replace(asked=question.asked + 1))
+            self._history.on_resolved(pending.operation, pending.name, outcome)
+        elif not isinstance(outcome, SessionExpired) and pending.asked < MAX_ASKED:
+            self._resolve_later(pending._replace(asked=pending.asked + 1))
 
     def _on_repeated(self, operation: Operation, outcome: Reply | ZraftError) -> None:
         if isinstance(outcome, Reply):
@@ -147,7 +148,7 @@ class SessionUse:
     # Closing
 
     def maybe_end(self) -> None:
-        """Some clients end their session, and write in a new one from now on."""
+        """Occasionally end the session and switch to a new one."""
         session = self.session
         if session is None or not session.session_id or self.quiet:
             return
@@ -159,7 +160,7 @@ class SessionUse:
             self._closing[self._submit(encode_op(SessionOp.CLOSE), Flag.SESSION, name)] = name[0]
 
     def _on_closed(self, session_id: int, outcome: Reply | ZraftError) -> None:
-        """It is closed, unless that failed: then it expires."""
+        """Use a closed session once more. If closing failed, the session is left to expire."""
         if isinstance(outcome, Reply):
             name, resolve = (session_id, 1), encode_op(SessionOp.RESOLVE)
             self._closed[self._submit(resolve, Flag.SESSION, name)] = session_id

@@ -1,4 +1,4 @@
-"""The shell of a simulated client around a production `ClientCore`: connections, frames, timers."""
+"""The base class of simulated clients."""
 
 from __future__ import annotations
 
@@ -23,31 +23,31 @@ SEND_US = 200
 
 
 class ClientShell(ABC):
-    """See the module. Its subclasses ask."""
+    """Simulates the connections and timers of a `ClientCore`. Subclasses submit the requests."""
 
     def __init__(self, scene: Scene, nodes: Nodes, number: int, draws: Draws) -> None:
         self.quiet = False
-        self._agenda = scene.agenda
+        self._scheduler = scene.scheduler
         self._plan = scene.plan
         self._nodes = nodes
         self._number = number
         self._draws = draws
         members = [Member(member_id, f"n{member_id}", "") for member_id in scene.ids]
         self._core = ClientCore(members, rng=draws)
-        self._connected: dict[MemberId, int] = {}  # to which run of a node
+        self._connected: dict[MemberId, int] = {}  # the incarnation of each connected node
         self._wake_us = -1
 
     @property
     @abstractmethod
     def outstanding(self) -> int:
-        """How many requests must still end once it is quiet."""
+        """The number of requests that must still finish after the client stops submitting."""
 
     @abstractmethod
     def start(self) -> None:
-        """Begin to ask."""
+        """Start submitting requests."""
 
-    def hush(self) -> None:
-        """Start nothing new."""
+    def quiesce(self) -> None:
+        """Stop submitting new requests."""
         self.quiet = True
 
     @abstractmethod
@@ -55,31 +55,31 @@ class ClientShell(ABC):
         """Handle the end of a request."""
 
     def _pump(self) -> None:
-        agenda, core = self._agenda, self._core
-        now_ms = agenda.now_us // 1000
+        scheduler, core = self._scheduler, self._core
+        now_ms = scheduler.now_us // 1000
         for key, requests in core.outgoing(now_ms):
             delay_us = SEND_US + self._draws.below(SEND_US)
-            agenda.after(delay_us, self._arrive, (key, self._connected.get(key), requests))
+            scheduler.after(delay_us, self._arrive, (key, self._connected.get(key), requests))
         for key in core.take_connects():
             self._connected.pop(key, None)
-            agenda.after(CONNECT_US + self._draws.below(CONNECT_US), self._connect, key)
+            scheduler.after(CONNECT_US + self._draws.below(CONNECT_US), self._connect, key)
         for finished in core.results():
             self._finish(finished)
         deadline_ms = core.next_deadline_ms()
         if deadline_ms is None:
             return
-        when_us = max(deadline_ms * 1000, agenda.now_us + 1)
-        if self._wake_us <= agenda.now_us or when_us < self._wake_us:
+        when_us = max(deadline_ms * 1000, scheduler.now_us + 1)
+        if self._wake_us <= scheduler.now_us or when_us < self._wake_us:
             self._wake_us = when_us
-            agenda.at(when_us, self._on_wake)
+            scheduler.at(when_us, self._on_wake)
 
     def _on_wake(self, _: None) -> None:
-        if self._agenda.now_us == self._wake_us:
+        if self._scheduler.now_us == self._wake_us:
             self._pump()
 
     def _connect(self, key: MemberId) -> None:
         node = self._nodes[key]
-        now_ms = self._agenda.now_us // 1000
+        now_ms = self._scheduler.now_us // 1000
         if node.paused or not node.has_power:
             return  # no handshake: the core opens a new connection after waiting long enough
         if node.server is None:
@@ -87,38 +87,38 @@ class ClientShell(ABC):
         else:
             self._connected[key] = node.incarnation
             self._core.on_connected(key, now_ms)
-        self._agenda.events += 1
+        self._scheduler.events += 1
         self._pump()
 
     def on_node_lost(self, key: MemberId) -> None:
         """Handle the end of a node's process; a connection made since then is a different one."""
-        life = self._connected.get(key)
-        if life is not None and (
-            self._nodes[key].server is None or self._nodes[key].incarnation != life
+        incarnation = self._connected.get(key)
+        if incarnation is not None and (
+            self._nodes[key].server is None or self._nodes[key].incarnation != incarnation
         ):
             del self._connected[key]
-            self._core.on_disconnected(key, self._agenda.now_us // 1000)
-            self._agenda.events += 1
+            self._core.on_disconnected(key, self._scheduler.now_us // 1000)
+            self._scheduler.events += 1
             self._pump()
 
-    def _arrive(self, cargo: tuple[MemberId, int | None, list[Request]]) -> None:
+    def _arrive(self, args: tuple[MemberId, int | None, list[Request]]) -> None:
         """Deliver a frame of requests to a node, if the process that it was sent to still runs."""
-        key, life, requests = cargo
+        key, incarnation, requests = args
         node = self._nodes[key]
-        if node.server is None or node.incarnation != life:
+        if node.server is None or node.incarnation != incarnation:
             return
-        self._agenda.events += 1
+        self._scheduler.events += 1
         if self._plan.codec:
             _, requests = decode_requests(encode_requests(CLUSTER, requests))
-        node.on_requests(b"c%d.%d" % (self._number, life), requests)
+        node.on_requests(b"c%d.%d" % (self._number, incarnation), requests)
 
-    def on_replies(self, cargo: tuple[MemberId, int, list[Reply]]) -> None:
+    def on_replies(self, args: tuple[MemberId, int, list[Reply]]) -> None:
         """Deliver a frame of replies, unless its connection ended."""
-        key, life, replies = cargo
-        if self._connected.get(key) != life:
+        key, incarnation, replies = args
+        if self._connected.get(key) != incarnation:
             return
-        self._agenda.events += 1
+        self._scheduler.events += 1
         if self._plan.codec:
             _, replies = decode_replies(encode_replies(CLUSTER, replies))
-        self._core.on_replies(key, CLUSTER, replies, self._agenda.now_us // 1000)
+        self._core.on_replies(key, CLUSTER, replies, self._scheduler.now_us // 1000)
         self._pump()

@@ -1,9 +1,9 @@
-"""A simulated client that uses the store: transactions, the past, leases, compactions and watches.
+"""A simulated client for transactions, historical reads, leases, compactions and watches.
 
-It writes keys of its own, beside the other clients. Writers run one request at a time, and watchers
-always have a subscription, as `client.kv.changes` has. In the end `zraft.testing.checker.store`
-gets everything that they saw. It also gets what the log says, from a replica that is never cut off,
-so that it knows what became of every transaction.
+Its keys are separate from those of the other clients. Writers run one request at a time, and
+watchers always have a subscription, like `client.kv.changes`. At the end,
+`zraft.testing.checker.store` checks their history together with the events from `StoreWitness`,
+which reveal the outcome of every transaction.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
 KEYS = 5
 WRITERS = 3
-PAUSE_US = 100_000  # of a watcher whose question was refused
+PAUSE_US = 100_000  # before a watcher retries a refused request
 LEASE_MS = (200, 3_000)
 KINDS = (("ask", 90.0), ("lease", 9.0), ("compact", 1.0))
 
@@ -39,38 +39,38 @@ Handler = Callable[[Reply | ZraftError], None]
 
 
 class Writer:
-    """One process of the client. After an unknown outcome it has another name."""
+    """One writing process. It takes a new name after an unknown outcome."""
 
     def __init__(self, user: StoreUser, number: int) -> None:
         self.user = user
         self.number = number
-        self.lives = 0
+        self.incarnation = 0
         self.ttl_ms = 0
 
     @property
     def name(self) -> str:
-        return f"s{self.number}.{self.lives}"
+        return f"s{self.number}.{self.incarnation}"
 
 
 class Watcher:
-    """What one watcher knows. If it came too late, it begins anew under another name."""
+    """The position of one watcher. After a `Compacted` error it restarts under a new name."""
 
     def __init__(self, number: int, prefix: str) -> None:
         self.number = number
         self.prefix = prefix
-        self.lives = 0
+        self.incarnation = 0
         self.through = 1
         self.node = 0
         self.position = WatchPosition(prefix, 1)
 
 
 class StoreClient(ClientShell):
-    """See the module."""
+    """Runs writers and watchers on the store and records their history."""
 
     def __init__(self, scene: Scene, nodes: Nodes, number: int) -> None:
         super().__init__(scene, nodes, number, scene.draws("client of the store"))
         self.lines: list[Line] = []
-        """What it saw."""
+        """The recorded history."""
         self._ids = scene.ids
         self._reach = scene.reach
         self._trace = scene.trace
@@ -91,14 +91,14 @@ class StoreClient(ClientShell):
 
     @property
     def behind(self) -> int:
-        """How many watchers have not heard of all that the writers know."""
+        """The number of watchers that are behind the newest revision that a writer has seen."""
         newest = max(writer.user.newest for writer in self._writers)
         return sum(watcher.through < newest for watcher in self._watchers)
 
     def start(self) -> None:
-        """Let all begin."""
+        """Start all writers and watchers."""
         for writer in self._writers:
-            self._agenda.after(self._draws.exponential(self._plan.think_us), self._write, writer)
+            self._scheduler.after(self._draws.exponential(self._plan.think_us), self._write, writer)
         for watcher in self._watchers:
             self._watch(watcher)
 
@@ -107,7 +107,7 @@ class StoreClient(ClientShell):
             body,
             consistency,
             timeout_ms=self._plan.timeout_ms,
-            now_ms=self._agenda.now_us // 1000,
+            now_ms=self._scheduler.now_us // 1000,
             target=self._target(),
         )
         self._handlers[request_id] = handler
@@ -118,9 +118,9 @@ class StoreClient(ClientShell):
         return f"n{draws.pick(self._ids)}" if draws.chance(self._plan.scatter) else None
 
     def _send_soon(self, request_id: int) -> None:
-        self._agenda.events += 1
-        self._trace.state(self._agenda.now_us, self._number, request_id)
-        self._agenda.after(1, self._send)  # not now: the core may be handing out results
+        self._scheduler.events += 1
+        self._trace.state(self._scheduler.now_us, self._number, request_id)
+        self._scheduler.after(1, self._send)  # not now: the core may be handing out results
 
     def _send(self, _: None) -> None:
         self._pump()
@@ -134,7 +134,7 @@ class StoreClient(ClientShell):
         if self.quiet:
             return
         self._writing += 1
-        user, now_ns = writer.user, self._agenda.now_us * 1000
+        user, now_ns = writer.user, self._scheduler.now_us * 1000
         kind = self._draws.weighted(KINDS)
         if kind == "lease":
             if not user.lease:
@@ -143,33 +143,33 @@ class StoreClient(ClientShell):
             self._submit(body, Consistency.WRITE, partial(self._on_lease, writer, now_ns))
         elif kind == "compact":
             body = encode_compact(max(1, user.newest - self._draws.below(100)))
-            self._submit(body, Consistency.WRITE, partial(self._go_on, writer))
+            self._submit(body, Consistency.WRITE, partial(self._schedule_next, writer))
         else:
             txn = user.draw(writer.name, now_ns)
 
             def take(outcome: Reply | ZraftError) -> None:
-                ended_ns = self._agenda.now_us * 1000
+                ended_ns = self._scheduler.now_us * 1000
                 if isinstance(outcome, Reply):
                     answered = with_answer(txn, outcome.body, ended_ns)
                     user.learn(answered)
                     self.lines.append(answered)
                 elif isinstance(outcome, RequestError) and outcome.maybe_applied:
-                    writer.lives += 1
+                    writer.incarnation += 1
                     self.lines.append(txn)
                 else:
-                    user.lease *= not isinstance(outcome, InvalidCommand)  # it has ended
+                    user.lease *= not isinstance(outcome, InvalidCommand)  # the lease expired
                     self.lines.append(replace(txn, status="fail", return_ns=ended_ns))
-                self._go_on(writer, outcome)
+                self._schedule_next(writer, outcome)
 
             self._submit(*encode(txn), take)
 
-    def _go_on(self, writer: Writer, _: Reply | ZraftError) -> None:
+    def _schedule_next(self, writer: Writer, _: Reply | ZraftError) -> None:
         self._writing -= 1
         pause_us = 1 + self._draws.exponential(self._plan.think_us)
-        self._agenda.after(pause_us, self._write, writer)
+        self._scheduler.after(pause_us, self._write, writer)
 
     def _on_lease(self, writer: Writer, asked_ns: int, outcome: Reply | ZraftError) -> None:
-        """A lease was granted or renewed, or has ended."""
+        """Record the result of a lease grant or renewal."""
         user, lease = writer.user, writer.user.lease
         user.lease = 0
         if isinstance(outcome, Reply):
@@ -178,7 +178,7 @@ class StoreClient(ClientShell):
             elif not decode_renew_result(outcome.body).over:
                 user.lease = lease
         if user.lease:
-            ended_ns = self._agenda.now_us * 1000
+            ended_ns = self._scheduler.now_us * 1000
             self.lines.append(
                 Lease(
                     process=writer.name,
@@ -189,21 +189,21 @@ class StoreClient(ClientShell):
                     status="ok",
                 )
             )
-        self._go_on(writer, outcome)
+        self._schedule_next(writer, outcome)
 
     # Watchers
 
     def _watch(self, watcher: Watcher) -> None:
-        asked_us = self._agenda.now_us
+        asked_us = self._scheduler.now_us
 
         def take() -> None:
             pause_us = 1
             while subscription.news:
                 outcome = subscription.news.popleft().outcome
-                self._on_news(watcher, asked_us * 1000, outcome)
+                self._on_events(watcher, asked_us * 1000, outcome)
                 pause_us = 1 if isinstance(outcome, Reply | Compacted) else PAUSE_US
             if subscription.has_ended:
-                self._agenda.after(pause_us, self._watch, watcher)
+                self._scheduler.after(pause_us, self._watch, watcher)
 
         subscription = self._core.subscribe(
             watcher.position.question(),
@@ -215,27 +215,27 @@ class StoreClient(ClientShell):
         )
         self._send_soon(subscription.request_id)
 
-    def _on_news(self, watcher: Watcher, asked_ns: int, outcome: Reply | ZraftError) -> None:
+    def _on_events(self, watcher: Watcher, asked_ns: int, outcome: Reply | ZraftError) -> None:
         if isinstance(outcome, Reply):
-            told = watcher.position.take(decode_changes_result(outcome.body))
+            changes = watcher.position.take(decode_changes_result(outcome.body))
             self.lines.append(
                 Heard(
-                    process=f"w{watcher.number}.{watcher.lives}",
+                    process=f"w{watcher.number}.{watcher.incarnation}",
                     prefix=watcher.prefix,
                     after=watcher.through,
-                    through=told.through,
-                    newest=told.revision,
-                    events=[item_of(event) for event in told.events],
+                    through=changes.through,
+                    newest=changes.revision,
+                    events=[item_of(event) for event in changes.events],
                     invoke_ns=asked_ns,
-                    return_ns=self._agenda.now_us * 1000,
+                    return_ns=self._scheduler.now_us * 1000,
                 )
             )
-            watcher.through = told.through
+            watcher.through = changes.through
             if watcher.node not in {0, outcome.member_id}:
                 self._reach("watcher_moved")
             watcher.node = outcome.member_id
         elif isinstance(outcome, Compacted):
             self._reach("watcher_too_late")
-            watcher.lives += 1
+            watcher.incarnation += 1
             watcher.through = outcome.oldest - 1
             watcher.position = WatchPosition(watcher.prefix, outcome.oldest)

@@ -1,8 +1,9 @@
 """Random requests for a user's state machine.
 
-For a replicated class they are drawn from the types of its methods. Values come from small pools,
-so that calls meet, and from earlier results, so that an id which a command returned is used again.
-Any other machine has to bring a static method `random_command(random) -> bytes`.
+For a replicated class, arguments are drawn from the type annotations of its methods. Values come
+from small pools, so that calls conflict, and from earlier results, so that an id which a command
+returned is used again. Any other machine must have a static method `random_command(random) ->
+bytes`.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ ATTEMPTS = 100  # to draw arguments that meet their constraints
 
 
 class Requests:
-    """See the module."""
+    """Generates random commands and queries for one state machine class."""
 
     def __init__(self, machine: StateMachine, draws: Draws) -> None:
         """ConfigError if there is no way to make commands for this machine."""
@@ -95,7 +96,7 @@ class Requests:
         return self._draws.pick(seen) if seen and self._draws.chance(0.4) else value
 
     def _value(self, info: inspect.Type, depth: int) -> Any:
-        """Return plain data that decodes as this type, unless a constraint is against it."""
+        """Return plain data that decodes as this type, unless it violates a constraint."""
         draws = self._draws
         some = range(max(getattr(info, "min_length", 0) or 0, draws.below(4) if depth > 0 else 0))
         depth -= 1

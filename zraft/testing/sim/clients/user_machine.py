@@ -1,4 +1,4 @@
-"""A simulated client of a user's state machine: random requests, the writes in a session."""
+"""A simulated client of a user's state machine."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ PROCESSES = 4
 
 
 class OwnClient(ClientShell):
-    """See the module."""
+    """Sends random commands in a session, and random linearizable queries."""
 
     def __init__(self, scene: Scene, nodes: Nodes, history: OwnHistory) -> None:
         super().__init__(scene, nodes, 1, scene.draws("client of the machine"))
@@ -37,19 +37,19 @@ class OwnClient(ClientShell):
         return len(self._open)
 
     def start(self) -> None:
-        """Let all processes begin."""
+        """Start all processes."""
         for _ in range(PROCESSES):
             self._pause()
 
     def _pause(self) -> None:
-        self._agenda.after(1 + self._draws.exponential(self._plan.think_us), self._ask)
+        self._scheduler.after(1 + self._draws.exponential(self._plan.think_us), self._ask)
 
     def _ask(self, _: None) -> None:
         if self.quiet:
             return
-        self._agenda.events += 1
+        self._scheduler.events += 1
         body, writes = self._requests.draw()
-        kind, now_us = "command" if writes else "query", self._agenda.now_us
+        kind, now_us = "command" if writes else "query", self._scheduler.now_us
         operation = Operation("p", kind, b"", None, None, body, now_us, 0)
         self._history.invoke(operation)
         request_id = self._core.submit(

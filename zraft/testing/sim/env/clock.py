@@ -1,4 +1,4 @@
-"""A node's clock: it starts anywhere, runs too fast or too slow, may jump ahead, never goes back.
+"""A node's monotonic clock, with an arbitrary offset, drift and forward jumps.
 
 CLOCK_BOOTTIME, which production reads, behaves the same way: after sleep, it has jumped ahead.
 """

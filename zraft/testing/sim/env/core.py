@@ -1,4 +1,4 @@
-"""The production core, observed: the only hook that the simulator has inside a `Server`."""
+"""The production core with observer hooks, the simulator's only hook inside a `Server`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Ends a simulated process amid a turn, after a number of steps of its disk or of sending."""
+"""Crashes a simulated process in the middle of a turn, after a number of disk or send steps."""
 
 from __future__ import annotations
 
@@ -10,37 +10,37 @@ from zraft.testing.sim.env.disk import Stopped
 
 
 class Fuse:
-    """Counts steps down. When it burns out, the process stops, or its disk fails."""
+    """A countdown of I/O steps. At zero, the process crashes or its disk fails."""
 
     __slots__ = ("at_sync", "error", "power", "steps")
 
     def __init__(self) -> None:
-        """Create one that does not burn."""
+        """Create a disarmed trigger."""
         self.steps = 0
         self.power = False
         """Whether the process ends by a power cut."""
         self.error = False
-        """Whether the disk fails, and the process continues until it notices."""
+        """Whether the disk fails instead; the process then runs until it handles the error."""
         self.at_sync = False
 
-    def light(
+    def arm(
         self, steps: int, *, power: bool = False, error: bool = False, at_sync: bool = False
     ) -> None:
-        """Let the process end, or the disk fail, after this many steps.
+        """Arm the trigger: crash the process, or fail the disk, after this many steps.
 
-        With `at_sync`, only steps count at which a batch has been written and will be synced: the
-        moment at which a power cut can tear it.
+        With `at_sync`, only the sync of a written batch counts as a step. That is when a power cut
+        can tear the batch.
         """
         self.steps, self.power, self.error = steps, power, error
         self.at_sync = at_sync
 
-    def put_out(self) -> None:
-        """Cancel it."""
+    def disarm(self) -> None:
+        """Disarm the trigger."""
         self.steps = 0
         self.error = False
 
-    def burn(self, *, at_disk: Path | None = None) -> None:
-        """Count a step: of the disk, at this path, or of sending.
+    def count_step(self, *, at_disk: Path | None = None) -> None:
+        """Count one step: a disk operation on the path `at_disk`, or else a send.
 
         Raises:
             Stopped: the process ends here.

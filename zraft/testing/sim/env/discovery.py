@@ -1,14 +1,15 @@
-"""How nodes on several hosts find each other: production `AddressBook`, `Moves` and `NodeAccess`.
+"""Peer discovery across hosts, with the production address book, gossip and access control.
 
-A message arrives only if the sender's lane leads to where the receiver is now, and if the receiver
-knows the key of the sender's host. What a host knows outlives its processes, as `known.json` does.
+A message arrives only if the sender's lane points to the receiver's current address, and the
+receiver has the key of the sender's host. A host's member list survives restarts, as `known.json`
+does.
 
-    a host gets another address    the others do not find its nodes until these say where they are
-    a member joins                 it is told who the members are; who sleeps is not
-    a sleeper wakes up             the members that it does not know cannot reach it
+    a host changes its address   its nodes are unreachable until they announce the new one
+    a member joins               it gets the member list; members that are down are not updated
+    a stale member restarts      members that are missing from its list cannot reach it
 
-Nobody finds back who knows none of the members any more. So operators remove no member, and no disk
-is lost, if another member would then know nobody who can help it.
+A node cannot rejoin if its list has no current member. So the simulator removes no member and wipes
+no disk if that would leave a member without a reachable, up-to-date peer.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ if TYPE_CHECKING:
 
 
 class SimLanes:
-    """What an address book sees of `PeerSockets` and `BulkSockets`: where each lane leads."""
+    """A stand-in for `PeerSockets` and `BulkSockets` that only records each lane's endpoint."""
 
     def __init__(self) -> None:
         self.endpoints: dict[MemberId, str] = {}
@@ -47,13 +48,13 @@ class SimLanes:
         return peer in self.endpoints
 
     def add_peer(self, peer: MemberId, endpoint: str = "") -> None:
-        """Make a lane. (Those for snapshots use the same links.)"""
+        """Add a lane. Snapshot lanes use the same links."""
         self.endpoints[peer] = endpoint or self.endpoints[peer]
 
     move_peer = add_peer
 
     def drop_peer(self, peer: MemberId) -> None:
-        """End a lane."""
+        """Remove a lane."""
         self.endpoints.pop(peer, None)
 
 
@@ -65,20 +66,22 @@ class SimBook(AddressBook):
 
 
 class Guide:
-    """What one process knows about the members, and how it learns more."""
+    """The discovery state of one process: its address book, gossip and access control."""
 
-    def __init__(self, node: SimNode, cluster: ClusterFile, known: Known, finding: Finding) -> None:
+    def __init__(
+        self, node: SimNode, cluster: ClusterFile, known: Known, discovery: Finding
+    ) -> None:
         assert node.server is not None
         self.node = node
         self.key = bytes.fromhex(cluster.key)
         self.lanes = lanes = SimLanes()
-        self.connected: dict[MemberId, int] = {}  # to which incarnation
-        self.heard: dict[MemberId, int] = {}  # of which incarnation
+        self.connected: dict[MemberId, int] = {}  # the incarnation of each connected peer
+        self.seen: dict[MemberId, int] = {}  # the newest incarnation seen of each peer
         self.book = book = SimBook(Path(), cluster, {}, node.member_id, known)
         book.attach(node.raft, cast(PeerSockets, lanes), cast(BulkSockets, lanes))
         replica, address = node.server.replica, str(cluster.address(f"n{node.member_id}"))
         self.moves = book.moves = Moves(
-            node.raft, replica, book.where, address=address, tell=finding.tell
+            node.raft, replica, book.where, address=address, tell=discovery.send_here
         )
         self.access = NodeAccess(self.key, book.where, known)
         self.access.on_stranger = lambda _key: self.moves.on_stranger()
@@ -90,39 +93,39 @@ class Guide:
 
 
 class Finding:
-    """See the module. In worlds with one host, everybody is found, and nothing happens here."""
+    """Decides which nodes can connect to each other. It is unused in worlds with one host."""
 
     def __init__(self, scene: Scene, nodes: Nodes, network: Network) -> None:
-        """Every host knows the first members."""
-        self._agenda = scene.agenda
+        """Give every host the list of the initial members."""
+        self._scheduler = scene.scheduler
         self._note = scene.note
-        self._places = places = scene.places
+        self._topology = topology = scene.topology
         self._nodes = nodes
         self._network = network
-        first = to_known(places.infos[voter] for voter in scene.base.voters)
+        first = to_known(topology.infos[voter] for voter in scene.base.voters)
         self._files = {
-            host: Known(cluster_id=places.cluster_file(host).cluster_id, index=0, members=first)
-            for host in places.hosts
+            host: Known(cluster_id=topology.cluster_file(host).cluster_id, index=0, members=first)
+            for host in topology.hosts
         }
-        self._guides: dict[MemberId, Guide] = {}
+        self._states: dict[MemberId, Guide] = {}
 
-    # What a node's process does
+    # Hooks of a node's process
 
     def on_start(self, node: SimNode) -> None:
-        """A process starts: it knows its host's nodes, and what the host knew before."""
+        """Create the discovery state of a new process from its host's saved member list."""
         me = node.member_id
-        host = self._places.host_of[me]
-        self._guides[me] = Guide(node, self._places.cluster_file(host), self._files[host], self)
-        self._guides[me].book.on_turn(node.now_ms())
+        host = self._topology.host_of[me]
+        self._states[me] = Guide(node, self._topology.cluster_file(host), self._files[host], self)
+        self._states[me].book.on_turn(node.now_ms())
 
     def on_turn(self, node: SimNode) -> None:
-        """A process is about to run a turn."""
-        guide = self._guides[node.member_id]
-        guide.book.on_turn(node.now_ms())
-        members = guide.book.where.members
-        if guide.saved is not members:
-            guide.saved = members
-            self._save(self._places.host_of[node.member_id], guide.file.known())
+        """Update a node's address book before a turn, and save its member list if that changed."""
+        state = self._states[node.member_id]
+        state.book.on_turn(node.now_ms())
+        members = state.book.where.members
+        if state.saved is not members:
+            state.saved = members
+            self._save(self._topology.host_of[node.member_id], state.file.known())
 
     def _save(self, host: int, known: Known) -> None:
         if known.index >= self._files[host].index:
@@ -132,89 +135,89 @@ class Finding:
 
     def connects(self, node: SimNode, peer: MemberId) -> bool:
         """Return whether a node has a connection to another one, or gets it now."""
-        guide, other = self._guides[node.member_id], self._nodes[peer]
-        there = self._places.endpoints[peer]
-        if other.server is None or guide.lanes.endpoints.get(peer) != there:
+        state, other = self._states[node.member_id], self._nodes[peer]
+        there = self._topology.endpoints[peer]
+        if other.server is None or state.lanes.endpoints.get(peer) != there:
             return False
-        receiver, now_ms = self._guides[peer], other.clock.local_ms(self._agenda.now_us)
-        if receiver.access.role_of(guide.key) is None:
+        receiver, now_ms = self._states[peer], other.clock.local_ms(self._scheduler.now_us)
+        if receiver.access.role_of(state.key) is None:
             return False
-        if guide.connected.get(peer) != other.incarnation:
-            guide.connected[peer] = other.incarnation
-            guide.book.on_connected(peer, node.now_ms())
+        if state.connected.get(peer) != other.incarnation:
+            state.connected[peer] = other.incarnation
+            state.book.on_connected(peer, node.now_ms())
         if not receiver.lanes.has_peer(node.member_id):
             receiver.book.on_unknown(node.member_id, now_ms)
             return False
-        return receiver.access.key_of(node.member_id) == guide.key
+        return receiver.access.key_of(node.member_id) == state.key
 
-    def tell(self, here: Here, _: int) -> bool:
-        """Send a Here."""
+    def send_here(self, here: Here, _: int) -> bool:
+        """Send a `Here` address announcement."""
         node, link = self._nodes[here.src], self._network.links[here.src][here.dst]
         if self._network.carries(node, here.dst):
             at_us = self._network.arrival_us(link, node.local_us)
-            self._agenda.at(at_us, self._arrive, (here, node.incarnation))
+            self._scheduler.at(at_us, self._arrive, (here, node.incarnation))
         return True
 
-    def _arrive(self, cargo: tuple[Here, int]) -> None:
-        here, life = cargo
-        node, heard = self._nodes[here.dst], self._guides[here.dst].heard
-        if node.server is None or node.paused or life < heard.get(here.src, 0):
+    def _arrive(self, args: tuple[Here, int]) -> None:
+        here, incarnation = args
+        node, seen = self._nodes[here.dst], self._states[here.dst].seen
+        if node.server is None or node.paused or incarnation < seen.get(here.src, 0):
             return
-        heard[here.src] = life
-        self._agenda.events += 1
+        seen[here.src] = incarnation
+        self._scheduler.events += 1
         self._note(f"here {here.src}->{here.dst} {here.address.decode()} index={here.index}")
-        now_ms = node.clock.local_ms(self._agenda.now_us)
-        self._guides[here.dst].book.on_here(here, now_ms)
+        now_ms = node.clock.local_ms(self._scheduler.now_us)
+        self._states[here.dst].book.on_here(here, now_ms)
         node.maybe_turn()
 
-    # What operators and luck must respect
+    # Constraints on operators and faults
 
     def prepare(self, leader: SimNode, steps: list[MemberChange]) -> list[MemberChange]:
-        """Return a change as the log needs it, or [] if it would leave somebody alone.
+        """Add addresses and keys to a change; return [] if it would strand a member.
 
-        Who joins is told who the members are, as `cluster join` does.
+        A joining member receives the member list, as with `cluster join`.
         """
-        if not self._places.hosts:
+        if not self._topology.hosts:
             return steps
         if self.strands([s.member.member_id for s in steps if s.kind is ChangeKind.REMOVE]):
             return []
-        guide = self._guides[leader.member_id]
+        state = self._states[leader.member_id]
         for kind, member in steps:
             if kind in {ChangeKind.ADD, ChangeKind.ADD_LEARNER}:
-                self._introduce(member.member_id, guide)
-        infos = self._places.infos
+                self._introduce(member.member_id, state)
+        infos = self._topology.infos
         return [step._replace(member=infos[step.member.member_id]) for step in steps]
 
-    def _introduce(self, member: MemberId, guide: Guide) -> None:
-        known = guide.file.known()
-        self._save(self._places.host_of[member], known)
+    def _introduce(self, member: MemberId, state: Guide) -> None:
+        known = state.file.known()
+        self._save(self._topology.host_of[member], known)
         if self._nodes[member].server is not None:
-            members = guide.book.where.list_members()._replace(index=known.index)
-            self._guides[member].book.where.learn(members)
+            members = state.book.where.list_members()._replace(index=known.index)
+            self._states[member].book.where.learn(members)
 
     def strands(self, gone: Collection[MemberId]) -> bool:
-        """Return whether a member would find nobody who knows all the others, without `gone`."""
-        if not self._places.hosts:
+        """Return whether losing `gone` would leave a member with no reachable, up-to-date peer."""
+        if not self._topology.hosts:
             return False
         leader = self._nodes.leader()
         if leader is None or not leader.raft.configuration.members:
             return True  # the log has no addresses yet
         newest = max(self._files.values(), key=lambda known: known.index)
-        everybody = [int(member.member_id, 16) for member in newest.members]
-        stay = [member for member in everybody if member not in gone]
+        members = [int(member.member_id, 16) for member in newest.members]
+        stay = [member for member in members if member not in gone]
         informed = [
             member
             for member in stay
-            if not self._nodes[member].is_wiped and self._finds(member, everybody)
+            if not self._nodes[member].is_wiped and self._can_reach(member, members)
         ]
-        return any(not any(self._finds(me, [other]) for other in informed) for me in stay)
+        return any(not any(self._can_reach(me, [other]) for other in informed) for me in stay)
 
     def finds_all(self) -> bool:
-        """Return whether all hosts know where all members are, so that one may move."""
+        """Return whether all hosts have the addresses of all members, so that one may move."""
         newest = max(self._files.values(), key=lambda known: known.index)
-        everybody = [int(member.member_id, 16) for member in newest.members]
-        return all(self._finds(me, everybody) for me in self._places.host_of)
+        members = [int(member.member_id, 16) for member in newest.members]
+        return all(self._can_reach(me, members) for me in self._topology.host_of)
 
-    def _finds(self, me: MemberId, others: Collection[MemberId]) -> bool:
-        known = {member.address for member in self._files[self._places.host_of[me]].members}
-        return all(self._places.infos[other].address in known for other in others)
+    def _can_reach(self, me: MemberId, others: Collection[MemberId]) -> bool:
+        known = {member.address for member in self._files[self._topology.host_of[me]].members}
+        return all(self._topology.infos[other].address in known for other in others)

@@ -1,14 +1,13 @@
-"""A disk in memory that loses what was not synced, with the same calls as `zraft.storage.files`.
+"""An in-memory file system that loses unsynced data; it implements `zraft.storage.files.Files`.
 
-For every file and directory, it keeps what a process sees and what is durable. `kill` ends the
-process and leaves the page cache. After `cut_power`, a draw decides what survives of the unsynced
-data: of each file any subset of its sectors (512 bytes, each completely or not at all), and of each
-directory its first few changes of names. Files and directories are independent. So a new file that
-was synced while its directory was not may be gone, and a file whose name was synced may have lost
-its content.
+For every file and directory, it keeps the visible state and the durable state. `kill` ends the
+process and leaves the page cache. After `cut_power`, a random part of the unsynced data survives:
+any subset of each file's 512-byte sectors, and a prefix of each directory's changes. Files and
+directories are independent. So a new file that was synced while its directory was not may be gone,
+and a file whose name was synced may have lost its content.
 
-Every step that changes something calls `on_step` first. There a test can count steps, refuse one
-with an OSError, or stop the world by raising `Stopped`.
+Every modifying step calls `on_step` first. There a test can count steps, fail one with an OSError,
+or crash the process by raising `Stopped`.
 """
 
 from __future__ import annotations
@@ -27,14 +26,14 @@ _FIRST_FD = 1 << 20  # far from real descriptors, so that mistakes show
 
 
 class Stopped(BaseException):
-    """The world stops here. Not an Exception, so that no code handles it as an error."""
+    """A simulated crash. It is not an Exception, so that no code handles it as an error."""
 
 
 @dataclass(slots=True, eq=False)
 class _File:
     seen: bytearray = field(default_factory=bytearray)
     durable: bytearray = field(default_factory=bytearray)
-    changed: tuple[int, int] | None = None  # outside of it, both are equal
+    changed: tuple[int, int] | None = None  # the byte range in which the two may differ
 
     def write(self, data: bytes | memoryview, offset: int) -> None:
         size_bytes, end = len(self.seen), offset + len(data)
@@ -76,7 +75,7 @@ class _Directory:
     changes: list[dict[str, _Node | None]] = field(default_factory=list)
 
     def change(self, names: dict[str, _Node | None]) -> None:
-        """Change names, all at once; None removes one."""
+        """Change directory entries atomically; None removes one."""
         _update(self.seen, names)
         self.changes.append(names)
 
@@ -159,7 +158,7 @@ class SimulatedDisk:
         return len(file.seen)
 
     def pwrite(self, fd: int, data: bytes | memoryview, offset: int) -> int:
-        """Write into what the process sees."""
+        """Write to the visible content of a file."""
         path, file = self._fds[fd]
         assert isinstance(file, _File)
         data = data[: self.short_write_bytes]
@@ -168,10 +167,10 @@ class SimulatedDisk:
         return len(data)
 
     def start_writing(self, fd: int, offset: int, count: int) -> None:
-        """Do nothing: only synced data is durable, or what survives by luck."""
+        """Do nothing: only a sync guarantees durability."""
 
     def truncate(self, fd: int, size_bytes: int) -> None:
-        """Cut what the process sees."""
+        """Truncate the visible content of a file."""
         path, file = self._fds[fd]
         assert isinstance(file, _File)
         self.on_step("truncate", path)
@@ -230,7 +229,7 @@ class SimulatedDisk:
         return len(self._fds)
 
     def put(self, path: Path, data: bytes) -> None:
-        """Give a file this durable content, whatever it had: to damage or to restore it."""
+        """Replace the durable content of a file, to corrupt or to restore it."""
         file = self._find(path)
         if file is None:
             file = _File()
@@ -242,7 +241,7 @@ class SimulatedDisk:
         file.sync()
 
     def sync_everything(self) -> None:
-        """Make everything durable that a process sees."""
+        """Sync all files and directories."""
         nodes: list[_Node] = [self._root]
         while nodes:
             node = nodes.pop()

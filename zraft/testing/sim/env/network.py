@@ -1,9 +1,9 @@
-"""Links between members: one per direction, so that every asymmetry is possible.
+"""The simulated network: one link per direction, so that faults can be asymmetric.
 
-A link loses, duplicates, delays and reorders frames. A cut link loses everything, including what is
-in flight. Between hosts, a link can also be blocked: the kernel keeps what it cannot send. If the
-plan says so, frames pass through the production codec and header filter. Otherwise messages travel
-as they are, and only the sender's incarnation is checked, as the filter would.
+A link drops, duplicates, delays and reorders frames. A cut link drops everything, including frames
+in flight. Between hosts, a link can also be blocked: the kernel buffers what it cannot send. With
+`Plan.codec`, frames pass through the production codec and header filter. Otherwise messages are
+delivered as objects, and only the sender's incarnation is checked, as the filter would.
 """
 
 from __future__ import annotations
@@ -24,12 +24,12 @@ if TYPE_CHECKING:
     from zraft.testing.sim.scene import Scene
 
 Cargo: TypeAlias = "tuple[Link, Any, Message, int]"
-"""A link, what travels on it, the message that this is, and the sender's incarnation."""
+"""A frame in flight: its link, its payload, the original message and the sender's incarnation."""
 
 _BULK, _PEER = Lane.BULK, Lane.PEER
 CLUSTER = CLUSTER_ID.to_bytes(8, "big")
 KEPT_FRAMES = 1000  # as much as a lane's socket holds
-RESENT_US = 200_000  # how long a kernel waits until it sends a lost packet again
+RESENT_US = 200_000  # the kernel's retransmission timeout
 
 
 class Link:
@@ -52,27 +52,27 @@ class Link:
     def __init__(self, src: MemberId, dst: MemberId) -> None:
         self.src = src
         self.dst = dst
-        self.cuts = 0  # faults that cut it
+        self.cuts = 0  # the number of faults that cut it
         self.drop = 0.0
         self.duplicate = 0.0
         self.reorder = 0.0
         self.extra_us = 0
         self.last_us = 0  # when the last frame arrives
-        self.far_us = 0  # how much longer it takes because it goes to another host
-        self.loss = 0.0  # that a packet is lost, and sent again
-        self.kept: list[Cargo] | None = None  # while it is blocked: what the kernel keeps
+        self.far_us = 0  # extra latency between hosts
+        self.loss = 0.0  # probability that a packet is lost and retransmitted
+        self.kept: list[Cargo] | None = None  # while blocked: the frames in the kernel's buffer
 
     @property
     def carries(self) -> bool:
-        """Whether something that is sent now arrives."""
+        """Whether a frame that is sent now arrives."""
         return not self.cuts and self.kept is None
 
 
 class Network:
-    """All links. Frames of one link keep their order unless the plan or a fault says otherwise."""
+    """All links. Each delivers in order, unless the plan or a fault enables reordering."""
 
     def __init__(self, scene: Scene, nodes: Nodes) -> None:
-        self._agenda = scene.agenda
+        self._scheduler = scene.scheduler
         self._trace = scene.trace
         self._reach = scene.reach
         self._listener = scene.listener
@@ -86,7 +86,7 @@ class Network:
         self.sent = 0
         self.lost = 0
         self.links = {a: {b: Link(a, b) for b in ids if b != a} for a in ids}
-        self._filters: dict[MemberId, tuple[HeaderFilter, ...]] = {}  # one a lane
+        self._filters: dict[MemberId, tuple[HeaderFilter, ...]] = {}  # one per lane
         self._newest: dict[MemberId, dict[MemberId, int]] = {}
         self.settle()
 
@@ -98,7 +98,7 @@ class Network:
             link.extra_us = 0
 
     def heal(self, ids: tuple[MemberId, ...]) -> None:
-        """Make every link among `ids` good."""
+        """Remove all faults from the links among `ids`."""
         for link in self.all_links():
             if link.src in ids and link.dst in ids:
                 link.cuts = 0
@@ -110,7 +110,7 @@ class Network:
         return [link for row in self.links.values() for link in row.values()]
 
     def on_start(self, node: SimNode) -> None:
-        """A process starts: it has not heard from any node yet."""
+        """Reset the header filters of a process that starts."""
         me = node.member_id
         peers = [peer for peer in self._ids if peer != me]
         self._filters[me] = tuple(
@@ -122,7 +122,7 @@ class Network:
     def send(self, node: SimNode, messages: Sequence[Message], at_us: int) -> None:
         """Send messages; they leave at `at_us`, which may be later than now."""
         plan, random, row = self._plan, self._draws.random, self.links[node.member_id]
-        finding = node.finding
+        discovery = node.discovery
         for message in messages:
             link = row[message.dst]
             self.sent += 1
@@ -130,7 +130,7 @@ class Network:
             if (
                 link.cuts
                 or (link.drop and random() < link.drop)
-                or (finding is not None and not finding.connects(node, message.dst))
+                or (discovery is not None and not discovery.connects(node, message.dst))
             ):
                 self._lose(message)
                 continue
@@ -151,15 +151,15 @@ class Network:
                 self._carry(link, load, message, node.incarnation, at_us)
 
     def arrival_us(self, link: Link, at_us: int) -> int:
-        """Return when something arrives that leaves at `at_us`, if nothing goes wrong."""
+        """Return the arrival time of a frame that leaves at `at_us`, without faults."""
         plan = self._plan
         return at_us + link.far_us + plan.latency_us + int(self._draws.random() * plan.jitter_us)
 
-    def _carry(self, link: Link, load: Any, message: Message, life: int, at_us: int) -> None:
+    def _carry(self, link: Link, load: Any, message: Message, incarnation: int, at_us: int) -> None:
         plan, random = self._plan, self._draws.random
         if link.kept is not None:
             if len(link.kept) < KEPT_FRAMES:
-                link.kept.append((link, load, message, life))
+                link.kept.append((link, load, message, incarnation))
             return
         arrives_us = self.arrival_us(link, at_us)
         if link.loss and random() < link.loss:
@@ -172,28 +172,28 @@ class Network:
         elif plan.fifo:
             arrives_us = max(arrives_us, link.last_us)
             link.last_us = arrives_us
-        self._agenda.at(arrives_us, self._arrive, (link, load, message, life))
+        self._scheduler.at(arrives_us, self._arrive, (link, load, message, incarnation))
 
     def carries(self, node: SimNode, peer: MemberId) -> bool:
-        """Return whether something arrives that a node sends now to a running peer."""
-        finding, link = node.finding, self.links[node.member_id][peer]
-        return link.carries and (finding is None or finding.connects(node, peer))
+        """Return whether a frame that a node sends now reaches a running peer."""
+        discovery, link = node.discovery, self.links[node.member_id][peer]
+        return link.carries and (discovery is None or discovery.connects(node, peer))
 
     def resend(self, link: Link, delay_us: int) -> int:
-        """A link is no longer blocked: send what was kept; return how many frames that is."""
+        """Unblock a link and send its buffered frames; return their number."""
         kept, link.kept = link.kept or [], None
-        for _, load, message, life in kept:
-            self._carry(link, load, message, life, self._agenda.now_us + delay_us)
+        for _, load, message, incarnation in kept:
+            self._carry(link, load, message, incarnation, self._scheduler.now_us + delay_us)
         return len(kept)
 
     def _lose(self, message: Message) -> None:
         self.lost += 1
-        self._trace.message(self._agenda.now_us, "lost", message)
+        self._trace.message(self._scheduler.now_us, "lost", message)
         self._listener.on_lost(message)
 
-    def _arrive(self, cargo: Cargo) -> None:
-        link, load, message, life = cargo
-        self._agenda.events += 1
+    def _arrive(self, args: Cargo) -> None:
+        link, load, message, incarnation = args
+        self._scheduler.events += 1
         node = self._nodes[link.dst]
         if link.cuts or node.server is None:
             self._lose(message)
@@ -209,11 +209,11 @@ class Network:
             message = decode_message(*checked)
         else:
             newest = self._newest[link.dst]
-            if life < newest[link.src]:
+            if incarnation < newest[link.src]:
                 self._reach("stale_frame")
                 return
-            newest[link.src] = life
-        self._trace.message(self._agenda.now_us, "deliver", message)
+            newest[link.src] = incarnation
+        self._trace.message(self._scheduler.now_us, "deliver", message)
         self._listener.on_arrived(sent)
         if isinstance(message, RequestVote):
             self.on_candidate(message)

@@ -1,13 +1,13 @@
-"""One simulated process: a production `Server` with its core, log and machine, and its `Turn`s.
+"""One simulated node: a production `Server` with its core, log and state machine.
 
-A turn happens at one moment of the world. Its cost, which is mostly syncs, is added up in
+A turn runs at one instant of simulated time. Its cost, which is mostly syncs, is added up in
 `local_us`, and the node is busy until then: it reads nothing, and what it sends after a sync leaves
-after the sync. Its own work takes another `turn_us`. Messages that arrive in the meantime wait, and
-the next turn handles all of them.
+after the sync. Its CPU work takes another `turn_us`. Messages that arrive in the meantime wait for
+the next turn.
 
-A process ends between two turns, or in the middle of one. A fuse counts steps of the disk and of
-sending, and when it burns out, the world stops for this node. So a crash may leave a batch
-half-written, an entry sent but not stored, or a vote stored but not sent.
+A process can crash between turns or in the middle of one, when its `CrashTrigger` fires at a disk
+or send step. So a crash may leave a batch half-written, an entry sent but not stored, or a vote
+stored but not sent.
 """
 
 from __future__ import annotations
@@ -54,23 +54,23 @@ SPARES_LATER_US = 10_000_000  # operators upgrade spare nodes last
 
 
 class Outside(Protocol):
-    """The effects of a process on others, besides the messages to its peers."""
+    """The callbacks through which a process affects the world, apart from peer messages."""
 
     def on_death(self, node: SimNode) -> None:
-        """It has ended."""
+        """Handle the exit of a node's process."""
         ...
 
     def forward(self, node: SimNode, leader: MemberId, requests: list[Request]) -> bool:
-        """It forwards requests; return False if the leader's process is not there."""
+        """Forward requests to the leader; return False if its process is down."""
         ...
 
     def answer(self, node: SimNode, client: bytes, replies: list[Reply]) -> None:
-        """It answers a client, or the node that forwarded the requests."""
+        """Send replies to a client, or to the node that forwarded the requests."""
         ...
 
 
 class SimNode:
-    """One member: its disk, which stays, and its process, while that runs."""
+    """One member: its disk, which survives crashes, and its current process."""
 
     def __init__(
         self,
@@ -78,20 +78,20 @@ class SimNode:
         member_id: MemberId,
         *,
         network: Network,
-        canon: Canon,
+        committed_log: Canon,
         checks: Invariants,
         outside: Outside,
     ) -> None:
         self.plan = plan = scene.plan
         self.base = scene.base
         self.checks = checks
-        self._agenda = scene.agenda
+        self._scheduler = scene.scheduler
         self._trace = scene.trace
         self._reach = scene.reach
         self._note = scene.note
         self._listener = scene.listener
         self._network = network
-        self._canon = canon
+        self._committed_log = committed_log
         self._outside = outside
         self.member_id = member_id
         self.draws = scene.draws(f"node {member_id}")
@@ -99,23 +99,23 @@ class SimNode:
             self.draws.between(1, 10_000_000_000), plan.drifts_ppm[member_id - 1]
         )
         self.mount(make_disk(member_id, scene.base))
-        self.shadow = Shadow(canon.terms_to)
-        self.is_wiped = False  # its disk was lost, for good
+        self.shadow = Shadow(committed_log.terms_to)
+        self.is_wiped = False  # its disk is permanently lost
         self.has_power = True  # its host runs
-        self.is_asleep = False  # nobody starts it
-        self.finding: Finding | None = None  # with several hosts
+        self.is_kept_down = False  # it is kept down, to become a stale member
+        self.discovery: Finding | None = None  # with several hosts
         self.incarnation = 0
-        self.level = 0  # the highest that the program of its present or last life can run
+        self.level = 0  # the highest feature level that its current or last process supports
         self.server: Server | None = None
         self.raft: WatchedRaft
         self.storage: SimStorage
         self._apply_us, self._turn_us = plan.apply_us, plan.turn_us
-        self.fuse = Fuse()
+        self.crash_trigger = Fuse()
         self.next_sync_us = 0  # extra cost of the next sync
-        self._forget()
+        self._reset()
 
-    def _forget(self) -> None:
-        """Everything that ends with the process."""
+    def _reset(self) -> None:
+        """Reset all state that does not survive the process."""
         self.peers, self.bulk = SimPeers(self.send), SimBulk(self.send)
         self.clients = SimClients(self._forward, self._answer)
         self._held: list[Message] = []
@@ -123,9 +123,9 @@ class SimNode:
         self.paused = False
         self.was_paused = self.was_stalled = False
         self.free_us = 0  # when it reads again: at or after `busy_us`, when its disk has answered
-        self._looks_at_us = -1  # when its next turn is due, because something waits
+        self._turn_due_us = -1  # when the next turn for pending input is due
         self.wake_us = -1
-        self._deadline_ms = 0  # the server's, when the last turn ended
+        self._deadline_ms = 0  # the server's next deadline after the last turn
         self.is_stopping = False
         self._stops_asked = 0  # since the last turn
         self._more = False
@@ -133,7 +133,7 @@ class SimNode:
         self._to_prepare = self.plan.prepares
 
     def mount(self, disk: SimulatedDisk) -> None:
-        """Put a disk in."""
+        """Attach a disk."""
         self.disk = disk
         self.disk.on_step = self._on_disk_step
         self.disk.short_write_bytes = self.plan.short_write_bytes
@@ -142,25 +142,25 @@ class SimNode:
 
     @property
     def can_start(self) -> bool:
-        """Whether there is a running host and somebody who starts it."""
-        return self.has_power and not self.is_asleep
+        """Whether its host has power and the node is not being kept down."""
+        return self.has_power and not self.is_kept_down
 
     def start(self) -> None:
-        """Start the process: read the log, then follow."""
+        """Start the process: recover the log, then run as a follower."""
         assert self.server is None
-        self._forget()
+        self._reset()
         self.incarnation += 1
-        is_spare = self.member_id not in self.base.voters and self.finding is None
+        is_spare = self.member_id not in self.base.voters and self.discovery is None
         upgrade_us = self.plan.upgrade_us + (SPARES_LATER_US if is_spare else 0)
-        is_newest = self.level == NEWEST.number or self._agenda.now_us >= upgrade_us
+        is_newest = self.level == NEWEST.number or self._scheduler.now_us >= upgrade_us
         self.level = NEWEST.number if is_newest else self.plan.old_level
-        self.local_us = self._agenda.now_us + self.draws.between(1_000, 20_000)
+        self.local_us = self._scheduler.now_us + self.draws.between(1_000, 20_000)
         storage, store = open_disk(self, self.report)
         try:
             recovered = recover(storage, store)
         except Stopped:
             self._reach("crash_in_start")
-            self._die(power=self.fuse.power, how="in start")
+            self._die(power=self.crash_trigger.power, how="in start")
             return
         except StorageError as error:
             self._on_storage_error(error)
@@ -172,14 +172,14 @@ class SimNode:
         self.server = make_server(self, self.raft, storage, store)
         self._turn = make_turn(self, self.server)
         self._deadline_ms = self._turn.next_deadline_ms()
-        if self.finding is not None:
-            self.finding.on_start(self)
+        if self.discovery is not None:
+            self.discovery.on_start(self)
         self._network.on_start(self)
         self.checks.on_start(self)
         self._note(f"restart {self.member_id}")
         self._listener.on_life(self.member_id, "started")
         self.busy_us = self.free_us = self.local_us
-        self._agenda.at(self.busy_us, self._on_disk_done, self.incarnation)
+        self._scheduler.at(self.busy_us, self._on_disk_done, self.incarnation)
 
     def crash(self, *, power: bool, how: str = "") -> None:
         """End the process between two turns; with `power`, also lose unsynced sectors."""
@@ -188,7 +188,7 @@ class SimNode:
 
     def _die(self, *, power: bool, how: str) -> None:
         self.server = None
-        self.fuse.steps = 0
+        self.crash_trigger.steps = 0
         if power:
             self.disk.cut_power(self.draws)
         else:
@@ -196,41 +196,43 @@ class SimNode:
         verb = f"crash {self.member_id}{' power' if power else ''}{' ' if how else ''}{how}"
         self._note(verb)
         self._listener.on_life(self.member_id, "stopped" if how == "stopped" else "killed")
-        self._forget()
+        self._reset()
         self._outside.on_death(self)
 
     def _upgrade(self) -> None:
-        """A log needs a newer program than this node runs: it stops, and somebody installs that."""
+        """Stop a node whose version is too old for the log, and restart it upgraded."""
         self._reach("upgraded_at_need")
         self.level = NEWEST.number
         self._die(power=False, how="too old")
-        self._agenda.after(UPGRADE_US, self._on_upgraded)
+        self._scheduler.after(UPGRADE_US, self._on_upgraded)
 
     def _on_upgraded(self, _: None) -> None:
         if self.server is None and self.can_start:
             self.start()
 
     def lose_disk(self) -> None:
-        """Replace this disk by an empty one, for good; the process ends, if it runs."""
+        """Replace the disk with an empty one, and end the process if it is running."""
         self.is_wiped = True
         self.crash(power=False, how="wiped")
         self.mount(make_empty_disk(self.member_id))
-        self.shadow = Shadow(self._canon.terms_to)
+        self.shadow = Shadow(self._committed_log.terms_to)
 
     def _on_storage_error(self, error: StorageError) -> None:
-        """The disk refused: the process ends, as in production. Anything else is a violation."""
+        """End the process after an injected disk error, as in production; re-raise other errors."""
         if isinstance(error, ForeignDataError) and self.is_wiped:
             self._note(f"refused {self.member_id}  # its disk is empty")
-            return  # for good: it is never started again
-        if not self.fuse.error or isinstance(error, CorruptLogError | ForeignDataError):
+            return  # it is never started again
+        if not self.crash_trigger.error or isinstance(error, CorruptLogError | ForeignDataError):
             raise error
-        self.fuse.error = False
+        self.crash_trigger.error = False
         self._die(power=False, how="disk error")
 
     def _on_disk_step(self, step: str, path: Path) -> None:
-        fuse = self.fuse
-        if fuse.steps and (not fuse.at_sync or (step == "sync" and self.shadow.pending)):
-            fuse.burn(at_disk=path)
+        crash_trigger = self.crash_trigger
+        if crash_trigger.steps and (
+            not crash_trigger.at_sync or (step == "sync" and self.shadow.pending)
+        ):
+            crash_trigger.count_step(at_disk=path)
         if step != "sync":
             self.local_us += 5
             return
@@ -253,11 +255,11 @@ class SimNode:
         self.paused = False
         self._listener.on_life(self.member_id, "resumed")
         if self._held:
-            # The thread that reads the sockets was stopped too, and needs a moment. Until then this
-            # process may believe what it believed before.
+            # The I/O thread was paused too and needs a moment to read the sockets. Until then the
+            # process acts on its old state.
             delay_us = self.draws.below(MAX_READ_US)
-            self._agenda.after(delay_us, self._on_held, self.incarnation)
-        now_us = self._agenda.now_us
+            self._scheduler.after(delay_us, self._on_held, self.incarnation)
+        now_us = self._scheduler.now_us
         if 0 <= self.wake_us < now_us:
             self.overshoot_us += now_us - self.wake_us
         self.maybe_turn()
@@ -265,14 +267,14 @@ class SimNode:
     # Input
 
     def on_message(self, message: Message) -> None:
-        """A peer's message that passed all checks."""
+        """Receive a peer's message that passed the header filter."""
         if self.paused and self.plan.pauses_io:
             self._held.append(message)
         else:
-            self._take_in(message)
+            self._enqueue(message)
             self.maybe_turn()
 
-    def _take_in(self, message: Message) -> None:
+    def _enqueue(self, message: Message) -> None:
         if type(message) is InstallSnapshot:
             self.bulk.inbox.append(message)
         elif len(self.peers.inbox) < INBOX_LIMIT:
@@ -282,21 +284,21 @@ class SimNode:
         if incarnation == self.incarnation and self.server is not None and not self.paused:
             held, self._held = self._held, []
             for message in held:
-                self._take_in(message)
+                self._enqueue(message)
             self.maybe_turn()
 
     def on_requests(self, client: bytes, requests: list[Request]) -> None:
-        """A frame from a client, or from a node that forwards requests."""
+        """Receive a frame from a client, or from a node that forwards requests."""
         self.clients.requests.append(RequestBatch(client, requests))
         self.maybe_turn()
 
     def on_forwarded(self, batch: ForwardBatch) -> None:
-        """News about requests that this node forwarded."""
+        """Receive the replies to forwarded requests, or the loss of their connection."""
         self.clients.forwarded.append(batch)
         self.maybe_turn()
 
     def on_down(self, peer: MemberId, incarnation: int) -> None:
-        """The transport reports, rightly or wrongly, that a peer's endpoint refuses."""
+        """Receive a hint, true or false, that a peer refuses connections."""
         round_trip_ms = 2 * self.plan.far_us // 1000  # as the lanes measure it
         self.peers.dead.append(PeerDown(peer, incarnation, round_trip_ms))
         self.maybe_turn()
@@ -305,43 +307,43 @@ class SimNode:
         """Run a turn unless the process is paused or busy. Effects of its own work come later."""
         if self.server is None or self.paused:
             return
-        now_us = self._agenda.now_us
+        now_us = self._scheduler.now_us
         if self.free_us <= now_us:
             self.turn()
         elif self.busy_us <= now_us:
-            self._look_again()
+            self._schedule_turn()
 
-    def _look_again(self) -> None:
-        """Something waits: run a turn as soon as the process has finished the last one."""
-        if self._looks_at_us != self.free_us:
-            self._looks_at_us = self.free_us
-            self._agenda.at(self.free_us, self._on_free, (self.incarnation, self.free_us))
+    def _schedule_turn(self) -> None:
+        """Schedule a turn for pending input as soon as the last turn has finished."""
+        if self._turn_due_us != self.free_us:
+            self._turn_due_us = self.free_us
+            self._scheduler.at(self.free_us, self._on_free, (self.incarnation, self.free_us))
 
     def _on_free(self, due: tuple[int, int]) -> None:
         if due == (self.incarnation, self.free_us):  # otherwise a turn has run since
             self.maybe_turn()
 
     def _on_wake(self, incarnation: int) -> None:
-        """A deadline may have come."""
-        now_us = self._agenda.now_us
+        """Run a turn if the next deadline has passed."""
+        now_us = self._scheduler.now_us
         if incarnation != self.incarnation or self.server is None or now_us != self.wake_us:
             return
         if self.paused or self.busy_us > now_us:
-            return  # the end of that runs a turn
+            return  # a turn runs when the pause or the sync ends
         if self.free_us > now_us:
-            self._look_again()
+            self._schedule_turn()
             return
         if self.clock.local_ms(now_us) < self._deadline_ms:
             self._schedule_wake()
             return
-        self._agenda.events += 1
+        self._scheduler.events += 1
         self.turn()
 
     def _on_disk_done(self, incarnation: int) -> None:
-        """The disk has answered: the process reads again."""
+        """Continue after disk I/O: run a turn if there is work, or schedule the next deadline."""
         if incarnation != self.incarnation or self.server is None or self.paused:
             return
-        self._agenda.events += 1
+        self._scheduler.events += 1
         is_due = self.clock.local_ms(self.busy_us) >= self._deadline_ms
         if is_due or self._more or self._has_input():
             self.maybe_turn()
@@ -362,16 +364,16 @@ class SimNode:
     # A turn
 
     def turn(self) -> None:
-        """Run one production turn, now; see the module."""
+        """Run one production turn at the current simulated time."""
         assert self.server is not None
-        agenda = self._agenda
-        now_us = self.local_us = agenda.now_us
+        scheduler = self._scheduler
+        now_us = self.local_us = scheduler.now_us
         self._clock_reads = 0
         try:
             more = self._more = self._run_turn(now_us)
         except Stopped:
             self._reach("crash_in_flush")
-            self._die(power=self.fuse.power, how="in flush")
+            self._die(power=self.crash_trigger.power, how="in flush")
             return
         except StorageError as error:
             self._on_storage_error(error)
@@ -380,9 +382,9 @@ class SimNode:
         self.free_us = self.local_us + self._turn_us
         if self.last_turn_us:
             self.busy_us = self.free_us
-            agenda.at(self.busy_us, self._on_disk_done, self.incarnation)
+            scheduler.at(self.busy_us, self._on_disk_done, self.incarnation)
         elif more or self.peers.inbox or self.bulk.inbox:
-            self._look_again()
+            self._schedule_turn()
         self.checks.on_turn(self)
         if self._turn.has_stopped:
             self._die(power=False, how="stopped")
@@ -402,8 +404,8 @@ class SimNode:
         while self._stops_asked:
             self._stops_asked -= 1
             turn.stop()
-        if self.finding is not None:
-            self.finding.on_turn(self)
+        if self.discovery is not None:
+            self.discovery.on_turn(self)
         more = turn.run()
         if self._to_prepare and not more and self.local_us == now_us:
             self._to_prepare = self.storage.prepare(PREPARE_BYTES)
@@ -414,20 +416,20 @@ class SimNode:
         return more
 
     def _schedule_wake(self) -> None:
-        """Wake exactly at the next deadline; if that moves later meanwhile, waking up shows it."""
+        """Schedule a wake-up at the next deadline; `_on_wake` reschedules it if that has moved."""
         deadline_ms = self._deadline_ms
         if deadline_ms >= FAR_MS:
             return
-        agenda = self._agenda
-        now_us, when_us = agenda.now_us, self.clock.true_us(deadline_ms)
+        scheduler = self._scheduler
+        now_us, when_us = scheduler.now_us, self.clock.true_us(deadline_ms)
         when_us = when_us if when_us > self.free_us else self.free_us  # faster than max()
         when_us = when_us if when_us > now_us else now_us
         if self.wake_us <= now_us or when_us < self.wake_us:
             self.wake_us = when_us if when_us > now_us else now_us + 1
-            agenda.at(self.wake_us, self._on_wake, self.incarnation)
+            scheduler.at(self.wake_us, self._on_wake, self.incarnation)
 
     def stop(self) -> None:
-        """Tell the process to stop in order; a second call means hurry."""
+        """Request a graceful stop; a second call cuts it short."""
         if self.server is not None:
             if self.is_stopping:
                 self._reach("stop_hurried")
@@ -443,9 +445,9 @@ class SimNode:
         return self.clock.local_ms(self.local_us)
 
     def send(self, messages: Sequence[Message]) -> None:
-        """`Peers.send`: check that the message may be sent, and send it."""
-        if self.fuse.steps and not self.fuse.at_sync:
-            self.fuse.burn()
+        """Implement `Peers.send`: check the invariants, then send the messages."""
+        if self.crash_trigger.steps and not self.crash_trigger.at_sync:
+            self.crash_trigger.count_step()
         self.checks.on_send(self, messages)
         self._network.send(self, messages, self.local_us)
 
@@ -465,12 +467,12 @@ class SimNode:
         self._outside.answer(self, client, replies)
 
     def on_ready(self, ready: Ready) -> None:
-        """The core handed out a Ready, which is handled next."""
-        self._trace.ready(self._agenda.now_us, self.member_id, ready)
+        """Trace and check a Ready before it is handled."""
+        self._trace.ready(self._scheduler.now_us, self.member_id, ready)
         self.checks.on_ready(self, ready)
 
     def on_notice(self, notice: Notice) -> None:
-        """The core reported a fact."""
+        """Pass a notice from the core to the listener and the checks."""
         self._listener.on_notice(self.member_id, notice)  # first: a check may end the run
         self.checks.on_notice(self, notice)
 
@@ -482,7 +484,7 @@ class SimNode:
         return self.local_us * 1000
 
     def report(self, event: str, /, **fields: object) -> None:
-        """`Report`: the situations that telemetry reports."""
+        """Implement `Report`: count marks for telemetry events."""
         if event == "storage.tail_repaired":
             self._reach("wal_torn")
         elif event == "storage.segment_rotated":
@@ -490,4 +492,4 @@ class SimNode:
             self._to_prepare = self.plan.prepares
         else:
             self.checks.snapshots.on_report(self, event)
-        assert event != "apply.failed" or self.plan.machine, fields  # `OwnHistory` says more
+        assert event != "apply.failed" or self.plan.machine, fields  # `OwnHistory` reports it

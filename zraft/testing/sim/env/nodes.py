@@ -18,7 +18,7 @@ class Nodes(dict[MemberId, "SimNode"]):
         return [node for node in self.values() if node.server is not None]
 
     def leaders(self) -> list[SimNode]:
-        """Return the running ones that believe they lead."""
+        """Return the running nodes that are in the leader role."""
         leader = Role.LEADER
         return [node for node in self.up() if node.raft.state.role is leader]
 

@@ -1,6 +1,7 @@
-"""What a simulated process has instead of sockets: queues that live as long as it does.
+"""In-memory queues that replace the sockets of a simulated process.
 
-The world adds what arrives; the production turn takes a limited part at a time.
+The world appends incoming frames, and the production turn takes a limited number at a time. The
+queues are lost when the process ends.
 """
 
 from __future__ import annotations
@@ -17,17 +18,17 @@ Send = Callable[[Sequence[Message]], None]
 
 
 class SimPeers:
-    """Satisfies `Peers`."""
+    """The peer port of a simulated process; satisfies `Peers`."""
 
     def __init__(self, send: Send) -> None:
-        """`send` puts messages on their way."""
+        """`send` passes messages to the network."""
         self.send = send
         self.inbox: list[Message] = []
         self.dead: list[PeerDown] = []
 
     @property
     def inbox_empty(self) -> bool:
-        """Whether all was read."""
+        """Whether all messages were read."""
         return not self.inbox
 
     def receive(self, limit: int) -> list[Message]:
@@ -40,24 +41,24 @@ class SimPeers:
         return taken
 
     def downs(self) -> list[PeerDown]:
-        """Take out the news about dead peers."""
+        """Take out the pending peer-down hints."""
         if not self.dead:
             return self.dead
         taken, self.dead = self.dead, []
         return taken
 
     def on_timer(self, now_ms: int) -> None:
-        """Do nothing: nothing here needs repair."""
+        """Do nothing: there are no connections to maintain."""
 
 
 class SimBulk:
-    """Satisfies `Bulk`, over the same links as all messages, without guarantees.
+    """The snapshot port; satisfies `Bulk`, over the same unreliable links as other messages.
 
     A lane that is not open takes nothing; renewing one loses nothing.
     """
 
     def __init__(self, send: Send) -> None:
-        """`send` puts messages on their way."""
+        """`send` passes messages to the network."""
         self._send = send
         self._open: set[MemberId] = set()
         self.inbox: list[InstallSnapshot] = []
@@ -89,11 +90,11 @@ class SimBulk:
         return taken
 
     def on_timer(self, now_ms: int) -> None:
-        """Do nothing: nothing here needs repair."""
+        """Do nothing: there are no connections to maintain."""
 
 
 class SimClients:
-    """Satisfies `ClientPort`."""
+    """The client port of a simulated process; satisfies `ClientPort`."""
 
     def __init__(
         self,
@@ -115,7 +116,7 @@ class SimClients:
         return taken
 
     def receive_forwarded(self) -> list[ForwardBatch]:
-        """Take out the news about forwarded requests."""
+        """Take out the results of forwarded requests."""
         if not self.forwarded:
             return self.forwarded
         taken, self.forwarded = self.forwarded, []

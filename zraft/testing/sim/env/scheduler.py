@@ -1,6 +1,6 @@
-"""What happens when: a heap of handlers, ordered by time, then by when they were planned.
+"""The simulator's event queue and clock.
 
-Time is the world's true time in whole microseconds. It only moves to the next event.
+Time is the world's true time in whole microseconds. It jumps from one event to the next.
 """
 
 from __future__ import annotations
@@ -13,12 +13,15 @@ Handler = Callable[[Any], None]
 
 
 class Agenda:
-    """See the module. `events` counts what really happened, not waking up for nothing."""
+    """A heap of callbacks, ordered by time and then by insertion.
+
+    The callbacks themselves increment `events`, so idle wake-ups are not counted.
+    """
 
     __slots__ = ("_heap", "_planned", "events", "now_us")
 
     def __init__(self) -> None:
-        """Start at time 0, with nothing planned."""
+        """Start at time 0 with an empty queue."""
         self.now_us = 0
         self.events = 0
         self._heap: list[tuple[int, int, Handler, Any]] = []

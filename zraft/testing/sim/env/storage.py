@@ -1,12 +1,11 @@
-"""The production log on a simulated disk, with a shadow that knows exactly what is durable.
+"""The production WAL on a simulated disk, with a shadow copy of the durable state.
 
-The invariants ask the shadow. It does not depend on the log's own opinion: it adds a batch only
-when `sync` has returned, and after a crash it is compared with the recovered log. Recovery must
-return either everything that was synced, or that and the whole batch that was being written;
-nothing else.
+The invariants read the shadow, which is independent of the WAL's own bookkeeping: it adds a batch
+only when `sync` has returned, and after a crash it is compared with the recovered log. Recovery
+must return exactly what was synced, with or without the whole batch that was being written.
 
-The shadow never forgets. What the log has compacted stays in the shadow, and entries that a
-snapshot replaced are filled in from the committed log. So every index keeps its place.
+The shadow is never compacted, and entries that a snapshot replaced are filled in from the committed
+log. So a list position always corresponds to a log index.
 """
 
 from __future__ import annotations
@@ -34,15 +33,15 @@ CLUSTER_ID = 0x5A52414654  # any number: all frames and files of a world carry i
 
 
 Change: TypeAlias = tuple[HardState | None, Entries | None] | SnapshotMeta | EntryId
-"""One part of a batch: a save, an installed snapshot, or where the log is cut."""
+"""One part of a batch: a save, an installed snapshot, or a compaction point."""
 
 
 def _nothing_committed(index: int) -> list[int]:
-    raise AssertionError(f"nobody knows what is committed up to {index}")
+    raise AssertionError(f"no committed log is available up to {index}")
 
 
 class Shadow:
-    """What one member's disk certainly has, and the batch that may or may not be there.
+    """The state that is durable on one member's disk, and the pending batch that may be.
 
     `committed_terms(index)` returns the terms of the committed entries up to `index`.
     """
@@ -53,7 +52,7 @@ class Shadow:
         self.committed_terms = committed_terms
         self.hard_state = HardState()
         self.compacted = EntryId(0, 0)
-        self.terms: list[int] = []  # from index 1 on, whatever the log still has
+        self.terms: list[int] = []  # from index 1, including compacted entries
         self.payloads: list[bytes] = []
         self.pending: list[Change] = []
 
@@ -163,7 +162,7 @@ class SimStorage:
         self.shadow.pending.append(meta)
 
     def compact(self, first_index_to_keep: int) -> None:
-        """Forget entries; see `Storage.compact`."""
+        """Discard old entries; see `Storage.compact`."""
         index = first_index_to_keep - 1
         if index > self.shadow.compacted.index:
             self.shadow.pending.append(EntryId(index, self.shadow.terms[index - 1]))

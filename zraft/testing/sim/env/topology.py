@@ -1,6 +1,6 @@
-"""Places: on which host each node is, and where that host can be found now.
+"""The host of each node, and each host's current address.
 
-This is the truth. Nodes know only what they were told; see `finding`.
+These are the true values. What the nodes have learned of them is in `discovery`.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ FIRST_PORT = 21000
 
 
 class Places:
-    """See the module. With one host for all, nodes need neither addresses nor keys."""
+    """Maps members to hosts, addresses and keys. It has none if all nodes share one host."""
 
     __slots__ = ("_renumbered", "endpoints", "host_of", "infos")
 
@@ -23,7 +23,7 @@ class Places:
         self.infos = {member: MemberInfo(member, f"n{member}") for member in ids}
         """The members as the log should have them."""
         self.endpoints: dict[MemberId, str] = {}
-        """Where they listen, with several hosts."""
+        """The peer endpoint of each member, with several hosts."""
         for host in self.hosts:
             self._settle(host)
 
@@ -50,7 +50,7 @@ class Places:
             self.endpoints[member] = address.endpoint("peer", cluster.key)
 
     def cluster_file(self, host: int) -> ClusterFile:
-        """Return what `cluster.toml` says on a host."""
+        """Return the contents of a host's `cluster.toml`."""
         records = [MemberRecord(f"n{member}", f"{member:016x}") for member in self.on(host)]
         return ClusterFile(
             format=1,

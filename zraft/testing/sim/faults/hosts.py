@@ -1,15 +1,15 @@
-"""Hosts: the machines that nodes run on, and the wires between them.
+"""Faults of whole hosts and of the network between them.
 
 Some worlds spread their nodes over several hosts. In the others, one host has them all.
 
-    power      A host goes dark. All its nodes end without a word to anybody and lose what was not
-               synced. When the host is back, it starts them together, sometimes at a new address.
-    distance   What goes to another host takes longer. If a packet is lost, the kernel sends it
-               again, and everything behind it waits.
-    cut        Packets in one direction are lost. The other direction continues until its window is
-               full, because no acknowledgement arrives. Kernels keep what they could not send. If
-               the cut is short, all of that arrives late; after a second, the nodes connect anew.
-    firewall   It refuses all connections of a host with RST. Its nodes look dead and are not.
+    power      All nodes of a host crash without closing their connections, and lose unsynced
+               data. When the host boots, they start together, sometimes at a new address.
+    distance   Frames to another host take longer. A lost packet is retransmitted, and blocks
+               everything behind it.
+    cut        Packets in one direction are lost. The other direction continues until its TCP
+               window is full. Kernels buffer what they could not send. After a short cut, all of
+               it arrives late; after one second, the nodes drop the connection.
+    firewall   All connections of a host are refused with RST, so its running nodes appear dead.
 
 So between hosts, silence and refused connections prove nothing, and old messages arrive in bursts.
 """
@@ -34,59 +34,59 @@ BOOT_US = 50_000
 WINDOW_US = (400_000, 510_000)
 """How long a kernel sends without acknowledgements, as measured between network namespaces."""
 UNHEARD_US = 1_000_000
-"""How long a lane waits for an acknowledgement until it connects anew."""
+"""How long a lane waits for an acknowledgement before it reconnects."""
 RESENT_US = 400_000
-"""How long after a cut a kernel tries again, at most."""
+"""The longest delay between the end of a cut and the kernel's next retransmission."""
 REFUSED_US = 3_000
 RENUMBERED = 0.3
-"""How often a host has another address when it is back."""
+"""The probability that a host boots with a new address."""
 
 
 class Cut:
-    """Wires that lose packets, and the links that no longer carry anything because of that."""
+    """One network cut between hosts, and the links that it has blocked or disconnected."""
 
     __slots__ = ("blocked", "dropped", "is_over")
 
     def __init__(self) -> None:
-        self.blocked: list[Link] = []  # their kernels keep what is sent
-        self.dropped: list[Link] = []  # their connections were given up
+        self.blocked: list[Link] = []  # their kernels buffer what is sent
+        self.dropped: list[Link] = []  # their connections were dropped
         self.is_over = False
 
 
 class Hosts:
-    """See the module. Every fault is the host's; `Nemesis` says when, which one, and how long."""
+    """Injects host faults. `Nemesis` chooses the time, the host and the duration."""
 
     def __init__(
         self,
         scene: Scene,
         nodes: Nodes,
         network: Network,
-        finding: Finding,
+        discovery: Finding,
         on_boot: Callable[[SimNode], None],
     ) -> None:
         """`on_boot` is called for each node of a host that has power again."""
-        self._agenda = scene.agenda
+        self._scheduler = scene.scheduler
         self._reach = scene.reach
         self._note = scene.note
         self._draws = scene.draws("hosts")
         self._nodes = nodes
         self._network = network
-        self._finding = finding
+        self._discovery = discovery
         self._on_boot = on_boot
         self._cuts: list[Cut] = []
-        self._places = places = scene.places
-        for host in places.hosts:
+        self._topology = topology = scene.topology
+        for host in topology.hosts:
             for link in self._between({host}, self._others(host)):
                 link.far_us, link.loss = scene.plan.far_us, scene.plan.loss
 
     def _on(self, host: int) -> list[SimNode]:
-        return [self._nodes[member] for member in self._places.on(host)]
+        return [self._nodes[member] for member in self._topology.on(host)]
 
     def _others(self, host: int) -> list[int]:
-        return [other for other in self._places.hosts if other != host]
+        return [other for other in self._topology.hosts if other != host]
 
     def _between(self, sources: Collection[int], targets: Collection[int]) -> list[Link]:
-        host_of = self._places.host_of
+        host_of = self._topology.host_of
         return [
             link
             for link in self._network.all_links()
@@ -94,16 +94,16 @@ class Hosts:
         ]
 
     def end_faults(self) -> None:
-        """Repair all wires, and give all hosts power again."""
+        """End all cuts and restore power to all hosts."""
         for cut in list(self._cuts):
-            self._mend(cut)
-        for host in self._places.hosts:
+            self._heal(cut)
+        for host in self._topology.hosts:
             self._boot(host)
 
     # Power
 
     def lose_power(self, host: int, length_us: int) -> bool:
-        """Let a host go dark for at least `length_us`."""
+        """Cut the power of a host for at least `length_us`."""
         nodes = self._on(host)
         if not all(node.has_power for node in nodes):
             return False
@@ -111,12 +111,12 @@ class Hosts:
         for node in nodes:
             node.has_power = False
             if node.server is not None:
-                node.fuse.light(1, power=True, at_sync=True)
-        self._agenda.after(LAST_US, self._on_dark, host)
-        self._agenda.after(LAST_US + BOOT_US + length_us, self._boot, host)
+                node.crash_trigger.arm(1, power=True, at_sync=True)
+        self._scheduler.after(LAST_US, self._on_power_off, host)
+        self._scheduler.after(LAST_US + BOOT_US + length_us, self._boot, host)
         return True
 
-    def _on_dark(self, host: int) -> None:
+    def _on_power_off(self, host: int) -> None:
         for node in self._on(host):
             if not node.has_power:
                 node.crash(power=True, how="host")
@@ -126,8 +126,8 @@ class Hosts:
         if not nodes:
             return
         self._note(f"boot host={host}")
-        if self._draws.chance(RENUMBERED) and self._finding.finds_all():
-            self._places.renumber(host)
+        if self._draws.chance(RENUMBERED) and self._discovery.finds_all():
+            self._topology.renumber(host)
             self._note(f"renumbered host={host}")
             self._reach("host_renumbered")
         for node in nodes:
@@ -136,7 +136,7 @@ class Hosts:
         if len(nodes) > 1:
             self._reach("host_booted")
 
-    # Wires
+    # Cuts
 
     def cut_wire(self, host: int, length_us: int) -> bool:
         """Lose the packets that a host sends to one other host or to all, or those it gets."""
@@ -150,27 +150,27 @@ class Hosts:
         self._cuts.append(cut)
         self._note(f"cut-wire {' '.join(f'{link.src}->{link.dst}' for link in away)}")
         self._block((cut, away))
-        self._agenda.after(draws.between(*WINDOW_US), self._fill, (cut, back))
-        self._agenda.after(length_us, self._mend, cut)
+        self._scheduler.after(draws.between(*WINDOW_US), self._fill, (cut, back))
+        self._scheduler.after(length_us, self._heal, cut)
         return True
 
-    def _fill(self, cargo: tuple[Cut, list[Link]]) -> None:
-        """The other direction has sent as much as it may without acknowledgements."""
-        if not cargo[0].is_over:
+    def _fill(self, args: tuple[Cut, list[Link]]) -> None:
+        """Block the reverse direction, whose TCP window is now full."""
+        if not args[0].is_over:
             self._reach("window_filled")
-            self._block(cargo)
+            self._block(args)
 
-    def _block(self, cargo: tuple[Cut, list[Link]]) -> None:
-        cut, links = cargo
+    def _block(self, args: tuple[Cut, list[Link]]) -> None:
+        cut, links = args
         blocked = [link for link in links if link.kept is None]
         for link in blocked:
             link.kept = []
         cut.blocked += blocked
-        self._agenda.after(UNHEARD_US, self._drop, (cut, blocked))
+        self._scheduler.after(UNHEARD_US, self._drop, (cut, blocked))
 
-    def _drop(self, cargo: tuple[Cut, list[Link]]) -> None:
-        """The nodes give up these connections, and with them everything that was kept."""
-        cut, links = cargo
+    def _drop(self, args: tuple[Cut, list[Link]]) -> None:
+        """Drop the blocked connections and their buffered frames."""
+        cut, links = args
         if cut.is_over:
             return
         for link in links:
@@ -179,7 +179,7 @@ class Hosts:
             cut.blocked.remove(link)
         cut.dropped += links
 
-    def _mend(self, cut: Cut) -> None:
+    def _heal(self, cut: Cut) -> None:
         if cut.is_over:
             return
         cut.is_over = True
@@ -194,33 +194,33 @@ class Hosts:
     # Firewalls
 
     def wall_off(self, host: int, length_us: int) -> bool:
-        """Refuse all connections between a host and the others, whose nodes notice at once."""
+        """Refuse all connections between a host and the others; the nodes notice immediately."""
         there = self._others(host)
         links = [*self._between({host}, there), *self._between(there, {host})]
         self._note(f"firewall host={host}")
         for link in links:
             link.cuts += 1
             refused = self._nodes[link.dst]
-            cargo = (self._nodes[link.src], refused, refused.incarnation)
-            self._agenda.after(100 + self._draws.below(REFUSED_US), self._refuse, cargo)
-        self._agenda.after(length_us, self._open, (host, links))
+            args = (self._nodes[link.src], refused, refused.incarnation)
+            self._scheduler.after(100 + self._draws.below(REFUSED_US), self._refuse, args)
+        self._scheduler.after(length_us, self._open, (host, links))
         return True
 
-    def _refuse(self, cargo: tuple[SimNode, SimNode, int]) -> None:
-        """A connection was refused. To this node, that looks like the end of a process."""
-        node, refused, life = cargo
+    def _refuse(self, args: tuple[SimNode, SimNode, int]) -> None:
+        """Report a refused connection to a node, which cannot tell it from a dead process."""
+        node, refused, incarnation = args
         if node.server is None:
             return
         self._note(f"peer-down {node.member_id} {refused.member_id}  # firewall")
-        if refused.server is not None and refused.incarnation == life:
-            now_ms = refused.clock.local_ms(self._agenda.now_us)
+        if refused.server is not None and refused.incarnation == incarnation:
+            now_ms = refused.clock.local_ms(self._scheduler.now_us)
             if refused.raft.lease_left_ms(now_ms) > 0:
                 self._reach("lease_behind_firewall")
         node.on_forwarded(ForwardBatch(refused.member_id, [], lost=True))
-        node.on_down(refused.member_id, life)
+        node.on_down(refused.member_id, incarnation)
 
-    def _open(self, cargo: tuple[int, list[Link]]) -> None:
-        host, links = cargo
+    def _open(self, args: tuple[int, list[Link]]) -> None:
+        host, links = args
         self._note(f"no-firewall host={host}")
         for link in links:
             link.cuts = max(0, link.cuts - 1)

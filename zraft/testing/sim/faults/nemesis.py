@@ -1,4 +1,4 @@
-"""What breaks, and when: faults at random times, of the kinds that the plan switched on.
+"""Fault injection at random times, with the kinds of faults that the plan enables.
 
 Faults overlap freely, and each one ends automatically. `hits` counts faults that really happened,
 so that a run without faults does not count as a test of faults.
@@ -24,12 +24,12 @@ if TYPE_CHECKING:
     from zraft.testing.sim.scene import Scene
 
 IMPATIENT = 0.3
-"""How often an operator asks a second time for a stop."""
+"""The probability that an operator requests a stop a second time."""
 PATIENCE_US = 20_000
 
 
 class Nemesis:
-    """See the module."""
+    """Schedules faults, chooses their targets and injects them."""
 
     def __init__(
         self,
@@ -39,9 +39,9 @@ class Nemesis:
         members: MemberChecks,
         wipes: Wipes,
         hosts: Hosts,
-        sleepers: Sleepers,
+        stale_members: Sleepers,
     ) -> None:
-        self._agenda = scene.agenda
+        self._scheduler = scene.scheduler
         self._reach = scene.reach
         self._note = scene.note
         self._ids = scene.ids
@@ -50,10 +50,10 @@ class Nemesis:
         self._network = network
         self._members = members
         self._wipes = wipes
-        self._places = scene.places
-        self._sleepers = sleepers
+        self._topology = scene.topology
+        self._stale_members = stale_members
         self._draws = scene.draws("nemesis")
-        self._patience = scene.draws("patience of operators")
+        self._stop_rng = scene.draws("patience of operators")
         self.active = False
         self.hits: Counter[str] = Counter()
         self._do: dict[str, Callable[[], bool]] = {
@@ -77,28 +77,28 @@ class Nemesis:
             "stop": self._stop,
             "transfer": self._transfer,
             "wipe": self._wipe,
-            "host-power": lambda: self._strike_host(hosts.lose_power),
-            "cut-wire": lambda: self._strike_host(hosts.cut_wire),
-            "firewall": lambda: self._strike_host(hosts.wall_off),
+            "host-power": lambda: self._inject_on_host(hosts.lose_power),
+            "cut-wire": lambda: self._inject_on_host(hosts.cut_wire),
+            "firewall": lambda: self._inject_on_host(hosts.wall_off),
             "sleep": self._sleep,
         }
 
     def start(self) -> None:
-        """Start to break things."""
+        """Start injecting faults."""
         self.active = True
         self._plan_next()
 
     def _plan_next(self) -> None:
         gap_us = 1 + self._draws.exponential(self._plan.fault_gap_us)
-        self._agenda.after(gap_us, self._strike)
+        self._scheduler.after(gap_us, self._inject)
 
-    def _strike(self, _: None) -> None:
+    def _inject(self, _: None) -> None:
         if not self.active:
             return
         kind = self._draws.weighted(self._plan.faults)
         if self._do[kind]():
             self.hits[kind] += 1
-            self._agenda.events += 1
+            self._scheduler.events += 1
         self._plan_next()
 
     # Targets
@@ -108,11 +108,11 @@ class Nemesis:
         leader = self._nodes.leader()
         if leader is not None and self._draws.chance(self._plan.aims_at_leader):
             return leader
-        living = self._nodes.up()
-        return self._draws.pick(living) if living else None
+        running = self._nodes.up()
+        return self._draws.pick(running) if running else None
 
     def _is_idle(self, node: SimNode) -> bool:
-        return not node.paused and node.busy_us <= self._agenda.now_us
+        return not node.paused and node.busy_us <= self._scheduler.now_us
 
     def _length_us(self) -> int:
         return 1000 + self._draws.exponential(self._plan.fault_us)
@@ -121,56 +121,56 @@ class Nemesis:
 
     def _kill(self) -> bool:
         node = self._victim()
-        if node is None or node.busy_us > self._agenda.now_us:
+        if node is None or node.busy_us > self._scheduler.now_us:
             return False  # in the middle of a turn: crash-at-step does that
         node.crash(power=False)
         return True
 
     def _power(self) -> bool:
         node = self._victim()
-        if node is None or node.busy_us > self._agenda.now_us:
+        if node is None or node.busy_us > self._scheduler.now_us:
             return False
         node.crash(power=True)
         return True
 
     def _crash_at_step(self) -> bool:
-        """A process ends between two steps of a flush or, if it is down now, of its next start."""
+        """Crash a process between two steps of a flush or, if it is down, of its next start."""
         nodes = self._nodes.values()
         down = [node for node in nodes if node.server is None and not node.is_wiped]
         node = self._draws.pick(down) if down and self._draws.chance(0.5) else self._victim()
         if node is None:
             return False
         if node.server is not None and self._draws.chance(0.5):
-            node.fuse.light(1, power=True, at_sync=True)
+            node.crash_trigger.arm(1, power=True, at_sync=True)
             return True
         most = 3 if node.server is None else 9
-        node.fuse.light(self._draws.between(1, most), power=self._draws.chance(0.6))
+        node.crash_trigger.arm(self._draws.between(1, most), power=self._draws.chance(0.6))
         return True
 
     def _outage(self) -> bool:
-        """The power fails for a majority, or for all."""
+        """Cut the power of a majority of the nodes, or of all."""
         nodes = self._draws.shuffled(list(self._nodes.values()))
         count = len(nodes) if self._draws.chance(0.5) else len(nodes) // 2 + 1
         for node in nodes[:count]:
             if node.server is None:
                 continue
-            if node.busy_us > self._agenda.now_us:
-                node.fuse.light(1, power=True, at_sync=self._draws.chance(0.5))
+            if node.busy_us > self._scheduler.now_us:
+                node.crash_trigger.arm(1, power=True, at_sync=self._draws.chance(0.5))
             else:
                 node.crash(power=True, how="outage")
         return True
 
     def _wipe(self) -> bool:
-        """A voter loses its disk for good, often the leader; it may be down already."""
+        """Wipe the disk of a voter, often the leader; it may be down already."""
         wipes = self._wipes
         voters = [self._nodes[member] for member in self._members.newest.voters]
         leader = self._draws.chance(self._plan.aims_at_leader)
         node = (self._nodes.leader() if leader else None) or self._draws.pick(voters)
-        if node.busy_us > self._agenda.now_us or not wipes.may_strike(node.member_id):
+        if node.busy_us > self._scheduler.now_us or not wipes.may_wipe(node.member_id):
             return False
-        if not self._sleepers.can_spare(node.member_id):
+        if not self._stale_members.can_spare(node.member_id):
             return False
-        wipes.strike(node)
+        wipes.inject(node)
         return True
 
     def _pause(self) -> bool:
@@ -181,17 +181,17 @@ class Nemesis:
         node.pause()
         node.was_paused = led
         self._note(f"pause {node.member_id}")
-        self._agenda.after(self._length_us(), self._resume, (node, node.incarnation))
+        self._scheduler.after(self._length_us(), self._resume, (node, node.incarnation))
         return True
 
-    def _resume(self, who: tuple[SimNode, int]) -> None:
-        node, life = who
-        if node.server is not None and node.incarnation == life and node.paused:
+    def _resume(self, target: tuple[SimNode, int]) -> None:
+        node, incarnation = target
+        if node.server is not None and node.incarnation == incarnation and node.paused:
             self._note(f"resume {node.member_id}")
             node.resume()
 
     def _stall(self) -> bool:
-        """A node's disk takes long for the next sync."""
+        """Delay a node's next sync."""
         node = self._victim()
         if node is None:
             return False
@@ -202,22 +202,22 @@ class Nemesis:
         node = self._victim()
         if node is None:
             return False
-        node.fuse.light(self._draws.between(1, 4), error=True)
+        node.crash_trigger.arm(self._draws.between(1, 4), error=True)
         return True
 
     def _stop(self) -> bool:
         node = self._victim()
-        if node is None or node.paused or node.busy_us > self._agenda.now_us:
+        if node is None or node.paused or node.busy_us > self._scheduler.now_us:
             return False
         node.stop()
-        if self._patience.chance(IMPATIENT):
-            again_us = self._patience.below(PATIENCE_US)
-            self._agenda.after(again_us, self._stop_again, (node, node.incarnation))
+        if self._stop_rng.chance(IMPATIENT):
+            again_us = self._stop_rng.below(PATIENCE_US)
+            self._scheduler.after(again_us, self._stop_again, (node, node.incarnation))
         return True
 
-    def _stop_again(self, who: tuple[SimNode, int]) -> None:
-        node, life = who
-        if node.incarnation == life:
+    def _stop_again(self, target: tuple[SimNode, int]) -> None:
+        node, incarnation = target
+        if node.incarnation == incarnation:
             node.stop()
 
     # Links
@@ -228,10 +228,10 @@ class Nemesis:
         for link in links:
             link.cuts += 1
         self._note(f"cut {' '.join(f'{link.src}->{link.dst}' for link in links)}  # {why}")
-        self._agenda.after(self._length_us(), self._mend, links)
+        self._scheduler.after(self._length_us(), self._heal, links)
         return True
 
-    def _mend(self, links: list[Link]) -> None:
+    def _heal(self, links: list[Link]) -> None:
         for link in links:
             link.cuts = max(0, link.cuts - 1)
         self._note(f"mend {' '.join(f'{link.src}->{link.dst}' for link in links)}")
@@ -244,23 +244,23 @@ class Nemesis:
         return self._cut([x for x in links if node.member_id in {x.src, x.dst}], "isolate")
 
     def _partition(self) -> bool:
-        """Two groups that do not hear each other."""
+        """Split the nodes into two groups that cannot reach each other."""
         side = {member_id: self._draws.chance(0.5) for member_id in self._ids}
         links = self._network.all_links()
         return self._cut([x for x in links if side[x.src] != side[x.dst]], "partition")
 
     def _one_way(self) -> bool:
-        """A node can send but not hear, or hear but not be heard."""
+        """Cut either the incoming or the outgoing links of a node."""
         node = self._victim()
         if node is None:
             return False
-        deaf = self._draws.chance(0.5)
+        incoming = self._draws.chance(0.5)
         links = self._network.all_links()
         me = node.member_id
-        return self._cut([x for x in links if (x.dst if deaf else x.src) == me], "one-way")
+        return self._cut([x for x in links if (x.dst if incoming else x.src) == me], "one-way")
 
     def _bridge(self) -> bool:
-        """Two groups, and one node that hears both."""
+        """Split the nodes into two groups, with one node connected to both."""
         ids = self._draws.shuffled(self._ids)
         if len(ids) < 3:
             return False
@@ -277,7 +277,7 @@ class Nemesis:
         return self._cut([self._draws.pick(links)] if links else [], "link")
 
     def _bad_links(self) -> bool:
-        """For a while, all links or one node's lose, duplicate, delay and reorder messages."""
+        """Make all links, or one node's, drop, duplicate, delay and reorder messages for a time."""
         draws, network = self._draws, self._network
         node = self._victim() if draws.chance(0.5) else None
         chosen = [
@@ -289,18 +289,18 @@ class Nemesis:
             link.drop, link.duplicate, link.reorder = drop, duplicate, reorder
             link.extra_us = extra_us
         self._note(f"bad-links drop={drop} duplicate={duplicate} reorder={reorder} us={extra_us}")
-        self._agenda.after(self._length_us(), lambda _: network.settle())
+        self._scheduler.after(self._length_us(), lambda _: network.settle())
         return bool(chosen)
 
     # Hosts
 
-    def _strike_host(self, strike: Callable[[int, int], bool]) -> bool:
-        node, host_of = self._victim(), self._places.host_of
-        return node is not None and strike(host_of[node.member_id], self._length_us())
+    def _inject_on_host(self, inject: Callable[[int, int], bool]) -> bool:
+        node, host_of = self._victim(), self._topology.host_of
+        return node is not None and inject(host_of[node.member_id], self._length_us())
 
     def _sleep(self) -> bool:
         node = self._victim()
-        return node is not None and self._sleepers.strike(node)
+        return node is not None and self._stale_members.inject(node)
 
     # Clocks, hints, operators
 
@@ -316,7 +316,7 @@ class Nemesis:
         return True
 
     def _wrong_hint(self) -> bool:
-        """Nodes are told that the process of a running leader is gone."""
+        """Send false peer-down hints about a running leader."""
         leader = self._nodes.leader()
         if leader is None:
             return False
@@ -328,14 +328,14 @@ class Nemesis:
         return True
 
     def _campaign(self) -> bool:
-        living = [node for node in self._nodes.up() if self._is_idle(node)]
-        if not living:
+        running = [node for node in self._nodes.up() if self._is_idle(node)]
+        if not running:
             return False
-        node = self._draws.pick(living)
+        node = self._draws.pick(running)
         server = node.server
         assert server is not None
         self._note(f"campaign {node.member_id}")
-        server.campaign(now_ms=node.clock.local_ms(self._agenda.now_us))
+        server.campaign(now_ms=node.clock.local_ms(self._scheduler.now_us))
         node.maybe_turn()
         return True
 
@@ -346,12 +346,12 @@ class Nemesis:
         server = leader.server
         assert server is not None
         self._note(f"step-down {leader.member_id}")
-        server.step_down(now_ms=leader.clock.local_ms(self._agenda.now_us))
+        server.step_down(now_ms=leader.clock.local_ms(self._scheduler.now_us))
         leader.maybe_turn()
         return True
 
     def _transfer(self) -> bool:
-        """An operator transfers leadership, to a chosen member or to any."""
+        """Transfer leadership, to a chosen member or to any."""
         leader = self._nodes.leader()
         if leader is None or not self._is_idle(leader):
             return False
@@ -359,7 +359,7 @@ class Nemesis:
         assert server is not None
         target = self._draws.pick((NOBODY, *self._ids))
         self._note(f"transfer {leader.member_id} to={target}")
-        now_ms = leader.clock.local_ms(self._agenda.now_us)
+        now_ms = leader.clock.local_ms(self._scheduler.now_us)
         begun = server.transfer(target, now_ms=now_ms) is None
         leader.maybe_turn()
         return begun

@@ -1,4 +1,4 @@
-"""The operators of a simulated world: they change its membership, and replace lost members."""
+"""Simulated operators, who change the membership and replace lost members."""
 
 from __future__ import annotations
 
@@ -28,13 +28,13 @@ if TYPE_CHECKING:
     from zraft.testing.sim.scene import Scene
 
 SLEEP_GAP_US = 100_000
-"""Mean time between changes while a member sleeps, which is to find another cluster."""
+"""Mean time between changes while a stale member is down, so that it misses several."""
 REPLACE_GAP_US = 20_000
 """Mean time between attempts to replace a lost member at the end of a run."""
 
 
 class Operators:
-    """They add, promote, demote, remove and replace members, when the plan says so."""
+    """Adds, promotes, demotes, removes and replaces members at the rate that the plan sets."""
 
     def __init__(
         self,
@@ -43,17 +43,17 @@ class Operators:
         network: Network,
         members: MemberChecks,
         wipes: Wipes,
-        sleepers: Sleepers,
-        finding: Finding,
+        stale_members: Sleepers,
+        discovery: Finding,
     ) -> None:
         self._scene = scene
-        self._agenda = scene.agenda
+        self._scheduler = scene.scheduler
         self._nodes = nodes
         self._network = network
         self._members = members
         self._wipes = wipes
-        self._sleepers = sleepers
-        self._finding = finding
+        self._stale_members = stale_members
+        self._discovery = discovery
         self._draws = scene.draws("operators")
         self._kinds = dict(scene.plan.faults)
         self.active = False
@@ -62,7 +62,7 @@ class Operators:
         self._ends = False
 
     def start(self) -> None:
-        """Start to change things, if the plan says how often."""
+        """Start making changes, if the plan enables them."""
         self.active = self._gap_us > 0
         if self.active:
             self._plan_next()
@@ -75,48 +75,48 @@ class Operators:
             self._plan_next()
 
     def _plan_next(self) -> None:
-        mean_us = SLEEP_GAP_US if self._sleepers.asleep else self._gap_us
+        mean_us = SLEEP_GAP_US if self._stale_members.current else self._gap_us
         gap_us = 1 + self._draws.exponential(mean_us)
-        self._agenda.after(gap_us, self._act)
+        self._scheduler.after(gap_us, self._act)
 
     def _act(self, _: None) -> None:
         if not self.active:
             return
-        leader, agenda = self._nodes.leader(), self._agenda
-        if leader is not None and not leader.paused and leader.busy_us <= agenda.now_us:
+        leader, scheduler = self._nodes.leader(), self._scheduler
+        if leader is not None and not leader.paused and leader.busy_us <= scheduler.now_us:
             self._change(leader)
-            agenda.events += 1
+            scheduler.events += 1
         self._plan_next()
 
     def _change(self, leader: SimNode) -> None:
-        """Ask a leader for a change that makes sense to it.
+        """Propose a change that is valid in the leader's configuration.
 
-        While one of its members is lost, only replacing that one makes sense: any other change
-        might take a vote from the members that keep the cluster running.
+        While a member is lost, only its replacement is proposed: any other change might remove a
+        voter that the quorum depends on.
         """
         raft, wipes = leader.raft, self._wipes
         steps = wipes.draw_replacement(self._draws, raft.configuration)
         if not steps and not self._ends and not wipes.lost_of(self._members.newest):
             if "sleep" in self._kinds:
-                steps = self._sleepers.draw_steps(self._draws, raft.configuration)
+                steps = self._stale_members.draw_steps(self._draws, raft.configuration)
             else:
                 steps = draw_steps(self._draws, raft.configuration, wipes.living())
-        steps = self._finding.prepare(leader, steps)
+        steps = self._discovery.prepare(leader, steps)
         if not steps:
             return
         words = " ".join(f"{s.kind.name.lower()}={s.member.member_id}" for s in steps)
         self._scene.note(f"change {leader.member_id} {words}")
-        begun = raft.change_members(steps, now_ms=leader.clock.local_ms(self._agenda.now_us))
+        begun = raft.change_members(steps, now_ms=leader.clock.local_ms(self._scheduler.now_us))
         if isinstance(begun, ChangeRefused):
             self._scene.reach("change_refused")
         else:
             self.begun += 1
         leader.maybe_turn()
 
-    # Members that do not know that they left
+    # Removed members that still campaign
 
-    def on_asked(self, message: RequestVote) -> None:
-        """A node that asks for votes but is not a member is told so, as in production."""
+    def on_vote_request(self, message: RequestVote) -> None:
+        """Notify a non-member that requests votes of its removal, as in production."""
         src, dst = message.src, message.dst
         state = self._nodes[dst].raft.state
         configuration = state.configuration
@@ -126,16 +126,16 @@ class Operators:
             plan = self._scene.plan
             far_us = self._network.links[dst][src].far_us
             delay_us = far_us + plan.latency_us + self._draws.below(plan.jitter_us + 1)
-            self._agenda.after(delay_us, self._tell, (dst, src, configuration.index))
+            self._scheduler.after(delay_us, self._notify_removed, (dst, src, configuration.index))
 
-    def _tell(self, cargo: tuple[MemberId, MemberId, int]) -> None:
-        teller, told, index = cargo
-        node, now_us = self._nodes[told], self._agenda.now_us
+    def _notify_removed(self, args: tuple[MemberId, MemberId, int]) -> None:
+        sender, removed, index = args
+        node, now_us = self._nodes[removed], self._scheduler.now_us
         reads = node.server is not None and not node.paused and node.busy_us <= now_us
-        if not reads or not self._network.carries(self._nodes[teller], told):
+        if not reads or not self._network.carries(self._nodes[sender], removed):
             return  # lost; it will ask again
         self._scene.reach("told_removed")
-        self._scene.note(f"told-removed {told} index={index}")
+        self._scene.note(f"told-removed {removed} index={index}")
         node.raft.on_told_removed(index, now_ms=node.clock.local_ms(now_us))
         node.maybe_turn()
 

@@ -1,8 +1,8 @@
-"""A member that sleeps while the others change, and has to find back.
+"""A member that is down while the membership changes, and must rejoin afterwards.
 
-n3 sleeps. Meanwhile n4 and n5 join, n1 leaves, and one of the new ones takes over the lead. When n3
-wakes up, it has never heard of its leader and does not know the key of that host, so it refuses the
-connection. Still n3 must get the log again; see `Finding`.
+For example, n3 is stopped. Meanwhile n4 and n5 join, n1 leaves, and a new member becomes the
+leader. When n3 restarts, it has neither the leader's address nor the key of its host, so it refuses
+the connection. It must still catch up; see `SimDiscovery`.
 """
 
 from __future__ import annotations
@@ -23,54 +23,54 @@ if TYPE_CHECKING:
 
 LOOK_US = 50_000
 LONGEST_US = 8_000_000
-"""When a sleeper wakes up, whatever has happened until then."""
+"""The longest time for which a stale member is kept down."""
 NEWCOMERS = 2
 
 
 class Sleepers:
-    """See the module. One member sleeps at a time."""
+    """Keeps one voter at a time down while members are replaced, then restarts it."""
 
     def __init__(
         self,
         scene: Scene,
         nodes: Nodes,
         members: MemberChecks,
-        finding: Finding,
-        on_awake: Callable[[SimNode], None],
+        discovery: Finding,
+        on_restart: Callable[[SimNode], None],
     ) -> None:
-        """`on_awake` starts the node."""
+        """`on_restart` starts the node."""
         self._scene = scene
         self._nodes = nodes
         self._members = members
-        self._finding = finding
-        self._on_awake = on_awake
-        self.asleep: SimNode | None = None
-        self._knew: tuple[MemberId, ...] = ()
+        self._discovery = discovery
+        self._on_restart = on_restart
+        self.current: SimNode | None = None
+        self._old_members: tuple[MemberId, ...] = ()
         self._wakes_us = 0
-        self._index = 0  # of the configuration that it has to find
+        self._index = 0  # of the configuration that it must catch up to
 
-    def strike(self, node: SimNode) -> bool:
-        """Let a voter fall asleep, if the others can go on without it, and change."""
+    def inject(self, node: SimNode) -> bool:
+        """Stop a voter, if the others can keep a quorum and change the membership without it."""
         newest = self._members.newest
-        if self.asleep is not None or newest.joining or self._members.is_changing():
+        if self.current is not None or newest.joining or self._members.is_changing():
             return False
         if node.member_id not in newest.voters or len(newest.voters) < 3:
             return False
-        if len(self._strangers(newest)) < NEWCOMERS or self._finding.strands(()):
+        if len(self._spares(newest)) < NEWCOMERS or self._discovery.strands(()):
             return False
-        self.asleep, self._knew = node, newest.everybody
-        self._wakes_us = self._scene.agenda.now_us + LONGEST_US
-        self._scene.note(f"sleep {node.member_id}  # knows {self._knew}")
-        node.is_asleep = True
+        self.current, self._old_members = node, newest.everybody
+        self._wakes_us = self._scene.scheduler.now_us + LONGEST_US
+        self._scene.note(f"sleep {node.member_id}  # knows {self._old_members}")
+        node.is_kept_down = True
         node.crash(power=False, how="asleep")
-        self._scene.agenda.after(LOOK_US, self._look, node)
+        self._scene.scheduler.after(LOOK_US, self._poll, node)
         return True
 
     def can_spare(self, member: MemberId) -> bool:
-        """Return whether a member may be lost for good: no sleeper counts on it."""
-        return self.asleep is None and not self._finding.strands({member})
+        """Return whether a member may be lost permanently without stranding another one."""
+        return self.current is None and not self._discovery.strands({member})
 
-    def _strangers(self, configuration: Configuration) -> list[MemberId]:
+    def _spares(self, configuration: Configuration) -> list[MemberId]:
         return [
             node.member_id
             for node in self._nodes.values()
@@ -78,31 +78,32 @@ class Sleepers:
         ]
 
     def draw_steps(self, draws: Draws, configuration: Configuration) -> list[MemberChange]:
-        """Return what operators do in a world with sleepers.
+        """Return the next membership change in a world with stale members.
 
-        While one sleeps, two members join, and only then another one leaves: the cluster needs a
-        majority without the sleeper. Later, members leave until there are spares for the next time.
+        While the stale member is down, two members join before another one leaves, because the
+        cluster needs a majority without it. Afterwards, members leave until there are spares for
+        the next round.
         """
         if configuration.is_joint or configuration.joining:
             return []
-        strangers, voters = self._strangers(configuration), configuration.voters
-        if self.asleep is None:
-            has_enough = len(strangers) >= NEWCOMERS or len(voters) <= 3
+        spares, voters = self._spares(configuration), configuration.voters
+        if self.current is None:
+            has_enough = len(spares) >= NEWCOMERS or len(voters) <= 3
             return [] if has_enough else [_step(ChangeKind.REMOVE, draws.pick(voters))]
         has_left, newcomers = self._compare(configuration)
-        strangers = [member for member in strangers if member not in self._knew]
-        if newcomers < NEWCOMERS and strangers:
-            return [_step(ChangeKind.ADD, draws.pick(strangers))]
-        known = [m for m in voters if m in self._knew and m != self.asleep.member_id]
+        spares = [member for member in spares if member not in self._old_members]
+        if newcomers < NEWCOMERS and spares:
+            return [_step(ChangeKind.ADD, draws.pick(spares))]
+        known = [m for m in voters if m in self._old_members and m != self.current.member_id]
         return [] if has_left or not known else [_step(ChangeKind.REMOVE, draws.pick(known))]
 
     def _compare(self, configuration: Configuration) -> tuple[bool, int]:
-        """Return whether a member left that the sleeper knew, and how many came."""
-        left = any(not is_member(configuration, member) for member in self._knew)
-        return left, sum(member not in self._knew for member in configuration.voters)
+        """Return whether a member has left since the stale one stopped, and how many joined."""
+        left = any(not is_member(configuration, member) for member in self._old_members)
+        return left, sum(member not in self._old_members for member in configuration.voters)
 
-    def _look(self, node: SimNode) -> None:
-        if self.asleep is not node:
+    def _poll(self, node: SimNode) -> None:
+        if self.current is not node:
             return
         newest = self._members.newest
         has_changed = self._compare(newest) >= (True, NEWCOMERS) and not newest.is_joint
@@ -110,39 +111,39 @@ class Sleepers:
             self.wake()
             self._index = newest.index
             self._await(node)
-        elif self._scene.agenda.now_us >= self._wakes_us:
+        elif self._scene.scheduler.now_us >= self._wakes_us:
             self.wake()
         else:
-            self._scene.agenda.after(LOOK_US, self._look, node)
+            self._scene.scheduler.after(LOOK_US, self._poll, node)
 
     def _is_led_by_newcomer(self) -> bool:
-        """Return whether the sleeper does not know the leader, who otherwise hands over."""
-        leader, now_us = self._nodes.leader(), self._scene.agenda.now_us
+        """Return whether a new member leads; if not, start a transfer to one."""
+        leader, now_us = self._nodes.leader(), self._scene.scheduler.now_us
         if leader is None or leader.server is None:
             return False
-        if leader.member_id not in self._knew:
+        if leader.member_id not in self._old_members:
             return True
         if not leader.paused and leader.busy_us <= now_us:
-            newcomers = [m for m in self._members.newest.voters if m not in self._knew]
+            newcomers = [m for m in self._members.newest.voters if m not in self._old_members]
             leader.server.transfer(newcomers[0], now_ms=leader.clock.local_ms(now_us))
             leader.maybe_turn()
         return False
 
     def wake(self) -> None:
-        """Let the sleeper wake up, if there is one."""
-        node, self.asleep = self.asleep, None
+        """Restart the stale member, if there is one."""
+        node, self.current = self.current, None
         if node is not None:
             self._scene.note(f"wake {node.member_id}")
-            node.is_asleep = False
-            self._on_awake(node)
+            node.is_kept_down = False
+            self._on_restart(node)
 
     def _await(self, node: SimNode) -> None:
-        """Look from time to time whether it has found back."""
+        """Poll until the stale member has caught up with the configuration."""
         if node.server is not None and node.raft.configuration.index >= self._index:
             self._scene.note(f"found-back {node.member_id}")
             self._scene.reach("sleeper_found_back")
-        elif self.asleep is None:
-            self._scene.agenda.after(LOOK_US, self._await, node)
+        elif self.current is None:
+            self._scene.scheduler.after(LOOK_US, self._await, node)
 
 
 def _step(kind: ChangeKind, member: MemberId) -> MemberChange:

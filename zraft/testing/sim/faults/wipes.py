@@ -1,19 +1,19 @@
-"""Disks that are lost for good, and how operators react (thesis §4.4, read backwards).
+"""Permanent disk loss, and the replacement of the affected member (see Raft thesis §4.4).
 
-A member whose disk is gone has forgotten its votes and its entries. The production code refuses to
-start on what is left, and the member's id never runs again. The operators remove it and add a spare
-in one change, as `replace` does. The spare gets its data from the log or a snapshot, and its vote
-like every learner.
+A member whose disk is gone has lost its votes and its entries. The production code refuses to start
+on the empty disk, and the member's id is never used again. The operators remove it and add a spare
+in one change, as `replace` does. The spare catches up from the log or a snapshot, and is promoted
+like any learner.
 
 *When a disk may be lost.* A lost member never votes again, so for Raft it is a member that is down.
 However many are lost, nothing can be committed that contradicts earlier commits, and the cluster
 keeps running as long as a majority of each configuration that may count keeps its disks. Without
-that majority the cluster stops forever, which proves nothing. So a disk is lost only
+that majority the cluster stops forever, which proves nothing. So a disk is lost only if
 
-    while no change is in progress    no node has a configuration that may still be committed
-    and no lost member is left        in the newest configuration: one at a time
-    and a majority of the voters      keep their disks
-    and a spare is available          to replace it
+    - no change is in progress: no node has a configuration that may still be committed,
+    - the newest configuration has no lost member, so disks are lost one at a time,
+    - a majority of the voters keep their disks, and
+    - a spare is available as a replacement.
 
 *What must hold afterwards.* An entry is committed once a majority has acknowledged it. A member of
 that majority that is lost later had the entry until then. So for the rule "durable on a majority",
@@ -41,19 +41,21 @@ if TYPE_CHECKING:
 
 
 class Wipes:
-    """See the module."""
+    """Wipes disks when that is safe, and remembers which entries they held."""
 
-    def __init__(self, scene: Scene, canon: Canon, nodes: Nodes, members: MemberChecks) -> None:
+    def __init__(
+        self, scene: Scene, committed_log: Canon, nodes: Nodes, members: MemberChecks
+    ) -> None:
         self._scene = scene
-        self._canon = canon
+        self._committed_log = committed_log
         self._nodes = nodes
         self._members = members
         self.held: dict[MemberId, list[int]] = {}
         """For each lost member: the terms of the entries on its disk, from index 1 on."""
-        self._instead: set[MemberId] = set()  # replaced a lost one, and has no vote yet
+        self._replacements: set[MemberId] = set()  # replaced a lost one, and has no vote yet
 
-    def may_strike(self, member: MemberId) -> bool:
-        """Return whether this member's disk may be lost now; see the module."""
+    def may_wipe(self, member: MemberId) -> bool:
+        """Return whether this member's disk may be wiped now without losing the quorum."""
         newest = self._members.newest
         voters = newest.voters
         if newest.is_joint or newest.joining or self._members.is_changing():
@@ -63,8 +65,8 @@ class Wipes:
         keep = sum(voter != member for voter in voters)
         return 2 * keep > len(voters) and bool(self._spares(newest))
 
-    def strike(self, node: SimNode) -> None:
-        """Let a member lose its disk, and its process with it.
+    def inject(self, node: SimNode) -> None:
+        """Wipe a member's disk and end its process.
 
         Raises:
             Violation: something committed is on too few of the remaining disks.
@@ -74,12 +76,12 @@ class Wipes:
         self._scene.note(f"wipe {node.member_id}  # {count} entries")
         self.held[node.member_id] = node.shadow.terms
         node.lose_disk()
-        index = self._canon.index
+        index = self._committed_log.index
         if index:
-            self._check_left(node, index, self._canon.terms[-1])
+            self._check_left(node, index, self._committed_log.terms[-1])
 
     def _check_left(self, gone: SimNode, index: int, term: int) -> None:
-        """Checking the last committed entry is enough: its owners have all before it too."""
+        """Check the last committed entry; a disk that has it has all earlier ones too."""
         nodes, voters = self._nodes, self._members.newest.voters
         left = [voter for voter in voters if _holds(nodes[voter].shadow.terms, index, term)]
         if 2 * (len(left) + 1) <= len(voters):
@@ -96,7 +98,7 @@ class Wipes:
         """Return the lost members that had an entry on disk when they were lost."""
         return [member for member, terms in self.held.items() if _holds(terms, index, term)]
 
-    # How the operators react
+    # Replacement by the operators
 
     def living(self) -> tuple[MemberId, ...]:
         """Return the members, and the spare ones, whose disks still exist."""
@@ -118,13 +120,13 @@ class Wipes:
         return [member for member in self.living() if not is_member(configuration, member)]
 
     def on_committed(self, old: Configuration, new: Configuration) -> None:
-        """A configuration was committed after another one: record which member replaced which."""
+        """Track the replacements of lost members across a committed configuration change."""
         stay = {*new.voters, *new.learners}
         if any(member not in stay for member in self.lost_of(old)):
-            self._instead |= {member for member in stay if not is_member(old, member)}
-        self._instead &= stay
-        for member in sorted(self._instead.intersection(new.voters)):
-            self._instead.discard(member)
+            self._replacements |= {member for member in stay if not is_member(old, member)}
+        self._replacements &= stay
+        for member in sorted(self._replacements.intersection(new.voters)):
+            self._replacements.discard(member)
             self._scene.reach("wiped_replaced")
             self._scene.note(f"replaced  # {member} has its vote")
 
