@@ -75,7 +75,7 @@ def test_a_checked_run_of_the_store_begins_with_what_was_wrong_too(tmp_path: Pat
     told = export(tmp_path, "--from", str(tmp_path))
     assert told["at"] == 99
     (failed,) = [event for event in told["events"] if event["event"] == "run.failed"]
-    assert failed["text"].startswith("missed: w heard of 2 to 2, but not of a = 1")
+    assert failed["text"].startswith("missed: w received revisions 2 to 2, but not a = 1")
 
 
 def test_a_seed_says_how_to_run_it_again(tmp_path: Path) -> None:
