@@ -165,7 +165,7 @@ def test_histories_of_the_store_are_judged_too(
     assert main(["check", "file", str(path)]) == 8
     (said, amount) = capsys.readouterr().out.splitlines()
     assert said == (
-        "consistent ✗  missed, revision 2: w1 heard of 2 to 3, but not of "
+        "consistent ✗  missed, revision 2: w1 received revisions 2 to 3, but not "
         "a = 1 (version 1 of revision 2)"
     )
     assert amount.startswith("(2 transactions, 1 watch answer, 2 revisions, checked in ")

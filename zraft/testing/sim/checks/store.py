@@ -109,7 +109,7 @@ class StoreChecks:
     def check_quota(self) -> None:
         """Lower the quota, fill the store, and empty it as the error advises."""
         for server in self._servers:
-            server.upkeep.bounds = server.upkeep.bounds._replace(max_bytes=MAX_BYTES)
+            server.lessor.bounds = server.lessor.bounds._replace(max_bytes=MAX_BYTES)
         self._wait("a lower quota", lambda: _store(self._newest()).max_bytes == MAX_BYTES)
         replies = (self._write(encode_put(b"fill/%d" % one, VALUE)) for one in range(FILLS))
         if not any(reply.body.startswith(FULL.encode()) for reply in replies):
