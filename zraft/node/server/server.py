@@ -82,7 +82,6 @@ class Server:
         self.levels = Levels(raft, self.replica, report)
         self.lessor = Upkeep(raft, self.replica, limits.store_bounds, wall_time_ns)
         self._renewals = RenewalBatcher(self.replica)
-        self.upkeep = self.lessor
         self.snapshots = Snapshots(
             raft=raft,
             replica=self.replica,
