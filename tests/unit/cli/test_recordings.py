@@ -102,7 +102,7 @@ def test_without_values_no_text_of_a_client_is_left(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("words", "text"),
     [
-        (["--from", "nowhere"], "no directory, and no seed"),
+        (["--from", "nowhere"], "neither a directory nor a seed"),
         (["--from", "."], "no logs of nodes"),
         (["--nodes", "3"], "are for a seed"),
     ],

@@ -272,7 +272,7 @@ def _record_logs(run: Run, from_: str | None, last_ms: int | None) -> Recording:
     directory = Path(from_)
     if not directory.is_dir():
         raise ControlError(
-            f"--from: {printable(from_)} is no directory, and no seed",
+            f"--from: {printable(from_)} is neither a directory nor a seed",
             why="a recording is made from the logs in a directory, or from a whole number",
             try_=("--from runs/NAME    a run of zraft check run", "--from 42    a simulated one"),
         )
