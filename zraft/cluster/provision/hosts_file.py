@@ -46,11 +46,6 @@ class HostEntry(msgspec.Struct, frozen=True):
         return split_host(self.name, HIGHEST_STORED_PORT)[0]
 
     @property
-    def place(self) -> str:
-        """Return `address`."""
-        return self.address
-
-    @property
     def port(self) -> int:
         """Return the first port of the cluster there."""
         return split_host(self.name, HIGHEST_STORED_PORT)[1] or FIRST_PORT
