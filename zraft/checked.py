@@ -15,7 +15,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from zraft.cli.output import Output
-from zraft.cli.render.logs import Story, name_width
+from zraft.cli.render.logs import LogPrinter, name_width
 from zraft.cli.render.verdict import write_verdict
 from zraft.client.aio.client import AsyncClient
 from zraft.client.sync.client import Client
@@ -30,7 +30,7 @@ from zraft.testing.checker.history import Operation
 from zraft.testing.checker.linearizability import check_history
 from zraft.testing.live.recorded import AsyncRecordedClient, RecordedClient, Recording
 
-JUDGE_S = 60.0
+CHECK_TIMEOUT_S = 60.0
 
 
 class CheckedCluster(LocalCluster):
@@ -89,7 +89,7 @@ class CheckedCluster(LocalCluster):
                 warnings.warn(message, RuntimeWarning, stacklevel=2)
         return super().events(*names)
 
-    def assert_linearizable(self, *, timeout: float = JUDGE_S) -> None:
+    def assert_linearizable(self, *, timeout: float = CHECK_TIMEOUT_S) -> None:
         """Fail if no order of all requests explains every answer that the clients got.
 
         Every writer of the same keys must be a client of this object, because a value from an
@@ -130,7 +130,7 @@ class CheckedCluster(LocalCluster):
         cluster = self.up()
         cluster.statuses()  # which makes the nodes write the lines that they have buffered
         width = name_width(cluster.file.names)
-        printer = Story(_plain(text), Filters("info"), heartbeats=False, width=width)
+        printer = LogPrinter(_plain(text), Filters("info"), heartbeats=False, width=width)
         files = LogFiles(cluster.directory, None)
         try:
             printer.show_last(files, count)

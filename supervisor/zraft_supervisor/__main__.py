@@ -23,7 +23,7 @@ from zraft import clock
 from zraft._version import __version__
 from zraft.cluster.provision import container
 from zraft.cluster.refusals import check_platform
-from zraft.cluster.supervisors.launch import START_TIMEOUT_MS, make_room
+from zraft.cluster.supervisors.launch import START_TIMEOUT_MS, retire_supervisor
 from zraft.cluster.supervisors.record import supervisor_dir
 from zraft.errors import (
     EXIT_LOCKED,
@@ -39,7 +39,7 @@ from zraft.system.procfs import open_pidfd
 from zraft.system.signals import reset_inherited
 from zraft.transport.control import failure_of
 from zraft_supervisor.children import DEFAULT_PROGRAM, ERR_ROTATE_BYTES, NodeProgram
-from zraft_supervisor.layout import Place, make_place
+from zraft_supervisor.layout import ClusterDirs, make_cluster_dirs
 from zraft_supervisor.supervisor import Supervisor, no_step
 
 
@@ -67,7 +67,7 @@ def main(
 ) -> int:
     """Run a supervisor and return its exit code. Keyword arguments go to `Supervisor`."""
     arguments = parse_arguments(argv)
-    if container.is_first_process():
+    if container.is_pid_1():
         container.exit_on_stop_signals()
     else:
         reset_inherited()
@@ -77,7 +77,7 @@ def main(
         parent_fd = None
         if arguments.parent is not None and (parent_fd := open_parent(arguments.parent)) is None:
             return EXIT_LOCKED
-        dirs, lock_fd = take_place(arguments)
+        dirs, lock_fd = lock_cluster_dirs(arguments)
         if lock_fd is None:
             holder = lock_holder(supervisor_dir(dirs.directory) / LOCK_FILE)
             _write_ready_line(ready_fd, {"busy": holder or 0})
@@ -125,7 +125,7 @@ def open_parent(pid: int) -> int | None:
     return None
 
 
-def take_place(arguments: argparse.Namespace) -> tuple[Place, int | None]:
+def lock_cluster_dirs(arguments: argparse.Namespace) -> tuple[ClusterDirs, int | None]:
     """Create the cluster's directories if needed; return them and the lock's descriptor.
 
     The descriptor is None when another supervisor holds the lock. If the cluster is deleted
@@ -135,14 +135,14 @@ def take_place(arguments: argparse.Namespace) -> tuple[Place, int | None]:
     """
     deadline_ms = clock.now_ms() + START_TIMEOUT_MS
     while True:
-        dirs = make_place(arguments.dir, data=arguments.data, ephemeral=arguments.ephemeral)
+        dirs = make_cluster_dirs(arguments.dir, data=arguments.data, ephemeral=arguments.ephemeral)
         try:
             lock_fd = take_lock(supervisor_dir(dirs.directory) / LOCK_FILE)
         except FileNotFoundError:
             continue
         if lock_fd is not None or not arguments.stay or clock.now_ms() >= deadline_ms:
             return dirs, lock_fd
-        make_room(arguments.dir, deadline_ms)
+        retire_supervisor(arguments.dir, deadline_ms)
 
 
 def take_lock(path: Path) -> int | None:
@@ -174,7 +174,7 @@ def take_lock(path: Path) -> int | None:
     return fd
 
 
-def _redirect_output(dirs: Place) -> None:
+def _redirect_output(dirs: ClusterDirs) -> None:
     """Redirect stdout and stderr to `supervisor/err`."""
     path = supervisor_dir(dirs.directory) / "err"
     with disk_errors(path):

@@ -21,14 +21,14 @@ from zraft.topology.keys import Role
 from zraft.transport.bind import make_router
 from zraft.transport.control import failure_of
 from zraft.transport.listeners import Listeners
-from zraft_supervisor.listener import Door, check_role
+from zraft_supervisor.listener import TcpListener, check_role
 
 MAX_REQUESTS = 64  # per turn
 MAX_FRAME_BYTES = 1 << 20
 LINGER_MS = 500  # lets the last reply leave when the supervisor exits
 
 
-class Asker(NamedTuple):
+class Requester(NamedTuple):
     """The destination of a reply: a ROUTER socket and a connection's identity on it."""
 
     router: zmq.Socket[bytes]
@@ -42,7 +42,7 @@ class ControlSocket:
         self,
         context: zmq.Context[zmq.Socket[bytes]],
         endpoint: str,
-        listener: Door,
+        listener: TcpListener,
         listeners: Listeners,
     ) -> None:
         """Bind the ipc socket. Raises StorageError or SupervisorError on failure."""
@@ -62,7 +62,7 @@ class ControlSocket:
         )
         self._encoder = msgspec.json.Encoder()
 
-    def receive(self) -> Iterator[tuple[Asker, SupervisorRequest]]:
+    def receive(self) -> Iterator[tuple[Requester, SupervisorRequest]]:
         """Yield (requester, request), at most `MAX_REQUESTS` per socket; reject invalid ones."""
         for _ in range(MAX_REQUESTS):
             try:
@@ -70,14 +70,14 @@ class ControlSocket:
             except zmq.Again:
                 break
             if len(parts) == 2:
-                yield from self._decode(Asker(self.router, parts[0]), parts[1], Role.HOST)
+                yield from self._decode(Requester(self.router, parts[0]), parts[1], Role.HOST)
         for identity, body, role in islice(self.listener.receive(), MAX_REQUESTS):
             assert self.listener.router is not None, "it is open"
-            yield from self._decode(Asker(self.listener.router, identity), body, role)
+            yield from self._decode(Requester(self.listener.router, identity), body, role)
 
     def _decode(
-        self, requester: Asker, body: bytes, role: Role | None
-    ) -> Iterator[tuple[Asker, SupervisorRequest]]:
+        self, requester: Requester, body: bytes, role: Role | None
+    ) -> Iterator[tuple[Requester, SupervisorRequest]]:
         try:
             request = self._decoder.decode(body)
             check_role(role, request)
@@ -89,7 +89,7 @@ class ControlSocket:
         else:
             yield requester, request
 
-    def send(self, requester: Asker, reply: SupervisorReply) -> None:
+    def send(self, requester: Requester, reply: SupervisorReply) -> None:
         """Send a reply; drop it if the requester has disconnected."""
         if requester.router.closed:  # this host's address changed after the request
             return

@@ -41,7 +41,7 @@ from zraft.topology.paths import (
     render_cluster_file,
     socket_dir,
 )
-from zraft_supervisor.layout import Place
+from zraft_supervisor.layout import ClusterDirs
 
 Settings = dict[str, dict[str, Any]]
 COPY_REPORT_MS = 250
@@ -64,7 +64,7 @@ class _CopyingFiles(OsFiles):
         return os.pread(fd, count, offset)
 
 
-def new_cluster(dirs: Place, up: Up, environ: Mapping[str, str]) -> ClusterFile:
+def new_cluster(dirs: ClusterDirs, up: Up, environ: Mapping[str, str]) -> ClusterFile:
     """Return the cluster file of a new cluster, without keys. Writes nothing.
 
     Raises:
@@ -93,7 +93,11 @@ def new_cluster(dirs: Place, up: Up, environ: Mapping[str, str]) -> ClusterFile:
 
 
 def with_keys(
-    dirs: Place, cluster: ClusterFile, host: str = "", port: int = 0, listen: str | None = None
+    dirs: ClusterDirs,
+    cluster: ClusterFile,
+    host: str = "",
+    port: int = 0,
+    listen: str | None = None,
 ) -> ClusterFile:
     """Return the cluster file with what tcp needs: address, ports, and a key of this host.
 
@@ -134,7 +138,7 @@ def with_keys(
     )
 
 
-def with_place(dirs: Place, up: Up, cluster: ClusterFile, *, alive: bool) -> ClusterFile:
+def with_address(dirs: ClusterDirs, up: Up, cluster: ClusterFile, *, alive: bool) -> ClusterFile:
     """Return the cluster file with the address in `up`. ControlError if nodes are running."""
     if not alive:
         return with_keys(dirs, cluster, up.host, up.port, up.listen)
@@ -149,7 +153,9 @@ def with_place(dirs: Place, up: Up, cluster: ClusterFile, *, alive: bool) -> Clu
     )
 
 
-def moved(dirs: Place, cluster: ClusterFile, host: str | None, http: str | None) -> ClusterFile:
+def update_address(
+    dirs: ClusterDirs, cluster: ClusterFile, host: str | None, http: str | None
+) -> ClusterFile:
     """Return the cluster file, rewritten if this host's address changed. Raises as `with_keys`.
 
     Nodes that start afterwards announce the new address to their peers. If `host` is None, address
@@ -172,7 +178,7 @@ def checked_settings(settings: Mapping[str, Mapping[str, object]]) -> Settings:
 
 
 def make_members(
-    dirs: Place,
+    dirs: ClusterDirs,
     cluster: ClusterFile,
     on_step: Callable[[str], None],
     report: Callable[[Progress], None] = lambda _progress: None,
@@ -221,7 +227,7 @@ def make_members(
 
 
 def refresh_sockets(
-    dirs: Place, cluster: ClusterFile, environ: Mapping[str, str], *, alive: bool
+    dirs: ClusterDirs, cluster: ClusterFile, environ: Mapping[str, str], *, alive: bool
 ) -> ClusterFile:
     """Return the cluster file with a socket directory that exists.
 

@@ -19,7 +19,7 @@ from zraft.events.writer import Telemetry
 RETRY_MS = 1_000
 
 
-class Patience:
+class DiskRetry:
     """Runs the part of the loop that writes state, and schedules a retry when a write fails."""
 
     def __init__(self, telemetry: Telemetry, sources: Iterable[zmq.Socket[bytes] | int]) -> None:

@@ -37,7 +37,7 @@ from zraft.protocol.supervisor import FaultsReply, HealFaults, HeldFault, PutFau
 from zraft.storage.files import OS_FILES, replace_file
 from zraft.system import procfs
 from zraft.system.procfs import open_pidfd
-from zraft_supervisor.fleet import Node
+from zraft_supervisor.fleet import SupervisedNode
 
 RENEW_MS = 500
 LEASE_MS = 2_000
@@ -68,7 +68,7 @@ def rule_text(rule: FaultRule) -> str:
     return f"{rule.kind} {where} by {rule.by}"
 
 
-def facts(rule: FaultRule) -> dict[str, object]:
+def event_fields(rule: FaultRule) -> dict[str, object]:
     """Return the fields of the events `fault.injected` and `fault.cleared`."""
     return {"fault": rule.id, "rule": rule_text(rule), "links": rule.links}
 
@@ -108,7 +108,7 @@ class _Connection:
     failure: ControlFailure | None = None
 
 
-class FaultBook:
+class FaultRegistry:
     """The active network faults of a supervisor. Call `run` every turn."""
 
     def __init__(
@@ -182,8 +182,8 @@ class FaultBook:
         kept[rule.id] = _ActiveFault(rule, request.owner_pid, request.lease)
         self._change(kept, last_id=self._last_id + (not request.id))
         for held in replaced:
-            self._emit("fault.cleared", **facts(held.rule))
-        self._emit("fault.injected", **facts(rule))
+            self._emit("fault.cleared", **event_fields(held.rule))
+        self._emit("fault.injected", **event_fields(rule))
         return FaultsReply(
             faults=[self._active[rule.id].value()],
             replaced=[held.value() for held in replaced],
@@ -240,7 +240,7 @@ class FaultBook:
             if recorded:
                 raise
 
-    def missed(self, nodes: Iterable[Node], version: int) -> list[str]:
+    def missed(self, nodes: Iterable[SupervisedNode], version: int) -> list[str]:
         """Return the running nodes that have not acknowledged that version of the list."""
         return [
             node.name
@@ -266,7 +266,7 @@ class FaultBook:
             ]
         return min((time for time in times if time is not None), default=None)
 
-    def run(self, ready: set[int], nodes: Iterable[Node]) -> None:
+    def run(self, ready: set[int], nodes: Iterable[SupervisedNode]) -> None:
         """Expire faults, read the nodes' replies, and send them the current list."""
         now_ms = clock.now_ms()
         gone = {pid for pid, pidfd in self._owners.items() if pidfd in ready}
@@ -292,7 +292,7 @@ class FaultBook:
                 self._read_replies(node.name, conn)
                 self._renew(conn, now_ms)
 
-    def _ensure_connection(self, node: Node, now_ms: int) -> None:
+    def _ensure_connection(self, node: SupervisedNode, now_ms: int) -> None:
         conn = self._connections.get(node.name)
         pid = node.child.pid if node.child is not None else None
         silent = conn is not None and conn.waiting and now_ms - conn.sent_ms > SILENT_MS
@@ -350,7 +350,7 @@ class FaultBook:
             return
         self._change({fid: held for fid, held in self._active.items() if held not in ended})
         for held in ended:
-            self._emit("fault.cleared", **facts(held.rule))
+            self._emit("fault.cleared", **event_fields(held.rule))
 
     def _change(self, held: dict[str, _ActiveFault], *, last_id: int | None = None) -> None:
         """Persist the faults that have no owner, then make `held` the active set."""
@@ -407,7 +407,7 @@ class PendingFault:
     """A fault request, answered when every running node has acknowledged or on timeout."""
 
     def __init__(
-        self, registry: FaultBook, nodes: Callable[[], list[Node]], reply: FaultsReply
+        self, registry: FaultRegistry, nodes: Callable[[], list[SupervisedNode]], reply: FaultsReply
     ) -> None:
         """`reply` is complete except for `missed`."""
         self.deadline_ms = clock.now_ms() + ANSWER_MS

@@ -43,22 +43,22 @@ from zraft_supervisor.process import (
     BackedOff,
     Effect,
     GivenUp,
-    LookAgain,
     Policy,
     Process,
-    Send,
+    RecheckLock,
+    SendSignal,
     Spawn,
 )
 from zraft_supervisor.state import StateStore
 
 HOLD_MS = 1_000  # a new supervisor waits this long for a request before starting missing nodes
-PAUSE_LOOK_MS = 1  # how often to check whether SIGSTOP has taken effect
+PAUSE_POLL_MS = 1  # how often to check whether SIGSTOP has taken effect
 LOAD_POLL_MS = 250  # how often to read the progress of a starting node
 _EXITS_WITHOUT_SOCKETS = frozenset({ConfigError.exit_code, StorageError.exit_code})
 
 
 @dataclass(slots=True)
-class Node:
+class SupervisedNode:
     """One supervised node: its state machine and its current process, if any."""
 
     process: Process
@@ -97,7 +97,7 @@ class Fleet:
             report: receives each node's progress, for waiting requests.
             on_step: is called after each durable step.
         """
-        self.nodes: dict[str, Node] = {}
+        self.nodes: dict[str, SupervisedNode] = {}
         self.rebuilt = ""  # why `state.json` was rebuilt
         self.restarts = True  # whether the configuration restarts crashed nodes
         self._directory = directory
@@ -110,7 +110,7 @@ class Fleet:
         self._report_progress = report
         self._on_step = on_step
         self._random = random.Random()  # for the jitter of back-off
-        self._queue: deque[tuple[Node, Effect]] = deque()
+        self._queue: deque[tuple[SupervisedNode, Effect]] = deque()
         self._absent: set[str] = set()
         self._hold_until_ms: int | None = None
         self._load_poll_ms = 0
@@ -134,7 +134,7 @@ class Fleet:
             self._hold_until_ms = clock.now_ms() + HOLD_MS
         return [node.name for node in self.nodes.values() if node.child is not None]
 
-    def add(self, cluster: ClusterFile, name: str) -> Node:
+    def add(self, cluster: ClusterFile, name: str) -> SupervisedNode:
         """Add a node without starting it; a no-op if it is already present."""
         if name in self.nodes:
             return self.nodes[name]
@@ -146,10 +146,10 @@ class Fleet:
         assert node.child is None, f"{name} is removed while it runs"
         self._absent.discard(name)
 
-    def _make(self, cluster: ClusterFile, name: str, record: NodeRecord) -> Node:
+    def _make(self, cluster: ClusterFile, name: str, record: NodeRecord) -> SupervisedNode:
         policy = _policy(recorded_config(cluster).supervisor)
         process = Process.from_record(name, policy, self._random, record)
-        node = Node(process, self._directory / name, cluster.endpoint(name, "ctl"))
+        node = SupervisedNode(process, self._directory / name, cluster.endpoint(name, "ctl"))
         self.nodes[name] = node
         return node
 
@@ -191,7 +191,7 @@ class Fleet:
         self._hold_until_ms = None
         self._absent.clear()
 
-    def _attach(self, node: Node, owner: Owner, *, hold: bool = False) -> bool:
+    def _attach(self, node: SupervisedNode, owner: Owner, *, hold: bool = False) -> bool:
         """Report the directory's lock holder to the state machine; return whether there is one."""
         now_ms = clock.now_ms()
         match owner.kind:
@@ -230,7 +230,7 @@ class Fleet:
         if any(node.process.state == "starting" for node in self):
             times.append(clock.now_ms() + LOAD_POLL_MS)
         if any(node.process.pausing for node in self.nodes.values()):
-            times.append(clock.now_ms() + PAUSE_LOOK_MS)
+            times.append(clock.now_ms() + PAUSE_POLL_MS)
         return min((time for time in times if time is not None), default=None)
 
     def observe(self, ready: set[int]) -> None:
@@ -256,7 +256,7 @@ class Fleet:
         if self._hold_until_ms is not None and self._hold_until_ms <= clock.now_ms():
             self.end_hold()
 
-    def _poll_loading(self, node: Node) -> None:
+    def _poll_loading(self, node: SupervisedNode) -> None:
         """Extend the deadline of a start for as long as the node reads or computes."""
         before, node.loading = node.loading, LoadState()
         if node.child is None or node.process.state != "starting":
@@ -268,7 +268,7 @@ class Fleet:
         if node.loading.text:
             self._report(node, "recovering", now_ms - node.child.spawned_ms, node.loading.text)
 
-    def do(self, node: Node, effects: Iterable[Effect]) -> None:
+    def do(self, node: SupervisedNode, effects: Iterable[Effect]) -> None:
         """Queue effects for the next `commit`."""
         self._queue.extend((node, effect) for effect in effects)
 
@@ -298,7 +298,7 @@ class Fleet:
             if recorded:
                 raise
 
-    def _observe(self, node: Node, ready: set[int]) -> None:
+    def _observe(self, node: SupervisedNode, ready: set[int]) -> None:
         child = node.child
         if child is None:
             return
@@ -317,7 +317,7 @@ class Fleet:
         if child.pidfd in ready:
             self._handle_exit(node, child)
 
-    def _handle_ready(self, node: Node, child: Child) -> None:
+    def _handle_ready(self, node: SupervisedNode, child: Child) -> None:
         fd = child.ready_fd
         for event in child.read_ready():
             now_ms = clock.now_ms()
@@ -340,7 +340,7 @@ class Fleet:
         if fd is not None and child.ready_fd is None:
             self._poller.unregister(fd)
 
-    def _handle_exit(self, node: Node, child: Child) -> None:
+    def _handle_exit(self, node: SupervisedNode, child: Child) -> None:
         if child.ready_fd is not None:
             self._handle_ready(node, child)  # a readiness line may precede the exit
         last = child.reap()
@@ -364,15 +364,15 @@ class Fleet:
 
     # --------------------------------------------------------------------------------- effects
 
-    def _execute(self, node: Node, effect: Effect) -> None:
+    def _execute(self, node: SupervisedNode, effect: Effect) -> None:
         match effect:
             case Spawn():
                 self._spawn(node)
             case AskToStop():
                 self._ask_to_stop(node)
-            case Send(number):
+            case SendSignal(number):
                 self._send(node, number)
-            case LookAgain():
+            case RecheckLock():
                 owner = find_owner(node.directory, program=self._program.name)
                 if not self._attach(node, owner):
                     self.do(node, node.process.on_absent())
@@ -386,7 +386,7 @@ class Fleet:
                 )
                 self._report(node, "failed", 0, self.why_failed(node))
 
-    def _spawn(self, node: Node) -> None:
+    def _spawn(self, node: SupervisedNode) -> None:
         if self._attach(node, find_owner(node.directory, program=self._program.name)):
             if node.process.state == "foreign":
                 self._report(node, "failed", 0, self.why_failed(node))
@@ -403,7 +403,7 @@ class Fleet:
         self._report(node, "spawned", 0)
         self._on_step("process spawned")
 
-    def _ask_to_stop(self, node: Node) -> None:
+    def _ask_to_stop(self, node: SupervisedNode) -> None:
         stop_socket = self._context.socket(zmq.DEALER)
         stop_socket.set(zmq.LINGER, 0)
         stop_socket.set(zmq.HANDSHAKE_IVL, 2000)
@@ -416,20 +416,20 @@ class Fleet:
         if node.child is not None:
             node.child.signalled_mono_ns = clock.monotonic_ns()
 
-    def _send(self, node: Node, number: int) -> None:
+    def _send(self, node: SupervisedNode, number: int) -> None:
         if node.child is None:
             return
         node.child.send(number)
         if number == signal.SIGCONT and node.process.state == "running":
             self._telemetry.emit("process.resumed", name=node.name, child_pid=node.child.pid)
 
-    def _watch(self, node: Node, child: Child) -> None:
+    def _watch(self, node: SupervisedNode, child: Child) -> None:
         node.child = child
         self._poller.register(child.pidfd, zmq.POLLIN)
         if child.ready_fd is not None:
             self._poller.register(child.ready_fd, zmq.POLLIN)
 
-    def _unwatch(self, node: Node, child: Child) -> None:
+    def _unwatch(self, node: SupervisedNode, child: Child) -> None:
         self._poller.unregister(child.pidfd)
         if child.ready_fd is not None:
             self._poller.unregister(child.ready_fd)
@@ -437,12 +437,12 @@ class Fleet:
         node.child = None
         self._close_stop_socket(node)
 
-    def _close_stop_socket(self, node: Node) -> None:
+    def _close_stop_socket(self, node: SupervisedNode) -> None:
         if node.stop_socket is not None:
             node.stop_socket.close(0)
             node.stop_socket = None
 
-    def _report(self, node: Node, step: str, elapsed_ms: int, message: str = "") -> None:
+    def _report(self, node: SupervisedNode, step: str, elapsed_ms: int, message: str = "") -> None:
         progress = {
             "step": step,
             "name": node.name,
@@ -454,7 +454,7 @@ class Fleet:
 
     # -------------------------------------------------------------------------------- queries
 
-    def alive(self) -> list[Node]:
+    def alive(self) -> list[SupervisedNode]:
         """Return the nodes that have a process of ours."""
         return [node for node in self.nodes.values() if node.process.state in ALIVE]
 
@@ -469,7 +469,7 @@ class Fleet:
             node.child is None and node.process.next_deadline_ms() is None for node in self
         )
 
-    def __iter__(self) -> Iterator[Node]:
+    def __iter__(self) -> Iterator[SupervisedNode]:
         """Iterate over the nodes in order."""
         return iter(self.nodes.values())
 
@@ -477,7 +477,7 @@ class Fleet:
         """Return the status of each node."""
         return [self._row(node) for node in self]
 
-    def _row(self, node: Node) -> NodeRow:
+    def _row(self, node: SupervisedNode) -> NodeRow:
         process = node.process
         if process.incarnation is None and node.child is not None and process.state != "starting":
             process.incarnation = find_owner(node.directory).incarnation
@@ -501,7 +501,7 @@ class Fleet:
             disk_free_bytes=free_bytes(node.directory),
         )
 
-    def why_failed(self, node: Node) -> str:
+    def why_failed(self, node: SupervisedNode) -> str:
         """Return one sentence about a node that does not run although it should."""
         process = node.process
         if process.state == "foreign":

@@ -24,7 +24,7 @@ from zraft import clock
 from zraft.cluster.supervisors.launch import child_environment
 from zraft.cluster.supervisors.record import supervisor_dir
 from zraft.errors import EXIT_LOCKED, HOPELESS_EXITS
-from zraft.events.spec import Report
+from zraft.events.spec import EventReporter
 from zraft.inputs.text import install_hint
 from zraft.protocol.supervisor import Up
 from zraft.storage.files import PRIVATE_FILE
@@ -35,7 +35,7 @@ from zraft_supervisor.children import signal_name
 FIRST_DELAY_MS = 1000
 LAST_DELAY_MS = 60_000
 FINAL_EXITS = HOPELESS_EXITS - {EXIT_LOCKED}  # a port that is in use may become free
-SAID_BYTES = 1000
+STDERR_TAIL_BYTES = 1000
 
 
 class Helper(NamedTuple):
@@ -81,7 +81,7 @@ class _HelperState:
 class Helpers:
     """Starts, restarts and stops the helper processes."""
 
-    def __init__(self, directory: Path, poller: zmq.Poller, report: Report) -> None:
+    def __init__(self, directory: Path, poller: zmq.Poller, report: EventReporter) -> None:
         """`directory` is the cluster's directory."""
         self._directory = directory
         self._poller = poller
@@ -136,7 +136,9 @@ class Helpers:
         if now_ms - state.started_ms > LAST_DELAY_MS:
             state.delay_ms = FIRST_DELAY_MS
         try:
-            stderr = self._err_path(helper).read_bytes()[-SAID_BYTES:].decode(errors="replace")
+            stderr = (
+                self._err_path(helper).read_bytes()[-STDERR_TAIL_BYTES:].decode(errors="replace")
+            )
         except OSError:
             stderr = ""
         code = popen.returncode

@@ -18,13 +18,13 @@ from zraft._version import __version__
 from zraft.errors import ControlError
 from zraft.protocol.supervisor import AskToJoin, Hello, HelloReply, JoinOffer
 from zraft.topology.addresses import PORTS_PER_CLUSTER, Known, NodeAddress
-from zraft.topology.hostnames import is_name, read_numbers
+from zraft.topology.hostnames import is_hostname, read_cached_ips
 from zraft.topology.keys import KeyPair
 from zraft.topology.paths import ClusterFile
-from zraft.transport.tcp import connect, leads_nowhere
+from zraft.transport.tcp import connect, is_unresolved
 
-CALL_MS = 4_000  # the new host waits five seconds for its answer
-LOOK_MS = 100
+HELLO_TIMEOUT_MS = 4_000  # the new host waits five seconds for its answer
+POLL_MS = 100
 MAX_OFFERS = 16  # concurrent ones: any holder of an invitation may ask
 MAX_ANSWER_BYTES = 4096
 
@@ -56,7 +56,7 @@ class PendingOffer:
         Raises:
             ControlError: the address or key is invalid.
         """
-        self._give_up_ms = self.deadline_ms = clock.now_ms() + CALL_MS
+        self._give_up_ms = self.deadline_ms = clock.now_ms() + HELLO_TIMEOUT_MS
         self._address = NodeAddress.parse(request.address)
         self._directory = directory
         self._keys = keys
@@ -82,9 +82,9 @@ class PendingOffer:
 
     def _connect(self) -> None:
         """Send `Hello` to the new host, and again if its name now resolves to another address."""
-        address = self._address.at(read_numbers(self._directory))
+        address = self._address.at(read_cached_ips(self._directory))
         endpoint = address.supervisor_endpoint(self._key)
-        if endpoint == self._endpoint or leads_nowhere(endpoint):
+        if endpoint == self._endpoint or is_unresolved(endpoint):
             return
         self.close()
         self._endpoint = endpoint
@@ -108,8 +108,8 @@ class PendingOffer:
                 return self._offer
         now_ms = clock.now_ms()
         if now_ms < self._give_up_ms:
-            if is_name(self.host):
-                self.deadline_ms = min(now_ms + LOOK_MS, self._give_up_ms)
+            if is_hostname(self.host):
+                self.deadline_ms = min(now_ms + POLL_MS, self._give_up_ms)
                 self._connect()
             return None
         self.close()

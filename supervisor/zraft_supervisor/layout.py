@@ -35,7 +35,7 @@ from zraft.topology.paths import ClusterFile, check_cluster_name, read_cluster_f
 EPHEMERAL_PREFIX = "zraft-ephemeral-"
 
 
-class Place(NamedTuple):
+class ClusterDirs(NamedTuple):
     """A cluster's entry in STATE and the real directory behind it."""
 
     link: Path
@@ -56,7 +56,7 @@ def _make_root(path: Path) -> None:
         raise not_private(path, "others can write there", "set ZRAFT_HOME to a directory of yours")
 
 
-def make_place(link: Path, *, data: Path | None, ephemeral: bool) -> Place:
+def make_cluster_dirs(link: Path, *, data: Path | None, ephemeral: bool) -> ClusterDirs:
     """Return the cluster's directories, creating what is missing. Idempotent and crash-safe.
 
     Args:
@@ -75,7 +75,7 @@ def make_place(link: Path, *, data: Path | None, ephemeral: bool) -> Place:
             link.unlink()
     if not os.path.lexists(link):
         _make_new(link, data=data, ephemeral=ephemeral)
-    dirs = Place(link, _target(link))
+    dirs = ClusterDirs(link, _target(link))
     if data is not None and Path(os.path.realpath(data)) != dirs.directory:
         raise ControlError(
             f'cluster "{dirs.name}" is in {dirs.directory}',
@@ -142,7 +142,7 @@ def find_cluster(directory: Path) -> ClusterFile | None:
         return None
 
 
-def write_lock_file(dirs: Place, content: LockFile) -> None:
+def write_lock_file(dirs: ClusterDirs, content: LockFile) -> None:
     """Write our pid and endpoint to the lock file, in place: its inode carries the lock."""
     path = supervisor_dir(dirs.directory) / LOCK_FILE
     write_new_file(OS_FILES, path, msgspec.json.encode(content) + b"\n")
@@ -166,7 +166,7 @@ def remove_sockets_of(cluster: ClusterFile, name: str) -> None:
             os.unlink(Path(cluster.socket_dir) / f"{name}.{kind}")
 
 
-def remove_data(dirs: Place, cluster: ClusterFile | None) -> None:
+def remove_data(dirs: ClusterDirs, cluster: ClusterFile | None) -> None:
     """Delete everything that was made for a cluster, and its entry in STATE.
 
     No node may be running. The cluster file is deleted first, so what a crash leaves behind is no
@@ -191,7 +191,7 @@ def remove_data(dirs: Place, cluster: ClusterFile | None) -> None:
             dirs.directory.rmdir()
 
 
-def durability_warning(dirs: Place, *, ephemeral: bool) -> str | None:
+def durability_warning(dirs: ClusterDirs, *, ephemeral: bool) -> str | None:
     """Return a warning if the data is on a volatile file system and not `ephemeral`."""
     kind = file_system(dirs.directory, Path("/proc/self/mountinfo").read_text())
     if ephemeral or kind not in VOLATILE:

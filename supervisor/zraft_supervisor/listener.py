@@ -24,16 +24,16 @@ from zraft.core.model import MemberId
 from zraft.errors import EXIT_LOCKED, ControlError, StorageError, SupervisorError
 from zraft.protocol.supervisor import AskToJoin, Hello, HelloReply
 from zraft.topology.addresses import KNOWN_FILE, Known, read_known, split_endpoint, tcp_endpoint
-from zraft.topology.hostnames import is_number, read_numbers
+from zraft.topology.hostnames import is_ip_address, read_cached_ips
 from zraft.topology.keys import KeyPair, Role
 from zraft.transport.bind import make_router
-from zraft.transport.gate import Gate
+from zraft.transport.gate import ZapHandler
 from zraft.transport.listeners import Listeners
 from zraft.transport.probe import tcp_address
-from zraft.transport.tcp import connect, leads_nowhere, receive
+from zraft.transport.tcp import connect, is_unresolved, receive
 
 MAX_FRAME_BYTES = 64 << 10
-CALL_MS = 2_000
+HELLO_TIMEOUT_MS = 2_000
 Frames = tuple[bytes, bytes, Role | None]  # connection, request, and the sender's role
 
 
@@ -85,7 +85,7 @@ class KnownKeys:
         return self._known
 
 
-class Door:
+class TcpListener:
     """The TCP socket for requests from other hosts. Close it before its context."""
 
     def __init__(
@@ -110,7 +110,7 @@ class Door:
         self._directory = directory
         self._listeners = listeners
         self._access = KnownKeys(directory)
-        self._gate: Gate | None = None
+        self._gate: ZapHandler | None = None
         self._early: list[Frames] = []  # requests received during the self-check
 
     def known_hosts(self) -> list[str]:
@@ -138,7 +138,7 @@ class Door:
         self.unbind()
         self._access.host_key = keys.public
         if self._gate is None:
-            self._gate = Gate(self._context, self._access, _ignore)
+            self._gate = ZapHandler(self._context, self._access, _ignore)
             self._poller.register(self._gate.socket, zmq.POLLIN)
         try:
             router = make_router(
@@ -159,7 +159,7 @@ class Door:
         if greeting is None:
             return
         reply = self._greet(endpoint, keys, greeting)
-        if reply is None and is_number(tcp_address(endpoint)[0]):
+        if reply is None and is_ip_address(tcp_address(endpoint)[0]):
             self.unbind()
             raise _unreachable(endpoint)
         if reply is not None and reply.life != greeting.life:
@@ -186,9 +186,9 @@ class Door:
     ) -> HelloReply | None:
         """Send `Hello` to an endpoint, possibly our own; return the reply, or None on timeout."""
         host, port = tcp_address(endpoint)
-        ip = read_numbers(self._directory).get(host, host)
+        ip = read_cached_ips(self._directory).get(host, host)
         endpoint = tcp_endpoint(ip, port, split_endpoint(endpoint)[1])
-        if leads_nowhere(endpoint):
+        if is_unresolved(endpoint):
             return None
         dealer = self._context.socket(zmq.DEALER)
         dealer.set(zmq.LINGER, 0)
@@ -199,7 +199,7 @@ class Door:
             poller.register(self.router, zmq.POLLIN)
             poller.register(self._gate.socket, zmq.POLLIN)
             poller.register(self._listeners[self.router].monitor, zmq.POLLIN)
-        deadline_ms = clock.now_ms() + CALL_MS
+        deadline_ms = clock.now_ms() + HELLO_TIMEOUT_MS
         try:
             connect(dealer, endpoint, keys)
             dealer.send(msgspec.json.encode(Hello(__version__)), zmq.NOBLOCK)

@@ -26,8 +26,14 @@ from zraft.protocol.supervisor import (
 from zraft.topology.paths import ClusterFile, MemberRecord, read_cluster
 from zraft_supervisor.creation import make_members, write_cluster_file
 from zraft_supervisor.fleet import Fleet
-from zraft_supervisor.layout import Place, remove_sockets_of
-from zraft_supervisor.members import free_name, settle, with_added, with_dropped, with_replaced
+from zraft_supervisor.layout import ClusterDirs, remove_sockets_of
+from zraft_supervisor.members import (
+    archive_former,
+    free_name,
+    with_added,
+    with_dropped,
+    with_replaced,
+)
 from zraft_supervisor.requests import PendingAct
 
 
@@ -36,7 +42,7 @@ class MemberRequests:
 
     def __init__(
         self,
-        dirs: Place,
+        dirs: ClusterDirs,
         fleet: Fleet,
         emit: Callable[..., None],
         on_change: Callable[[ClusterFile], None],
@@ -86,7 +92,7 @@ class MemberRequests:
             write_cluster_file(self._dirs.directory, wanted)
             self._on_change(wanted)
             self._on_step("member recorded")
-        made = settle(self._dirs, wanted, self._on_step)
+        made = archive_former(self._dirs, wanted, self._on_step)
         made = make_members(self._dirs, made, self._on_step)
         self._on_change(made)
         member = next(one for one in made.members if one.member_id == request.member_id)
@@ -109,7 +115,7 @@ class MemberRequests:
         self._on_step("member recorded as former")
         remove_sockets_of(cluster, request.name)
         self._fleet.remove(request.name)
-        wanted = settle(self._dirs, wanted, self._on_step, purge=request.purge)
+        wanted = archive_former(self._dirs, wanted, self._on_step, purge=request.purge)
         self._on_change(wanted)
         data = wanted.former[-1].data
         self._emit(

@@ -31,10 +31,10 @@ from zraft.storage.private import disk_errors
 from zraft.topology.addresses import PORTS_PER_CLUSTER
 from zraft.topology.paths import MAX_NODES, ClusterFile, FormerMember, MemberRecord, check_node_name
 from zraft_supervisor.creation import write_cluster_file
-from zraft_supervisor.layout import Place
+from zraft_supervisor.layout import ClusterDirs
 
-How = Literal["removed", "replaced"]
-_ASIDE: dict[How, str] = {"removed": "removed", "replaced": "quarantine"}
+Departure = Literal["removed", "replaced"]
+_ASIDE: dict[Departure, str] = {"removed": "removed", "replaced": "quarantine"}
 
 
 # ---------------------------------------------------------------------------- the cluster file
@@ -124,7 +124,7 @@ def _free_position(cluster: ClusterFile) -> int:
     )
 
 
-def _former(cluster: ClusterFile, old: MemberRecord, how: How) -> FormerMember:
+def _former(cluster: ClusterFile, old: MemberRecord, how: Departure) -> FormerMember:
     return FormerMember(
         name=old.name,
         member_id=old.member_id,
@@ -148,8 +148,8 @@ def _changed(name: str) -> Conflict:
 # ---------------------------------------------------------------------------------- directories
 
 
-def settle(
-    dirs: Place, cluster: ClusterFile, on_step: Callable[[str], None], *, purge: bool = False
+def archive_former(
+    dirs: ClusterDirs, cluster: ClusterFile, on_step: Callable[[str], None], *, purge: bool = False
 ) -> ClusterFile:
     """Set aside the directories of former members, and return the updated cluster file.
 
@@ -185,7 +185,7 @@ def settle(
     return cluster
 
 
-def _put_aside(dirs: Place, member: FormerMember) -> bool:
+def _put_aside(dirs: ClusterDirs, member: FormerMember) -> bool:
     """Rename a member's directory unless that was done; return whether there is one."""
     source, target = dirs.directory / member.name, dirs.directory / member.data
     with disk_errors(source):

@@ -14,8 +14,8 @@ from pathlib import Path
 
 from zraft import clock
 from zraft.system.signals import end_with_parent, reset_inherited
-from zraft.topology.hostnames import keep_numbers
-from zraft.topology.resolver import Lookups
+from zraft.topology.hostnames import update_cached_ips
+from zraft.topology.resolver import ThreadedResolver
 
 EVERY_MS = 5_000
 
@@ -30,11 +30,11 @@ def main() -> int:
     arguments = parser.parse_args()
     if not end_with_parent(arguments.parent):
         return 0
-    lookups = Lookups()
+    lookups = ThreadedResolver()
     while True:
         lookups.begin(arguments.names)
         for name, numbers in lookups.finish(clock.now_ms() + EVERY_MS):
-            keep_numbers(arguments.dir, {name: numbers})
+            update_cached_ips(arguments.dir, {name: numbers})
 
 
 if __name__ == "__main__":

@@ -32,7 +32,7 @@ SETTLED: frozenset[ProcessState] = frozenset({"down", "fatal", "foreign"})
 _EXPONENT_LIMIT = 30  # 2**30 times the shortest delay is beyond every longest one
 _JITTER = 0.2
 CLOSED_EARLY_MS = 1_000  # a node that closed its readiness pipe without a line is about to end
-FOREIGN_LOOK_MS = 1_000
+FOREIGN_POLL_MS = 1_000
 
 
 class RandomSource(Protocol):
@@ -66,13 +66,13 @@ class AskToStop(NamedTuple):
     """Send `stop` to the node's control socket."""
 
 
-class Send(NamedTuple):
+class SendSignal(NamedTuple):
     """Send a signal through the process's descriptor."""
 
     number: int
 
 
-class LookAgain(NamedTuple):
+class RecheckLock(NamedTuple):
     """Check again which process holds the lock that a foreign process held."""
 
 
@@ -90,7 +90,7 @@ class GivenUp(NamedTuple):
     exit_code: int | None
 
 
-Effect = Spawn | AskToStop | Send | LookAgain | BackedOff | GivenUp
+Effect = Spawn | AskToStop | SendSignal | RecheckLock | BackedOff | GivenUp
 
 
 @dataclass(slots=True)
@@ -194,9 +194,9 @@ class Process:
         self._want_down(until_ms)
         if self.state not in ALIVE:
             return self._mark_down()
-        effects: list[Effect] = [Send(number)]
+        effects: list[Effect] = [SendSignal(number)]
         if number != signal.SIGKILL and self.state == "paused":
-            effects.append(Send(signal.SIGCONT))  # no other signal reaches a stopped process
+            effects.append(SendSignal(signal.SIGCONT))  # no other signal reaches a stopped process
         self._enter_stopping(now_ms, stage=2 if number == signal.SIGKILL else 1)
         return effects
 
@@ -215,7 +215,7 @@ class Process:
         if self.state == "paused":
             return []
         self._pausing = True
-        return [Send(signal.SIGSTOP)]
+        return [SendSignal(signal.SIGSTOP)]
 
     def resume(self, now_ms: int) -> list[Effect]:
         """Resume a paused process."""
@@ -226,7 +226,7 @@ class Process:
         if self.state not in {"paused", "running"}:
             return []
         self._become_running(now_ms)
-        return [Send(signal.SIGCONT)]
+        return [SendSignal(signal.SIGCONT)]
 
     # ---------------------------------------------------------------------------------- events
 
@@ -303,7 +303,7 @@ class Process:
             self.desired, self.until_ms = "up", None
             if stopped:
                 self._become_running(now_ms)
-                return [Send(signal.SIGCONT)]
+                return [SendSignal(signal.SIGCONT)]
             return []
         return [] if stopped else self.pause(until_ms=self.until_ms)
 
@@ -326,7 +326,7 @@ class Process:
     def on_foreign(self, pid: int, now_ms: int) -> list[Effect]:
         """A process that is not our node holds the lock of its directory."""
         self.state, self.pid, self.incarnation = "foreign", pid, None
-        self._deadline_ms = now_ms + FOREIGN_LOOK_MS
+        self._deadline_ms = now_ms + FOREIGN_POLL_MS
         return []
 
     def on_timer(self, now_ms: int) -> list[Effect]:
@@ -340,7 +340,7 @@ class Process:
             case "starting":
                 self._timed_out = True
                 self._deadline_ms = None
-                effects.append(Send(signal.SIGKILL))
+                effects.append(SendSignal(signal.SIGKILL))
             case "running":  # healthy for long enough to reset the crash history
                 self._deadline_ms = None
                 self.attempts, self.crashes_ms = 0, []
@@ -350,8 +350,8 @@ class Process:
                 self.restarts += 1
                 effects += self._spawn()
             case "foreign":
-                self._deadline_ms = now_ms + FOREIGN_LOOK_MS
-                effects.append(LookAgain())
+                self._deadline_ms = now_ms + FOREIGN_POLL_MS
+                effects.append(RecheckLock())
             case _:
                 self._deadline_ms = None
         return effects
@@ -391,14 +391,14 @@ class Process:
                 suspended = True
             case "starting":  # its control socket may not be there yet
                 self._enter_stopping(now_ms, stage=1)
-                return [Send(signal.SIGTERM)]
+                return [SendSignal(signal.SIGTERM)]
             case "stopping":
                 return []
             case _:
                 return self._mark_down()
         if suspended:  # SIGTERM is pending when it resumes, so it does nothing but exit
             self._enter_stopping(now_ms, stage=1)
-            return [Send(signal.SIGTERM), Send(signal.SIGCONT)]
+            return [SendSignal(signal.SIGTERM), SendSignal(signal.SIGCONT)]
         self._enter_stopping(now_ms, stage=0)
         return [AskToStop()]
 
@@ -411,9 +411,9 @@ class Process:
         self._stop_stage += 1
         if self._stop_stage == 1:
             self._deadline_ms = now_ms + self.policy.stop_timeout_ms
-            return [Send(signal.SIGTERM)]
+            return [SendSignal(signal.SIGTERM)]
         self._deadline_ms = None
-        return [Send(signal.SIGCONT), Send(signal.SIGKILL)]
+        return [SendSignal(signal.SIGCONT), SendSignal(signal.SIGKILL)]
 
     def _after_crash(self, code: int | None, now_ms: int) -> list[Effect]:
         if self.desired == "down":

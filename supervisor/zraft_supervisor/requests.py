@@ -25,10 +25,10 @@ from zraft.protocol.supervisor import (
     UpReply,
 )
 from zraft_supervisor.children import Child, signal_name
-from zraft_supervisor.fleet import Fleet, Node
+from zraft_supervisor.fleet import Fleet, SupervisedNode
 from zraft_supervisor.process import SETTLED
 
-DEADLY = ("KILL", "TERM", "INT", "QUIT", "ABRT", "SEGV", "BUS", "FPE", "ILL", "HUP")
+KILL_SIGNALS = ("KILL", "TERM", "INT", "QUIT", "ABRT", "SEGV", "BUS", "FPE", "ILL", "HUP")
 MAX_FOR_MS = 24 * 3600 * 1000
 
 
@@ -42,7 +42,7 @@ class Pending(Protocol):
         ...
 
 
-def not_running(node: Node) -> ControlFailure:
+def not_running(node: SupervisedNode) -> ControlFailure:
     """Return the failure for an action that needs a running process."""
     return ControlFailure(
         "not_running",
@@ -52,7 +52,7 @@ def not_running(node: Node) -> ControlFailure:
     )
 
 
-def foreign(fleet: Fleet, node: Node) -> ControlFailure:
+def foreign(fleet: Fleet, node: SupervisedNode) -> ControlFailure:
     """Return the failure for an action on a directory that a foreign process has locked."""
     return ControlFailure(
         "storage.locked",
@@ -67,7 +67,7 @@ def foreign(fleet: Fleet, node: Node) -> ControlFailure:
 class _Target:
     """One node's part of an `Act`: its previous process, and the test for completion."""
 
-    node: Node
+    node: SupervisedNode
     before: Child | None
     done: Callable[[_Target], ActionResult | None]
     result: ActionResult | None = None
@@ -95,7 +95,7 @@ class PendingAct:
         results = [target.result for target in self._targets if target.result is not None]
         return ActReply(results) if len(results) == len(self._targets) else None
 
-    def _begin(self, node: Node) -> _Target:
+    def _begin(self, node: SupervisedNode) -> _Target:
         begin = {
             "kill": self._kill,
             "stop": self._stop,
@@ -118,7 +118,7 @@ class PendingAct:
 
     # Each of these sets the desired state, and returns a result or a test for completion.
 
-    def _kill(self, node: Node) -> _Outcome:
+    def _kill(self, node: SupervisedNode) -> _Outcome:
         process = node.process
         running, wanted = process.state in ALIVE, process.desired
         if running or wanted != "down" or process.state == "fatal":
@@ -130,7 +130,7 @@ class PendingAct:
             return self._result(node, changed=True, message="had no process; stays down now")
         return self._result(node, failure=not_running(node))
 
-    def _stop(self, node: Node) -> _Outcome:
+    def _stop(self, node: SupervisedNode) -> _Outcome:
         process = node.process
         changed = process.desired != "down" or process.state in ALIVE
         running = process.state in ALIVE
@@ -139,7 +139,7 @@ class PendingAct:
             return self._ended
         return self._result(node, changed=changed, message="had no process")
 
-    def _start(self, node: Node) -> _Outcome:
+    def _start(self, node: SupervisedNode) -> _Outcome:
         process = node.process
         if process.desired == "paused" and process.state in ALIVE:
             return self._result(node, message=f"paused: zraft node resume {node.name}")
@@ -149,11 +149,11 @@ class PendingAct:
             return self._result(node, pid=process.pid, message="already running")
         return self._started
 
-    def _restart(self, node: Node) -> _Outcome:
+    def _restart(self, node: SupervisedNode) -> _Outcome:
         self._fleet.do(node, node.process.cycle(clock.now_ms()))
         return self._restarted
 
-    def _pause(self, node: Node) -> _Outcome:
+    def _pause(self, node: SupervisedNode) -> _Outcome:
         process = node.process
         if process.state not in {"running", "paused"}:
             return self._result(node, failure=not_running(node))
@@ -163,7 +163,7 @@ class PendingAct:
             return self._result(node, pid=process.pid, message="already paused")
         return self._paused
 
-    def _resume(self, node: Node) -> _Outcome:
+    def _resume(self, node: SupervisedNode) -> _Outcome:
         process = node.process
         if process.state not in ALIVE:
             return self._result(node, failure=not_running(node))
@@ -226,7 +226,7 @@ class PendingAct:
             case _:
                 return None
 
-    def _start_failure(self, node: Node) -> ControlFailure:
+    def _start_failure(self, node: SupervisedNode) -> ControlFailure:
         last = node.process.last_exit
         code = last.code if last is not None and last.code else 1
         replace = [f"zraft node replace {node.name}"] if code == EXIT_DATA else []
@@ -253,7 +253,7 @@ class PendingAct:
 
     def _result(
         self,
-        node: Node,
+        node: SupervisedNode,
         *,
         changed: bool = False,
         child: Child | None = None,
@@ -301,10 +301,10 @@ def check_act(act: Act, names: list[str]) -> int:
     if act.action != "kill":
         raise ControlError(f"{act.action} takes no signal", try_="zraft node kill --signal TERM")
     short = act.signal.upper().removeprefix("SIG")
-    if short not in DEADLY:
+    if short not in KILL_SIGNALS:
         raise ControlError(
             f"signal {act.signal} does not kill",
-            why=f"these do: {' '.join(DEADLY)}",
+            why=f"these do: {' '.join(KILL_SIGNALS)}",
             try_="zraft node pause, zraft node resume",
         )
     return signal.Signals[f"SIG{short}"]

@@ -68,35 +68,35 @@ from zraft.protocol.supervisor import (
 from zraft.storage.private import make_socket_dir
 from zraft.system.signals import Signals
 from zraft.topology.addresses import read_known, tcp_endpoint
-from zraft.topology.hostnames import is_name
+from zraft.topology.hostnames import is_hostname
 from zraft.topology.paths import ClusterFile, read_cluster, read_keys, socket_dir
 from zraft.transport.control import failure_of
 from zraft.transport.listeners import Listeners, raise_limit
 from zraft_supervisor import creation
 from zraft_supervisor.children import DEFAULT_PROGRAM, NodeProgram
-from zraft_supervisor.control import Asker, ControlSocket, stopped_meanwhile, stopping
-from zraft_supervisor.disk_retry import Patience
-from zraft_supervisor.faults import FaultBook, PendingFault
+from zraft_supervisor.control import ControlSocket, Requester, stopped_meanwhile, stopping
+from zraft_supervisor.disk_retry import DiskRetry
+from zraft_supervisor.faults import FaultRegistry, PendingFault
 from zraft_supervisor.files import read_files
 from zraft_supervisor.fleet import Fleet
 from zraft_supervisor.helpers import Helpers, helpers_of, web_warning
 from zraft_supervisor.inviting import MAX_OFFERS, PendingOffer
 from zraft_supervisor.layout import (
-    Place,
+    ClusterDirs,
     durability_warning,
     find_cluster,
     remove_data,
     remove_sockets,
     write_lock_file,
 )
-from zraft_supervisor.listener import CopiedHostError, Door
+from zraft_supervisor.listener import CopiedHostError, TcpListener
 from zraft_supervisor.member_requests import MemberRequests
-from zraft_supervisor.members import settle
+from zraft_supervisor.members import archive_former
 from zraft_supervisor.requests import Pending, PendingAct, PendingDown, PendingUp
 from zraft_supervisor.state import StateStore
 
 IDLE_EXIT_MS = 10_000
-LOOK_MS = 2_000
+KNOWN_POLL_MS = 2_000
 """How often to check `known.json`, where nodes record hosts that joined through another host."""
 EXIT_LEFT = 128 + signal.SIGTERM
 """Tells a service manager to start a new supervisor. After `down` the exit code is 0."""
@@ -107,10 +107,10 @@ def no_step(_step: str) -> None:
 
 
 @dataclass(slots=True)
-class Waiting:
+class WaitingRequest:
     """A request in progress, with the destination of its reply."""
 
-    requester: Asker
+    requester: Requester
     pending: Pending
 
 
@@ -119,7 +119,7 @@ class Supervisor:
 
     def __init__(
         self,
-        dirs: Place,
+        dirs: ClusterDirs,
         lock_fd: int,
         environ: Mapping[str, str],
         *,
@@ -163,8 +163,8 @@ class Supervisor:
         self._exit_code: int | None = None
         self._exit_reason = ""
         self._is_copy = False  # as of the last self-check
-        self._waiting: list[Waiting] = []
-        self._downs: list[Asker] = []
+        self._waiting: list[WaitingRequest] = []
+        self._downs: list[Requester] = []
         self._down: PendingDown | None = None
         self._purge = False
         self._last_request_ms = clock.now_ms()
@@ -192,7 +192,9 @@ class Supervisor:
             report=self._report_progress,
             on_step=on_step,
         )
-        self._faults = FaultBook(dirs.directory, self._context, self._poller, self._telemetry.emit)
+        self._faults = FaultRegistry(
+            dirs.directory, self._context, self._poller, self._telemetry.emit
+        )
         self._helpers = Helpers(dirs.directory, self._poller, self._telemetry.emit)
         self._members = MemberRequests(
             dirs, self._fleet, self._telemetry.emit, on_change=self._set_cluster, on_step=on_step
@@ -201,7 +203,7 @@ class Supervisor:
         self._listeners = Listeners(
             raise_limit(), self._poller, self._telemetry.emit, make_socket_dir
         )
-        listener = Door(self._context, self._poller, dirs.directory, self._listeners)
+        listener = TcpListener(self._context, self._poller, dirs.directory, self._listeners)
         self._control = ControlSocket(
             self._context, self._prepare_sockets(), listener, self._listeners
         )
@@ -210,7 +212,7 @@ class Supervisor:
         self._poller.register(self._signals.fd, zmq.POLLIN)
         router = self._control.router
         sources = (router, self._listeners[router].monitor, self._signals.fd)
-        self._disk_retry = Patience(self._telemetry, sources)
+        self._disk_retry = DiskRetry(self._telemetry, sources)
         write_lock_file(dirs, LockFile(os.getpid(), self.endpoint, version))
         self._announce(names)
         if stay:
@@ -225,11 +227,11 @@ class Supervisor:
         """Finish interrupted changes and adopt running nodes; return their names."""
         if self._cluster is None:
             return []
-        self._cluster = settle(self.dirs, self._cluster, self._on_step)
+        self._cluster = archive_former(self.dirs, self._cluster, self._on_step)
         names = self._fleet.load(self._cluster)
         if self._host or self._http:
             host = None if self._fleet.alive() else self._host  # no node has to stop for --http
-            self._cluster = creation.moved(self.dirs, self._cluster, host, self._http)
+            self._cluster = creation.update_address(self.dirs, self._cluster, host, self._http)
         return names
 
     def _load_joined_cluster(self) -> None:
@@ -373,7 +375,7 @@ class Supervisor:
         """Return the hostnames that need resolving."""
         assert self._cluster is not None, "checked"
         hosts = {self._cluster.host, *self._joining_hosts, *self._control.listener.known_hosts()}
-        return {host for host in hosts if is_name(host)}
+        return {host for host in hosts if is_hostname(host)}
 
     def _poll(self) -> set[int]:
         times = [self._fleet.next_deadline_ms(), self._telemetry.next_deadline_ms()]
@@ -382,7 +384,7 @@ class Supervisor:
         if not self._is_starting():
             times.append(self._helpers.next_deadline_ms())
         if self._cluster is not None and self._cluster.key:
-            times.append(clock.now_ms() + LOOK_MS)
+            times.append(clock.now_ms() + KNOWN_POLL_MS)
         if self._is_idle():
             times.append(self._last_request_ms + IDLE_EXIT_MS)
         timeout_ms = min(time for time in times if time is not None) - clock.now_ms()
@@ -436,7 +438,7 @@ class Supervisor:
             if reply is not None:
                 self._control.send(requester, reply)
 
-    def _dispatch(self, requester: Asker, request: SupervisorRequest) -> SupervisorReply | None:
+    def _dispatch(self, requester: Requester, request: SupervisorRequest) -> SupervisorReply | None:
         match request:
             case Hello():
                 return self._greeting()
@@ -451,7 +453,7 @@ class Supervisor:
             case _ if self._down is not None or self._exit_reason:
                 raise stopping(self.dirs.name)
             case Up():
-                self._waiting.append(Waiting(requester, self._up(requester, request)))
+                self._waiting.append(WaitingRequest(requester, self._up(requester, request)))
             case AddMember() | ReplaceMember() | DropMember():
                 if not isinstance(request, DropMember):
                     self._listen()
@@ -459,7 +461,7 @@ class Supervisor:
                 self._fleet.end_hold()
                 if isinstance(outcome, MemberReply):
                     return outcome
-                self._waiting.append(Waiting(requester, outcome))
+                self._waiting.append(WaitingRequest(requester, outcome))
             case Act():
                 if request.action in {"start", "restart"}:
                     self._listen()
@@ -470,7 +472,7 @@ class Supervisor:
                     self._on_step,
                     partial(self._control.send, requester),
                 )
-                self._waiting.append(Waiting(requester, PendingAct(self._fleet, request)))
+                self._waiting.append(WaitingRequest(requester, PendingAct(self._fleet, request)))
                 self._fleet.end_hold()
             case PutFault() | HealFaults():
                 self._begin_fault(requester, request)
@@ -479,7 +481,7 @@ class Supervisor:
             case RenewFaults(lease):
                 return self._faults.renew(lease)
             case AskToJoin():
-                self._waiting.append(Waiting(requester, self._offer(request)))
+                self._waiting.append(WaitingRequest(requester, self._offer(request)))
             case Serve(http=http):
                 if http != self._require_cluster().http_address:
                     wanted = msgspec.structs.replace(self._require_cluster(), http=http)
@@ -492,7 +494,7 @@ class Supervisor:
 
     # ---------------------------------------------------------------------------------- requests
 
-    def _up(self, requester: Asker, up: Up) -> PendingUp:
+    def _up(self, requester: Requester, up: Up) -> PendingUp:
         created = changed = False
         up = msgspec.structs.replace(up, host=up.host or self._host, http=up.http or self._http)
         try:
@@ -505,7 +507,7 @@ class Supervisor:
                 wanted = creation.with_settings(up, self._cluster, alive=alive)
                 if up.host not in {"", wanted.host}:
                     self._check_not_copy()
-                wanted = creation.with_place(self.dirs, up, wanted, alive=alive)
+                wanted = creation.with_address(self.dirs, up, wanted, alive=alive)
                 changed = wanted is not self._cluster
                 if up.http not in {None, wanted.http}:  # no node has to stop for this
                     wanted = msgspec.structs.replace(wanted, http=up.http)
@@ -556,11 +558,11 @@ class Supervisor:
         offer = PendingOffer(
             self._context, self._poller, self.dirs.directory, keys, cluster, known, request
         )
-        if is_name(offer.host) and offer.host not in self._joining_hosts:
+        if is_hostname(offer.host) and offer.host not in self._joining_hosts:
             self._joining_hosts.append(offer.host)
         return offer
 
-    def _begin_fault(self, requester: Asker, request: PutFault | HealFaults) -> None:
+    def _begin_fault(self, requester: Requester, request: PutFault | HealFaults) -> None:
         reply: FaultsReply
         if isinstance(request, HealFaults):
             reply = self._faults.heal(request)
@@ -573,7 +575,7 @@ class Supervisor:
                 )
             reply = self._faults.put(request)
         self._waiting.append(
-            Waiting(requester, PendingFault(self._faults, lambda: [*self._fleet], reply))
+            WaitingRequest(requester, PendingFault(self._faults, lambda: [*self._fleet], reply))
         )
         self._fleet.end_hold()
 

@@ -24,7 +24,7 @@ import psutil
 from zraft import __version__
 from zraft.cluster.control import Cluster, Foreground, Settings, UpSpec
 from zraft.errors import ConfigError, NotRunning
-from zraft.system.interrupts import ENDING, exit_on_signals
+from zraft.system.interrupts import TERMINATING_SIGNALS, exit_on_signals
 
 BUILD = Path(__file__).parents[2] / "build"  # of this checkout
 MEMORY = frozenset({"tmpfs", "ramfs"})
@@ -144,7 +144,7 @@ def open_cluster(
 
 def _bring_up(spec: UpSpec, environ: Mapping[str, str]) -> Foreground | None:
     """Start a cluster that ends with this process; leave the signal handlers unchanged."""
-    before = {number: signal.getsignal(number) for number in (signal.SIGINT, *ENDING)}
+    before = {number: signal.getsignal(number) for number in (signal.SIGINT, *TERMINATING_SIGNALS)}
     try:
         return Cluster.up(spec, environ).foreground
     finally:

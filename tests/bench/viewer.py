@@ -38,7 +38,7 @@ from zraft.errors import Unavailable
 from zraft.topology.addresses import FIRST_PORT
 from zraft.topology.paths import LOOPBACK
 from zraft.web.page import TRACE_MS
-from zraft.web.tokens import KEY_HEADER, Door, read_door
+from zraft.web.tokens import KEY_HEADER, DashboardTokens, read_tokens
 
 MODULE = "tests.bench.viewer"
 SCHEMA = "zraft.bench.viewer/1"
@@ -128,10 +128,10 @@ class Watched:
         self._written += count
 
 
-def _wait_for_door(place: Place) -> Door:
+def _wait_for_door(place: Place) -> DashboardTokens:
     began_ms = clock.now_ms()
     while clock.now_ms() - began_ms < START_MS:
-        door = read_door(place.data / "h" / NAME)
+        door = read_tokens(place.data / "h" / NAME)
         if door is not None and door.is_open():
             return door
         clock.pause(50)

@@ -24,10 +24,10 @@ from zraft.testing.checker.linearizability import check_history
 from zraft.testing.checker.store import check_store
 from zraft.testing.checker.store_history import (
     Delivered,
-    Heard,
     Line,
     Locked,
     Txn,
+    WatchResponse,
     read_store_history,
 )
 from zraft.testing.live.nemesis import NEMESES, parse_nemeses
@@ -108,7 +108,7 @@ def test_transactions_watches_locks_and_queues_hold(place: Path) -> None:
         return {complaint.rule for complaint in check_store(changed).complaints}
 
     txn = next(line for line in history if isinstance(line, Txn) and line.status == "ok")
-    heard = next(line for line in history if isinstance(line, Heard) and line.events)
+    heard = next(line for line in history if isinstance(line, WatchResponse) and line.events)
     held = next(line for line in history if isinstance(line, Locked))
     job = next(line for line in history if isinstance(line, Delivered) and line.status == "ok")
     assert broken_by(txn, txn) == set()

@@ -12,7 +12,7 @@ from tests.cluster.harness import NAME, live_cluster, wait_until
 from tests.cluster.supervised import home
 from zraft.cluster.control import Cluster, UpSpec
 from zraft.protocol.node import Block, TakeSnapshot
-from zraft.transport.listeners import Budget
+from zraft.transport.listeners import DescriptorBudget
 from zraft.transport.probe import tcp_address
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
@@ -97,7 +97,7 @@ def test_a_burst_on_every_socket_leaves_room_for_files(tmp_path, held, transport
 def test_one_client_too_many_is_told_why_and_the_others_go_on(tmp_path, held, transport):
     with live_cluster(1, transport=transport, environ=limits(tmp_path, LIMIT, LIMIT)) as live:
         clients = []
-        for _ in range(Budget(LIMIT).clients.regular):
+        for _ in range(DescriptorBudget(LIMIT).clients.regular):
             clients.append(held.enter_context(zraft.Client(NAME, environ=live.environ)))
             clients[-1].noop()
         late = held.enter_context(zraft.Client(NAME, environ=live.environ, timeout=1))
@@ -117,7 +117,7 @@ def test_a_restarted_follower_forwards_to_a_leader_that_is_full(tmp_path, held):
         follower = next(name for name in live.names if name != leader)
         live.cluster.act("stop", [follower])
         endpoint = live.cluster.file.endpoint(leader, "client")
-        for _ in range(Budget(LIMIT).clients.regular - 1):  # the other follower has one
+        for _ in range(DescriptorBudget(LIMIT).clients.regular - 1):  # the other follower has one
             held.enter_context(zraft.Client(endpoint)).noop()
         live.cluster.act("start", [follower])
         with zraft.Client(live.cluster.file.endpoint(follower, "client"), timeout=10) as client:
@@ -130,7 +130,7 @@ def test_a_full_node_survives_bytes_that_look_like_an_old_protocol(tmp_path, hel
     """libzmq takes them for ZMTP 1.0, whose messages do not say which connection they came on."""
     with live_cluster(1, environ=limits(tmp_path, LIMIT, LIMIT)) as live:
         endpoint, pid = live.cluster.file.endpoint("n1", "client"), live.status("n1").pid
-        for _ in range(Budget(LIMIT).clients.regular):
+        for _ in range(DescriptorBudget(LIMIT).clients.regular):
             held.enter_context(zraft.Client(endpoint)).noop()
         stranger = held.enter_context(socket.socket(socket.AF_UNIX))
         stranger.settimeout(10)

@@ -19,7 +19,7 @@ from zraft.cluster.control import list_clusters
 from zraft.lab.figure_16 import measure
 from zraft.lab.lesson import load, names
 from zraft.lab.real_world import RealWorld
-from zraft.lab.runner import Play
+from zraft.lab.runner import LessonRun
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.slow]
 
@@ -53,7 +53,7 @@ def environ(tmp_path: Path) -> dict[str, str]:
 def test_lesson_holds_on_processes(name: str, environ: dict[str, str]) -> None:
     """The same file as on the core."""
     real = partial(RealWorld, environ=environ)
-    with contextlib.closing(iter(Play(load(name), real))) as performance:
+    with contextlib.closing(iter(LessonRun(load(name), real))) as performance:
         for played in performance:
             assert played.ok, f"{played.step.place}: {played.text}"
     assert list_clusters(environ) == []

@@ -11,7 +11,7 @@ import pytest
 from zraft.errors import StorageError
 from zraft.protocol.supervisor import Down
 from zraft.transport import control
-from zraft.transport.control import ControlSockets, Running, SupervisorGone
+from zraft.transport.control import ControlSockets, RunningSupervisor, SupervisorGone
 
 pytestmark = pytest.mark.cluster
 
@@ -33,7 +33,7 @@ def test_an_answer_counts_that_comes_after_the_end(
     """One process has ended, and another one answers for it. Without an answer, it is gone."""
     endpoint = f"ipc://{tmp_path}/s"
     with subprocess.Popen(["true"]) as ended, ControlSockets(tmp_path) as sockets:
-        running = Running(ended.pid, endpoint)
+        running = RunningSupervisor(ended.pid, endpoint)
         with pytest.raises(SupervisorGone):
             sockets.ask_supervisor(running, Down(), timeout_ms=60_000)
         monkeypatch.setattr(control, "LAST_ANSWER_MS", 60_000)  # the other one has to start first

@@ -21,7 +21,7 @@ from tests.cluster.supervised import home
 from zraft import Client, clock
 from zraft.inputs.text import install_hint
 from zraft.web.export import packed_in
-from zraft.web.tokens import read_door
+from zraft.web.tokens import read_tokens
 
 pytestmark = pytest.mark.cluster
 
@@ -114,7 +114,7 @@ def test_numbers_follow_the_cluster() -> None:
 def test_the_page_tells_what_happens_and_does_what_its_key_allows() -> None:
     """Another origin, another host or no key gets nothing; open streams do not delay the end."""
     with live_cluster(3) as live, served(live) as (page, process):
-        door = read_door(live.directory)
+        door = read_tokens(live.directory)
         assert door is not None
         assert door.address == page.address
         look, act = ({"X-Zraft-Token": key} for key in (door.look, door.act))
@@ -183,7 +183,7 @@ def test_messages_are_logged_while_somebody_looks() -> None:
 
         wait_until("it sleeps", is_asleep, timeout_ms=10_000)
         assert traces() == []
-        door = read_door(live.directory)
+        door = read_tokens(live.directory)
         assert door is not None
         connection = http.client.HTTPConnection(page.address, timeout=10)
         with contextlib.closing(connection):

@@ -17,7 +17,7 @@ from tests.hosts.network import PROGRAM, Host, hosts
 from zraft import clock
 from zraft.errors import Unavailable
 from zraft.topology.addresses import read_known
-from zraft.topology.hostnames import read_numbers
+from zraft.topology.hostnames import read_cached_ips
 from zraft.topology.paths import read_cluster_file
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("namespaces")]
@@ -64,7 +64,7 @@ def test_the_log_has_names(three: HostCluster) -> None:
         assert known is not None
         assert [member.host for member in known.members] == ["a.test", "b.test", "c.test"]
         assert read_cluster_file(directory).host == host.full_name
-        assert read_numbers(directory)["b.test"] == "10.77.0.2"
+        assert read_cached_ips(directory)["b.test"] == "10.77.0.2"
 
 
 def test_a_host_is_found_when_its_name_leads_elsewhere(three: HostCluster) -> None:
@@ -95,7 +95,7 @@ def test_a_silent_name_server_stops_nothing(three: HostCluster) -> None:
     sys.stdout.write(f"silent name server: the worst heartbeat came {late_ms:.0f} ms late\n")
     assert late_ms < (50 if AT_LENGTH else 1_000)
     assert helper_of(host) != before
-    assert read_numbers(host.cluster_directory())["b.test"] == "10.77.0.2"
+    assert read_cached_ips(host.cluster_directory())["b.test"] == "10.77.0.2"
     three.whole()
     host.zraft("cluster up -C other --host nowhere.test", exits=Unavailable.exit_code)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from zraft.lab.core_world import CoreWorld
-from zraft.lab.world import Bad, Setup
+from zraft.lab.world import LabFault, Setup
 
 
 def _line(t: float, name: str, event: str, role: str, **more: Any) -> dict[str, Any]:
@@ -36,7 +36,7 @@ def two_leaders() -> dict[str, Any]:
     few = [old, next(name for name in world.names if name != old)]
     many = [name for name in world.names if name not in few]
     links = {(a, b) for a in few for b in many} | {(b, a) for a in few for b in many}
-    world.break_links(Bad(kind="cut", links=frozenset(links)))
+    world.inject_fault(LabFault(kind="cut", links=frozenset(links)))
     while world.leader() == old:
         world.step()
     at = world.now_ms + 1

@@ -15,7 +15,7 @@ from tests.page.random_runs import run
 from tests.page.story import STORY
 from zraft.lab.core_world import CoreWorld
 from zraft.lab.lesson import names
-from zraft.lab.steps import Stage
+from zraft.lab.steps import LessonStepper
 from zraft.lab.world import Setup
 from zraft.web.export import PAGE, one_file
 from zraft.web.sampler import kind_of
@@ -92,7 +92,7 @@ def test_the_picture_cannot_lie_when_messages_are_left_out(
 @pytest.mark.needs("node")
 def test_what_lessons_see_has_its_chinese(tmp_path: Path) -> None:
     """Events and sentences; names and values are the same in both languages."""
-    stage = Stage(trials=1)
+    stage = LessonStepper(trials=1)
     steps = []
     for name in names():
         stage.open(name)

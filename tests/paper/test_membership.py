@@ -15,7 +15,7 @@ from tests.support.membership_clusters import (
     led,
     voters,
 )
-from zraft.core.configuration import ChangeRefused, Refusal, changed
+from zraft.core.configuration import ChangeRefusal, ChangeRefused, changed
 from zraft.core.model import (
     ChangeKind,
     Configuration,
@@ -136,7 +136,7 @@ def test_a_learner_that_can_not_be_reached_is_not_promoted() -> None:
     cluster.change(1, (ADD, 4))
     cluster.run(10 * ELECTION_MS)
     assert voters(cluster, 1) == (1, 2, 3)
-    assert cluster.change(1, (PROMOTE, 4)) == ChangeRefused(Refusal.NOT_CAUGHT_UP, 4)
+    assert cluster.change(1, (PROMOTE, 4)) == ChangeRefused(ChangeRefusal.NOT_CAUGHT_UP, 4)
     cluster.heal()
     cluster.run(1000)
     assert voters(cluster, 1) == (1, 2, 3, 4)
@@ -187,7 +187,7 @@ def test_no_change_begins_before_an_entry_of_the_own_term_is_committed() -> None
     cluster.deliver(lambda m: m.dst == 2)
     cluster.flush(2)
     assert cluster.raft(2).role is Role.LEADER
-    assert cluster.change(2, (REMOVE, 3)) == ChangeRefused(Refusal.NO_OWN_COMMIT)
+    assert cluster.change(2, (REMOVE, 3)) == ChangeRefused(ChangeRefusal.NO_OWN_COMMIT)
     cluster.stabilise()
     assert isinstance(cluster.change(2, (REMOVE, 3)), EntryId)
 
@@ -196,13 +196,13 @@ def test_one_change_at_a_time() -> None:
     """§6, thesis §4.1: the next begins when the last one's final entry is committed (40, 45)."""
     cluster = led(5, 3)
     cluster.change(1, (ADD_LEARNER, 4))
-    assert cluster.change(1, (ADD_LEARNER, 5)) == ChangeRefused(Refusal.IN_FLIGHT)
+    assert cluster.change(1, (ADD_LEARNER, 5)) == ChangeRefused(ChangeRefusal.IN_FLIGHT)
     cluster.stabilise()
     cluster.change(1, (REMOVE, 3))
-    assert cluster.change(1, (ADD_LEARNER, 5)) == ChangeRefused(Refusal.IN_FLIGHT)
+    assert cluster.change(1, (ADD_LEARNER, 5)) == ChangeRefused(ChangeRefusal.IN_FLIGHT)
     append_to(cluster, 1, 2)
     assert not cluster.raft(1).configuration.is_joint  # the final one, not committed yet
-    assert cluster.change(1, (ADD_LEARNER, 5)) == ChangeRefused(Refusal.IN_FLIGHT)
+    assert cluster.change(1, (ADD_LEARNER, 5)) == ChangeRefused(ChangeRefusal.IN_FLIGHT)
     cluster.stabilise()
     assert isinstance(cluster.change(1, (ADD_LEARNER, 5)), EntryId)
 
@@ -210,18 +210,18 @@ def test_one_change_at_a_time() -> None:
 @pytest.mark.parametrize(
     ("steps", "refused"),
     [
-        ([], ChangeRefused(Refusal.NOTHING)),
-        ([(REMOVE, 9)], ChangeRefused(Refusal.UNKNOWN_MEMBER, 9)),
-        ([(PROMOTE, 9)], ChangeRefused(Refusal.UNKNOWN_MEMBER, 9)),
-        ([(DEMOTE, 9)], ChangeRefused(Refusal.UNKNOWN_MEMBER, 9)),
-        ([(ADD, 2)], ChangeRefused(Refusal.ALREADY_SO, 2)),
-        ([(ADD_LEARNER, 4)], ChangeRefused(Refusal.ALREADY_SO, 4)),
-        ([(PROMOTE, 2)], ChangeRefused(Refusal.ALREADY_SO, 2)),
-        ([(DEMOTE, 4)], ChangeRefused(Refusal.ALREADY_SO, 4)),
-        ([(REMOVE, 1), (REMOVE, 2), (REMOVE, 3)], ChangeRefused(Refusal.NO_VOTER_LEFT)),
-        ([(DEMOTE, 1), (REMOVE, 2), (REMOVE, 3)], ChangeRefused(Refusal.NO_VOTER_LEFT)),
-        ([(DEMOTE, 2), (REMOVE, 2)], ChangeRefused(Refusal.TWICE, 2)),
-        ([(ADD, i) for i in range(10, 80)], ChangeRefused(Refusal.TOO_MANY)),
+        ([], ChangeRefused(ChangeRefusal.NOTHING)),
+        ([(REMOVE, 9)], ChangeRefused(ChangeRefusal.UNKNOWN_MEMBER, 9)),
+        ([(PROMOTE, 9)], ChangeRefused(ChangeRefusal.UNKNOWN_MEMBER, 9)),
+        ([(DEMOTE, 9)], ChangeRefused(ChangeRefusal.UNKNOWN_MEMBER, 9)),
+        ([(ADD, 2)], ChangeRefused(ChangeRefusal.ALREADY_SO, 2)),
+        ([(ADD_LEARNER, 4)], ChangeRefused(ChangeRefusal.ALREADY_SO, 4)),
+        ([(PROMOTE, 2)], ChangeRefused(ChangeRefusal.ALREADY_SO, 2)),
+        ([(DEMOTE, 4)], ChangeRefused(ChangeRefusal.ALREADY_SO, 4)),
+        ([(REMOVE, 1), (REMOVE, 2), (REMOVE, 3)], ChangeRefused(ChangeRefusal.NO_VOTER_LEFT)),
+        ([(DEMOTE, 1), (REMOVE, 2), (REMOVE, 3)], ChangeRefused(ChangeRefusal.NO_VOTER_LEFT)),
+        ([(DEMOTE, 2), (REMOVE, 2)], ChangeRefused(ChangeRefusal.TWICE, 2)),
+        ([(ADD, i) for i in range(10, 80)], ChangeRefused(ChangeRefusal.TOO_MANY)),
     ],
 )
 def test_an_impossible_change_is_refused_with_its_reason(
@@ -233,7 +233,7 @@ def test_an_impossible_change_is_refused_with_its_reason(
     cluster.stabilise()
     before = cluster.raft(1).last_id
     assert cluster.change(1, *steps) == refused
-    assert cluster.change(2, *steps) == ChangeRefused(Refusal.NOT_LEADER)
+    assert cluster.change(2, *steps) == ChangeRefused(ChangeRefusal.NOT_LEADER)
     assert cluster.raft(1).last_id == before
 
 
@@ -241,7 +241,7 @@ def test_two_members_never_share_a_name() -> None:
     """A replacement takes its predecessor's name over; an addition can't."""
     base = Configuration((1, 2), members=(MemberInfo(1, "n1"), MemberInfo(2, "n2")))
     add = MemberChange(ADD, MemberInfo(3, "n2"))
-    assert changed(base, [add]) == ChangeRefused(Refusal.NAME_TAKEN, 3)
+    assert changed(base, [add]) == ChangeRefused(ChangeRefusal.NAME_TAKEN, 3)
     replaced = changed(base, [MemberChange(REMOVE, MemberInfo(2, "")), add])
     assert isinstance(replaced, Configuration)
     assert replaced.members == (MemberInfo(1, "n1"), MemberInfo(2, "n2"), MemberInfo(3, "n2"))

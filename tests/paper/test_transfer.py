@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from zraft.core.configuration import Configurations
+from zraft.core.configuration import ConfigurationHistory
 from zraft.core.messages import RequestVote, RequestVoteResponse, TimeoutNow
 from zraft.core.model import NOBODY, Configuration, Role, Settings
 from zraft.core.notices import TransferEnded
@@ -157,7 +157,7 @@ def test_one_who_does_not_vote_ignores_timeout_now(role: str) -> None:
     solo = Solo(me=2)
     solo.append(1, term=1, terms=[1])
     learners = (2,) if role == "learner" else ()
-    solo.raft.state.configurations = Configurations(Configuration((1, 3), learners=learners))
+    solo.raft.state.configurations = ConfigurationHistory(Configuration((1, 3), learners=learners))
     assert solo.step(TimeoutNow(1, 2, 1)) == []
     assert solo.raft.role is Role.FOLLOWER
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from zraft.core.configuration import ChangeRefused, Refusal, changed, final
+from zraft.core.configuration import ChangeRefusal, ChangeRefused, changed, final
 from zraft.core.model import ChangeKind, Configuration, MemberChange, MemberInfo
 
 names = st.sampled_from(["", "n1", "n2", "n3", "n4", "n5"])
@@ -44,9 +44,9 @@ def test_an_update_changes_nothing_but_what_is_known_of_the_member(
     if isinstance(new, ChangeRefused):
         others = {m.name for m in old.members if m.member_id != info.member_id and m.name}
         assert {
-            Refusal.UNKNOWN_MEMBER: info.member_id not in old.everybody,
-            Refusal.ALREADY_SO: info in old.members,
-            Refusal.NAME_TAKEN: info.name in others,
+            ChangeRefusal.UNKNOWN_MEMBER: info.member_id not in old.everybody,
+            ChangeRefusal.ALREADY_SO: info in old.members,
+            ChangeRefusal.NAME_TAKEN: info.name in others,
         }[new.reason]
         return
     assert new._replace(members=()) == old._replace(members=())

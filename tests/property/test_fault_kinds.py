@@ -12,11 +12,19 @@ from hypothesis import strategies as st
 from zraft.core.messages import AppendEntries, AppendEntriesResponse, Message, RequestVote
 from zraft.core.model import Command, Entries, EntryType
 from zraft.errors import DecodeError
-from zraft.faults.kinds import REORDER_MS, Corrupt, Delay, Drop, Duplicate, Reorder, SomeFrames
-from zraft.faults.links import Cut, HeldFrames, Links
+from zraft.faults.kinds import (
+    REORDER_MS,
+    Corrupt,
+    Delay,
+    Drop,
+    Duplicate,
+    ProbabilisticFault,
+    Reorder,
+)
+from zraft.faults.links import Cut, DelayedFrames, LinkFaultSet
 from zraft.protocol import entries as wire_entry
 from zraft.protocol import wire
-from zraft.transport.filter import HeaderFilter, Refused
+from zraft.transport.filter import DroppedFrame, HeaderFilter
 
 ME, PEER, OTHER = 101, 202, 303
 CLUSTER = b"cluster8"
@@ -24,16 +32,18 @@ SEEDS = st.integers(0, 2**32)
 RATES = st.floats(0.05, 1.0)
 
 
-def make_links(*faults: SomeFrames) -> Links:
-    links = Links(random.Random(0))
+def make_links(*faults: ProbabilisticFault) -> LinkFaultSet:
+    links = LinkFaultSet(random.Random(0))
     for fault in faults:
         links.add(fault)
     return links
 
 
-def pass_all(links: Links, count: int, *, dst: int = PEER, kind: int = 3) -> list[tuple[int, int]]:
+def pass_all(
+    links: LinkFaultSet, count: int, *, dst: int = PEER, kind: int = 3
+) -> list[tuple[int, int]]:
     """Send numbered frames, one a millisecond; return (arrival, number) in order of arrival."""
-    held = HeldFrames()
+    held = DelayedFrames()
     for number in range(count):
         for at_ms, frame in links.outgoing(dst, 0, kind, number.to_bytes(4, "big"), number):
             held.add(at_ms, dst, frame)
@@ -128,7 +138,7 @@ def test_a_rule_leaves_other_members_and_other_messages_alone() -> None:
 
 def test_a_cut_is_one_way_or_both() -> None:
     """What leaves and what arrives are cut apart; forwarded requests ask the same rule."""
-    links = Links(random.Random(1))
+    links = LinkFaultSet(random.Random(1))
     fault = links.add(Cut("f1", to=[PEER], from_=[OTHER], kind="one-way"))
     assert links.outgoing(PEER, 0, 3, b"x", 0) == []
     assert links.incoming(PEER, 0, 3, b"x", 0) == [(0, b"x")]
@@ -175,7 +185,7 @@ def test_a_damaged_frame_is_refused_by_filter_or_codec(message: Message, seed: i
     assert damaged != frame
     receiver = HeaderFilter(me=PEER, cluster=CLUSTER, peers=[ME, OTHER], lane=0)
     checked = receiver.check([b"id", damaged])
-    if not isinstance(checked, Refused):
+    if not isinstance(checked, DroppedFrame):
         header, fields = checked
         assert header == wire.decode_header(frame)[0]
         try:

@@ -11,13 +11,13 @@ from zraft.core.model import Command, EntryType
 from zraft.machine.kv.commands import encode_put
 from zraft.machine.kv.store import KV
 from zraft.machine.replica import Outcome, Replica
-from zraft.machine.session_ops import SessionOp, Terms, encode_op, encode_open
+from zraft.machine.session_ops import SessionLimits, SessionOp, encode_op, encode_open
 from zraft.machine.sessions import _number
 from zraft.protocol.client import Code
 from zraft.protocol.entries import EntryCodec
 
 Step = tuple[str, int, int, int, int, int]
-TERMS = (Terms(500, 3, 10_000), Terms(1500, 2, 10_000))
+TERMS = (SessionLimits(500, 3, 10_000), SessionLimits(1500, 2, 10_000))
 STEPS = st.tuples(
     st.sampled_from(["open", "put", "put", "put", "poison", "keep", "close", "resolve", "noop"]),
     st.integers(0, 4),  # which session
@@ -32,7 +32,7 @@ STEPS = st.tuples(
 class Modelled:
     """One session as the rules have it, without anything that makes it fast."""
 
-    terms: Terms
+    terms: SessionLimits
     used_ms: int
     ack_below: int = 1
     done: dict[int, int] = field(default_factory=dict)  # sequence → index; 0: withdrawn
@@ -53,7 +53,7 @@ class Model:
         self.sessions[session] = found
         return found
 
-    def open(self, index: int, now_ms: int, terms: Terms) -> None:
+    def open(self, index: int, now_ms: int, terms: SessionLimits) -> None:
         """Open one; the longest unused ones make room."""
         while len(self.sessions) >= terms.max_sessions:
             del self.sessions[next(iter(self.sessions))]

@@ -36,8 +36,8 @@ from zraft.machine.kv.store import KV
 from zraft.machine.session_ops import (
     Fate,
     Resolution,
+    SessionLimits,
     SessionOp,
-    Terms,
     decode_op,
     decode_opened,
     decode_resolution,
@@ -45,7 +45,7 @@ from zraft.machine.session_ops import (
     encode_open,
     encode_resolution,
 )
-from zraft.machine.sessions import Kept, Session, Sessions
+from zraft.machine.sessions import Session, SessionTable, StoredResult
 from zraft.protocol import wire
 from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
 from zraft.protocol.entries import EntryCodec, decode_configuration, decode_entry, pack, unpack
@@ -103,7 +103,7 @@ COMMANDS = [
     commands.encode_txn(TXN),
 ]
 QUERIES = [commands.encode_get(b"k"), commands.encode_range(commands.Range(b"a", b"z"))]
-SESSION_OPS = [encode_op(op) for op in SessionOp] + [encode_open(Terms())]
+SESSION_OPS = [encode_op(op) for op in SessionOp] + [encode_open(SessionLimits())]
 
 
 def entry(body: bytes = b"body") -> bytes:
@@ -139,11 +139,11 @@ def read_message(data: bytes) -> object:
 
 def frozen_sessions() -> list[bytes]:
     """Return the chunks of a table with one session, in which one result is kept."""
-    table = Sessions()
-    table.run(3, 0, (0, 0, encode_open(Terms())))
+    table = SessionTable()
+    table.run(3, 0, (0, 0, encode_open(SessionLimits())))
     begun = table.begin(3, 1, 1, 0)
     assert isinstance(begun, Session)
-    table.keep(begun, 1, Kept(4, Code.OK, b"result"))
+    table.keep(begun, 1, StoredResult(4, Code.OK, b"result"))
     return list(table.freeze())
 
 
@@ -183,8 +183,8 @@ READERS: dict[str, tuple[Read, list[bytes]]] = {
     ),
     "entry": (decode_entry, [entry()]),
     "configuration": (decode_configuration, [CONFIGURATION]),
-    "head of sessions": (lambda data: Sessions.thaw([data, RECORDS]), [HEAD]),
-    "sessions": (lambda data: Sessions.thaw([HEAD, data]), [RECORDS]),
+    "head of sessions": (lambda data: SessionTable.thaw([data, RECORDS]), [HEAD]),
+    "sessions": (lambda data: SessionTable.thaw([HEAD, data]), [RECORDS]),
     "store": (restored, [frozen_store()]),
     "session op": (decode_op, SESSION_OPS),
     "resolution": (decode_resolution, [encode_resolution(Resolution(Fate.APPLIED, 3, 0, b"r"))]),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from zraft.testing.sim.campaign import Progress, Totals, run_campaign
+from zraft.testing.sim.campaign import CampaignProgress, Totals, run_campaign
 from zraft.testing.sim.marks import missing
 
 TIME_S = 15.0
@@ -12,7 +12,7 @@ TIME_S = 15.0
 
 def run_seeds(seeds: range) -> Totals:
     """Run seeds one after the other, beside other tests; none breaks an invariant."""
-    totals = run_campaign(seeds, time_s=TIME_S, jobs=1, progress=Progress(None, TIME_S))
+    totals = run_campaign(seeds, time_s=TIME_S, jobs=1, progress=CampaignProgress(None, TIME_S))
     trace = "\n".join(totals.failed[0]["trace"][-80:]) if totals.failed else ""
     assert not totals.failed, "\n".join([*totals.lines(), trace])
     assert totals.seeds == len(seeds)

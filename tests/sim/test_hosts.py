@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from zraft.core.model import MemberId
-from zraft.testing.sim.faults.hosts import BOOT_US, LAST_US, UNHEARD_US, WINDOW_US
+from zraft.testing.sim.faults.hosts import ACK_TIMEOUT_US, BOOT_US, LAST_US, WINDOW_US
 from zraft.testing.sim.plan import HOST_FAULTS, Plan, draw_plan
 from zraft.testing.sim.runner import Simulation
 from zraft.testing.sim.trace import Violation
@@ -130,7 +130,7 @@ def test_a_cut_wire_carries_the_other_direction_until_the_window_is_full() -> No
     assert all(link.carries for link in other)
     run(world, WINDOW_US[1] - WINDOW_US[0] + 1)
     assert not any(link.carries for link in other)
-    run(world, UNHEARD_US)
+    run(world, ACK_TIMEOUT_US)
     assert all(link.cuts == 1 and link.kept is None for link in blocked + other)
     run(world, 9 * SECOND_US)
     assert all(link.carries for link in links)

@@ -10,10 +10,10 @@ import pytest
 from zraft.core.model import Configuration, Entries, HardState, Recovered
 from zraft.errors import ConfigError
 from zraft.protocol.client import Request
-from zraft.testing.rng import Draws
-from zraft.testing.sim.campaign import Progress, parse_seeds, run_campaign
+from zraft.testing.rng import RandomStream
+from zraft.testing.sim.campaign import CampaignProgress, parse_seeds, run_campaign
 from zraft.testing.sim.env.clock import NodeClock
-from zraft.testing.sim.env.scheduler import Agenda
+from zraft.testing.sim.env.scheduler import Scheduler
 from zraft.testing.sim.env.storage import Shadow
 from zraft.testing.sim.marks import REQUIRED, Marks, missing
 from zraft.testing.sim.plan import FAULTS, draw_plan
@@ -51,7 +51,7 @@ def test_clock_jumps_ahead_only() -> None:
 
 def test_agenda_keeps_the_order_of_planning_at_one_moment() -> None:
     """Two events of one microsecond happen in the order in which they were planned."""
-    scheduler = Agenda()
+    scheduler = Scheduler()
     seen: list[str] = []
     for name in "abc":
         scheduler.at(7, seen.append, name)
@@ -63,7 +63,7 @@ def test_agenda_keeps_the_order_of_planning_at_one_moment() -> None:
 
 def test_streams_of_one_seed_are_independent_and_repeatable() -> None:
     """A stream depends on the seed and its name, on nothing that others drew."""
-    first, again, other = Draws(1, "a"), Draws(1, "a"), Draws(1, "b")
+    first, again, other = RandomStream(1, "a"), RandomStream(1, "a"), RandomStream(1, "b")
     drawn = [first.random() for _ in range(5)]
     assert [other.random() for _ in range(5)] != drawn
     assert [again.random() for _ in range(5)] == drawn
@@ -263,8 +263,8 @@ def test_a_single_member_makes_progress_too() -> None:
 def test_campaign_goes_on_where_it_stopped(tmp_path: Path) -> None:
     """Finished seeds are not run again, and their numbers count."""
     path = tmp_path / "progress.jsonl"
-    first = run_campaign(range(2), time_s=1.0, jobs=2, progress=Progress(path, 1.0))
-    progress = Progress(path, 1.0)
+    first = run_campaign(range(2), time_s=1.0, jobs=2, progress=CampaignProgress(path, 1.0))
+    progress = CampaignProgress(path, 1.0)
     assert progress.done == {0, 1}
     totals = run_campaign(range(3), time_s=1.0, jobs=1, progress=progress)
     assert (first.seeds, totals.seeds) == (2, 3)
@@ -275,9 +275,9 @@ def test_campaign_goes_on_where_it_stopped(tmp_path: Path) -> None:
 def test_campaign_refuses_the_progress_of_another_one(tmp_path: Path) -> None:
     """The same seed for another time is another run."""
     path = tmp_path / "progress.jsonl"
-    Progress(path, 1.0)
+    CampaignProgress(path, 1.0)
     with pytest.raises(ConfigError, match="another campaign"):
-        Progress(path, 2.0)
+        CampaignProgress(path, 2.0)
 
 
 def test_seeds_are_given_as_a_range() -> None:

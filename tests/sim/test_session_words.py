@@ -10,15 +10,15 @@ from zraft.machine.kv.results import encode_result
 from zraft.machine.session_ops import (
     Fate,
     Resolution,
+    SessionLimits,
     SessionOp,
-    Terms,
     encode_op,
     encode_open,
     encode_resolution,
 )
 from zraft.protocol.client import Code, Reply
 from zraft.protocol.entries import EntryCodec, decode_entry
-from zraft.testing.sim.checks.history import Operation
+from zraft.testing.sim.checks.history import SimOperation
 from zraft.testing.sim.plan import draw_plan
 from zraft.testing.sim.trace import Violation
 from zraft.testing.sim.world import World
@@ -34,10 +34,10 @@ class Told:
     def __init__(self) -> None:
         self.history = World(draw_plan(1), steps=10).history
         self.index = 0
-        self.put = Operation("p0", "put", b"k", b"v", None, PUT, 0, 0)
+        self.put = SimOperation("p0", "put", b"k", b"v", None, PUT, 0, 0)
         self.history.invoke(self.put)
         self.history.on_unknown(self.put)
-        self.commit(EntryType.SESSION, encode_open(Terms()), named=(0, 0))
+        self.commit(EntryType.SESSION, encode_open(SessionLimits()), named=(0, 0))
 
     def commit(
         self, kind: EntryType, body: bytes, *, named: tuple[int, int] = NAME, at_ms: int = 0
@@ -115,7 +115,7 @@ def test_a_session_that_is_over_answers_no_question_and_executes_nothing(over: s
     if over == "closed":
         told.commit(EntryType.SESSION, CLOSE, named=(1, 0))
     else:
-        late_ms = Terms().ttl_ms
+        late_ms = SessionLimits().ttl_ms
     asked = told.commit(EntryType.SESSION, RESOLVE, at_ms=late_ms)
     told.commit(EntryType.COMMAND, PUT, at_ms=late_ms)
     assert told.history.value_at(b"k", told.index) is None

@@ -20,12 +20,12 @@ from zraft.machine.kv.commands import encode_put
 from zraft.machine.kv.history import Bounds
 from zraft.machine.kv.store import KV
 from zraft.machine.replica import Replica
-from zraft.machine.session_ops import SessionOp, Terms, encode_op, encode_open
+from zraft.machine.session_ops import SessionLimits, SessionOp, encode_op, encode_open
 from zraft.node.server.ports import Limits
 from zraft.protocol.client import Code, Flag
 from zraft.protocol.entries import EntryCodec
 from zraft.testing.bare.interaction import rewritten
-from zraft.testing.sim.campaign import Worker
+from zraft.testing.sim.campaign import CampaignWorker
 from zraft.testing.sim.plan import draw_plan
 from zraft.testing.sim.runner import Simulation
 from zraft.testing.zoo.catalog import ZOO, planted
@@ -137,7 +137,7 @@ def seeds_for(bug: str) -> list[int]:
 
 def first_violation(bug: str) -> str | None:
     """Return what the first of fifty seeds that finds a bug says; None: none of them does."""
-    worker = Worker(TIME_S, bug)
+    worker = CampaignWorker(TIME_S, bug)
     try:
         for seed in seeds_for(bug):
             if found := worker.run(seed)["violations"]:
@@ -181,7 +181,7 @@ def test_directed_file_finds_the_planted_bug(bug: str) -> None:
 def repeat_behind_another() -> list[int]:
     """Return where the entries of a session were run: it writes 1 and 2, and repeats 1."""
     codec, replica = EntryCodec(), Replica(KV())
-    open_body = encode_open(Terms())
+    open_body = encode_open(SessionLimits())
     first, second = encode_put(b"x", b"1"), encode_put(b"x", b"2")
     commands = [
         Command(open_body, EntryType.SESSION),
@@ -215,7 +215,7 @@ def compare_states() -> None:
 
 def compare_sessions() -> None:
     """Let one of three servers apply late what happened in a session, and compare the states."""
-    terms = Terms(ttl_ms=400)
+    terms = SessionLimits(ttl_ms=400)
     bench = ServerBench(3, Limits(digest_interval=16, session_terms=terms))
     bench.run_for(1_000)
     opened = bench.request(bench.leader(), encode_op(SessionOp.OPEN), flags=Flag.SESSION)

@@ -12,7 +12,7 @@ from zraft.errors import (
     ZraftError,
 )
 from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
-from zraft.protocol.request_ids import Name
+from zraft.protocol.request_ids import WriteId
 
 CLUSTER = b"cluster!"
 WRITE, READ, STALE = Consistency.WRITE, Consistency.LINEARIZABLE, Consistency.STALE
@@ -40,7 +40,7 @@ class Shell:
         idempotent: bool = False,
         target: str | None = None,
         session: ClientSession | None = None,
-        name: Name = (0, 0),
+        name: WriteId = (0, 0),
     ) -> int:
         return self.core.submit(
             body,

@@ -15,7 +15,7 @@ from zraft.storage.directory import Member, next_incarnation, open_member
 from zraft.storage.wal import Wal
 from zraft.topology.paths import ClusterFile
 from zraft_supervisor.creation import make_members, new_cluster, write_cluster_file
-from zraft_supervisor.layout import Place, make_place
+from zraft_supervisor.layout import ClusterDirs, make_cluster_dirs
 
 CODEC = EntryCodec()
 
@@ -23,7 +23,7 @@ CODEC = EntryCodec()
 class DiskCluster(NamedTuple):
     """A cluster's directory with the data of its members."""
 
-    place: Place
+    place: ClusterDirs
     file: ClusterFile
 
     def member(self, name: str) -> Member:
@@ -52,7 +52,7 @@ def make_cluster(
 ) -> DiskCluster:
     """Make a cluster with directories and empty logs below `home`, which is STATE."""
     home.mkdir(mode=0o700, exist_ok=True)
-    place = make_place(home / name, data=None, ephemeral=False)
+    place = make_cluster_dirs(home / name, data=None, ephemeral=False)
     environ = {"ZRAFT_HOME": str(home), "XDG_RUNTIME_DIR": str(run or home)}
     file = new_cluster(place, Up(name=name, nodes=nodes), environ)
     write_cluster_file(place.directory, file)

@@ -8,7 +8,7 @@ from pathlib import Path
 from tests.support.wal_logs import CONFIGURATION, IDENTITY
 from zraft.core.model import Configuration, MemberInfo, SnapshotMeta
 from zraft.storage.base import Identity
-from zraft.storage.snapshots.store import Incoming, SnapshotStore, SnapshotWriter
+from zraft.storage.snapshots.store import IncomingSnapshot, SnapshotStore, SnapshotWriter
 from zraft.testing.sim.env.disk import SimulatedDisk, Stopped
 
 SNAPSHOTS = Path("/n1/snap")
@@ -71,7 +71,7 @@ def clean_up(store: SnapshotStore) -> int:
     return steps
 
 
-def transfer(incoming: Incoming, data: bytes, piece_bytes: int = 700) -> None:
+def transfer(incoming: IncomingSnapshot, data: bytes, piece_bytes: int = 700) -> None:
     """Hand in all that is missing, in pieces."""
     for offset in range(incoming.next_offset, len(data), piece_bytes):
         assert incoming.write(offset, data[offset : offset + piece_bytes])

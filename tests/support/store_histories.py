@@ -10,12 +10,12 @@ from zraft.testing.checker.store_history import (
     Condition,
     Delete,
     Get,
-    Heard,
     Item,
     Lease,
     Put,
     Step,
     Txn,
+    WatchResponse,
 )
 
 MS = 1_000_000
@@ -73,10 +73,10 @@ def heard(
     *,
     prefix: str = "",
     newest: int | None = None,
-) -> Heard:
+) -> WatchResponse:
     """Return an answer to a watcher: the changes after one revision, through another."""
     after, through = between
-    return Heard(
+    return WatchResponse(
         process=who,
         prefix=prefix,
         after=after,

@@ -24,12 +24,12 @@ import zmq
 from zraft import clock
 from zraft.core.messages import Message, RequestVote
 from zraft.errors import ZraftError
-from zraft.faults.links import Links
+from zraft.faults.links import LinkFaultSet
 from zraft.protocol import wire
 from zraft.topology.addresses import split_endpoint, tcp_endpoint
 from zraft.topology.keys import KeyPair, Role, new_key_pair
 from zraft.transport.base import PeerDown
-from zraft.transport.gate import Gate, Trust
+from zraft.transport.gate import Credentials, ZapHandler
 from zraft.transport.peers import PeerSockets
 from zraft.transport.probe import tcp_address
 from zraft.transport.tcp import connect
@@ -89,10 +89,10 @@ class Node:
         self.inbox: list[Message] = []
         self.downs: list[PeerDown] = []
         self.events: list[tuple[str, dict[str, object]]] = []
-        self.links = Links(random.Random(me))
+        self.links = LinkFaultSet(random.Random(me))
         self.context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
         self.refused: list[str] = []  # why the gate refused connections
-        self.gate = Gate(self.context, net.keys, self.refused.append)
+        self.gate = ZapHandler(self.context, net.keys, self.refused.append)
         try:
             self.sockets = self._make_sockets(net, incarnation, process or me)
         except ZraftError:
@@ -112,7 +112,7 @@ class Node:
             report=self._report,
             now_ms=clock.now_ms,
             label=str,
-            trust=Trust(net.keys.hosts[self.me], net.keys) if net.keys.hosts else None,
+            trust=Credentials(net.keys.hosts[self.me], net.keys) if net.keys.hosts else None,
         )
 
     def _report(self, event: str, /, **fields: object) -> None:

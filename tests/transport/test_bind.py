@@ -14,7 +14,7 @@ import zmq
 from zraft.errors import SupervisorError
 from zraft.topology.addresses import tcp_endpoint
 from zraft.topology.keys import new_key_pair
-from zraft.transport.bind import BIND_PATIENCE_MS, make_router
+from zraft.transport.bind import BIND_TIMEOUT_MS, make_router
 
 IPV6 = pytest.mark.needs("ipv6")
 
@@ -32,7 +32,7 @@ def listening(host: str, port: int) -> Iterator[int]:
 
 def why_in_use(host: str, port: int) -> str:
     """Fail to bind, by a clock that does not wait, and return the reason."""
-    times_ms = itertools.count(step=BIND_PATIENCE_MS)
+    times_ms = itertools.count(step=BIND_TIMEOUT_MS)
     with zmq.Context() as context, pytest.raises(SupervisorError, match="in use") as caught:
         make_router(
             context,

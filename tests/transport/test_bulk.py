@@ -15,7 +15,7 @@ from tests.transport.traced import Traced
 from zraft import clock
 from zraft.core.messages import InstallSnapshot
 from zraft.faults.kinds import MESSAGE_KINDS, Delay, Drop, Duplicate
-from zraft.faults.links import Fault, Links
+from zraft.faults.links import LinkFault, LinkFaultSet
 from zraft.protocol.entries import MAX_FRAME_BYTES
 from zraft.transport.bulk import MAX_BULK_FRAME_BYTES, BulkSockets
 
@@ -44,7 +44,7 @@ class End:
         self.reading = True
         self.chunks: list[InstallSnapshot] = []
         self.events: list[tuple[str, dict[str, object]]] = []
-        self.links = Links(random.Random(me))
+        self.links = LinkFaultSet(random.Random(me))
         self.traced = Traced()
         self._net = net
         self._context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
@@ -274,7 +274,7 @@ def test_fault_rules_act_on_chunks(net: Net, end: Callable[..., End]) -> None:
     kinds = [MESSAGE_KINDS["snapshot"]]
     dice = random.Random(SEED)
 
-    def under(fault: Fault, number: int) -> None:
+    def under(fault: LinkFault, number: int) -> None:
         first.links.add(fault)
         first.sends(2, number)
 

@@ -12,7 +12,7 @@ import pytest
 from zraft import clock
 from zraft.protocol.node import ControlDone, Heal, NodeRequest, Whoami
 from zraft.protocol.supervisor import GetTable
-from zraft.transport.control import ControlSockets, Running, SupervisorGone
+from zraft.transport.control import ControlSockets, RunningSupervisor, SupervisorGone
 
 NODE = """
 import json, sys, zmq
@@ -89,7 +89,9 @@ def test_a_process_that_ended_is_not_waited_for(
         began_ms = clock.now_ms()
         assert said(sockets, endpoint, HEAL, 60_000) == ""
         with pytest.raises(SupervisorGone):
-            sockets.ask_supervisor(Running(popen.pid, endpoint), GetTable(), timeout_ms=60_000)
+            sockets.ask_supervisor(
+                RunningSupervisor(popen.pid, endpoint), GetTable(), timeout_ms=60_000
+            )
         assert clock.now_ms() - began_ms < 30_000
 
 

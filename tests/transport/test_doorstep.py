@@ -13,13 +13,13 @@ import zmq
 
 from tests.support.cluster_files import tcp_cluster_file
 from zraft.cluster.provision import join_listener
-from zraft.cluster.provision.join_listener import Doorstep
+from zraft.cluster.provision.join_listener import JoinListener
 from zraft.errors import ControlError
 from zraft.protocol.supervisor import AskToJoin, JoinOffer
 from zraft.topology.addresses import Known, NodeAddress
-from zraft.topology.hostnames import keep_numbers
+from zraft.topology.hostnames import update_cached_ips
 from zraft.topology.keys import KeyPair, new_key_pair
-from zraft.transport.listeners import Budget
+from zraft.transport.listeners import DescriptorBudget
 from zraft_supervisor import inviting
 from zraft_supervisor.inviting import PendingOffer
 
@@ -62,7 +62,7 @@ def call(
     return PendingOffer(context, zmq.Poller(), directory, caller, CLUSTER, known, request)
 
 
-def outcome(door: Doorstep, pending: PendingOffer) -> JoinOffer:
+def outcome(door: JoinListener, pending: PendingOffer) -> JoinOffer:
     """Let both work until there is one."""
     offer = None
     while offer is None:
@@ -75,7 +75,7 @@ def test_a_new_host_reaches_itself_and_is_called_back(
     port: int, context: zmq.Context[zmq.Socket[bytes]]
 ) -> None:
     """Then it is told what it joins."""
-    with Doorstep(HOST, port, NEW, [INVITING.public]) as door:
+    with JoinListener(HOST, port, NEW, [INVITING.public]) as door:
         assert door.reaches_itself(HOST, 5_000)
         offer = outcome(door, call(context, port, INVITING))
     assert (offer.cluster_id, offer.known.index) == (CLUSTER.cluster_id, 3)
@@ -85,11 +85,11 @@ def test_a_name_is_called_as_soon_as_somebody_has_looked_it_up(
     context: zmq.Context[zmq.Socket[bytes]], tmp_path: Path, port: int
 ) -> None:
     """First it leads to an old number, then to where the new host is."""
-    with Doorstep("new.test", port, NEW, [INVITING.public]) as door:
+    with JoinListener("new.test", port, NEW, [INVITING.public]) as door:
         pending = call(context, port, INVITING, "new.test", tmp_path)
         assert pending.poll() is None
         for number in ("127.0.0.9", "127.0.0.4"):
-            keep_numbers(tmp_path, {"new.test": [number]})
+            update_cached_ips(tmp_path, {"new.test": [number]})
             assert pending.poll() is None
         assert outcome(door, pending).cluster_id == CLUSTER.cluster_id
 
@@ -98,9 +98,9 @@ def test_a_name_that_nobody_knows_is_refused(
     port: int, context: zmq.Context[zmq.Socket[bytes]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The log never hears of it, and libzmq neither."""
-    monkeypatch.setattr(inviting, "CALL_MS", 50)
+    monkeypatch.setattr(inviting, "HELLO_TIMEOUT_MS", 50)
     with (
-        Doorstep(HOST, port, NEW, [INVITING.public]) as door,
+        JoinListener(HOST, port, NEW, [INVITING.public]) as door,
         pytest.raises(ControlError, match=r"cannot resolve new\.test"),
     ):
         outcome(door, call(context, port, INVITING, "new.test"))
@@ -110,9 +110,9 @@ def test_nobody_else_gets_an_answer(
     port: int, context: zmq.Context[zmq.Socket[bytes]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """For the inviting host, that is an address that does not work: the log never hears of it."""
-    monkeypatch.setattr(inviting, "CALL_MS", 300)
+    monkeypatch.setattr(inviting, "HELLO_TIMEOUT_MS", 300)
     refused = pytest.raises(ControlError, match=f"cannot reach {HOST}:{port}")
-    with Doorstep(HOST, port, NEW, [INVITING.public]) as door, refused:
+    with JoinListener(HOST, port, NEW, [INVITING.public]) as door, refused:
         outcome(door, call(context, port, STRANGER))
 
 
@@ -124,17 +124,17 @@ def test_a_new_host_that_answers_nonsense_is_silent(
     answer: bytes,
 ) -> None:
     """Whoever found an invitation could end supervisors otherwise."""
-    monkeypatch.setattr(inviting, "CALL_MS", 300)
+    monkeypatch.setattr(inviting, "HELLO_TIMEOUT_MS", 300)
     monkeypatch.setattr(join_listener, "_encoder", Liar(answer))
     refused = pytest.raises(ControlError, match="cannot reach")
-    with Doorstep(HOST, port, NEW, [INVITING.public]) as door, refused:
+    with JoinListener(HOST, port, NEW, [INVITING.public]) as door, refused:
         outcome(door, call(context, port, INVITING))
 
 
 def test_an_address_at_which_another_process_answers_is_noticed(port: int) -> None:
     """A copy of the directory has the same key; what it hears is not heard here."""
-    with Doorstep(HOST, port, NEW, [INVITING.public]):
-        copy = Doorstep("127.0.0.3", port, NEW, [INVITING.public])
+    with JoinListener(HOST, port, NEW, [INVITING.public]):
+        copy = JoinListener("127.0.0.3", port, NEW, [INVITING.public])
         with copy:
             assert not copy.reaches_itself(HOST, 200)
 
@@ -150,7 +150,7 @@ def test_a_caller_may_hang_up_before_the_answer(port: int, monkeypatch: pytest.M
         return greetings.pop()
 
     monkeypatch.setattr(zmq.Socket, "recv_multipart", receive)
-    with Doorstep(HOST, port, NEW, []) as door:
+    with JoinListener(HOST, port, NEW, []) as door:
         door.serve(0)
         assert not greetings
         monkeypatch.undo()
@@ -159,9 +159,9 @@ def test_a_caller_may_hang_up_before_the_answer(port: int, monkeypatch: pytest.M
 
 def test_a_burst_of_connections_takes_only_a_share_of_the_open_files(port, monkeypatch):
     """The others wait in the backlog, and the host is reached again when they are gone."""
-    budget = Budget(256)
+    budget = DescriptorBudget(256)
     monkeypatch.setattr(join_listener, "current_budget", lambda: budget)
-    with Doorstep(HOST, port, NEW, []) as door:
+    with JoinListener(HOST, port, NEW, []) as door:
         with contextlib.ExitStack() as held:
             before = len(os.listdir("/proc/self/fd"))
             for _ in range(100):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from zraft.transport.reports import REPORT_MS, Garbage
+from zraft.transport.reports import REPORT_MS, InvalidFrameCounter
 
 if TYPE_CHECKING:
     from tests.transport.conftest import Net
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 def test_the_deadline_is_that_of_the_earliest_pending_report() -> None:
     """The loop wakes up for a report that was held back, and not when there is none."""
-    garbage = Garbage(lambda _event, /, **_fields: None)
+    garbage = InvalidFrameCounter(lambda _event, /, **_fields: None)
     for now_ms, reason in ((100, "early"), (300, "late")):
         garbage.count("peer", reason)
         garbage.on_timer(now_ms)

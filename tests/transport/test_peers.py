@@ -20,10 +20,10 @@ from zraft.errors import (
     StorageError,
     SupervisorError,
 )
-from zraft.faults.links import Delivery, Fault
+from zraft.faults.links import Delivery, LinkFault
 from zraft.protocol import wire
 from zraft.protocol.entries import MAX_FRAME_BYTES, EntryCodec
-from zraft.transport.distances import Distances
+from zraft.transport.distances import PeerLatencies
 
 if TYPE_CHECKING:
     from tests.transport.conftest import Net, Node
@@ -75,7 +75,7 @@ def test_a_message_too_large_for_a_frame_is_dropped_and_the_connection_lives(net
 def test_nodes_learn_how_far_away_the_others_are(net: Net) -> None:
     """Both see the same distance, and one host has one clock. No message of Raft comes of it."""
     first, second = net.pair()
-    first.sockets.distances = Distances(0)  # which has waited long enough
+    first.sockets.distances = PeerLatencies(0)  # which has waited long enough
     net.run(lambda: first.sockets.distances.to(2) is not None)
     found = first.sockets.distances.to(2)
     assert found is not None
@@ -87,7 +87,7 @@ def test_nodes_learn_how_far_away_the_others_are(net: Net) -> None:
 
 def test_the_quickest_answer_is_believed() -> None:
     """The others waited somewhere, and nobody knows on which half of the way."""
-    distances = Distances(0)
+    distances = PeerLatencies(0)
     for peer_us, now_us in ((1_000_900, 1800), (1_000_150, 1100), (1_000_500, 1900), (0, 900)):
         distances.on_answer(2, asked_us=1000, now_us=now_us, wall_us=now_us, peer_us=peer_us)
     assert distances.to(2) == (100, 999_100)
@@ -214,7 +214,7 @@ def test_a_fault_with_an_end_is_lifted_and_reported(net: Net) -> None:
     net.run(lambda: second.numbers(1) == [1])
 
 
-class Echoed(Fault):
+class Echoed(LinkFault):
     """Every frame passes twice: at once and 30 ms later."""
 
     kind = "echoed"

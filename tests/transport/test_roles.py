@@ -11,7 +11,7 @@ import pytest
 import zmq
 
 from zraft import clock
-from zraft.faults.links import Links
+from zraft.faults.links import LinkFaultSet
 from zraft.node.admin.control import AdminHandlers, Control
 from zraft.node.admin.faults import LinkFaults
 from zraft.node.clients import ClientSockets
@@ -29,9 +29,9 @@ from zraft.protocol.node import (
     WhoamiReply,
 )
 from zraft.topology.keys import KeyPair, Role, new_key_pair
-from zraft.transport.gate import Gate, Trust
+from zraft.transport.gate import Credentials, ZapHandler
 from zraft.transport.poller import Poller
-from zraft.transport.reports import Garbage
+from zraft.transport.reports import InvalidFrameCounter
 
 if TYPE_CHECKING:
     from tests.transport.conftest import Net
@@ -60,16 +60,18 @@ class Door:
         self.net = net
         self.context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
         self.poller = Poller(sweep_ms=1 << 40)  # a sweep would hide a lost signal
-        self.garbage = Garbage(lambda _event, /, **_fields: None)
-        self.gate = Gate(self.context, net.keys, lambda reason: self.garbage.count("gate", reason))
-        trust = Trust(net.keys.hosts[1], net.keys)
+        self.garbage = InvalidFrameCounter(lambda _event, /, **_fields: None)
+        self.gate = ZapHandler(
+            self.context, net.keys, lambda reason: self.garbage.count("gate", reason)
+        )
+        trust = Credentials(net.keys.hosts[1], net.keys)
         self.clients = ClientSockets(
             self.context,
             self.poller,
             cluster=CLUSTER,
             endpoint_of=lambda _member: None,
             garbage=self.garbage,
-            links=Links(random.Random(1)),
+            links=LinkFaultSet(random.Random(1)),
             trust=trust,
         )
         self.control = Control(

@@ -12,12 +12,12 @@ import pytest
 from zraft import clock
 from zraft.cluster.provision import bootstrap
 from zraft.cluster.provision.hosts_file import new_entries
-from zraft.cluster.provision.join_listener import Doorstep
+from zraft.cluster.provision.join_listener import JoinListener
 from zraft.cluster.supervisors.record import Holder
 from zraft.protocol.supervisor import Hello
 from zraft.topology.addresses import tcp_endpoint
 from zraft.topology.keys import new_key_pair
-from zraft.topology.resolver import Lookups
+from zraft.topology.resolver import ThreadedResolver
 
 HOST = "127.0.0.1"
 LONG_MS = 20_000
@@ -39,7 +39,7 @@ def test_a_question_leaves_no_socket_open(silent: socket.socket, port: int) -> N
     """A host asks every second for as long as it waits, and libzmq allows 1,023 sockets."""
     keys = new_key_pair()
     other = tcp_endpoint(HOST, silent.getsockname()[1], keys.public.hex())
-    with Doorstep(HOST, port, keys, []) as door:
+    with JoinListener(HOST, port, keys, []) as door:
         for _ in range(1_100):
             assert door.ask({other: Hello("")}, keys, timeout_ms=2) == {}
 
@@ -55,11 +55,13 @@ def test_a_supervisor_gets_the_port_in_the_middle_of_a_question(
         (directory / "cluster.toml").touch()
         return Holder(1, "")
 
-    monkeypatch.setattr(Lookups, "begin", lambda _lookups, _names: None)  # no answer ever comes
+    monkeypatch.setattr(
+        ThreadedResolver, "begin", lambda _lookups, _names: None
+    )  # no answer ever comes
     monkeypatch.setattr(bootstrap, "find_supervisor", supervisor_after_the_call)
     monkeypatch.setattr(bootstrap, "ASK_EVERY_MS", LONG_MS)
     hosts = new_entries([f"{HOST}:{port}", f"{HOST}:{silent.getsockname()[1]}", "third.test"])
-    waiting = bootstrap.StandingBy("t", hosts, HOST, {"ZRAFT_HOME": str(tmp_path)}, pytest.fail)
+    waiting = bootstrap.JoinWaiter("t", hosts, HOST, {"ZRAFT_HOME": str(tmp_path)}, pytest.fail)
     began_ms = clock.now_ms()
     waiting.wait()
     assert clock.now_ms() - began_ms < LONG_MS

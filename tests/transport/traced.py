@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from zraft.core.messages import Message
-from zraft.transport.reports import Direction, Frame
+from zraft.transport.reports import Direction, FrameInfo
 
 
-class Traced(list[tuple[Direction, Frame]]):
+class Traced(list[tuple[Direction, FrameInfo]]):
     """What was told; ask for it with `sockets.trace = traced`."""
 
     def takes(self, direction: Direction) -> bool:
@@ -14,7 +14,7 @@ class Traced(list[tuple[Direction, Frame]]):
         del direction
         return True
 
-    def __call__(self, direction: Direction, message: Message | None, frame: Frame) -> None:
+    def __call__(self, direction: Direction, message: Message | None, frame: FrameInfo) -> None:
         """Keep a frame."""
         del message
         self.append((direction, frame))

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from zraft import errors
-from zraft.cli.errors import NO_ERRORS
+from zraft.cli.errors import OTHER_EXIT_CODES
 
 ROOT = Path(__file__).parents[2]
 PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("examples/*.md")])
@@ -77,4 +77,4 @@ def test_the_table_of_exit_codes_agrees_with_the_errors() -> None:
         if isinstance(kind, type) and issubclass(kind, errors.ZraftError)
     }
     assert listed == {name: code for name, code in actual.items() if code != 1}
-    assert rows.keys() == {*actual.values(), *NO_ERRORS}
+    assert rows.keys() == {*actual.values(), *OTHER_EXIT_CODES}

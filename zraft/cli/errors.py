@@ -31,7 +31,7 @@ EXIT_DEGRADED = 10
 EXIT_NO_QUORUM = 11
 EXIT_INTERRUPTED = 130
 
-NO_ERRORS = {
+OTHER_EXIT_CODES = {
     EXIT_OK: "Success.",
     EXIT_INTERNAL: "A bug in zraft, or an unexpected failure.",
     EXIT_CHECK_FAILED: "A check failed: of a history, a simulated run, or a lesson.",

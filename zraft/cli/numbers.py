@@ -18,7 +18,7 @@ _LOWEST, _HIGHEST = -(2**63), 2**63 - 1
 _HIGHEST_SEED = 2**64 - 1
 
 
-class Number(IntRange):
+class IntWithUnits(IntRange):
     """An integer parameter that accepts units, such as `10k` or `64 KiB`."""
 
     def __init__(self, parameter: Any) -> None:
@@ -43,8 +43,8 @@ class Number(IntRange):
         return "" if self.min is None and self.max is None else super()._describe_range()
 
 
-def give_units(parameters: list[Any]) -> None:
-    """Make each `int` parameter a `Number`."""
+def accept_units(parameters: list[Any]) -> None:
+    """Make each `int` parameter a `IntWithUnits`."""
     for parameter in parameters:
         if isinstance(parameter.type, IntParamType):
-            parameter.type = Number(parameter)
+            parameter.type = IntWithUnits(parameter)

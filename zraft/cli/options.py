@@ -22,7 +22,7 @@ from typer.main import get_command
 from zraft.cli.durations import parse_duration_ms
 from zraft.cli.errors import usage_error
 from zraft.cli.etcdctl import equivalent
-from zraft.cli.numbers import give_units
+from zraft.cli.numbers import accept_units
 from zraft.cli.output import MODES, Output
 from zraft.errors import ControlError, ZraftError, did_you_mean
 from zraft.topology.paths import DEFAULT_CLUSTER, ClusterFile, check_cluster_name, cluster_dir
@@ -149,7 +149,7 @@ class ZraftCommand(typer.core.TyperCommand):
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)
-        give_units(self.params)
+        accept_units(self.params)
 
     def get_params(self, ctx: Any) -> list[Any]:
         """Return its own parameters, `--help` and the global flags."""

@@ -36,7 +36,7 @@ Seed = Annotated[
 ]
 
 
-class Aim(NamedTuple):
+class ResolvedTargets(NamedTuple):
     """The nodes that a target resolved to, and the state of the cluster at that moment."""
 
     cluster: Cluster
@@ -61,7 +61,9 @@ class Aim(NamedTuple):
         return "" if status is None else f"{status.role} of term {status.term}"
 
 
-def aim(run: Run, targets: Sequence[str], expect_term: int | None, seed: int | None) -> Aim:
+def resolve_targets(
+    run: Run, targets: Sequence[str], expect_term: int | None, seed: int | None
+) -> ResolvedTargets:
     """Ask all nodes and resolve the targets."""
     from zraft.cluster.control import Cluster
 
@@ -70,4 +72,4 @@ def aim(run: Run, targets: Sequence[str], expect_term: int | None, seed: int | N
     nodes = views(statuses, cluster.table())
     check_term(expect_term, nodes)
     names = resolve(targets, nodes, random.Random(seed))
-    return Aim(cluster, ",".join(targets), names, nodes, statuses)
+    return ResolvedTargets(cluster, ",".join(targets), names, nodes, statuses)

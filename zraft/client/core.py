@@ -49,7 +49,7 @@ from zraft.client.sessions import ClientSession
 from zraft.errors import ControlError, DecodeError, OutcomeUnknown, Withdrawn, ZraftError
 from zraft.machine.session_ops import SessionOp, decode_opened, encode_op
 from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
-from zraft.protocol.request_ids import UNNAMED, WITHOUT_SESSION, Name
+from zraft.protocol.request_ids import NO_WRITE_ID, WITHOUT_SESSION, WriteId
 from zraft.protocol.wire import MAX_CLIENT_FRAME_BYTES, decode_part
 
 ANY_CLUSTER = bytes(8)  # in a request frame: a node of any cluster may reply
@@ -123,7 +123,7 @@ class ClientCore:
         wait_ms: int = 0,
         idempotent: bool = False,
         session: ClientSession | None = None,
-        name: Name = UNNAMED,
+        name: WriteId = NO_WRITE_ID,
     ) -> int:
         """Accept a request and return its id; its outcome will appear in `results`.
 
@@ -477,7 +477,7 @@ class ClientCore:
                 self._finish(
                     pending, outcomes.unknown_by_loss(self._case(pending), name, ago_ms), ""
                 )
-            elif pending.name == UNNAMED:
+            elif pending.name == NO_WRITE_ID:
                 self._begin(pending, now_ms)
             else:
                 self._queue.append(pending)
@@ -538,7 +538,7 @@ class ClientCore:
         if reply.code == Code.SESSION_EXPIRED and pending.session is not None:
             pending.session.expire(pending.name[0])
             if pending.session.is_managed and not pending.unsure:  # so it was never applied
-                pending.name, pending.attempts, pending.refusal = UNNAMED, 0, None
+                pending.name, pending.attempts, pending.refusal = NO_WRITE_ID, 0, None
                 pending.wire_id = self._new_id()
                 self._begin(pending, now_ms)
                 return
@@ -634,14 +634,14 @@ class ClientCore:
     def _lose_target(self, pending: Pending, node: Node, state: str) -> None:
         self._finish(pending, outcomes.target_lost(self._case(pending), node.name, state), "")
 
-    def _case(self, pending: Pending) -> outcomes.Case:
+    def _case(self, pending: Pending) -> outcomes.RequestContext:
         leader = self.nodes.leader
         leader_name = None if leader is None else leader.name
-        return outcomes.Case(
+        return outcomes.RequestContext(
             is_write=pending.is_write,
             request_id=pending.shown_id,
             leader_hint=leader_name,
-            named=pending.name != UNNAMED,
+            named=pending.name != NO_WRITE_ID,
             unsure=pending.unsure,
         )
 

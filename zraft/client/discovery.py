@@ -26,9 +26,9 @@ from zraft.topology.paths import (
     cluster_dir,
     read_cluster,
     read_keys,
-    renew_numbers,
+    refresh_cached_ips,
 )
-from zraft.transport.tcp import is_tcp, leads_nowhere
+from zraft.transport.tcp import is_tcp, is_unresolved
 
 if TYPE_CHECKING:
     from zraft.client.tracking import Tracker
@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 _FILES = ("cluster.toml", KNOWN_FILE, NAMES_FILE)
 
 
-class Found(NamedTuple):
+class DiscoveredCluster(NamedTuple):
     """The members that a client may contact, and the CURVE `keys` that it needs over tcp."""
 
     members: list[Member]
@@ -47,9 +47,9 @@ class Found(NamedTuple):
 
 
 class Discovery:
-    """Keeps a `Found` up to date, without blocking on the network."""
+    """Keeps a `SnapshotListing` up to date, without blocking on the network."""
 
-    def __init__(self, found: Found) -> None:
+    def __init__(self, found: DiscoveredCluster) -> None:
         self.found = found
         self._version: object = None
         self._tracker: Tracker | None = None
@@ -62,7 +62,7 @@ class Discovery:
 
             self._tracker = tracker_of(directory, file)
 
-    def refresh(self) -> Found:
+    def refresh(self) -> DiscoveredCluster:
         """Return the nodes as they are known now: the same object if nothing has changed."""
         directory, tracker = self.found.directory, self._tracker
         if directory is None:
@@ -79,13 +79,13 @@ class Discovery:
         if file.cluster_bytes == self.found.cluster_id:
             members = _reachable(file, self.found.members) or self.found.members
             keys = read_keys(directory, file)
-            self.found = Found(members, file.cluster_bytes, keys, directory, file)
+            self.found = DiscoveredCluster(members, file.cluster_bytes, keys, directory, file)
             self._track()
 
     def renew_addresses(self) -> None:
         """Start resolving the host names, for a later `refresh`."""
         if self.found.directory is not None and self.found.file is not None:
-            renew_numbers(self.found.directory, self.found.file)
+            refresh_cached_ips(self.found.directory, self.found.file)
 
     def close(self) -> None:
         """Stop polling other hosts."""
@@ -106,7 +106,7 @@ def _reachable(file: ClusterFile, before: Sequence[Member] = ()) -> list[Member]
     members = []
     for name in file.names:
         member = Member(file.member_id(name), name, file.endpoint(name, "client"))
-        if not leads_nowhere(member.endpoint):
+        if not is_unresolved(member.endpoint):
             members.append(member)
         elif member.key in last:
             members.append(last[member.key])
@@ -115,7 +115,7 @@ def _reachable(file: ClusterFile, before: Sequence[Member] = ()) -> list[Member]
 
 def find_nodes(
     cluster: str | None, endpoints: str | Sequence[str] | None, environ: Mapping[str, str] | None
-) -> Found:
+) -> DiscoveredCluster:
     """Return the nodes for a new client.
 
     Args:
@@ -131,7 +131,7 @@ def find_nodes(
     if cluster is not None and "://" in cluster:
         cluster, endpoints = None, cluster
     if endpoints is not None:
-        return Found(_members_at(endpoints), ANY_CLUSTER)
+        return DiscoveredCluster(_members_at(endpoints), ANY_CLUSTER)
     environ = os.environ if environ is None else environ
     name = cluster or environ.get("ZRAFT_CLUSTER") or DEFAULT_CLUSTER
     directory = cluster_dir(name, environ).absolute()  # the program may change its directory
@@ -144,7 +144,9 @@ def find_nodes(
             why=f"cannot resolve {hosts}" if hosts else f"{directory} lists none",
             try_="check the network, then try again",
         )
-    return Found(members, file.cluster_bytes, read_keys(directory, file), directory, file)
+    return DiscoveredCluster(
+        members, file.cluster_bytes, read_keys(directory, file), directory, file
+    )
 
 
 def _members_at(endpoints: str | Sequence[str]) -> list[Member]:

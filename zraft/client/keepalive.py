@@ -63,7 +63,7 @@ class Event(Protocol):
         """Return whether the event is set."""
 
 
-class Hold:
+class HeldLease:
     """The holder's view of a lease. `lost` is set if it expires or is revoked before its release.
 
     The coroutines run in the background, for the blocking client in another thread. They share only

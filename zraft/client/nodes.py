@@ -27,7 +27,7 @@ from typing import NamedTuple, Protocol
 
 from zraft.client.pending import Node, State
 
-PATIENCE_MS = 150  # to wait for a connection before trying others
+SLOW_CONNECT_MS = 150  # to wait for a connection before trying others
 SILENCE_MS = 1000  # without a reply to requests in flight, before preferring other nodes
 WATCH_MS = 2000  # the longest that a node holds a watch request without replying
 RECREATE_MS = 2000  # to wait for a connection before recreating its socket
@@ -177,7 +177,7 @@ class NodeTable:
         if waited_ms >= RECREATE_MS:
             node.since_ms = now_ms
             self._connects.append(node.key)
-        node.slow = node.slow or waited_ms >= PATIENCE_MS
+        node.slow = node.slow or waited_ms >= SLOW_CONNECT_MS
         return not node.slow
 
     def on_connected(self, node: Node, now_ms: int) -> None:
@@ -215,7 +215,7 @@ class NodeTable:
         """Handle a request timeout: avoid the node if it has sent no reply since `sent_ms`."""
         if node.waiting_since_ms <= sent_ms:
             self.leave(node)
-            node.silent = node.silent or now_ms - sent_ms >= PATIENCE_MS
+            node.silent = node.silent or now_ms - sent_ms >= SLOW_CONNECT_MS
 
     def next_silence_ms(self) -> int | None:
         """Return when the next node becomes silent unless it answers."""
@@ -227,7 +227,7 @@ class NodeTable:
         times = []
         for node in self.ring:
             if node.state is State.CONNECTING:
-                times.append(node.since_ms + (RECREATE_MS if node.slow else PATIENCE_MS))
+                times.append(node.since_ms + (RECREATE_MS if node.slow else SLOW_CONNECT_MS))
             elif node.state is State.DOWN:
                 times.append(node.retry_ms)
         return min((time for time in times if time > routed_ms), default=None)

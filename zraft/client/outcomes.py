@@ -39,7 +39,7 @@ _READ_BACK = "zraft kv get KEY    # read it back before you write again"
 _READ_STALE = "zraft kv get KEY --consistency stale    # what one node has, which may be stale"
 
 
-class Case(NamedTuple):
+class RequestContext(NamedTuple):
     """The facts about a request that its error message needs."""
 
     is_write: bool
@@ -53,11 +53,11 @@ def _text(reply: Reply) -> str:
     return reply.body.decode(errors="replace")[:500] or f"code {reply.code}"
 
 
-def _tries(case: Case) -> tuple[str, ...]:
+def _tries(case: RequestContext) -> tuple[str, ...]:
     return (_STATUS,) if case.is_write else (_STATUS, _READ_STALE)
 
 
-def refused(case: Case, node: str, reply: Reply) -> ZraftError:
+def refused(case: RequestContext, node: str, reply: Reply) -> ZraftError:
     """Return the error for a final reply that says "not applied"."""
     what = _NOTHING_CHANGED if case.is_write else _NOT_READ
     why = f"{node} says: {_text(reply)}"
@@ -126,31 +126,31 @@ def _compacted(text: str, rest: dict[str, str | None]) -> Compacted:
     return error
 
 
-def unknown_by_reply(case: Case, node: str, reply: Reply) -> OutcomeUnknown:
+def unknown_by_reply(case: RequestContext, node: str, reply: Reply) -> OutcomeUnknown:
     """Return the error for a write that a node forwarded without learning its outcome."""
     what = f"sent to {node} (term {reply.term}), which cannot determine its outcome"
     return _unknown(case, what, f"{node} says: {_text(reply)}")
 
 
-def unknown_by_loss(case: Case, node: str, sent_ms_ago: int) -> OutcomeUnknown:
+def unknown_by_loss(case: RequestContext, node: str, sent_ms_ago: int) -> OutcomeUnknown:
     """Return the error for a write whose connection ended before the answer."""
     why = f"the connection to {node} was lost {sent_ms_ago} ms after it was sent"
     return _unknown(case, f"sent to {node}, but not answered", why)
 
 
-def unknown_by_time(case: Case, node: str, sent_ms_ago: int) -> OutcomeUnknown:
+def unknown_by_time(case: RequestContext, node: str, sent_ms_ago: int) -> OutcomeUnknown:
     """Return the error for a write that was sent but not answered in time."""
     why = f"{node} is paused, cut off, or waits for a majority"
     return _unknown(case, f"sent to {node}, no reply in {sent_ms_ago / 1000:.1f}s", why)
 
 
-def no_session(case: Case, why: str) -> Unavailable:
+def no_session(case: RequestContext, why: str) -> Unavailable:
     """Return the error for a write whose session could not be opened: it was never sent."""
     what = "no session could be opened; the write was not sent, nothing changed"
     return _unavailable(case, what, why)
 
 
-def _unknown(case: Case, what: str, why: str) -> OutcomeUnknown:
+def _unknown(case: RequestContext, what: str, why: str) -> OutcomeUnknown:
     resolve = f"zraft kv resolve {case.request_id}    # find out whether it was applied"
     return OutcomeUnknown(
         f"{what}. {_MAYBE}",
@@ -161,7 +161,7 @@ def _unknown(case: Case, what: str, why: str) -> OutcomeUnknown:
     )
 
 
-def not_read(case: Case, node: str | None, sent_ms_ago: int) -> RequestError:
+def not_read(case: RequestContext, node: str | None, sent_ms_ago: int) -> RequestError:
     """Return the error for a retryable request that timed out; `node` had it in flight."""
     if case.unsure:
         lost = f"no node answered within {sent_ms_ago / 1000:.1f}s"
@@ -170,13 +170,13 @@ def not_read(case: Case, node: str | None, sent_ms_ago: int) -> RequestError:
     return _unavailable(case, _NOT_READ, why)
 
 
-def not_reached(case: Case, waited_ms: int, states: str) -> Unavailable:
+def not_reached(case: RequestContext, waited_ms: int, states: str) -> Unavailable:
     """Return the error for a request that could not be sent to any node."""
     what = f"no node was reached in {waited_ms / 1000:.1f}s; nothing was sent"
     return _unavailable(case, what, states)
 
 
-def target_lost(case: Case, node: str, state: str) -> RequestError:
+def target_lost(case: RequestContext, node: str, state: str) -> RequestError:
     """Return the error for a request to one node only, which cannot be reached."""
     if case.unsure:
         return _unknown(case, "sent, but not answered", f"{node} {state}")
@@ -184,7 +184,7 @@ def target_lost(case: Case, node: str, state: str) -> RequestError:
     return _unavailable(case, what, f"{node} {state}, and the request was for {node} only")
 
 
-def client_closed(case: Case) -> RequestError:
+def client_closed(case: RequestContext) -> RequestError:
     """Return the error for a request that was pending when its client was closed."""
     if case.unsure:
         return _unknown(case, "sent, but not answered", _CLOSED)
@@ -197,7 +197,7 @@ def watch_closed() -> Unavailable:
     return Unavailable("the watch has ended", why=_CLOSED, try_=_NEW_CLIENT)
 
 
-def _unavailable(case: Case, what: str, why: str) -> Unavailable:
+def _unavailable(case: RequestContext, what: str, why: str) -> Unavailable:
     return Unavailable(
         what,
         why=why,

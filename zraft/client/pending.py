@@ -11,7 +11,7 @@ from typing import NamedTuple
 from zraft.client.sessions import ClientSession
 from zraft.errors import ZraftError
 from zraft.protocol.client import Consistency, Flag, Reply
-from zraft.protocol.request_ids import UNNAMED, Name, shown_id
+from zraft.protocol.request_ids import NO_WRITE_ID, WriteId, display_id
 
 _WRITE = int(Consistency.WRITE)
 _SESSION = int(Flag.SESSION)  # operations on a flag make objects
@@ -88,7 +88,7 @@ class Pending:
     stalls: int = 0  # how often a pause of this process postponed the deadline
     idempotent: bool = False  # a write that may be applied twice
     session: ClientSession | None = None  # assigns the request id, and records the outcome
-    name: Name = UNNAMED
+    name: WriteId = NO_WRITE_ID
     opens: ClientSession | None = None
     subscription: Subscription | None = None
     node: Node | None = None
@@ -108,12 +108,12 @@ class Pending:
     @property
     def repeatable(self) -> bool:
         """Whether it may be sent again although it may have been applied."""
-        return self.idempotent or self.name != UNNAMED or not self.is_write
+        return self.idempotent or self.name != NO_WRITE_ID or not self.is_write
 
     @property
     def shown_id(self) -> str:
         """The request id as it is printed."""
-        return shown_id(self.name, self.wire_id)
+        return display_id(self.name, self.wire_id)
 
 
 class Finished(NamedTuple):
@@ -122,7 +122,7 @@ class Finished(NamedTuple):
     request_id: int
     outcome: Reply | ZraftError
     via: str
-    name: Name = UNNAMED
+    name: WriteId = NO_WRITE_ID
 
 
 @dataclass(slots=True, eq=False)

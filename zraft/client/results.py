@@ -16,7 +16,7 @@ from zraft.errors import Busy, DecodeError, NotFound, OutcomeUnknown, Unavailabl
 from zraft.machine.session_ops import Fate, decode_resolution
 from zraft.machine.tuples import TupleResult
 from zraft.protocol.client import STALENESS_UNKNOWN_MS, Answer, Code, Reply
-from zraft.protocol.request_ids import shown_id
+from zraft.protocol.request_ids import display_id
 
 Result = TypeVar("Result", bound=Answer)
 
@@ -77,7 +77,7 @@ def call_result(core: ClientCore, finished: Finished) -> CallResult:
         term=reply.term,
         index=reply.index,
         staleness_ms=age_ms if age_ms < STALENESS_UNKNOWN_MS else None,
-        request_id=shown_id(finished.name, reply.request_id),
+        request_id=display_id(finished.name, reply.request_id),
     )
 
 

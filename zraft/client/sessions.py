@@ -23,7 +23,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import dataclass, field
 
-from zraft.protocol.request_ids import Name
+from zraft.protocol.request_ids import WriteId
 
 MAX_UNKNOWN = 1000
 """How many unknown outcomes can still be resolved; the results of older ones are released."""
@@ -61,7 +61,7 @@ class ClientSession:
         self.wanted.clear()
         self.unknown.clear()
 
-    def end(self) -> Name | None:
+    def end(self) -> WriteId | None:
         """Reset the local state; return the id for a close request, None if none should be sent.
 
         A session that is not open needs no closing. One with pending writes or unknown outcomes
@@ -78,7 +78,7 @@ class ClientSession:
         if session_id == self.session_id:
             self.close()
 
-    def next_name(self) -> Name:
+    def next_name(self) -> WriteId:
         """Return the request id for a new write."""
         sequence = self.next_sequence
         self.next_sequence += 1
@@ -89,7 +89,7 @@ class ClientSession:
         """Return the first sequence whose result is still wanted."""
         return next(iter(self.wanted), self.next_sequence)
 
-    def settle(self, name: Name, now_ms: int, *, known: bool) -> None:
+    def settle(self, name: WriteId, now_ms: int, *, known: bool) -> None:
         """Record the end of a write. One with an unknown outcome can still be resolved."""
         session_id, sequence = name
         if session_id != self.session_id or sequence not in self.wanted:
@@ -103,18 +103,18 @@ class ClientSession:
             oldest = next(iter(self.unknown))
             del self.unknown[oldest], self.wanted[oldest]
 
-    def abandon(self, name: Name) -> None:
+    def abandon(self, name: WriteId) -> None:
         """Release a cancelled write. Once that is acknowledged, a late copy of it is refused."""
         if name[0] == self.session_id:
             self.wanted.pop(name[1], None)
 
-    def abandon_all_but(self, names: Collection[Name]) -> None:
+    def abandon_all_but(self, names: Collection[WriteId]) -> None:
         """Release the results of writes that are neither pending nor of unknown outcome."""
         for sequence in [*self.wanted]:
             if sequence not in self.unknown and (self.session_id, sequence) not in names:
                 del self.wanted[sequence]
 
-    def learn(self, name: Name, now_ms: int) -> None:
+    def learn(self, name: WriteId, now_ms: int) -> None:
         """Record that a write's outcome became known, by resolving or repeating the write."""
         session_id, sequence = name
         if session_id == self.session_id and sequence in self.unknown:

@@ -28,7 +28,7 @@ import zmq
 
 from zraft import clock
 from zraft.client.core import ClientCore
-from zraft.client.discovery import Discovery, Found
+from zraft.client.discovery import DiscoveredCluster, Discovery
 from zraft.client.pending import State
 from zraft.client.threads import Process, original
 from zraft.errors import DecodeError, VersionError
@@ -139,7 +139,7 @@ class Sockets:
 
     def __init__(
         self,
-        found: Found,
+        found: DiscoveredCluster,
         watch: Callable[[Connection], None],
         unwatch: Callable[[Connection], None],
     ) -> None:

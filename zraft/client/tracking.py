@@ -27,9 +27,9 @@ from zraft.protocol.entries import MAX_FRAME_BYTES
 from zraft.protocol.node import GetKnown, KnownReply
 from zraft.storage.files import OS_FILES, write_new_file
 from zraft.topology.addresses import KNOWN_FILE, Known, read_known
-from zraft.topology.hostnames import read_numbers
+from zraft.topology.hostnames import read_cached_ips
 from zraft.topology.paths import ClusterFile, read_cluster, read_keys
-from zraft.transport.tcp import connect, leads_nowhere
+from zraft.transport.tcp import connect, is_unresolved
 
 INTERVAL_MS = 1000
 HOST_INTERVAL_MS = 10_000  # with a node on this host, which tracks the members unless it is down
@@ -89,7 +89,7 @@ class _Members:
             return file
         here = {member.name for member in file.members}
         elsewhere = [one for one in known.members if one.address and one.name not in here]
-        numbers = read_numbers(self.directory)
+        numbers = read_cached_ips(self.directory)
         return msgspec.structs.replace(file, elsewhere=elsewhere, numbers=numbers)
 
     def age_ms(self) -> int:
@@ -146,7 +146,7 @@ def _ask(members: _Members, rng: random.Random) -> bool:
     file = members.read()
     keys = read_keys(members.directory, file)
     endpoints = [file.endpoint(member.name, "ctl") for member in file.elsewhere]
-    endpoints = [endpoint for endpoint in endpoints if not leads_nowhere(endpoint)]
+    endpoints = [endpoint for endpoint in endpoints if not is_unresolved(endpoint)]
     rng.shuffle(endpoints)
     check_descriptors()
     with zmq.Context(io_threads=1) as context, ExitStack() as dealers:

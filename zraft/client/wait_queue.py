@@ -27,7 +27,7 @@ class Place(NamedTuple):
     token: int
 
 
-def line_prefix(kind: str, name: str) -> bytes:
+def recipe_prefix(kind: str, name: str) -> bytes:
     """Return the key prefix of a recipe. No such prefix is a prefix of another one."""
     if not isinstance(name, str):
         raise TypeError(f"the name of a {kind} is a str, not {type(name).__name__}")

@@ -24,14 +24,21 @@ from zraft.machine.base import CommandError, Ctx, StateMachine
 from zraft.machine.load import load_machine
 from zraft.machine.replica import Replica, Section
 from zraft.protocol.entries import EntryCodec
-from zraft.storage.backups import Backup, Note, blaming, open_backup, read_sections, write_backup
+from zraft.storage.backups import (
+    Backup,
+    BackupOrigin,
+    as_backup_error,
+    open_backup,
+    read_sections,
+    write_backup,
+)
 from zraft.storage.directory import Member, open_member
-from zraft.storage.inspection import LogFacts, inspect_log
+from zraft.storage.inspection import LogSummary, inspect_log
 from zraft.storage.segment import corrupt
 from zraft.storage.snapshots.format import parse_snapshot_name
 from zraft.storage.snapshots.reader import read_chunks, read_snapshot_meta
 
-LOOKS = 5  # snapshots may be replaced while they are read
+READ_ATTEMPTS = 5  # snapshots may be replaced while they are read
 
 Progress = Callable[[str], None]
 """Receives a short progress message."""
@@ -44,7 +51,7 @@ def _silent(text: str) -> None:
 def save_backup(
     directory: Path,
     path: Path,
-    note: Note,
+    note: BackupOrigin,
     *,
     index: int,
     writing: bool,
@@ -91,14 +98,14 @@ def verify_backup(path: Path, progress: Progress = _silent) -> Backup:
     backup = open_backup(path)
     meta = backup.meta
     replica = Replica(load_machine(backup.note.machine, backup.note.directory))
-    with blaming(path):
+    with as_backup_error(path):
         _restore(replica, meta, _counted(read_sections(backup), "read", progress), path)
     return backup
 
 
 def replay(
     member: Member,
-    note: Note,
+    note: BackupOrigin,
     *,
     index: int,
     writing: bool,
@@ -110,7 +117,7 @@ def replay(
 
     The commands at `skip` count as refused. `before` gets each index before its entry is applied.
     """
-    for attempt in range(LOOKS):
+    for attempt in range(READ_ATTEMPTS):
         path = _snapshot_before(member, index)
         try:
             replica = Replica(load_machine(note.machine, note.directory))
@@ -126,7 +133,7 @@ def replay(
             continue  # a newer snapshot replaced it
         if replica.applied.index >= log.entries.first_index - 1:
             return replica, _apply(replica, log, member, configuration, index, skip, before)
-        if attempt == LOOKS - 1 or not writing:
+        if attempt == READ_ATTEMPTS - 1 or not writing:
             raise _hole(member, replica.applied.index, log)
     raise StorageError(
         f"{member.directory} cannot be read consistently",
@@ -170,7 +177,7 @@ def _restore(
 
 def _apply(
     replica: Replica,
-    log: LogFacts,
+    log: LogSummary,
     member: Member,
     configuration: Configuration,
     index: int,
@@ -215,13 +222,13 @@ class _Refusing:
         return getattr(self._machine, name)
 
 
-def _hole(member: Member, have: int, log: LogFacts) -> CorruptLogError:
+def _hole(member: Member, have: int, log: LogSummary) -> CorruptLogError:
     start = log.entries.first_index
     why = f"the log starts at {start}, the snapshot ends at {have}"
     return corrupt("a hole between snapshot and log", member.snapshot_directory, 0, why)
 
 
-def _too_short(member: Member, log: LogFacts, index: int) -> StorageError:
+def _too_short(member: Member, log: LogSummary, index: int) -> StorageError:
     damage = log.damage
     if damage is not None:
         return corrupt(damage.what, Path(damage.path), damage.offset, damage.why)

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from zraft.protocol.supervisor import ActionResult, NodeRow
 
 
-class CaughtUp(NamedTuple):
+class CatchUpResult(NamedTuple):
     """One node's catch-up after its start. `entries` and `elapsed_ms` are None if unknown."""
 
     name: str
@@ -30,13 +30,13 @@ class CaughtUp(NamedTuple):
 
 def wait_caught_up(
     cluster: Cluster, results: Sequence[ActionResult], timeout_ms: int
-) -> list[CaughtUp]:
+) -> list[CatchUpResult]:
     """Wait until each started node follows the leader and has applied the leader's commit index.
 
     If a majority is down, there is no leader to catch up with, so it returns immediately. It also
     stops waiting for a node that the supervisor will not restart.
     """
-    from zraft.cluster.conditions import who_leads
+    from zraft.cluster.conditions import leader_status
     from zraft.cluster.view import NotYet
     from zraft.transport.deadlines import Deadline
 
@@ -48,7 +48,7 @@ def wait_caught_up(
 
     def all_have(statuses: Statuses) -> NotYet | None:
         nonlocal goal, seen
-        seen, leader = statuses, who_leads(statuses)
+        seen, leader = statuses, leader_status(statuses)
         if leader is None:
             return None if _majority_is_down(statuses) else NotYet("there is no leader")
         goal = leader.commit if goal is None else goal
@@ -71,7 +71,7 @@ def wait_caught_up(
 
 
 def with_late_failures(
-    cluster: Cluster, results: Sequence[ActionResult], caught: Sequence[CaughtUp]
+    cluster: Cluster, results: Sequence[ActionResult], caught: Sequence[CatchUpResult]
 ) -> list[ActionResult]:
     """Return the results, with a failure for each node that exited before it caught up.
 
@@ -103,13 +103,13 @@ def _failure(row: NodeRow) -> ControlFailure:
 
 def _caught_up(
     name: str, now: NodeStatus | None, reached: NodeStatus | None, goal: int
-) -> CaughtUp:
+) -> CatchUpResult:
     role = None if now is None else now.role
     if reached is None:
-        return CaughtUp(name, role, None, None, done=False)
+        return CatchUpResult(name, role, None, None, done=False)
     restored = reached.restored_index  # None: an older version
     entries = None if restored is None else max(0, goal - restored)
-    return CaughtUp(name, role, entries, reached.uptime_ms, done=True)
+    return CatchUpResult(name, role, entries, reached.uptime_ms, done=True)
 
 
 def _majority_is_down(statuses: Statuses) -> bool:

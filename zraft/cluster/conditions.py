@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Sequence
 
 import msgspec
 
-from zraft.cluster.quorum import Statuses, electorates, judge_quorum, majority
+from zraft.cluster.quorum import Statuses, assess_quorum, electorates, majority
 from zraft.errors import ControlError
 from zraft.protocol.node import NodeStatus
 from zraft.protocol.supervisor import NodeRow, ProcessState
@@ -21,16 +21,16 @@ __all__ = [
     "Leadership",
     "Statuses",
     "check_conditions",
-    "comes_back",
     "electorates",
     "is_settled",
     "last_heard",
+    "leader_status",
     "leadership",
     "lost_quorum",
     "majority",
+    "may_recover",
     "members",
     "unmet",
-    "who_leads",
 ]
 
 
@@ -67,7 +67,7 @@ def leadership(statuses: Statuses) -> Leadership | None:
     return found
 
 
-def who_leads(statuses: Statuses) -> NodeStatus | None:
+def leader_status(statuses: Statuses) -> NodeStatus | None:
     """Return the status of the leader that a majority of its voters follows, or None."""
     found = leadership(statuses)
     return statuses[found.leader] if found is not None else None
@@ -85,7 +85,7 @@ def is_settled(leader: NodeStatus) -> bool:
     return leader.config_committed and not leader.outgoing
 
 
-def comes_back(row: NodeRow, within_ms: int) -> bool:
+def may_recover(row: NodeRow, within_ms: int) -> bool:
     """Return whether an unresponsive node may recover within `within_ms` without intervention."""
     if row.until_ms is not None:  # a timed kill, stop or pause is undone
         return row.until_ms < within_ms
@@ -164,7 +164,7 @@ def _another_leader(statuses: Statuses, wanted: str) -> str:
 
 
 def _quorum(statuses: Statuses, _wanted: str) -> str:
-    return judge_quorum(statuses, who_leads(statuses)).why
+    return assess_quorum(statuses, leader_status(statuses)).why
 
 
 def lost_quorum(statuses: Statuses, up: Collection[str]) -> str:
@@ -184,14 +184,14 @@ def _term(statuses: Statuses, wanted: str) -> str:
 
 
 def _index(statuses: Statuses, wanted: str) -> str:
-    leader = who_leads(statuses)
+    leader = leader_status(statuses)
     if leader is None:
         return _leader(statuses, "")
     return f"the commit index is {leader.commit}" if leader.commit < int(wanted) else ""
 
 
 def _converged(statuses: Statuses, _wanted: str) -> str:
-    leader = who_leads(statuses)
+    leader = leader_status(statuses)
     if leader is None:
         return _leader(statuses, "")
     counted = members(leader, statuses)
@@ -210,7 +210,7 @@ def _converged(statuses: Statuses, _wanted: str) -> str:
 
 
 def _voters(statuses: Statuses, wanted: str) -> str:
-    leader = who_leads(statuses)
+    leader = leader_status(statuses)
     if leader is None:
         return _leader(statuses, "")
     if not is_settled(leader):
@@ -221,7 +221,7 @@ def _voters(statuses: Statuses, wanted: str) -> str:
 
 
 def _learner_caught_up(statuses: Statuses, wanted: str) -> str:
-    leader = who_leads(statuses)
+    leader = leader_status(statuses)
     if leader is None:
         return _leader(statuses, "")
     if wanted not in members(leader, statuses):

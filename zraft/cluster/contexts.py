@@ -97,7 +97,7 @@ def is_old(directory: Path) -> bool:
     return clock.wall_time_ns() - written_ns > OLD_NS
 
 
-def learn(directory: Path, answers: Iterable[KnownReply]) -> None:
+def update_known(directory: Path, answers: Iterable[KnownReply]) -> None:
     """Store the newest of the member lists that nodes returned. Disk errors are ignored."""
     newest = max((answer.known for answer in answers), key=lambda known: known.index, default=None)
     before = read_known(directory)

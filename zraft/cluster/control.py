@@ -24,23 +24,15 @@ from zraft.cluster.conditions import Leadership, check_conditions, leadership
 from zraft.cluster.faults import Faults
 from zraft.cluster.leadership import LeadershipChange, force_election, transfer
 from zraft.cluster.listing import ClusterSummary, list_clusters
-from zraft.cluster.membership import MemberEvent, MemberResult, Members
+from zraft.cluster.membership import MemberEvent, MemberResult, MembershipOperation
 from zraft.cluster.refusals import DEFAULT_NODES, check_platform, check_restartable
 from zraft.cluster.renewal import stop_renewing
-from zraft.cluster.restarts import RestartEvent, RestartResult, Rolling, all_at_once
-from zraft.cluster.supervisors.launch import Wish, ensure_supervisor, wait_for_end
+from zraft.cluster.restarts import RestartEvent, RestartResult, RollingRestart, kill_and_restart_all
+from zraft.cluster.supervisors.launch import LaunchOptions, ensure_supervisor, wait_for_end
 from zraft.cluster.supervisors.ownership import find_owner
 from zraft.cluster.supervisors.record import find_supervisor
 from zraft.cluster.supervisors.remote import Host, ask_hosts, host_of, other_hosts
-from zraft.cluster.up import (
-    ComingUp,
-    Foreground,
-    Settings,
-    UpEvent,
-    UpFailed,
-    UpResult,
-    UpSpec,
-)
+from zraft.cluster.up import Foreground, Settings, UpEvent, UpFailed, UpOperation, UpResult, UpSpec
 from zraft.cluster.view import DEFAULT_TIMEOUT_MS, ClusterView, WaitResult
 from zraft.errors import (
     EXIT_LOCKED,
@@ -137,7 +129,7 @@ class Cluster(ClusterView):
             SupervisorError: no supervisor in time, its lock is held (exit 75).
             UpFailed: some node did not start, or no leader appeared in `timeout_ms`.
         """
-        return ComingUp(spec, environ, progress).run()
+        return UpOperation(spec, environ, progress).run()
 
     @property
     def faults(self) -> Faults:
@@ -200,7 +192,7 @@ class Cluster(ClusterView):
         """Restart all nodes: one after another, the leader last, or all together by SIGKILL."""
         if rolling:
             return self.rolling_restart(timeout_ms=timeout_ms)
-        return all_at_once(self, self.act, timeout_ms)
+        return kill_and_restart_all(self, self.act, timeout_ms)
 
     def rolling_restart(
         self,
@@ -217,7 +209,7 @@ class Cluster(ClusterView):
             Unavailable: no leader, no quorum without the next node, or not in time (exit 6).
             SupervisorError: no supervisor in time (exit 75).
         """
-        return Rolling(self, self.act, timeout_ms, progress).run()
+        return RollingRestart(self, self.act, timeout_ms, progress).run()
 
     # --------------------------------------------------------------------------------- membership
 
@@ -315,9 +307,11 @@ class Cluster(ClusterView):
 
     def _members(
         self, timeout_ms: int, progress: Callable[[MemberEvent], None] | None = None
-    ) -> Members:
+    ) -> MembershipOperation:
         owners = {name: host_of(self.file, name) for name in self.file.names}
-        return Members(self, partial(self._ask_member_host, owners), timeout_ms, progress)
+        return MembershipOperation(
+            self, partial(self._ask_member_host, owners), timeout_ms, progress
+        )
 
     def _ask_member_host(
         self, owners: Mapping[str, Host | None], request: MemberRequest, timeout_ms: int
@@ -421,7 +415,7 @@ class Cluster(ClusterView):
                 progress(step)
 
         while True:
-            options = Wish(self.link, owned=self.owned)
+            options = LaunchOptions(self.link, owned=self.owned)
             found = ensure_supervisor(self._sockets, options, self._environ)
             try:
                 reply = self._sockets.ask_supervisor(

@@ -23,7 +23,7 @@ Part = Literal["heads", "snapshots", "everything"]
 """What to copy: the first and last records of snapshots, whole snapshots, or these and the log."""
 
 WAIT_MS = 5_000
-LOOKS = 5  # files may be replaced while they are copied
+COPY_ATTEMPTS = 5  # files may be replaced while they are copied
 
 
 @contextlib.contextmanager
@@ -40,7 +40,7 @@ def disk_of(cluster: ClusterView, name: str, part: Part) -> Iterator[Path]:
     cluster.file.member_id(name)  # raises for an unknown name
     (files,) = (host for host in cluster.files_elsewhere() if name in host.nodes)
     with tempfile.TemporaryDirectory(prefix="zraft-") as parent:
-        for attempt in range(LOOKS):
+        for attempt in range(COPY_ATTEMPTS):
             directory = Path(parent) / str(attempt) / name
             if _copy(files, name, directory, part):
                 yield directory

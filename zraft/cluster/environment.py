@@ -44,7 +44,7 @@ from zraft.topology.paths import (
     socket_dir,
     state_root,
 )
-from zraft.transport.listeners import Budget, attainable_limit
+from zraft.transport.listeners import DescriptorBudget, attainable_limit
 
 OLDEST_PYTHON = (3, 11)
 SYNCS = 64
@@ -142,9 +142,8 @@ _NEEDS: Mapping[str, Callable[[], object]] = {
 def _open_files() -> Check:
     """Check the hard limit; nodes raise the soft limit themselves."""
     limit = attainable_limit()
-    says = (
-        f"open files: at most {limit} a process, for {Budget(limit).clients.regular} clients a node"
-    )
+    clients = DescriptorBudget(limit).clients.regular
+    says = f"open files: at most {limit} a process, for {clients} clients a node"
     try_ = "raise the hard limit: ulimit -Hn as root, LimitNOFILE in a unit"
     if limit < FILES_ERROR:
         return Check(name="open_files", verdict="error", says=says, try_=try_)

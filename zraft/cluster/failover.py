@@ -30,10 +30,10 @@ from zraft.transport.tcp import connect
 RETRY_MS = 2
 STUCK_MS = 40
 DEADLINE_MS = 400
-AT_ONCE = 2
+MAX_OUTSTANDING = 2
 
 
-class Accepted(NamedTuple):
+class AcceptedWrite(NamedTuple):
     """The first write that was accepted: when it was answered, and in which term."""
 
     mono_ns: int
@@ -78,11 +78,11 @@ class WriteProbe:
     ) -> None:
         self._context.destroy(linger=0)
 
-    def first_accepted(self, timeout_ms: int) -> Accepted | None:
+    def first_accepted(self, timeout_ms: int) -> AcceptedWrite | None:
         """Return the first accepted write, or None if none was accepted in time."""
         end_ms = clock.monotonic_ms() + timeout_ms
         while self._nodes and (now_ms := clock.monotonic_ms()) < end_ms:
-            asked = [self._nodes[i] for i in range(min(AT_ONCE, len(self._nodes)))]
+            asked = [self._nodes[i] for i in range(min(MAX_OUTSTANDING, len(self._nodes)))]
             for node in asked:
                 if now_ms >= node.next_ms:
                     self._send(node, now_ms)
@@ -118,7 +118,7 @@ class WriteProbe:
             return
         node.waits_for = self._next_id
 
-    def _receive(self, node: _Survivor) -> Accepted | None:
+    def _receive(self, node: _Survivor) -> AcceptedWrite | None:
         """Read a node's replies. After a refusal, schedule another barrier."""
         while True:
             try:
@@ -132,15 +132,15 @@ class WriteProbe:
                 continue
             for reply in replies:
                 if reply.code == Code.OK:
-                    return Accepted(mono_ns, reply.term)
+                    return AcceptedWrite(mono_ns, reply.term)
                 if reply.request_id == node.waits_for:
                     node.waits_for = 0
                     node.next_ms = clock.monotonic_ms() + RETRY_MS
 
 
-def measured(
+def failover_timings(
     started_ns: int,
-    accepted: Accepted,
+    accepted: AcceptedWrite,
     after: Mapping[str, NodeStatus | None],
 ) -> dict[str, Any]:
     """Return the timings of a failover in ms since the signal; None for phases that did not run."""

@@ -41,7 +41,7 @@ from zraft.protocol.supervisor import (
 from zraft.transport.control import error_of
 
 CLI = "cli"
-VERB_MS = 20_000
+REQUEST_TIMEOUT_MS = 20_000
 
 Link = tuple[str, str]
 AskOwners = Callable[
@@ -294,7 +294,7 @@ class Faults:
         requests: dict[Host | None, SupervisorRequest] = dict.fromkeys(hosts, remote)
         if self._cluster.file.members:
             requests[None] = request
-        replies = self._ask_owners(requests, VERB_MS)
+        replies = self._ask_owners(requests, REQUEST_TIMEOUT_MS)
         done = [reply for reply in replies.values() if isinstance(reply, FaultsReply)]
         failures = {h: reply for h, reply in replies.items() if isinstance(reply, ControlFailure)}
         refused = [one for one in failures.values() if one.code not in {SILENT, UNKNOWN}]
@@ -302,7 +302,9 @@ class Faults:
             refused = [one for one in refused if one.code != NotFound.code]  # nothing to end there
         if refused or not done:
             if done and isinstance(request, PutFault):
-                self._ask_owners(dict.fromkeys(requests, HealFaults(ids=[request.id])), VERB_MS)
+                self._ask_owners(
+                    dict.fromkeys(requests, HealFaults(ids=[request.id])), REQUEST_TIMEOUT_MS
+                )
             raise error_of((refused or [*failures.values()])[0])
         if isinstance(remote, PutFault) and remote.lease:
             keep_renewing(self._cluster.link, self._environ)

@@ -11,7 +11,7 @@ from typing import NamedTuple
 import msgspec
 
 from zraft import clock
-from zraft.cluster.conditions import Statuses, unmet, who_leads
+from zraft.cluster.conditions import Statuses, leader_status, unmet
 from zraft.cluster.view import ClusterView, NotYet
 from zraft.errors import Unavailable
 from zraft.protocol.node import (
@@ -62,7 +62,7 @@ def transfer(cluster: ClusterView, to: str, timeout_ms: int, *, wait: bool) -> L
     deadline = Deadline(timeout_ms)
 
     def begin(statuses: Statuses) -> _StartedTransfer | NotYet:
-        leader = who_leads(statuses)
+        leader = leader_status(statuses)
         if leader is None:
             return NotYet(unmet("leader", statuses))
         started_ns = clock.monotonic_ns()
@@ -98,7 +98,7 @@ def force_election(
         ControlError, NotRunning, Unavailable: as `ClusterView.ask`; or no leader in time.
     """
     deadline = Deadline(timeout_ms)
-    before = who_leads(cluster.statuses())
+    before = leader_status(cluster.statuses())
     started_ns = clock.monotonic_ns()
     message = getattr(cluster.ask(name, request), "message", "")
     if not wait:
@@ -119,7 +119,7 @@ def _next_leader(
     term = before.term if before is not None else 0
 
     def has_new_leader(statuses: Statuses) -> LeadershipChange | NotYet:
-        leader = who_leads(statuses)
+        leader = leader_status(statuses)
         if leader is None:
             return NotYet(unmet("leader", statuses))
         if leader.term > term:

@@ -18,14 +18,7 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
-from zraft.cluster.conditions import (
-    Statuses,
-    is_settled,
-    majority,
-    members,
-    unmet,
-    who_leads,
-)
+from zraft.cluster.conditions import Statuses, is_settled, leader_status, majority, members, unmet
 from zraft.cluster.leadership import NOT_LEADER
 from zraft.cluster.supervisors.remote import Host, host_of
 from zraft.cluster.view import ClusterView, NotYet
@@ -95,21 +88,25 @@ def ignore(_event: MemberEvent) -> None:
     """Discard a progress event."""
 
 
-class Named(NamedTuple):
+class ConfiguredMember(NamedTuple):
     """A member's name and id in the leader's configuration."""
 
     name: str
     member_id: str
 
 
-def configured(leader: NodeStatus) -> set[Named]:
+def configured(leader: NodeStatus) -> set[ConfiguredMember]:
     """Return all members of the leader's newest configuration."""
     names = {*leader.voters, *leader.outgoing, *leader.learners}
-    found = {Named(peer.name, peer.member_id) for peer in leader.peers if peer.name in names}
-    return found | ({Named(leader.name, leader.member_id)} if leader.name in names else set())
+    found = {
+        ConfiguredMember(peer.name, peer.member_id) for peer in leader.peers if peer.name in names
+    }
+    return found | (
+        {ConfiguredMember(leader.name, leader.member_id)} if leader.name in names else set()
+    )
 
 
-def has(leader: NodeStatus, member_id: str) -> bool:
+def has_member(leader: NodeStatus, member_id: str) -> bool:
     """Return whether a member id is in the leader's newest configuration."""
     return any(member.member_id == member_id for member in configured(leader))
 
@@ -128,7 +125,7 @@ def would_lose_quorum(name: str, leader: NodeStatus, up: Collection[str]) -> str
     )
 
 
-class Members:
+class MembershipOperation:
     """One membership operation on one cluster. Use `Cluster.add_node` and its siblings."""
 
     def __init__(
@@ -212,10 +209,10 @@ class Members:
         file = self._cluster.reload()
         self._owner = host_of(file, name)
         member_id = f"{file.member_id(name):016x}"
-        if has(self._leader, member_id):
+        if has_member(self._leader, member_id):
             self._check_quorum("remove", name, force=force)
             spec = ChangeSpec(kind="remove", name=name, member_id=member_id)
-            self._change([spec], lambda leader: not has(leader, member_id))
+            self._change([spec], lambda leader: not has_member(leader, member_id))
         self._report(MemberEvent(kind="out", name=name))
         config = self._leader
         request = DropMember(
@@ -263,7 +260,7 @@ class Members:
         def is_in(leader: NodeStatus) -> bool:
             if promote:
                 return name in leader.voters or name in leader.joining
-            return has(leader, member_id) and len([*_named(leader, name)]) == 1
+            return has_member(leader, member_id) and len([*_named(leader, name)]) == 1
 
         caught_up_ms = None
         while True:
@@ -293,7 +290,7 @@ class Members:
 
         def done(statuses: Statuses) -> NotYet | None:
             nonlocal refused_ms
-            leader = who_leads(statuses)
+            leader = leader_status(statuses)
             if leader is None:
                 refused_ms = None
                 return NotYet(unmet("leader", statuses))
@@ -346,11 +343,11 @@ class Members:
 
         def caught_up(statuses: Statuses) -> int | NotYet | None:
             nonlocal goal, shown
-            leader = who_leads(statuses)
+            leader = leader_status(statuses)
             if leader is None:
                 return NotYet(unmet("leader", statuses))
             self._leader = leader
-            if not has(leader, member_id) and is_settled(leader):
+            if not has_member(leader, member_id) and is_settled(leader):
                 return None
             peer = _peer(leader, member_id)
             goal = leader.commit if goal is None else goal
@@ -423,7 +420,7 @@ class Members:
 
     def _has_role(self, name: str, member_id: str, *, learner: bool) -> bool:
         """Return whether a member already has the requested role."""
-        if not has(self._leader, member_id):
+        if not has_member(self._leader, member_id):
             return False
         if learner:
             return self._is_learner(self._leader, name)
@@ -434,7 +431,7 @@ class Members:
         return name in leader.learners and name not in {*leader.joining, *leader.outgoing}
 
     def _check_member(self, name: str, member_id: str) -> None:
-        if not has(self._leader, member_id):
+        if not has_member(self._leader, member_id):
             raise MembershipRefused(
                 f"{name} is not a member; nothing was changed",
                 why=f"the members are {', '.join(sorted(members(self._leader, {})))}",
@@ -451,7 +448,7 @@ class Members:
             return
 
         def can_go(statuses: Statuses) -> NotYet | None:
-            self._leader = who_leads(statuses) or self._leader
+            self._leader = leader_status(statuses) or self._leader
             up = {other for other, status in statuses.items() if status is not None}
             why = would_lose_quorum(name, self._leader, up)
             if not why or name not in self._leader.voters:
@@ -513,7 +510,7 @@ class Members:
         )
 
 
-def _named(leader: NodeStatus, name: str) -> set[Named]:
+def _named(leader: NodeStatus, name: str) -> set[ConfiguredMember]:
     return {member for member in configured(leader) if member.name == name}
 
 

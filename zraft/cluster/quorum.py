@@ -55,7 +55,7 @@ def electorates(leader: NodeStatus, statuses: Statuses) -> list[list[str]]:
     return found or [[*statuses]]
 
 
-def judge_quorum(statuses: Statuses, leader: NodeStatus | None) -> Quorum:
+def assess_quorum(statuses: Statuses, leader: NodeStatus | None) -> Quorum:
     """Return the verdict. `leader` is the one that a majority names, which may be out of date."""
     answers = {name: status for name, status in statuses.items() if status is not None}
     newest = leader or max(answers.values(), key=lambda status: status.config_index, default=None)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Collection
 
-from zraft.cluster.conditions import Statuses, unmet, who_leads
+from zraft.cluster.conditions import Statuses, leader_status, unmet
 from zraft.cluster.failures import has_failed, why_not_serving
 from zraft.cluster.view import ClusterView, NotYet
 from zraft.errors import Unavailable
@@ -37,7 +37,7 @@ def wait_for_replay(
     goal = max(leader.commit, min(leader.restored_index or 0, leader.last_index))
 
     def replayed(statuses: Statuses) -> Statuses | NotYet:
-        if who_leads(statuses) is None:
+        if leader_status(statuses) is None:
             is_hopeless = view.need_help(statuses, deadline) & {*started}
             return statuses if is_hopeless else NotYet(unmet("leader", statuses))
         for status in filter(None, statuses.values()):

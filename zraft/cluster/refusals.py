@@ -40,7 +40,7 @@ def check_nodes(nodes: int) -> None:
         )
 
 
-def check_place(link: Path, data: Path | None, *, ephemeral: bool) -> None:
+def check_data_dir(link: Path, data: Path | None, *, ephemeral: bool) -> None:
     """Refuse an unusable or conflicting data directory: ControlError (exit 2).
 
     Args:

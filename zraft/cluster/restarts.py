@@ -15,7 +15,7 @@ from typing import Literal, Protocol
 
 import msgspec
 
-from zraft.cluster.conditions import Statuses, leadership, majority, unmet, who_leads
+from zraft.cluster.conditions import Statuses, leader_status, leadership, majority, unmet
 from zraft.cluster.leadership import transfer
 from zraft.cluster.refusals import check_restartable
 from zraft.cluster.view import ClusterView, NotYet
@@ -55,7 +55,7 @@ class RestartResult(msgspec.Struct, frozen=True, kw_only=True):
 Progress = Callable[[RestartEvent], None]
 
 
-class Act(Protocol):
+class ActFunction(Protocol):
     """The signature of `Cluster.act`."""
 
     def __call__(
@@ -74,13 +74,13 @@ def ignore(_event: RestartEvent) -> None:
     """Discard a progress event."""
 
 
-class Rolling:
+class RollingRestart:
     """One rolling restart. `results` has what was done, also when `run` raises."""
 
     def __init__(
         self,
         cluster: ClusterView,
-        act: Act,
+        act: ActFunction,
         timeout_ms: int,
         progress: Progress | None = None,
     ) -> None:
@@ -116,7 +116,7 @@ class Rolling:
             if result.failure is not None:
                 break  # do not take down a second node
             self._wait_until_caught_up(name)
-        leader = who_leads(self._cluster.statuses())
+        leader = leader_status(self._cluster.statuses())
         return RestartResult(
             results=self.results,
             handovers_ms=self.handovers_ms,
@@ -161,7 +161,7 @@ class Rolling:
 
         def dispensable(statuses: Statuses) -> NotYet | None:
             found = leadership(statuses)
-            leader = who_leads(statuses)
+            leader = leader_status(statuses)
             if found is None or leader is None:
                 return NotYet(unmet("leader", statuses))
             voters = leader.voters or self._cluster.file.names
@@ -181,7 +181,7 @@ class Rolling:
 
         def caught_up(statuses: Statuses) -> NotYet | None:
             nonlocal goal
-            leader = who_leads(statuses)
+            leader = leader_status(statuses)
             status = statuses.get(name)
             if leader is None:
                 return NotYet(unmet("leader", statuses))
@@ -216,7 +216,7 @@ def _names(names: Iterable[str]) -> str:
     return ", ".join(sorted(names)) or "none"
 
 
-def all_at_once(cluster: ClusterView, act: Act, timeout_ms: int) -> RestartResult:
+def kill_and_restart_all(cluster: ClusterView, act: ActFunction, timeout_ms: int) -> RestartResult:
     """SIGKILL every node that should be running, start them all, and wait for a leader.
 
     Raises:

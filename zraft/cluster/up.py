@@ -19,19 +19,19 @@ from typing import Literal
 
 import msgspec
 
-from zraft.cluster.conditions import unmet, who_leads
+from zraft.cluster.conditions import leader_status, unmet
 from zraft.cluster.failures import has_failed, why_not_serving
 from zraft.cluster.readiness import wait_for_level, wait_for_replay
-from zraft.cluster.refusals import check_nodes, check_place, check_platform, check_same
+from zraft.cluster.refusals import check_data_dir, check_nodes, check_platform, check_same
 from zraft.cluster.supervisors.launch import (
-    Found,
-    Wish,
+    LaunchOptions,
+    SupervisorHandle,
     ensure_supervisor,
     greet,
     reap,
     wait_for_end,
 )
-from zraft.cluster.supervisors.remote import SILENT, Asked, ask_hosts, other_hosts
+from zraft.cluster.supervisors.remote import SILENT, HostRequests, ask_hosts, other_hosts
 from zraft.cluster.view import DEFAULT_TIMEOUT_MS, ClusterView
 from zraft.core.model import quorum_size
 from zraft.errors import (
@@ -191,7 +191,7 @@ class Foreground(OwnSupervisor):
             os.kill(self.pid, number)  # our child, not reaped yet, so the pid cannot be reused
 
 
-class ComingUp:
+class UpOperation:
     """One execution of `Cluster.up`."""
 
     def __init__(
@@ -232,7 +232,7 @@ class ComingUp:
         )
         if spec.nodes is not None:
             check_nodes(spec.nodes)
-        check_place(self._link, self._data, ephemeral=spec.ephemeral)
+        check_data_dir(self._link, self._data, ephemeral=spec.ephemeral)
         with contextlib.suppress(NotRunning):
             cluster = read_cluster(self._link)
             check_same(self._up, cluster)
@@ -249,7 +249,7 @@ class ComingUp:
             with _stopped_if_it_fails(own):
                 return self._finish(self._with_others(reply, pending), own)
 
-    def _start_remote(self) -> Asked | None:
+    def _start_remote(self) -> HostRequests | None:
         """Ask the supervisors of other hosts to start their nodes, without waiting for replies."""
         if self._others is None:
             return None
@@ -264,7 +264,7 @@ class ComingUp:
         }
         return ask_hosts(self._sockets, starts)
 
-    def _with_others(self, reply: UpReply, pending: Asked | None) -> UpReply:
+    def _with_others(self, reply: UpReply, pending: HostRequests | None) -> UpReply:
         """Merge the replies of the other hosts into that of the local supervisor."""
         if pending is None or self._others is None:
             return reply
@@ -294,7 +294,7 @@ class ComingUp:
                 created=False, started=[], already_running=[], left_paused=[], rows=[]
             )
             return nothing, None
-        options = Wish(self._link, self._data, self._spec.ephemeral, self._owned)
+        options = LaunchOptions(self._link, self._data, self._spec.ephemeral, self._owned)
         while True:
             found = ensure_supervisor(self._sockets, options, self._environ)
             if found.popen is not None:
@@ -326,7 +326,7 @@ class ComingUp:
             exit_code=EXIT_LOCKED,
         )
 
-    def _ask_once(self, found: Found) -> UpReply:
+    def _ask_once(self, found: SupervisorHandle) -> UpReply:
         reply = self._sockets.ask_supervisor(
             found.running,
             self._up,
@@ -341,7 +341,7 @@ class ComingUp:
             exit_code=EXIT_LOCKED,
         )
 
-    def _wait_if_nothing_is_left(self, found: Found) -> None:
+    def _wait_if_nothing_is_left(self, found: SupervisorHandle) -> None:
         """Wait for a supervisor that refused to create the cluster to exit and clean up."""
         if not (self._link / "cluster.toml").exists():
             wait_for_end(found.running.pid, 2_000)
@@ -390,9 +390,9 @@ class ComingUp:
             statuses = wait_for_replay(view, leader, reply.started, deadline, report_replay)
         except Unavailable as error:
             reply.warnings.append(error.why)
-            return who_leads(view.statuses()), error.why
+            return leader_status(view.statuses()), error.why
         wait_for_level(view, statuses, deadline.left_ms)
-        return who_leads(statuses), unmet("leader", statuses)
+        return leader_status(statuses), unmet("leader", statuses)
 
     def _result(self, cluster: ClusterFile, reply: UpReply, leader: NodeStatus | None) -> UpResult:
         for warning in reply.warnings:

@@ -19,21 +19,21 @@ from zraft import clock
 from zraft.cluster.conditions import (
     Statuses,
     check_conditions,
-    comes_back,
     last_heard,
+    leader_status,
     lost_quorum,
+    may_recover,
     unmet,
-    who_leads,
 )
-from zraft.cluster.contexts import NOT_ASKED, is_context, is_old, learn, may_ask_supervisors
+from zraft.cluster.contexts import NOT_ASKED, is_context, is_old, may_ask_supervisors, update_known
 from zraft.cluster.failures import with_reason
 from zraft.cluster.supervisors.files import HostFiles
 from zraft.cluster.supervisors.launch import greet
 from zraft.cluster.supervisors.ownership import find_owner
 from zraft.cluster.supervisors.record import rows_without_supervisor
 from zraft.cluster.supervisors.remote import (
-    NOWHERE,
     TABLE_MS,
+    UNRESOLVED,
     Host,
     host_of,
     other_hosts,
@@ -61,13 +61,13 @@ from zraft.protocol.supervisor import (
     TableReply,
 )
 from zraft.topology.paths import ClusterFile, cluster_dir, read_cluster
-from zraft.transport.control import ControlSockets, Question, SupervisorGone, error_of
+from zraft.transport.control import ControlSockets, PendingRequests, SupervisorGone, error_of
 from zraft.transport.deadlines import Deadline, IdleTimeout, ProgressMeter
 
 DEFAULT_TIMEOUT_MS = IdleTimeout(30_000)
 TABLE_TIMEOUT_MS = 2_000
 ASK_MS = 500  # how long one poll waits for a node's status
-LOOK_MS = 20  # the interval between polls
+POLL_MS = 20  # the interval between polls
 
 T = TypeVar("T")
 
@@ -129,7 +129,9 @@ class ClusterView:
         """
         if is_context(self.file) and (now or is_old(self.directory)):
             answers = self.ask_all(self.file.names, GetKnown(), timeout_ms=ASK_MS)
-            learn(self.directory, [one for one in answers.values() if isinstance(one, KnownReply)])
+            update_known(
+                self.directory, [one for one in answers.values() if isinstance(one, KnownReply)]
+            )
             self.reload()
 
     def reload(self) -> ClusterFile:
@@ -253,7 +255,7 @@ class ClusterView:
         for host in other_hosts(self.file):
             for name in host.nodes:
                 row = silent_row(host, name)
-                if host not in asked and not row.message.startswith(NOWHERE):
+                if host not in asked and not row.message.startswith(UNRESOLVED):
                     row = msgspec.structs.replace(row, message=NOT_ASKED)
                 missing[name] = row
         return {name: rows.get(name) or missing[name] for name in self.file.names} | rows
@@ -276,7 +278,7 @@ class ClusterView:
 
     def _ask_elsewhere(
         self, hosts: list[Host], request: GetTable | GetFaults
-    ) -> Question[SupervisorReply]:
+    ) -> PendingRequests[SupervisorReply]:
         """Send a request to the supervisors of other hosts, without waiting for replies."""
         return self._sockets.ask_supervisors({host.supervisor: request for host in hosts})
 
@@ -311,7 +313,7 @@ class ClusterView:
             reasons = {condition: unmet(condition, statuses) for condition in conditions}
             if any(reasons.values()):
                 return NotYet("; ".join(f"{name}: {why}" for name, why in reasons.items() if why))
-            leader = who_leads(statuses)
+            leader = leader_status(statuses)
             return WaitResult(
                 elapsed_ms=deadline.elapsed_ms,
                 leader=leader.name if leader is not None else None,
@@ -329,7 +331,7 @@ class ClusterView:
         """
 
         def has_leader(statuses: Statuses) -> NodeStatus | NotYet:
-            leader = who_leads(statuses)
+            leader = leader_status(statuses)
             if leader is not None:
                 return leader
             down = self.need_help(statuses, deadline)
@@ -352,7 +354,7 @@ class ClusterView:
         return {
             name
             for name in unresponsive
-            if name not in rows or not comes_back(rows[name], deadline.left_ms)
+            if name not in rows or not may_recover(rows[name], deadline.left_ms)
         }
 
     def watch(
@@ -392,4 +394,4 @@ class ClusterView:
                 )
             if waiting is not None:
                 waiting(found.why)
-            clock.pause(min(LOOK_MS, deadline.left_ms))
+            clock.pause(min(POLL_MS, deadline.left_ms))

@@ -26,7 +26,7 @@ from zraft.core.model import (
 )
 
 
-class Refusal(Enum):
+class ChangeRefusal(Enum):
     """Why a change of membership was refused."""
 
     NOT_LEADER = "not_leader"
@@ -46,7 +46,7 @@ class Refusal(Enum):
 class ChangeRefused(NamedTuple):
     """A change that was refused; `member` is the member of the step that caused it."""
 
-    reason: Refusal
+    reason: ChangeRefusal
     member: MemberId = NOBODY
 
 
@@ -63,12 +63,12 @@ def changed(
     voters, learners = {*configuration.voters}, {*configuration.learners}
     joining = {*configuration.joining}
     if not changes:
-        return ChangeRefused(Refusal.NOTHING)
+        return ChangeRefused(ChangeRefusal.NOTHING)
     seen: set[MemberId] = set()
     for kind, member in changes:
         member_id = member.member_id
         if member_id in seen:
-            return ChangeRefused(Refusal.TWICE, member_id)
+            return ChangeRefused(ChangeRefusal.TWICE, member_id)
         seen.add(member_id)
         if kind is ChangeKind.UPDATE:
             refusal = _update_refusal(configuration, member)
@@ -77,13 +77,13 @@ def changed(
         if refusal is not None:
             return ChangeRefused(refusal, member_id)
     if not voters:
-        return ChangeRefused(Refusal.NO_VOTER_LEFT)
+        return ChangeRefused(ChangeRefusal.NO_VOTER_LEFT)
     members = _members(configuration, changes)
     taken = _name_taken(members, voters | learners)
     if taken is not None:
-        return ChangeRefused(Refusal.NAME_TAKEN, taken)
+        return ChangeRefused(ChangeRefusal.NAME_TAKEN, taken)
     if len(voters | learners | {*configuration.voters}) > MAX_MEMBERS:
-        return ChangeRefused(Refusal.TOO_MANY)
+        return ChangeRefused(ChangeRefusal.TOO_MANY)
     new_voters = tuple(sorted(voters))
     new = Configuration(
         voters=new_voters,
@@ -100,18 +100,18 @@ def _step(
     voters: set[MemberId],
     learners: set[MemberId],
     joining: set[MemberId],
-) -> Refusal | None:
+) -> ChangeRefusal | None:
     """Apply one step to the three sets, or return why it is refused."""
     is_member = member in voters or member in learners
     if kind in (ChangeKind.ADD, ChangeKind.ADD_LEARNER):
         if is_member:
-            return Refusal.ALREADY_SO
+            return ChangeRefusal.ALREADY_SO
         learners.add(member)
         if kind is ChangeKind.ADD:
             joining.add(member)
         return None
     if not is_member:
-        return Refusal.UNKNOWN_MEMBER
+        return ChangeRefusal.UNKNOWN_MEMBER
     waits = member in joining
     joining.discard(member)
     if kind is ChangeKind.REMOVE:
@@ -120,22 +120,22 @@ def _step(
         return None
     if kind is ChangeKind.PROMOTE:
         if member in voters:
-            return Refusal.ALREADY_SO
+            return ChangeRefusal.ALREADY_SO
         learners.discard(member)
         voters.add(member)
         return None
     if member in learners and not waits:
-        return Refusal.ALREADY_SO
+        return ChangeRefusal.ALREADY_SO
     voters.discard(member)
     learners.add(member)
     return None
 
 
-def _update_refusal(configuration: Configuration, member: MemberInfo) -> Refusal | None:
+def _update_refusal(configuration: Configuration, member: MemberInfo) -> ChangeRefusal | None:
     """Return why an update of a member's name, address or key is refused, or None."""
     if member.member_id not in configuration.everybody:
-        return Refusal.UNKNOWN_MEMBER
-    return Refusal.ALREADY_SO if member in configuration.members else None
+        return ChangeRefusal.UNKNOWN_MEMBER
+    return ChangeRefusal.ALREADY_SO if member in configuration.members else None
 
 
 def _members(
@@ -173,7 +173,7 @@ def final(joint: Configuration) -> Configuration:
     return new._replace(members=_infos_of({m.member_id: m for m in joint.members}, new))
 
 
-class Configurations:
+class ConfigurationHistory:
     """The configurations in the log, oldest first; never empty.
 
     The first one is from before the first entry that is kept; each later one is in an entry.

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from zraft.core.configuration import Configurations
+from zraft.core.configuration import ConfigurationHistory
 from zraft.core.messages import (
     AppendEntries,
     InstallSnapshot,
@@ -38,15 +38,15 @@ from zraft.core.notices import (
     Removed,
 )
 from zraft.core.progress import CatchUp, Progress
-from zraft.core.state import Leaving, RaftState
+from zraft.core.state import LeavingPeer, RaftState
 
-FROM_ANYBODY = (AppendEntries, InstallSnapshot, RequestVote, TimeoutNow)
+FROM_NON_MEMBERS = (AppendEntries, InstallSnapshot, RequestVote, TimeoutNow)
 """Messages accepted from non-members: a leader or candidate may have a newer configuration."""
 
 
-def recovered_configurations(recovered: Recovered, codec: EntryCodec) -> Configurations:
+def recovered_configurations(recovered: Recovered, codec: EntryCodec) -> ConfigurationHistory:
     """Return the configurations of a log read from disk: the base, and those in entries."""
-    configurations = Configurations(recovered.configuration)
+    configurations = ConfigurationHistory(recovered.configuration)
     first_index = recovered.entries.first_index
     for position, configuration in codec.configurations(recovered.entries.payloads):
         index = first_index + position
@@ -55,9 +55,9 @@ def recovered_configurations(recovered: Recovered, codec: EntryCodec) -> Configu
     return configurations
 
 
-def is_heard(st: RaftState, message: Message) -> bool:
+def accepts_message(st: RaftState, message: Message) -> bool:
     """Return whether to handle a message: most kinds are accepted only from members."""
-    if isinstance(message, FROM_ANYBODY):
+    if isinstance(message, FROM_NON_MEMBERS):
         return True
     src, leadership = message.src, st.leadership
     if leadership is not None:
@@ -209,5 +209,5 @@ def follow(st: RaftState, next_index: int) -> None:
     for peer, known in old.items():
         if peer not in progress:
             known.catch_up = None
-            leadership.leaving[peer] = Leaving(known, configuration.index)
+            leadership.leaving[peer] = LeavingPeer(known, configuration.index)
     leadership.progress = progress

@@ -239,7 +239,7 @@ class Raft:
         """
         st = self._enter(now_ms)
         assert message.dst == st.me, (message.dst, st.me)
-        if message.src == st.me or not membership.is_heard(st, message):
+        if message.src == st.me or not membership.accepts_message(st, message):
             return
         if st.hint is not None and not election.is_granted_answer(message):
             election.cancel_hint(st, message.src, message.term)

@@ -22,7 +22,7 @@ from zraft.core.model import NOBODY, Reason
 from zraft.core.notices import ReadRetried
 from zraft.core.ready import ReadState
 from zraft.core.rounds import confirmed_round, next_round
-from zraft.core.state import FAR_MS, AskedRead, Leadership, PendingRead, RaftState
+from zraft.core.state import FAR_MS, Leadership, PendingRead, RaftState, ReadIndexRequest
 
 REFUSED = 0
 """The index in a response that rejects a ReadIndex: retry under a new id."""
@@ -118,7 +118,7 @@ def ask_leader(st: RaftState) -> None:
     """Send one ReadIndex for the reads that arrived since the last Ready."""
     read_id, st.open_ask_id = st.open_ask_id, None
     if read_id is not None:
-        st.asked_reads.append(AskedRead(read_id, st.now_ms))
+        st.asked_reads.append(ReadIndexRequest(read_id, st.now_ms))
         st.say(ReadIndex(st.me, st.leader_id, st.term, read_id))
 
 

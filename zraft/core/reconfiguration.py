@@ -23,7 +23,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from zraft.core import roles, transfer
-from zraft.core.configuration import ChangeRefused, Refusal, changed, final
+from zraft.core.configuration import ChangeRefusal, ChangeRefused, changed, final
 from zraft.core.messages import TimeoutNow
 from zraft.core.model import (
     NOBODY,
@@ -51,7 +51,7 @@ def change_members(st: RaftState, changes: Sequence[MemberChange]) -> EntryId | 
     """
     leadership = st.leadership
     if leadership is None:
-        return ChangeRefused(Refusal.NOT_LEADER)
+        return ChangeRefused(ChangeRefusal.NOT_LEADER)
     refusal = _why_blocked(st, leadership)
     if refusal is not None:
         return ChangeRefused(refusal)
@@ -60,18 +60,18 @@ def change_members(st: RaftState, changes: Sequence[MemberChange]) -> EntryId | 
         return new
     for kind, member in changes:
         if kind is ChangeKind.PROMOTE and not _has_caught_up(st, leadership, member.member_id):
-            return ChangeRefused(Refusal.NOT_CAUGHT_UP, member.member_id)
+            return ChangeRefused(ChangeRefusal.NOT_CAUGHT_UP, member.member_id)
     return EntryId(_append(st, new), st.term)
 
 
-def _why_blocked(st: RaftState, leadership: Leadership) -> Refusal | None:
+def _why_blocked(st: RaftState, leadership: Leadership) -> ChangeRefusal | None:
     """Return why no change can start now, or None."""
     if st.commit_index < leadership.noop_index:
-        return Refusal.NO_OWN_COMMIT
+        return ChangeRefusal.NO_OWN_COMMIT
     if leadership.transfer is not None:
-        return Refusal.TRANSFER
+        return ChangeRefusal.TRANSFER
     if st.configuration.is_joint or st.configuration.index > st.commit_index:
-        return Refusal.IN_FLIGHT
+        return ChangeRefusal.IN_FLIGHT
     return None
 
 

@@ -54,7 +54,7 @@ def replicate(st: RaftState) -> None:
             empty = Entries(1 if waits else progress.next_index, [], [])
             _send_append(st, leadership, progress, empty)
         elif must_notify and not _is_window_full(st, progress):
-            _send_news(st, progress)
+            _send_commit(st, progress)
 
 
 def _send_entries(st: RaftState, leadership: Leadership, progress: Progress) -> bool:
@@ -108,7 +108,7 @@ def _send_append(
     st.say(_append_for(st, progress, entries))
 
 
-def _send_news(st: RaftState, progress: Progress) -> None:
+def _send_commit(st: RaftState, progress: Progress) -> None:
     """Send a peer a commit notification. It leaves last and requests no response.
 
     It therefore confirms no round, and reuses the number of a round that was already sent.

@@ -20,7 +20,7 @@ from zraft.core.notices import (
     TermAdvanced,
     TransferEnded,
 )
-from zraft.core.state import Attempt, Leadership, RaftState
+from zraft.core.state import ElectionAttempt, Leadership, RaftState
 
 
 def reset_election_timer(st: RaftState) -> None:
@@ -124,7 +124,7 @@ def become_pre_candidate(st: RaftState, reason: Reason) -> None:
     started_ms = st.now_ms
     if st.role is not Role.FOLLOWER and st.attempt is not None:
         started_ms = st.attempt.started_ms
-    st.attempt = Attempt(
+    st.attempt = ElectionAttempt(
         vote_term=st.term + 1,
         started_ms=started_ms,
         resend_ms=st.now_ms + st.settings.heartbeat_ms,
@@ -141,7 +141,7 @@ def become_candidate(st: RaftState, reason: Reason) -> None:
     assert st.role is not Role.LEADER
     started_ms = st.now_ms if st.attempt is None else st.attempt.started_ms
     _advance_term(st, st.term + 1, st.me, NOBODY)
-    st.attempt = Attempt(
+    st.attempt = ElectionAttempt(
         vote_term=st.term,
         started_ms=started_ms,
         resend_ms=st.now_ms + st.settings.heartbeat_ms,

@@ -10,7 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from zraft.core.configuration import Configurations
+from zraft.core.configuration import ConfigurationHistory
 from zraft.core.log import RaftLog
 from zraft.core.messages import (
     AppendEntries,
@@ -45,7 +45,7 @@ PROMISES_NOTHING = frozenset((AppendEntries, ReadIndex, ReadIndexResponse))
 
 
 @dataclass(slots=True)
-class Attempt:
+class ElectionAttempt:
     """A pre-vote or an election in progress (pre-candidates and candidates)."""
 
     vote_term: int
@@ -67,7 +67,7 @@ class PendingRead(NamedTuple):
     asker: MemberId = NOBODY
 
 
-class AskedRead(NamedTuple):
+class ReadIndexRequest(NamedTuple):
     """A read for which this node asked the leader for an index. One id per attempt."""
 
     read_id: int
@@ -85,7 +85,7 @@ class LeadershipTransfer:
 
 
 @dataclass(slots=True)
-class Leaving:
+class LeavingPeer:
     """A peer that the newest configuration removed. It is still informed, but does not count."""
 
     progress: Progress
@@ -113,7 +113,7 @@ class Leadership:
     sent_timeout_now: bool = False  # if so, there is no lease for the rest of this term
     lease_rounds: list[tuple[int, int]] = field(default_factory=list)  # round, when it began
     lease_floor_round: int = 1  # earlier ones were sent before this process stalled
-    leaving: dict[MemberId, Leaving] = field(default_factory=dict)
+    leaving: dict[MemberId, LeavingPeer] = field(default_factory=dict)
 
     def log_time_ms(self, now_ms: int) -> int:
         """Return the log time of an entry that is appended now.
@@ -141,7 +141,7 @@ class RaftState:
 
     me: MemberId
     settings: Settings
-    configurations: Configurations
+    configurations: ConfigurationHistory
     codec: EntryCodec
     random: Random
 
@@ -169,11 +169,11 @@ class RaftState:
     keep_from: int = 1  # cut the log up to here, in slices
     next_read_id: int = 1
     open_ask_id: int | None = None  # a read that this node has not asked the leader about yet
-    asked_reads: list[AskedRead] = field(default_factory=list)  # oldest first
+    asked_reads: list[ReadIndexRequest] = field(default_factory=list)  # oldest first
     removed_index: int = -1  # of a committed configuration without this node, as a member reported
 
     # Volatile on candidates and on leaders.
-    attempt: Attempt | None = None
+    attempt: ElectionAttempt | None = None
     campaign_started_ms: int = 0  # of the attempt that led to this leadership, pre-vote included
     leadership: Leadership | None = None
 

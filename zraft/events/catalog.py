@@ -16,7 +16,7 @@ from zraft.events.spec import CONTEXT_FIELDS, EventSpec
 from zraft.events.spec import log_event as _log
 from zraft.events.spec import trace_event as _trace
 
-ABOUT_MESSAGES = "pre_vote ok first count match_index"
+OPTIONAL_MESSAGE_FIELDS = "pre_vote ok first count match_index"
 """The fields of `zraft.core.messages.facts` that only some message kinds have."""
 
 EVENTS: dict[str, EventSpec] = {
@@ -445,21 +445,21 @@ EVENTS: dict[str, EventSpec] = {
         "This node handed a message to the peer's socket. It carries `count` entries from the index"
         " `first` on; `ok` is a response's result. With `logging.trace` at auto, one line"
         " stands for a run of equal heartbeats or responses: `skipped` counts the earlier ones.",
-        f"{ABOUT_MESSAGES} skipped",
+        f"{OPTIONAL_MESSAGE_FIELDS} skipped",
     ),
     "rpc.received": _trace(
         "kind peer message_term epoch frame_seq bytes heartbeat",
         "{kind} from {peer}",
         "A message passed every check and reached the Raft core. Its line in the sender's file has"
         " the same `kind`, `epoch` and `frame_seq`.",
-        f"{ABOUT_MESSAGES} skipped",
+        f"{OPTIONAL_MESSAGE_FIELDS} skipped",
     ),
     "rpc.dropped": _trace(
         "kind peer reason message_term epoch frame_seq",
         "dropped {kind}, peer {peer}: {reason}",
         "This node dropped a message: by a fault rule, a full window or the staleness filter. If"
         " `reason` begins with `sent`, it was for the peer, otherwise it came from there.",
-        f"heartbeat {ABOUT_MESSAGES}",
+        f"heartbeat {OPTIONAL_MESSAGE_FIELDS}",
     ),
     "trace.suppressed": _trace(
         "count kinds",

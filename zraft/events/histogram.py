@@ -11,7 +11,7 @@ SYNC_LIMITS_MS = tuple(1 << power for power in range(14))
 """For syncs of the log: 1 ms to 8 s, the same as etcd's, so that you can compare them."""
 
 
-class Lengths:
+class DurationHistogram:
     """A histogram that counts, for each limit, the durations above it."""
 
     def __init__(self, name: str, limits_ms: tuple[int, ...] = LIMITS_MS) -> None:

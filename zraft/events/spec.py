@@ -35,7 +35,7 @@ class EventSpec(NamedTuple):
     optional: tuple[str, ...] = ()
 
 
-class Report(Protocol):
+class EventReporter(Protocol):
     """A callable that logs an event, such as `Telemetry.emit`."""
 
     def __call__(self, event: str, /, **fields: object) -> None:

@@ -112,7 +112,7 @@ def with_names(fields: Mapping[str, object], label: Callable[[int], str]) -> dic
     return named
 
 
-class Moment(NamedTuple):
+class LineStamp(NamedTuple):
     """When a line was reported, and the context at that moment."""
 
     seq: int
@@ -121,13 +121,13 @@ class Moment(NamedTuple):
     context: Mapping[str, object]
 
 
-class Held(NamedTuple):
+class PendingTraceLine(NamedTuple):
     """A trace line that is buffered but not rendered yet."""
 
     level: str
     event: str
     fields: dict[str, object]
-    moment: Moment
+    moment: LineStamp
 
 
 class Telemetry:
@@ -173,8 +173,8 @@ class Telemetry:
         self._window_count = 0
         self._suppressed: dict[str, int] = {}
         self._waiting_since_ms: int | None = None
-        self._held: list[Held] = []
-        self._repeated: dict[Hashable, Held] = {}  # the newest event of each run
+        self._held: list[PendingTraceLine] = []
+        self._repeated: dict[Hashable, PendingTraceLine] = {}  # the newest event of each run
         self._repeat_window = 0
 
     @property
@@ -232,7 +232,7 @@ class Telemetry:
             self._end_repeats()
         if (earlier := self._repeated.pop(key, None)) is not None:
             fields["skipped"] = cast("int", earlier.fields.get("skipped", 0)) + 1
-        self._repeated[key] = Held("debug", event, fields, self._now())
+        self._repeated[key] = PendingTraceLine("debug", event, fields, self._now())
 
     def takes(self, event: str, count: int = 1) -> bool:
         """Return whether an event of the trace would be written now.
@@ -344,9 +344,9 @@ class Telemetry:
         }
         return self._encode(line)
 
-    def _now(self) -> Moment:
+    def _now(self) -> LineStamp:
         self.seq += 1
-        return Moment(self.seq, self._wall_time_ns(), self._monotonic_ns(), self.context())
+        return LineStamp(self.seq, self._wall_time_ns(), self._monotonic_ns(), self.context())
 
     def _hold(self, level: str, event: str, fields: dict[str, object]) -> None:
         """Keep a line of the trace as values; it is rendered with the others 100 ms later.
@@ -355,7 +355,7 @@ class Telemetry:
         left the processor's cache by then (measured: 42 against 6 µs).
         """
         self._end_repeats()
-        self._held.append(Held(level, event, fields, self._now()))
+        self._held.append(PendingTraceLine(level, event, fields, self._now()))
         if len(self._held) >= BUFFER_LINES:
             self._render_held()
 

@@ -19,7 +19,7 @@ from typing import ClassVar, Final, Self
 
 from zraft.core.model import MemberId, Random
 from zraft.errors import ControlError, DecodeError, VersionError
-from zraft.faults.links import Delivery, Fault
+from zraft.faults.links import Delivery, LinkFault
 from zraft.protocol.node import FaultKind, FaultRule, FaultSpec
 from zraft.protocol.wire import (
     KIND_APPEND_ENTRIES,
@@ -49,7 +49,7 @@ MAX_DELAY_MS: Final = 600_000
 _MAX_FLIPS: Final = 8
 
 
-class SomeFrames(Fault):
+class ProbabilisticFault(LinkFault):
     """Base class of faults that affect frames of `kinds` to members `to` with probability `rate`.
 
     The class variables hold the CLI's texts for the kind.
@@ -110,7 +110,7 @@ class SomeFrames(Fault):
         raise AssertionError(f"{type(self).__name__} changes nothing")
 
 
-class Drop(SomeFrames):
+class Drop(ProbabilisticFault):
     """A fault that drops frames."""
 
     kind = "drop"
@@ -126,7 +126,7 @@ class Drop(SomeFrames):
         return []
 
 
-class Duplicate(SomeFrames):
+class Duplicate(ProbabilisticFault):
     """A fault that sends frames twice."""
 
     kind = "duplicate"
@@ -142,7 +142,7 @@ class Duplicate(SomeFrames):
         return [delivery, delivery]
 
 
-class Reorder(SomeFrames):
+class Reorder(ProbabilisticFault):
     """A fault that delays frames briefly, so that later ones overtake them."""
 
     kind = "reorder"
@@ -158,7 +158,7 @@ class Reorder(SomeFrames):
         return [delivery._replace(deliver_at_ms=delivery.deliver_at_ms + held_ms)]
 
 
-class Delay(SomeFrames):
+class Delay(ProbabilisticFault):
     """A fault that delays frames by `delay_ms` ± `jitter_ms`, never by less than 0."""
 
     kind = "delay"
@@ -196,7 +196,7 @@ class Delay(SomeFrames):
         return [delivery._replace(deliver_at_ms=delivery.deliver_at_ms + held_ms)]
 
 
-class Corrupt(SomeFrames):
+class Corrupt(ProbabilisticFault):
     """A fault that flips, truncates or appends bytes, always detectably."""
 
     kind = "corrupt"
@@ -212,7 +212,7 @@ class Corrupt(SomeFrames):
         return [delivery._replace(frame=damage(delivery.frame, random))]
 
 
-KINDS: Final[Mapping[FaultKind, type[SomeFrames]]] = {
+KINDS: Final[Mapping[FaultKind, type[ProbabilisticFault]]] = {
     "drop": Drop,
     "delay": Delay,
     "duplicate": Duplicate,

@@ -25,7 +25,7 @@ class Delivery(NamedTuple):
     frame: bytes
 
 
-class Fault:
+class LinkFault:
     """Base class of fault rules. Empty `peers` means all; `until_ms` None means until healed.
 
     Renewing a fault's lease moves `until_ms`. `hits` counts the frames that the rule dropped or
@@ -38,7 +38,7 @@ class Fault:
     def __init__(
         self, fault_id: str, peers: Collection[MemberId], until_ms: int | None = None
     ) -> None:
-        """Create a rule; `Links.add` activates it."""
+        """Create a rule; `LinkFaultSet.add` activates it."""
         self.fault_id = fault_id
         self.peers = frozenset(peers)
         self.until_ms = until_ms
@@ -77,7 +77,7 @@ class Fault:
         return [delivery]
 
 
-class Cut(Fault):
+class Cut(LinkFault):
     """A fault that drops everything to the members `to` and from the members `from_`."""
 
     def __init__(
@@ -118,7 +118,7 @@ class Cut(Fault):
         return []
 
 
-class Isolate(Cut):
+class IsolateFault(Cut):
     """A fault that drops everything to and from `peers`; empty means all peers."""
 
     def __init__(
@@ -131,7 +131,7 @@ class Isolate(Cut):
         return self.concerns(peer)
 
 
-class Links:
+class LinkFaultSet:
     """The active fault rules of one node, applied in the order in which they were added.
 
     `active` is False exactly when no rule is in force; test it before anything else.
@@ -141,25 +141,27 @@ class Links:
         """Start without faults. The owner seeds `random`, so random rules are reproducible."""
         self.active = False
         self._random = random
-        self._faults: list[Fault] = []
+        self._faults: list[LinkFault] = []
         self._last_id = 0
 
-    def isolate(self, peers: Collection[MemberId] = (), *, until_ms: int | None = None) -> Fault:
+    def isolate(
+        self, peers: Collection[MemberId] = (), *, until_ms: int | None = None
+    ) -> LinkFault:
         """Drop everything to and from `peers` (empty: all peers) until `until_ms`."""
         self._last_id += 1
-        return self.add(Isolate(f"own{self._last_id}", peers, until_ms))
+        return self.add(IsolateFault(f"own{self._last_id}", peers, until_ms))
 
-    def add(self, fault: Fault) -> Fault:
+    def add(self, fault: LinkFault) -> LinkFault:
         """Activate a rule."""
         self._faults.append(fault)
         self.active = True
         return fault
 
-    def heal(self, fault_id: str | None = None) -> list[Fault]:
+    def heal(self, fault_id: str | None = None) -> list[LinkFault]:
         """End one fault, or all of them; return those that ended."""
         return self._end([f for f in self._faults if fault_id in {None, f.fault_id}])
 
-    def expire(self, now_ms: int) -> list[Fault]:
+    def expire(self, now_ms: int) -> list[LinkFault]:
         """End the faults that have expired; return them."""
         if not self.active:
             return []
@@ -171,7 +173,7 @@ class Links:
         """Return when `expire` has something to do next; None for never."""
         return min((f.until_ms for f in self._faults if f.until_ms is not None), default=None)
 
-    def faults(self) -> list[Fault]:
+    def faults(self) -> list[LinkFault]:
         """Return the rules in force."""
         return list(self._faults)
 
@@ -213,13 +215,13 @@ class Links:
             ]
         return deliveries
 
-    def _end(self, ended: list[Fault]) -> list[Fault]:
+    def _end(self, ended: list[LinkFault]) -> list[LinkFault]:
         self._faults = [fault for fault in self._faults if fault not in ended]
         self.active = bool(self._faults)
         return ended
 
 
-class HeldFrames:
+class DelayedFrames:
     """A queue of delayed frames, ordered by delivery time."""
 
     def __init__(self) -> None:

@@ -14,10 +14,10 @@ import msgspec
 
 from zraft.errors import ZraftError
 from zraft.lab.playground import Playground
-from zraft.lab.steps import Stage, course
+from zraft.lab.steps import LessonStepper, course
 
 PLAYGROUND = Playground()
-STAGE = Stage()
+STAGE = LessonStepper()
 
 CALLS: Mapping[str, Callable[..., Any]] = {
     "playground.start": PLAYGROUND.start,

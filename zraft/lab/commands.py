@@ -11,7 +11,7 @@ import shlex
 from collections.abc import Sequence
 
 from zraft.errors import ControlError
-from zraft.lab.world import Answer, Bad, Link, World
+from zraft.lab.world import Answer, LabFault, Link, World
 
 TIMEOUT_MS = 15_000
 _TIME = re.compile(r"(\d+)(ms|s)")
@@ -55,14 +55,14 @@ def run_command(world: World, text: str) -> Answer:
             return world.heal()
         case ["fault", "partition", *words] if words:
             cut = _between([nodes(world, word) for word in words], world.names)
-            return world.break_links(Bad(kind="cut", links=cut, for_ms=for_ms))
+            return world.inject_fault(LabFault(kind="cut", links=cut, for_ms=for_ms))
         case ["fault", "isolate", word]:
             alone = nodes(world, word)
             cut = frozenset(link for link in _all_links(world.names) if {*link} & {*alone})
-            return world.break_links(Bad(kind="cut", links=cut, for_ms=for_ms))
+            return world.inject_fault(LabFault(kind="cut", links=cut, for_ms=for_ms))
         case ["fault", "drop" | "delay" as kind]:
-            return world.break_links(
-                Bad(
+            return world.inject_fault(
+                LabFault(
                     kind=kind,
                     links=_links(world, options["--link"]),
                     delay_ms=int(options.get("--ms", "0")),

@@ -33,7 +33,7 @@ from zraft.core.model import Settings as CoreSettings
 from zraft.errors import NotFound, NotRunning, OutcomeUnknown, Unavailable
 from zraft.events.catalog import EVENTS
 from zraft.events.writer import with_names
-from zraft.lab.world import TIMING, Action, Answer, Bad, Event, Link, Log, Settings, Setup
+from zraft.lab.world import TIMING, Action, Answer, Event, LabFault, Link, NodeLog, Settings, Setup
 from zraft.machine.kv.commands import encode_get, encode_incr, encode_put
 from zraft.machine.kv.describe import entry_text
 from zraft.machine.kv.results import decode_get_result, decode_incr_result, decode_put_result
@@ -60,7 +60,7 @@ FAULT_NAMES: Mapping[type[Message], str] = {
 """The names that `zraft fault --rpc` has for messages."""
 
 
-class Flight(NamedTuple):
+class MessageInFlight(NamedTuple):
     """A message in flight. `number` orders the sent messages."""
 
     arrives_ms: int
@@ -68,7 +68,7 @@ class Flight(NamedTuple):
     message: Message
 
 
-class Planned(NamedTuple):
+class ScheduledAction(NamedTuple):
     """A scheduled action on a member: `resume`, `stop`, `start`, `heal` or `noticed`."""
 
     at_ms: int
@@ -78,11 +78,11 @@ class Planned(NamedTuple):
     about: int = 0
 
 
-class Rule(NamedTuple):
+class ActiveLabFault(NamedTuple):
     """A fault that is in force, and its number."""
 
     number: int
-    bad: Bad
+    bad: LabFault
 
     def facts(self) -> dict[str, Any]:
         """Return the fields of the events `fault.injected` and `fault.cleared`."""
@@ -90,7 +90,7 @@ class Rule(NamedTuple):
         return {"fault": f"f{self.number}", "rule": kind, "links": sorted(self.bad.links)}
 
 
-class Asked(NamedTuple):
+class LabRequest(NamedTuple):
     """A pending client request: its displayed id and its start time."""
 
     id: str
@@ -109,12 +109,12 @@ class CoreWorld:
         self.events: list[Event] = []
         self._random = random.Random(f"lab:{setup.seed}")
         self._latency_ms = latency_ms
-        self._flights: list[Flight] = []
-        self._planned: list[Planned] = []
+        self._flights: list[MessageInFlight] = []
+        self._planned: list[ScheduledAction] = []
         self._numbers = 0
-        self._rules: list[Rule] = []
+        self._rules: list[ActiveLabFault] = []
         self._paused: dict[MemberId, int] = {}
-        self._waiting: dict[MemberId, list[Flight]] = {}
+        self._waiting: dict[MemberId, list[MessageInFlight]] = {}
         self._replicas: dict[MemberId, Replica] = {}
         self._outcomes: dict[MemberId, dict[int, Outcome]] = {}
         for member in self.cluster.members:
@@ -179,7 +179,7 @@ class CoreWorld:
     def catch_up(self) -> None:
         """Do nothing: simulated events are recorded immediately."""
 
-    def _run_planned(self, planned: Planned) -> None:
+    def _run_planned(self, planned: ScheduledAction) -> None:
         match planned.what:
             case "start" if self.cluster.members[planned.who].raft is None:
                 self._start(planned.who)
@@ -198,7 +198,7 @@ class CoreWorld:
 
     def _plan(self, after_ms: int, what: str, who: MemberId, about: int = 0) -> None:
         heapq.heappush(
-            self._planned, Planned(self.now_ms + after_ms, self._number(), what, who, about)
+            self._planned, ScheduledAction(self.now_ms + after_ms, self._number(), what, who, about)
         )
 
     def _number(self) -> int:
@@ -216,7 +216,7 @@ class CoreWorld:
                 self._drop(message, number, "sent_fault")
                 continue
             arrives_ms = self.now_ms + self._random.randint(*self._latency_ms) + late_ms
-            heapq.heappush(self._flights, Flight(arrives_ms, number, message))
+            heapq.heappush(self._flights, MessageInFlight(arrives_ms, number, message))
 
     def _delay_ms(self, message: Message) -> int | None:
         """Return the delay that faults add to a message; None if one of them drops it."""
@@ -231,7 +231,7 @@ class CoreWorld:
             late_ms += max(0, bad.delay_ms + self._random.randint(-bad.jitter_ms, bad.jitter_ms))
         return late_ms
 
-    def _arrive(self, flight: Flight) -> None:
+    def _arrive(self, flight: MessageInFlight) -> None:
         _, number, message = flight
         if message.dst in self._paused:  # it waits in the socket
             self._waiting.setdefault(message.dst, []).append(flight)
@@ -345,15 +345,15 @@ class CoreWorld:
             for member, replica in running.items()
         }
 
-    def logs(self) -> dict[str, Log]:
+    def logs(self) -> dict[str, NodeLog]:
         """Return the log of every node; of one that is down, what its disk holds."""
         found = {}
         for member_id, member in self.cluster.members.items():
             if member.raft is None:
-                log = Log(member.disk.compacted.index + 1, [*member.disk.terms], None)
+                log = NodeLog(member.disk.compacted.index + 1, [*member.disk.terms], None)
             else:
                 first = member.raft.state.log.first_index
-                log = Log(first, self.cluster.terms(member_id), member.raft.commit_index)
+                log = NodeLog(first, self.cluster.terms(member_id), member.raft.commit_index)
             found[self._name(member_id)] = log
         return found
 
@@ -442,23 +442,25 @@ class CoreWorld:
     def _outcome(self, leader: MemberId, entry_id: EntryId) -> Outcome | None:
         return self._outcomes[leader].get(entry_id.index)
 
-    def _begin_request(self) -> Asked:
-        return Asked(format_request_id(WITHOUT_SESSION << 32 | self._number()), self.now_ms)
+    def _begin_request(self) -> LabRequest:
+        return LabRequest(format_request_id(WITHOUT_SESSION << 32 | self._number()), self.now_ms)
 
     def _take(
-        self, request: Asked, who: MemberId, place: str, *, index: int = 0, peer: MemberId = 0
+        self, request: LabRequest, who: MemberId, place: str, *, index: int = 0, peer: MemberId = 0
     ) -> None:
         """Report the state of a pending request."""
         self._report(who, "request.taken", request=request.id, place=place, index=index, peer=peer)
 
-    def _end_request(self, request: Asked, who: MemberId, index: int, code: str = "OK") -> None:
+    def _end_request(
+        self, request: LabRequest, who: MemberId, index: int, code: str = "OK"
+    ) -> None:
         """Report that a node answers a request."""
         elapsed_ms = self.now_ms - request.began_ms
         fields = {"request": request.id, "index": index, "code": code, "elapsed_ms": elapsed_ms}
         self._report(who, "request.answered", **fields)
 
     def _route(
-        self, at: str | None, end_ms: int, request: Asked
+        self, at: str | None, end_ms: int, request: LabRequest
     ) -> tuple[MemberId, MemberId] | None:
         """Wait for a route to the leader; return (entry node, leader), or None on timeout.
 
@@ -589,12 +591,12 @@ class CoreWorld:
         self._settle(self._id(name))
         return {"ok": True, "resolved": [name]}
 
-    def break_links(self, bad: Bad) -> Answer:
+    def inject_fault(self, bad: LabFault) -> Answer:
         """Inject a network fault; a partition replaces an earlier one."""
         if bad.kind == "cut":
             self._end_faults([rule for rule in self._rules if rule.bad.kind == "cut"])
         number = self._number()
-        rule = Rule(number, bad)
+        rule = ActiveLabFault(number, bad)
         self._rules.append(rule)
         self._supervised("fault.injected", **rule.facts())
         if bad.kind == "cut":
@@ -617,7 +619,7 @@ class CoreWorld:
         self._end_faults(self._rules.copy())
         return {"ok": True, "healed": healed}
 
-    def _end_faults(self, rules: Sequence[Rule]) -> None:
+    def _end_faults(self, rules: Sequence[ActiveLabFault]) -> None:
         for rule in rules:
             self._rules.remove(rule)
             self._supervised("fault.cleared", **rule.facts())

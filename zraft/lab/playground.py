@@ -21,7 +21,7 @@ from zraft.lab.core_world import CoreWorld
 from zraft.lab.world import Event, Setup
 
 COPY_EVERY_MS = 250
-MOST_COPIES = 100
+MAX_CHECKPOINTS = 100
 """The limit on periodic checkpoints."""
 
 LATENCY_MS = (22, 34)
@@ -35,21 +35,21 @@ TIMING = {
 """The usual configuration."""
 
 
-class Told(msgspec.Struct, frozen=True):
+class PlaygroundUpdate(msgspec.Struct, frozen=True):
     """The current time, and the events since the previous call."""
 
     now_ms: int
     events: list[Event]
 
 
-class Done(Told, frozen=True):
+class PlaygroundResult(PlaygroundUpdate, frozen=True):
     """The result of a command: the new events, whether it succeeded, and a message."""
 
     ok: bool
     text: str
 
 
-class Copy(NamedTuple):
+class WorldCheckpoint(NamedTuple):
     """A checkpoint of the world. One `after_command` cannot be recreated by replay."""
 
     world: CoreWorld
@@ -60,17 +60,17 @@ class Playground:
     """A simulated cluster that can be rewound. Call `start` first."""
 
     _world: CoreWorld
-    _copies: list[Copy]
+    _copies: list[WorldCheckpoint]
 
-    def start(self, nodes: int, seed: int) -> Told:
+    def start(self, nodes: int, seed: int) -> PlaygroundUpdate:
         """Begin a new cluster, whose nodes have just started."""
         self._world = CoreWorld(Setup(nodes, TIMING, seed=seed), latency_ms=LATENCY_MS)
         events = self._take_events()
         self._copies = []
         self._keep_copy(after_command=True)
-        return Told(self._world.now_ms, events)
+        return PlaygroundUpdate(self._world.now_ms, events)
 
-    def run(self, until_ms: int) -> Told:
+    def run(self, until_ms: int) -> PlaygroundUpdate:
         """Let time pass."""
         events: list[Event] = []
         while (now_ms := self._world.now_ms) < until_ms:
@@ -79,9 +79,9 @@ class Playground:
             events += self._take_events()
             if self._world.now_ms >= next_ms:
                 self._keep_copy(after_command=False)
-        return Told(self._world.now_ms, events)
+        return PlaygroundUpdate(self._world.now_ms, events)
 
-    def act(self, at_ms: int, command: str) -> Done:
+    def act(self, at_ms: int, command: str) -> PlaygroundResult:
         """Run a `zraft` command at `at_ms`, discarding everything that happened later.
 
         This does not wait for the result: the events show the outcome of a write.
@@ -98,7 +98,7 @@ class Playground:
             ok, text = False, f"{error.what}: {error.why}" if error.why else error.what
         events += self._take_events()
         self._keep_copy(after_command=True)
-        return Done(self._world.now_ms, events, ok, text)
+        return PlaygroundResult(self._world.now_ms, events, ok, text)
 
     def _go_back(self, to_ms: int) -> None:
         while self._copies[-1].world.now_ms > to_ms:
@@ -108,9 +108,9 @@ class Playground:
         self._world.events.clear()
 
     def _keep_copy(self, *, after_command: bool) -> None:
-        self._copies.append(Copy(copy.deepcopy(self._world), after_command))
+        self._copies.append(WorldCheckpoint(copy.deepcopy(self._world), after_command))
         others = [one for one in self._copies if not one.after_command]
-        if len(others) > MOST_COPIES:
+        if len(others) > MAX_CHECKPOINTS:
             self._copies.remove(others[0])
 
     def _take_events(self) -> list[Event]:

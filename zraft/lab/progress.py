@@ -11,26 +11,26 @@ import msgspec
 from zraft.topology.paths import state_root
 
 
-class Progress(msgspec.Struct, frozen=True):
+class LabProgress(msgspec.Struct, frozen=True):
     """The names of finished lessons, in the order in which you finished them."""
 
     done: list[str] = []
 
 
-def read_progress(environ: Mapping[str, str]) -> Progress:
+def read_progress(environ: Mapping[str, str]) -> LabProgress:
     """Return what was recorded; nothing if there is no such file, or if it is not readable."""
     try:
-        return msgspec.json.decode(_path(environ).read_bytes(), type=Progress)
+        return msgspec.json.decode(_path(environ).read_bytes(), type=LabProgress)
     except (OSError, msgspec.MsgspecError):
-        return Progress()
+        return LabProgress()
 
 
-def add_done(name: str, environ: Mapping[str, str]) -> Progress:
+def add_done(name: str, environ: Mapping[str, str]) -> LabProgress:
     """Record a finished lesson."""
     before = read_progress(environ)
     if name in before.done:
         return before
-    now = Progress([*before.done, name])
+    now = LabProgress([*before.done, name])
     path = _path(environ)
     path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
     new = path.with_name(f"{path.name}.{os.getpid()}")

@@ -18,7 +18,7 @@ from zraft.cluster.logs.merge import WINDOW_NS, Merger
 from zraft.core.model import Entries, HardState
 from zraft.errors import NotFound, NotRunning, Unavailable
 from zraft.events.writer import BUFFER_MS
-from zraft.lab.world import TIMING, Action, Answer, Bad, Event, Log, Setup
+from zraft.lab.world import TIMING, Action, Answer, Event, LabFault, NodeLog, Setup
 from zraft.protocol.client import Answer as ClientAnswer
 from zraft.protocol.node import Accepted, TakeSnapshot
 from zraft.storage.directory import open_member
@@ -27,7 +27,7 @@ from zraft.storage.wal import Wal
 from zraft.testing.bare.core_disk import payload_at
 from zraft.transport.control import error_of
 
-LOOK_EVERY_MS = 20
+POLL_MS = 20
 STATUS_MS = 300  # a paused node does not answer
 SNAPSHOT_MS = 10_000
 
@@ -84,7 +84,7 @@ class RealWorld:
 
     def step(self) -> None:
         """Wait a moment, and read what the nodes have written."""
-        clock.pause(LOOK_EVERY_MS)
+        clock.pause(POLL_MS)
         self._files.discover()
         self._merger.add(self._files.read_new())
         for line in self._merger.ready(clock.monotonic_ns()):
@@ -97,7 +97,7 @@ class RealWorld:
 
     def catch_up(self) -> None:
         """Wait until all that has happened is written, read and in order."""
-        end_ms = self.now_ms + BUFFER_MS + WINDOW_NS / 1e6 + LOOK_EVERY_MS
+        end_ms = self.now_ms + BUFFER_MS + WINDOW_NS / 1e6 + POLL_MS
         while self.now_ms < end_ms:
             self.step()
 
@@ -123,14 +123,14 @@ class RealWorld:
             if status is not None
         }
 
-    def logs(self) -> dict[str, Log]:
+    def logs(self) -> dict[str, NodeLog]:
         """Return what the disk of every node holds."""
         found = {}
         for name, status in self.cluster.statuses(timeout_ms=STATUS_MS).items():
             member = open_member(self.cluster.directory / name)
             entries = inspect_log(member.wal_directory, writing=status is not None).entries
             commit = None if status is None else status.commit
-            found[name] = Log(entries.first_index, [*entries.terms], commit)
+            found[name] = NodeLog(entries.first_index, [*entries.terms], commit)
         return found
 
     # ---------------------------------------------------------------------- reading and writing
@@ -171,7 +171,7 @@ class RealWorld:
         self.cluster.campaign(name, wait=False)
         return {"ok": True, "resolved": [name]}
 
-    def break_links(self, bad: Bad) -> Answer:
+    def inject_fault(self, bad: LabFault) -> Answer:
         """Inject a network fault; a partition replaces an earlier one."""
         fault = self.cluster.faults.put(
             "partition" if bad.kind == "cut" else bad.kind,
@@ -199,7 +199,7 @@ class RealWorld:
         while not self._have_snapshots(wanted):
             if self.now_ms > end_ms:
                 raise Unavailable("the snapshots were not finished in time")
-            clock.pause(LOOK_EVERY_MS)
+            clock.pause(POLL_MS)
         return {"ok": True, "resolved": [*names]}
 
     def _have_snapshots(self, wanted: Mapping[str, int]) -> bool:

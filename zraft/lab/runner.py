@@ -31,7 +31,7 @@ from zraft.lab.figure_16 import draw, measure
 from zraft.lab.lesson import Choice, Lesson, Step
 from zraft.lab.world import Answer, Event, Settings, Setup, World
 
-PATIENCE_MS = 20_000
+EXPECT_TIMEOUT_MS = 20_000
 """How long `expect` waits for its condition: several elections."""
 
 SCALE = 10
@@ -42,7 +42,7 @@ _WORD = re.compile(r"[a-z_]+")
 _NUMBER = re.compile(r"-?\d+")
 
 
-class Played(msgspec.Struct, frozen=True, kw_only=True):
+class StepResult(msgspec.Struct, frozen=True, kw_only=True):
     """The result of one step. `text` has node names substituted for variables such as `$old`.
 
     `told` describes what was observed, and `fields` holds it: an event, or a command's result.
@@ -61,7 +61,7 @@ class Played(msgspec.Struct, frozen=True, kw_only=True):
     fields: dict[str, Any] = {}
 
 
-class Play:
+class LessonRun:
     """One run of a lesson. Iterating over it executes the steps lazily."""
 
     def __init__(
@@ -91,7 +91,7 @@ class Play:
         self._since_ms = 0.0  # and when it began: others may become known later
         self._found = -1  # the event that the last `expect` or `then` found
 
-    def __iter__(self) -> Generator[Played]:
+    def __iter__(self) -> Generator[StepResult]:
         """Play the steps, up to the first that does not hold."""
         try:
             for step in self.lesson.steps:
@@ -107,17 +107,17 @@ class Play:
                 self.world.close()
                 self.world = None
 
-    def _play(self, step: Step) -> Played:
+    def _play(self, step: Step) -> StepResult:
         text = self._named(step.text, step)
         if step.kind == "nodes":
             self._begin(step)
-            return Played(step=step, text=text)
+            return StepResult(step=step, text=text)
         if step.kind in {"say", "ask"}:  # for the reader
             choices = tuple(
                 Choice(one.key, self._named(one.en, step), self._named(one.zh, step))
                 for one in step.choices
             )
-            return Played(step=step, text=text, zh=self._named(step.zh, step), choices=choices)
+            return StepResult(step=step, text=text, zh=self._named(step.zh, step), choices=choices)
         if text.startswith("answer where "):
             return self._check_answer(step, text)
         if self.world is None:
@@ -131,16 +131,16 @@ class Play:
                 name, _, what = (part.strip() for part in text.partition("="))
                 self._nodes[name] = self._choose(self.world, what)
                 self._mark(self.world)
-                return Played(step=step, text=text, told=self._nodes[name])
+                return StepResult(step=step, text=text, told=self._nodes[name])
             case "show":
                 logs = self.world.logs() if text == "logs" else {}
                 fields = {name: msgspec.to_builtins(log) for name, log in logs.items()}
-                return Played(step=step, text=text, fields=fields)
+                return StepResult(step=step, text=text, fields=fields)
             case "wait":
                 self.world.wait(parse_ms(text))
             case _:
                 raise AssertionError(f"{step.kind} is a step without a meaning")
-        return Played(step=step, text=text)
+        return StepResult(step=step, text=text)
 
     def _named(self, text: str, step: Step) -> str:
         """Put the names of nodes in place of `$old`."""
@@ -163,16 +163,16 @@ class Play:
         self.world = self._make_world(Setup(int(count), settings, step.logs))
         self._since, self._since_ms, self._found = 0, 0.0, -1
 
-    def _check_answer(self, step: Step, text: str) -> Played:
+    def _check_answer(self, step: Step, text: str) -> StepResult:
         """Check a condition on the last command's result, and report the fields that it uses."""
         condition = text.removeprefix("answer where ")
         words = dict.fromkeys(_WORD.findall(condition))
         found = {word: self._answer[word] for word in words if word in self._answer}
         told = ", ".join(f"{word}: {'–' if v is None else v}" for word, v in found.items())
         ok = parse_where(condition)(self._answer)
-        return Played(step=step, text=text, ok=ok, told=told, fields=self._answer)
+        return StepResult(step=step, text=text, ok=ok, told=told, fields=self._answer)
 
-    def _measure(self, step: Step) -> Generator[Played]:
+    def _measure(self, step: Step) -> Generator[StepResult]:
         """Measure one curve of Figure 16: `150-300`, or `150-300 hint`."""
         timeouts, _, hint = step.text.partition(" ")
         low, _, high = timeouts.partition("-")
@@ -187,7 +187,7 @@ class Play:
         with contextlib.closing(curves):
             for crashed, curve in enumerate(curves, 1):
                 self._answer = msgspec.to_builtins(curve)
-                yield Played(
+                yield StepResult(
                     step=step,
                     text=step.text,
                     done=crashed == self._trials,
@@ -198,7 +198,9 @@ class Play:
     @staticmethod
     def _choose(world: World, what: str) -> str:
         """Wait for a leader, then return the node that `let` selects."""
-        Play._until(world, lambda: world.leader() is not None, world.now_ms + PATIENCE_MS)
+        LessonRun._until(
+            world, lambda: world.leader() is not None, world.now_ms + EXPECT_TIMEOUT_MS
+        )
         kind, _, number = what.partition(" ")
         return nodes(world, "followers" if kind == "follower" else kind)[int(number or "1") - 1]
 
@@ -207,7 +209,7 @@ class Play:
         self._since, self._since_ms, self._found = len(world.events), world.now_ms, -1
         return self._since_ms
 
-    def _do(self, world: World, step: Step, text: str) -> Played:
+    def _do(self, world: World, step: Step, text: str) -> StepResult:
         began_ms = self._mark(world)
         try:
             self._answer = run_command(world, text)
@@ -219,12 +221,12 @@ class Play:
             told = error.what
         self._answer["elapsed_ms"] = round(world.now_ms - began_ms)
         ok = self._answer["ok"] == (step.kind == "do")
-        return Played(step=step, text=text, ok=ok, told=told, fields=self._answer)
+        return StepResult(step=step, text=text, ok=ok, told=told, fields=self._answer)
 
-    def _expect(self, world: World, step: Step, text: str) -> Played:
+    def _expect(self, world: World, step: Step, text: str) -> StepResult:
         what, _, condition = text.partition(" where ")
         holds: Condition = parse_where(condition) if condition else _anything
-        end_ms = world.now_ms + PATIENCE_MS
+        end_ms = world.now_ms + EXPECT_TIMEOUT_MS
         told, told_zh, fields = "", "", {}
         match what.split():
             case ["event", name]:
@@ -248,7 +250,7 @@ class Play:
                 told = "  ".join(f"{name} {digest[:8]}" for name, digest in fields.items())
             case _:
                 raise ControlError(f"{step.location}: unknown kind of expectation: {text}")
-        return Played(step=step, text=text, ok=ok, told=told, told_zh=told_zh, fields=fields)
+        return StepResult(step=step, text=text, ok=ok, told=told, told_zh=told_zh, fields=fields)
 
     def _find(
         self, world: World, name: str, holds: Condition, end_ms: float, *, after: bool = False

@@ -10,7 +10,7 @@ import msgspec
 from zraft.lab.core_world import CoreWorld
 from zraft.lab.figure_16 import MARKS, Curve, across, outline
 from zraft.lab.lesson import Lesson, load, names
-from zraft.lab.runner import TRIALS, Play, Played
+from zraft.lab.runner import TRIALS, LessonRun, StepResult
 
 Document = dict[str, Any]
 
@@ -27,7 +27,7 @@ def lesson_document(lesson: Lesson) -> Document:
     }
 
 
-def step_document(played: Played) -> Document:
+def step_document(played: StepResult) -> Document:
     """Return an executed step and its result."""
     step = played.step
     return {
@@ -48,20 +48,20 @@ def course() -> list[Document]:
     return [lesson_document(load(name)) for name in names()]
 
 
-class Stage:
+class LessonStepper:
     """A lesson runner for the page: it executes one step per call, on a simulated cluster."""
 
     def __init__(self, trials: int = TRIALS) -> None:
         """`open` comes first. `trials` is for `measure`."""
         self._trials = trials
-        self._play: Play
-        self._steps: Iterator[Played]
+        self._play: LessonRun
+        self._steps: Iterator[StepResult]
         self._sent = 0
 
     def open(self, name: str) -> Document:
         """Begin a lesson. Return the kinds of its steps; if it measures, the marks of its axis."""
         lesson = load(name)
-        self._play = Play(lesson, CoreWorld, trials=self._trials)
+        self._play = LessonRun(lesson, CoreWorld, trials=self._trials)
         self._steps = iter(self._play)
         kinds = [step.kind for step in lesson.steps]
         marks = [(across(ms), text) for ms, text in MARKS.items()] if "measure" in kinds else []

@@ -41,7 +41,7 @@ class Setup(msgspec.Struct, frozen=True):
     seed: int = 1
 
 
-class Log(msgspec.Struct, frozen=True):
+class NodeLog(msgspec.Struct, frozen=True):
     """The log of one node: the terms of its entries from `first` on.
 
     `commit` is the last index that the node knows to be committed; None if it is down.
@@ -52,7 +52,7 @@ class Log(msgspec.Struct, frozen=True):
     commit: int | None
 
 
-class Bad(msgspec.Struct, frozen=True, kw_only=True):
+class LabFault(msgspec.Struct, frozen=True, kw_only=True):
     """A network fault on some links: `drop` or `delay` of messages, or `cut` for all of them."""
 
     kind: Literal["cut", "drop", "delay"]
@@ -115,7 +115,7 @@ class World(Protocol):
         """Let a node run for election now."""
         ...
 
-    def break_links(self, bad: Bad) -> Answer:
+    def inject_fault(self, bad: LabFault) -> Answer:
         """Inject a network fault; a partition replaces an earlier one."""
         ...
 
@@ -131,7 +131,7 @@ class World(Protocol):
         """Return, for each running node, the last applied index and the hash of its state."""
         ...
 
-    def logs(self) -> dict[str, Log]:
+    def logs(self) -> dict[str, NodeLog]:
         """Return the log of every node."""
         ...
 

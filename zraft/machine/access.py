@@ -26,7 +26,7 @@ import msgspec
 from zraft.errors import DecodeError
 from zraft.protocol.client import Code, Natural
 from zraft.protocol.entries import pack, read
-from zraft.protocol.node import KeyLifeMs, KeyUses
+from zraft.protocol.node import KeyLifetimeMs, KeyUses
 from zraft.topology.keys import KEY_BYTES, Role
 
 MAX_KEYS: Final = 1000
@@ -48,7 +48,7 @@ class AddKey(msgspec.Struct, frozen=True, array_like=True, tag=1):
     key: _Key
     role: bytes
     label: _Label
-    lasts_ms: KeyLifeMs
+    lasts_ms: KeyLifetimeMs
     uses: KeyUses
 
 
@@ -75,7 +75,7 @@ def decode_key_change(body: bytes) -> KeyChange:
     return read(_decode_change, body, "a change of the keys")
 
 
-class Grant(msgspec.Struct, frozen=True, array_like=True):
+class KeyGrant(msgspec.Struct, frozen=True, array_like=True):
     """A key's role and limits. `until_ms` is log time, or 0 for no expiry."""
 
     role: bytes
@@ -92,7 +92,7 @@ class Grant(msgspec.Struct, frozen=True, array_like=True):
 class _Frozen(msgspec.Struct, array_like=True):
     """The table in a snapshot."""
 
-    keys: list[tuple[_Key, Grant]]
+    keys: list[tuple[_Key, KeyGrant]]
     revoked: list[_Key]
 
 
@@ -116,19 +116,19 @@ class KeyTable:
         """Start without keys."""
         self.digest = 0
         """The table's hash. Other parts of the node also compare it to detect a change."""
-        self.has_ends = False
+        self.has_expiries = False
         """Whether any key has an expiry time."""
-        self._keys: dict[bytes, Grant] = {}
+        self._keys: dict[bytes, KeyGrant] = {}
         self._revoked: dict[bytes, None] = {}  # in order, the oldest first
 
-    def __iter__(self) -> Iterator[tuple[bytes, Grant]]:
+    def __iter__(self) -> Iterator[tuple[bytes, KeyGrant]]:
         """Yield the authorized keys, oldest first."""
         return iter(self._keys.items())
 
     def __len__(self) -> int:
         return len(self._keys)
 
-    def find(self, key: bytes) -> Grant | None:
+    def find(self, key: bytes) -> KeyGrant | None:
         """Return a key's role and limits; None if it is unknown or was revoked."""
         return self._keys.get(key)
 
@@ -150,7 +150,7 @@ class KeyTable:
         match change:
             case AddKey(key, role, label, lasts_ms, uses):
                 until_ms = log_time_ms + lasts_ms if lasts_ms else 0
-                self._keys.setdefault(key, Grant(role, label, until_ms, uses))
+                self._keys.setdefault(key, KeyGrant(role, label, until_ms, uses))
             case RevokeKey(key):
                 self._revoke(key)
             case UseInvitation(key, host_key):
@@ -213,7 +213,7 @@ class KeyTable:
 
     def _changed(self) -> None:
         self.digest = crc32(self.freeze()) * _ODD & _MASK
-        self.has_ends = any(grant.until_ms for grant in self._keys.values())
+        self.has_expiries = any(grant.until_ms for grant in self._keys.values())
 
     # Snapshots
 

@@ -29,7 +29,7 @@ Steps = Generator[None, None, T]
 """Long work that yields at least once a millisecond, and returns its result at the end."""
 
 
-def at_once(steps: Steps[T]) -> T:
+def run_steps(steps: Steps[T]) -> T:
     """Run all steps without pausing, and return their result."""
     try:
         while True:

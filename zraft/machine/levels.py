@@ -111,7 +111,7 @@ class Versioned(Protocol):
 
 
 @runtime_checkable
-class Moving(Protocol):
+class Relocatable(Protocol):
     """A state machine that is notified when its state is restored into a new cluster."""
 
     def on_new_cluster(self, log_time_ms: int) -> None:

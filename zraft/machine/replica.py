@@ -39,7 +39,7 @@ from zraft.machine.apply import (
     restore_safely,
     snapshot_safely,
 )
-from zraft.machine.base import Ctx, StateMachine, Steps, at_once
+from zraft.machine.base import Ctx, StateMachine, Steps, run_steps
 from zraft.machine.digests import DigestHistory
 from zraft.machine.kv.store import KV
 from zraft.machine.levels import (
@@ -48,7 +48,7 @@ from zraft.machine.levels import (
     WITH_KEYS,
     Level,
     Levelled,
-    Moving,
+    Relocatable,
     Versioned,
     check_level,
     decode_class_version,
@@ -56,7 +56,7 @@ from zraft.machine.levels import (
     encode_level,
     leap,
 )
-from zraft.machine.sessions import SWEEP_MS, Kept, Session, Sessions
+from zraft.machine.sessions import SWEEP_MS, Session, SessionTable, StoredResult
 from zraft.protocol.client import Code
 from zraft.protocol.entries import decode_entry, naturals, pack, unpack
 
@@ -108,7 +108,7 @@ class Outcome(NamedTuple):
 
 
 @dataclass(slots=True)
-class Applying:
+class ApplyBatch:
     """A batch of committed entries, and the position of the next one to apply."""
 
     entries: Entries
@@ -131,7 +131,7 @@ class Replica:
         """The level in force for the next entry."""
         self.history = DigestHistory()
         """The running digest after each of the last entries."""
-        self.sessions = Sessions()
+        self.sessions = SessionTable()
         self.keys = KeyTable()
         self.runs_users_code = type(machine) is not KV
         """The built-in store needs no guards, and would only be slower with them."""
@@ -181,14 +181,14 @@ class Replica:
 
     def _apply_once(
         self, ctx: Ctx, session: int, sequence: int, ack_below: int, body: bytes
-    ) -> Kept:
+    ) -> StoredResult:
         """Run a command that has a request id, unless it ran before or its session expired."""
         begun = self.sessions.begin(session, sequence, ack_below, ctx.log_time_ms)
-        if type(begun) is Kept:
+        if type(begun) is StoredResult:
             return begun
         assert type(begun) is Session
         ok, result = apply_safely(self.machine, ctx, body, self._on_error, guarded=self._is_guarded)
-        kept = _new(Kept, (ctx.index, _OK if ok else _INVALID, result))
+        kept = _new(StoredResult, (ctx.index, _OK if ok else _INVALID, result))
         self.sessions.keep(begun, sequence, kept)
         return kept
 
@@ -207,7 +207,7 @@ class Replica:
         """Expire sessions and authorized keys, once in each second of log time."""
         if self._has_moved:
             self._has_moved = False
-            if isinstance(self.machine, Moving):
+            if isinstance(self.machine, Relocatable):
                 self.machine.on_new_cluster(log_time_ms)
         self.sessions.sweep(log_time_ms)
         self.keys.sweep(log_time_ms)
@@ -253,7 +253,7 @@ class Replica:
 
     def restore(self, applied: Ctx, sections: Iterable[Section]) -> None:
         """Run all steps of `restore_in_steps`."""
-        at_once(self.restore_in_steps(applied, sections))
+        run_steps(self.restore_in_steps(applied, sections))
 
     def restore_in_steps(self, applied: Ctx, sections: Iterable[Section]) -> Steps[list[object]]:
         """Replace the state by a snapshot's, which was taken after the entry `applied`.
@@ -270,7 +270,7 @@ class Replica:
         parts = _Parts(sections)
         running, level = _decode_head(next(parts.of(SESSIONS), b""))
         check_level(level, f"the log before the entry {applied.index}")
-        sessions = Sessions.thaw(parts.of(SESSIONS))
+        sessions = SessionTable.thaw(parts.of(SESSIONS))
         keys = KeyTable.thaw(parts.of(ACCESS)) if level.number >= WITH_KEYS else KeyTable()
         machine = parts.of(MACHINE)
         old_pieces = yield from restore_safely(self.machine, machine)

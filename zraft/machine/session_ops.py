@@ -31,7 +31,7 @@ class SessionOp(IntEnum):
 _OPS = {int(op): op for op in SessionOp}
 
 
-class Terms(NamedTuple):
+class SessionLimits(NamedTuple):
     """The limits with which a session is opened. `max_bytes` then applies to all sessions."""
 
     ttl_ms: int = 1_800_000
@@ -61,7 +61,7 @@ def encode_op(op: SessionOp) -> bytes:
     return pack([int(op)])
 
 
-def encode_open(terms: Terms) -> bytes:
+def encode_open(terms: SessionLimits) -> bytes:
     """Return the body of the entry that opens a session."""
     return pack([int(SessionOp.OPEN), *terms])
 
@@ -78,11 +78,11 @@ def decode_op(body: bytes) -> tuple[SessionOp, list[int]]:
     return op, numbers
 
 
-def decode_terms(numbers: list[int]) -> Terms:
+def decode_terms(numbers: list[int]) -> SessionLimits:
     """Return the terms of an opening entry; DecodeError."""
-    if len(numbers) < len(Terms._fields) or not all(numbers[: len(Terms._fields)]):
+    if len(numbers) < len(SessionLimits._fields) or not all(numbers[: len(SessionLimits._fields)]):
         raise DecodeError("a session is opened without its terms")
-    return Terms(*numbers[: len(Terms._fields)])
+    return SessionLimits(*numbers[: len(SessionLimits._fields)])
 
 
 def encode_resolution(resolution: Resolution) -> bytes:

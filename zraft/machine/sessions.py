@@ -31,8 +31,8 @@ from zraft.errors import DecodeError
 from zraft.machine.session_ops import (
     Fate,
     Resolution,
+    SessionLimits,
     SessionOp,
-    Terms,
     decode_op,
     decode_terms,
     encode_resolution,
@@ -51,7 +51,7 @@ _CODES = frozenset(Code)
 _ODD = 0x9E3779B97F4A7C15  # 2^64 / golden ratio
 
 
-class Kept(NamedTuple):
+class StoredResult(NamedTuple):
     """A command's result, and the index at which it was applied."""
 
     index: int  # type: ignore[assignment]  # a field, not tuple.index
@@ -59,7 +59,7 @@ class Kept(NamedTuple):
     result: bytes
 
 
-EXPIRED = Kept(0, Code.SESSION_EXPIRED, EXPIRED_TEXT)
+EXPIRED = StoredResult(0, Code.SESSION_EXPIRED, EXPIRED_TEXT)
 
 
 @dataclass(slots=True, eq=False)
@@ -70,20 +70,20 @@ class Session:
     ttl_ms: int
     used_ms: int
     ack_below: int = 1
-    results: dict[int, Kept] = field(default_factory=dict)  # by sequence
+    results: dict[int, StoredResult] = field(default_factory=dict)  # by sequence
     weight: int = 0  # factor for the session's numbers in the hash
 
     def __post_init__(self) -> None:
         self.weight = self.session_id * _ODD & _MASK
 
 
-class Sessions:
+class SessionTable:
     """The replicated table of sessions, the least recently used first."""
 
     def __init__(self) -> None:
         self._table: dict[int, Session] = {}
         self._newest: Session | None = None  # the last one in the order
-        self._max_bytes = Terms().max_bytes
+        self._max_bytes = SessionLimits().max_bytes
         self.kept_bytes = 0
         self.digest = 0
 
@@ -93,7 +93,7 @@ class Sessions:
     def __iter__(self) -> Iterator[Session]:
         return iter(self._table.values())
 
-    def find(self, session_id: int, sequence: int) -> Kept | None:
+    def find(self, session_id: int, sequence: int) -> StoredResult | None:
         """Look up a stored result without changing anything, to answer a retry without an entry."""
         session = self._table.get(session_id)
         if session is None or sequence < session.ack_below:
@@ -108,17 +108,17 @@ class Sessions:
         for session in expired:
             self._drop(session)
 
-    def run(self, index: int, log_time_ms: int, entry: tuple[int, int, bytes]) -> Kept:
+    def run(self, index: int, log_time_ms: int, entry: tuple[int, int, bytes]) -> StoredResult:
         """Apply a SESSION entry with this session, sequence and body."""
         session_id, sequence, body = entry
         try:
             op, numbers = decode_op(body)
             terms = decode_terms(numbers) if op is SessionOp.OPEN else None
         except DecodeError as error:
-            return Kept(index, Code.INVALID, error.what.encode())
+            return StoredResult(index, Code.INVALID, error.what.encode())
         if terms is not None:
             self._open(index, log_time_ms, terms)
-            return Kept(index, Code.OK, pack([terms.ttl_ms]))
+            return StoredResult(index, Code.OK, pack([terms.ttl_ms]))
         session = self.use(session_id, log_time_ms)
         if session is None:
             return EXPIRED
@@ -126,10 +126,12 @@ class Sessions:
         if op is SessionOp.CLOSE:
             self._drop(session)
         elif op is SessionOp.RESOLVE:
-            return Kept(index, Code.OK, encode_resolution(self._resolve(session, sequence, index)))
-        return Kept(index, Code.OK, pack(result))
+            return StoredResult(
+                index, Code.OK, encode_resolution(self._resolve(session, sequence, index))
+            )
+        return StoredResult(index, Code.OK, pack(result))
 
-    def _open(self, index: int, log_time_ms: int, terms: Terms) -> None:
+    def _open(self, index: int, log_time_ms: int, terms: SessionLimits) -> None:
         self._max_bytes = terms.max_bytes
         while len(self._table) >= terms.max_sessions:
             self._drop(next(iter(self)))
@@ -145,7 +147,7 @@ class Sessions:
         kept = session.results.get(sequence)
         if kept is None:
             self._mix(session, sequence)
-            self.keep(session, sequence, Kept(index, Code.WITHDRAWN, WITHDRAWN_TEXT))
+            self.keep(session, sequence, StoredResult(index, Code.WITHDRAWN, WITHDRAWN_TEXT))
         if kept is None or kept.code is Code.WITHDRAWN:
             return Resolution(Fate.WITHDRAWN)
         return Resolution(Fate.APPLIED, *kept)
@@ -168,7 +170,7 @@ class Sessions:
 
     def begin(
         self, session_id: int, sequence: int, ack_below: int, log_time_ms: int
-    ) -> Session | Kept:
+    ) -> Session | StoredResult:
         """Return the session in which to run a command, or the outcome that is already known.
 
         The caller stores the result in a returned session with `keep`. This is on the path of every
@@ -187,7 +189,7 @@ class Sessions:
         session.used_ms = log_time_ms
         if ack_below > session.ack_below:
             change += self._acknowledge(session, ack_below)
-        found: Session | Kept = session
+        found: Session | StoredResult = session
         if sequence < session.ack_below:
             found = EXPIRED
         elif sequence in session.results:
@@ -197,7 +199,7 @@ class Sessions:
         self.digest = (self.digest + session.weight * change) & _MASK
         return found
 
-    def keep(self, session: Session, sequence: int, kept: Kept) -> None:
+    def keep(self, session: Session, sequence: int, kept: StoredResult) -> None:
         """Store a result until it is acknowledged. Beyond `max_bytes`, evict old sessions."""
         session.results[sequence] = kept
         self.kept_bytes += len(kept.result) + RESULT_OVERHEAD_BYTES
@@ -254,7 +256,7 @@ class Sessions:
         return _chunks(head, frozen)
 
     @classmethod
-    def thaw(cls, chunks: Iterable[bytes]) -> Sessions:
+    def thaw(cls, chunks: Iterable[bytes]) -> SessionTable:
         """Return the table from a snapshot; DecodeError if it is not complete."""
         parts = iter(chunks)
         head = unpack(next(parts, b""))
@@ -287,7 +289,7 @@ class Sessions:
             sequence, index, code = naturals(item[:3], "a kept result")
             if sequence in session.results or code not in _CODES:
                 raise DecodeError("a snapshot's session has a duplicate or invalid result")
-            session.results[sequence] = Kept(index, Code(code), item[3])
+            session.results[sequence] = StoredResult(index, Code(code), item[3])
             self.kept_bytes += len(item[3]) + RESULT_OVERHEAD_BYTES
 
 
@@ -297,7 +299,7 @@ def _number(session: Session) -> int:
 
 
 def _chunks(
-    head: bytes, frozen: list[tuple[int, int, int, int, list[tuple[int, Kept]]]]
+    head: bytes, frozen: list[tuple[int, int, int, int, list[tuple[int, StoredResult]]]]
 ) -> Iterator[bytes]:
     yield head
     records: list[list[object]] = []

@@ -47,7 +47,7 @@ from zraft import clock
 from zraft.core.model import NOBODY, MemberId
 from zraft.errors import DecodeError, VersionError
 from zraft.faults import crashpoints
-from zraft.faults.links import Links
+from zraft.faults.links import LinkFaultSet
 from zraft.node.server.ports import ForwardBatch, RequestBatch
 from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
 from zraft.protocol.wire import (
@@ -61,10 +61,10 @@ from zraft.protocol.wire import (
 )
 from zraft.topology.keys import Role
 from zraft.transport.bind import HANDSHAKE_MS, make_router
-from zraft.transport.gate import Trust
+from zraft.transport.gate import Credentials
 from zraft.transport.listeners import REFUSED_MS, Listener, Listeners
 from zraft.transport.poller import Polled, Poller, has_message
-from zraft.transport.reports import Garbage
+from zraft.transport.reports import InvalidFrameCounter
 from zraft.transport.tcp import connect, receive
 
 ANY_CLUSTER = bytes(8)  # sent by a client that does not know the cluster's id yet
@@ -106,9 +106,9 @@ class ClientSockets:
         *,
         cluster: bytes,
         endpoint_of: Callable[[MemberId], str | None],
-        garbage: Garbage,
-        links: Links,
-        trust: Trust | None = None,
+        garbage: InvalidFrameCounter,
+        links: LinkFaultSet,
+        trust: Credentials | None = None,
         me: MemberId = NOBODY,
     ) -> None:
         """Set up the state; `bind` opens the client socket.

@@ -38,7 +38,7 @@ YOUNG_EVERY_MS = 20  # between collections of young objects; if there are none, 
 MIDDLE_EVERY = 50  # of these, also visit those that survived one: every second
 FULL_EVERY_MS = 10_000  # between full collections of an idle node
 FIRST_GUESS_US = 0.1  # per container object
-FORGETS = 0.8  # decay of the estimate, down to the first guess, per skipped collection
+COST_DECAY = 0.8  # decay of the estimate, down to the first guess, per skipped collection
 LEAST_COST_US = 0.01  # however fast the last ones were
 
 
@@ -92,7 +92,7 @@ class Collector:
             self._own_collections = gc.get_count()[1]
             # If other processes slowed the last one down, its estimate would prevent all later
             # ones.
-            self._cost_us = max(self._cost_us * FORGETS, min(self._cost_us, FIRST_GUESS_US))
+            self._cost_us = max(self._cost_us * COST_DECAY, min(self._cost_us, FIRST_GUESS_US))
             return
         start_ns = clock.now_ns()
         objects = gc.collect()

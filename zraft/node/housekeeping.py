@@ -9,13 +9,13 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from zraft.node.admin.faults import LinkFaults
-from zraft.node.admin.keys import KeyVerbs
+from zraft.node.admin.keys import KeyHandler
 from zraft.node.discovery.address_book import AddressBook
 from zraft.node.discovery.known_file import KnownFile
 from zraft.node.gc import Collector
 from zraft.node.server.turn import Turn
 from zraft.storage.wal import Wal
-from zraft.transport.reports import Garbage
+from zraft.transport.reports import InvalidFrameCounter
 
 CHORES_EVERY_MS = 5  # a busy node has thousands of turns a second, and most leave nothing to do
 IDLE_WINDOW_MS = 250
@@ -32,10 +32,10 @@ class Housekeeping:
         *,
         storage: Wal,
         collector: Collector,
-        garbage: Garbage,
+        garbage: InvalidFrameCounter,
         faults: LinkFaults,
         book: AddressBook,
-        keys: KeyVerbs,
+        keys: KeyHandler,
         known_file: KnownFile | None,
         prealloc_bytes: int,
         now_ms: int,

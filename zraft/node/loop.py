@@ -24,7 +24,7 @@ import zmq
 
 from zraft import clock
 from zraft.core.model import NOBODY, Role
-from zraft.events.histogram import Lengths
+from zraft.events.histogram import DurationHistogram
 from zraft.events.writer import Telemetry
 from zraft.node.admin.control import Control
 from zraft.node.clients import ClientSockets
@@ -33,7 +33,7 @@ from zraft.node.server.server import Server
 from zraft.node.server.turn import Turn
 from zraft.system.signals import REOPEN_SIGNAL, STOP_SIGNALS, Signals
 from zraft.transport.bulk import BulkSockets
-from zraft.transport.gate import Gate
+from zraft.transport.gate import ZapHandler
 from zraft.transport.listeners import Listeners
 from zraft.transport.peers import PeerSockets
 from zraft.transport.poller import Polled, Poller
@@ -61,7 +61,7 @@ class Loop:
         signals: Signals,
         telemetry: Telemetry,
         housekeeping: Housekeeping,
-        gate: Gate | None = None,
+        gate: ZapHandler | None = None,
         listeners: Listeners | None = None,
     ) -> None:
         """Register the signals' descriptor; the other sockets are registered by their owners.
@@ -85,8 +85,8 @@ class Loop:
         self._housekeeping = housekeeping
         self._gate = gate
         self._listeners = listeners
-        self._turn_lengths = Lengths("loop.turns")
-        self._silences = Lengths("leader.silences")
+        self._turn_lengths = DurationHistogram("loop.turns")
+        self._silences = DurationHistogram("leader.silences")
         self._leader_changes = 0
         self._led_term = 0  # the last one in which this node knew a leader
         self._contact_ms: int | None = None  # when the current leader was last heard

@@ -39,20 +39,20 @@ from zraft.core.model import NOBODY, MemberId
 from zraft.core.raft import Raft
 from zraft.errors import EXIT_SOFTWARE, OutdatedDataError, StorageError, ZraftError
 from zraft.events.writer import Telemetry
-from zraft.faults.links import Links
+from zraft.faults.links import LinkFaultSet
 from zraft.machine.kv.store import KV
 from zraft.machine.limits import query_timer
 from zraft.node import process_files
 from zraft.node.admin.control import AdminHandlers, Control
 from zraft.node.admin.faults import LinkFaults
-from zraft.node.admin.join import Joining
-from zraft.node.admin.keys import KeyVerbs
-from zraft.node.admin.members import MemberVerbs
+from zraft.node.admin.join import JoinHandler
+from zraft.node.admin.keys import KeyHandler
+from zraft.node.admin.members import MemberHandler
 from zraft.node.admin.status import StatusSources, node_status, timer_ms
 from zraft.node.clients import ClientSockets
 from zraft.node.discovery.access import NodeAccess
 from zraft.node.discovery.address_book import AddressBook
-from zraft.node.discovery.gossip import Moves
+from zraft.node.discovery.gossip import Gossip
 from zraft.node.discovery.known_file import KnownFile
 from zraft.node.gc import Collector
 from zraft.node.housekeeping import Housekeeping
@@ -61,7 +61,7 @@ from zraft.node.progress import LoadProgress, ReportingStore
 from zraft.node.server.server import Server
 from zraft.node.server.tracing import PeerTrace, RequestTrace
 from zraft.node.server.turn import Turn
-from zraft.node.setup import Plan, prepare_socket_directory, raft_settings, server_limits
+from zraft.node.setup import NodePlan, prepare_socket_directory, raft_settings, server_limits
 from zraft.protocol.entries import EntryCodec
 from zraft.protocol.node import CONTROL_VERSION, NodeStatus, WhoamiReply
 from zraft.storage.directory import Member, lock, next_incarnation, open_member, retire
@@ -72,13 +72,13 @@ from zraft.storage.snapshots.store import SnapshotStore
 from zraft.storage.wal import Wal
 from zraft.system.signals import STOP_SIGNALS, Signals
 from zraft.topology.addresses import read_known
-from zraft.topology.hostnames import read_numbers
+from zraft.topology.hostnames import read_cached_ips
 from zraft.transport.bulk import BulkSockets
-from zraft.transport.gate import Gate, Trust
+from zraft.transport.gate import Credentials, ZapHandler
 from zraft.transport.listeners import Listeners, raise_limit
 from zraft.transport.peers import PeerSockets
 from zraft.transport.poller import Poller
-from zraft.transport.reports import Garbage
+from zraft.transport.reports import InvalidFrameCounter
 
 LINGER_MS = 100  # how long the last replies may take to leave
 
@@ -100,7 +100,7 @@ class _StartAbandoned(BaseException):
     """A signal aborted start-up. Not an Exception, because it passes through the state machine."""
 
 
-class Kept(NamedTuple):
+class RecoveredNode(NamedTuple):
     """A node's recovered log and snapshot store, and the Raft core built from them."""
 
     storage: Wal
@@ -114,7 +114,9 @@ class NodeProcess:
     `_stack` has everything that must be closed, in order of creation.
     """
 
-    def __init__(self, plan: Plan, directory: Path, ready_pipe: process_files.ReadyPipe) -> None:
+    def __init__(
+        self, plan: NodePlan, directory: Path, ready_pipe: process_files.ReadyPipe
+    ) -> None:
         """Do steps 2 to 4. If this raises, nothing in the directory was changed.
 
         Raises:
@@ -136,13 +138,13 @@ class NodeProcess:
             plan.names,
             plan.me,
             known,
-            read_numbers=partial(read_numbers, directory.parent),
+            read_numbers=partial(read_cached_ips, directory.parent),
         )
         self._access: NodeAccess | None = None  # with tcp, like `_trust`
-        self._trust: Trust | None = None
+        self._trust: Credentials | None = None
         if plan.keys is not None:
             self._access = NodeAccess(plan.keys.public, self._book.where, known)
-            self._trust = Trust(plan.keys, self._access)
+            self._trust = Credentials(plan.keys, self._access)
         self._member: Member = open_member(directory, expect=plan.identity)
         self._stack.callback(os.close, lock(directory))
         self.incarnation = next_incarnation(directory)
@@ -229,7 +231,7 @@ class NodeProcess:
 
     # 5: the log and the newest snapshot
 
-    def _recover(self) -> Kept:
+    def _recover(self) -> RecoveredNode:
         config, member = self.plan.config, self._member
         storage = Wal(
             member.wal_directory,
@@ -265,11 +267,11 @@ class NodeProcess:
             now_ms=clock.now_ms(),
             incarnation=self.incarnation,
         )
-        return Kept(storage, store, raft)
+        return RecoveredNode(storage, store, raft)
 
     # 6: sockets, and the parts that use them
 
-    def _assemble(self, durable: Kept, signals: Signals, collector: Collector) -> Loop:
+    def _assemble(self, durable: RecoveredNode, signals: Signals, collector: Collector) -> Loop:
         plan, config, telemetry = self.plan, self.plan.config, self.telemetry
         raft = durable.raft
         context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
@@ -277,9 +279,9 @@ class NodeProcess:
         self._stack.callback(self._unlink_sockets)
         poller, listeners = self._poller, self._listeners
         prepare_socket_directory(Path(plan.cluster.socket_dir))  # reading the log took a while
-        garbage = Garbage(telemetry.emit)
+        garbage = InvalidFrameCounter(telemetry.emit)
         gate = self._make_gate(context, poller, garbage)
-        links = Links(random.Random())
+        links = LinkFaultSet(random.Random())
         clients = self._make_clients(context, poller, links, garbage)
         peers, bulk = self._make_peers(context, links), self._make_bulk(context, links)
         self._book.attach(raft, peers, bulk)
@@ -287,7 +289,7 @@ class NodeProcess:
         machine = plan.machine
         server = self._make_server(durable, peers, bulk, clients)
         self._start_gossip(server, peers)
-        keys = KeyVerbs(raft, server.replica, self._book.where.host_of)
+        keys = KeyHandler(raft, server.replica, self._book.where.host_of)
         known_file = KnownFile(
             self.directory,
             plan.cluster.cluster_id,
@@ -302,7 +304,7 @@ class NodeProcess:
             names=plan.names,
             allowed=config.testing.faults,
         )
-        members = MemberVerbs(raft, server.replica, self._book)
+        members = MemberHandler(raft, server.replica, self._book)
 
         def status(now_ms: int) -> NodeStatus:
             telemetry.write_out()  # so the event log already explains the state that is reported
@@ -312,7 +314,7 @@ class NodeProcess:
             status=status,
             members=members,
             keys=keys,
-            join=Joining(raft, members, keys),
+            join=JoinHandler(raft, members, keys),
             known=known_file.known,
             move=None if self._access is None else self._book.where.move,
         )
@@ -400,24 +402,24 @@ class NodeProcess:
             return
         address = str(self.plan.cluster.address(self.plan.name))
         where = self._book.where
-        moves = Moves(server.raft, server.replica, where, address=address, tell=peers.tell)
+        moves = Gossip(server.raft, server.replica, where, address=address, tell=peers.tell)
         self._book.moves = moves
-        self._access.on_stranger = self._book.on_stranger
+        self._access.on_unknown_peer = self._book.on_unknown_peer
         self._access.attach(server.replica)
 
     def _make_gate(
-        self, context: zmq.Context[zmq.Socket[bytes]], poller: Poller, garbage: Garbage
-    ) -> Gate | None:
+        self, context: zmq.Context[zmq.Socket[bytes]], poller: Poller, garbage: InvalidFrameCounter
+    ) -> ZapHandler | None:
         """Start authorizing tcp connections; return None with ipc."""
         if self._trust is None:
             return None
-        gate = Gate(context, self._trust.access, lambda reason: garbage.count("gate", reason))
+        gate = ZapHandler(context, self._trust.access, lambda reason: garbage.count("gate", reason))
         self._stack.callback(gate.close)
         poller.register(gate.socket, zmq.POLLIN)
         return gate
 
     def _make_server(
-        self, durable: Kept, peers: PeerSockets, bulk: BulkSockets, clients: ClientSockets
+        self, durable: RecoveredNode, peers: PeerSockets, bulk: BulkSockets, clients: ClientSockets
     ) -> Server:
         telemetry = self.telemetry
         server = Server(
@@ -444,8 +446,8 @@ class NodeProcess:
         self,
         context: zmq.Context[zmq.Socket[bytes]],
         poller: Poller,
-        links: Links,
-        garbage: Garbage,
+        links: LinkFaultSet,
+        garbage: InvalidFrameCounter,
     ) -> ClientSockets:
         clients = ClientSockets(
             context,
@@ -460,7 +462,9 @@ class NodeProcess:
         self._stack.callback(clients.close, LINGER_MS)
         return clients
 
-    def _make_peers(self, context: zmq.Context[zmq.Socket[bytes]], links: Links) -> PeerSockets:
+    def _make_peers(
+        self, context: zmq.Context[zmq.Socket[bytes]], links: LinkFaultSet
+    ) -> PeerSockets:
         cluster = self.plan.cluster
         peers = PeerSockets(
             context,
@@ -483,7 +487,9 @@ class NodeProcess:
         peers.trace = PeerTrace(self.telemetry, self.plan.name_of)
         return peers
 
-    def _make_bulk(self, context: zmq.Context[zmq.Socket[bytes]], links: Links) -> BulkSockets:
+    def _make_bulk(
+        self, context: zmq.Context[zmq.Socket[bytes]], links: LinkFaultSet
+    ) -> BulkSockets:
         bulk = BulkSockets(
             context,
             me=self.plan.me,

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from zraft import clock
 from zraft.core.model import SnapshotMeta
-from zraft.events.spec import Report
+from zraft.events.spec import EventReporter
 from zraft.node.process_files import ReadyPipe, remove_progress_file, write_progress_file
 from zraft.storage.base import Identity
 from zraft.storage.snapshots.format import Chunk
@@ -58,7 +58,7 @@ class ReportingStore(SnapshotStore):
     """A snapshot store that reports how much of a snapshot the state machine has read."""
 
     def __init__(
-        self, directory: Path, identity: Identity, *, report: Report, progress: LoadProgress
+        self, directory: Path, identity: Identity, *, report: EventReporter, progress: LoadProgress
     ) -> None:
         """Take the arguments of `SnapshotStore`, and where to report."""
         super().__init__(

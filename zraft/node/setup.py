@@ -21,7 +21,7 @@ from zraft.machine.base import StateMachine
 from zraft.machine.kv.history import Bounds
 from zraft.machine.levels import NEWEST
 from zraft.machine.load import load_machine
-from zraft.machine.session_ops import Terms
+from zraft.machine.session_ops import SessionLimits
 from zraft.node.server.ports import Limits, SnapshotLimits
 from zraft.storage.base import Identity
 from zraft.storage.private import make_socket_dir
@@ -34,7 +34,7 @@ STEADY_MS = 1000
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class NodePlan:
     """A node's validated start-up parameters."""
 
     name: str
@@ -70,7 +70,7 @@ class Plan:
         return found | {"ctl": cluster.endpoint(name, "ctl"), "remote_ctl": found["ctl"]}
 
 
-def read_plan(directory: Path) -> Plan:
+def read_plan(directory: Path) -> NodePlan:
     """Read the cluster file above `directory` and check it for this node.
 
     Raises:
@@ -102,7 +102,7 @@ def read_plan(directory: Path) -> Plan:
     names = {cluster.member_id(name): name for name in cluster.names}
     keys = read_keys(directory.parent, cluster)
     machine = load_machine(config.machine.name, config.machine.directory)
-    return Plan(directory.name, cluster, config, names, machine, keys)
+    return NodePlan(directory.name, cluster, config, names, machine, keys)
 
 
 def prepare_socket_directory(path: Path) -> None:
@@ -171,7 +171,7 @@ def server_limits(config: Config) -> Limits:
         park_ms=2 * config.timing.election_max_ms,
         max_request_bytes=limits.max_request_bytes,
         apply_slice_ms=limits.apply_slice_ms,
-        session_terms=Terms(sessions.ttl_ms, sessions.max_sessions, sessions.max_bytes),
+        session_terms=SessionLimits(sessions.ttl_ms, sessions.max_sessions, sessions.max_bytes),
         store_bounds=Bounds(
             store.history_revisions, store.history_ms, store.history_bytes, store.max_bytes
         ),

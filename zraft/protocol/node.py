@@ -13,7 +13,7 @@ from zraft.topology.addresses import Known
 
 CONTROL_VERSION = 1
 
-KeyLifeMs = Annotated[int, msgspec.Meta(ge=0, le=1 << 42)]
+KeyLifetimeMs = Annotated[int, msgspec.Meta(ge=0, le=1 << 42)]
 """The lifetime of a CURVE key, bounded so that its expiry in log time fits a wire integer."""
 KeyUses = Annotated[int, msgspec.Meta(ge=0, le=64)]
 """The number of hosts that may join with one invitation; 0 means no limit."""
@@ -176,7 +176,7 @@ class NewKey(msgspec.Struct, frozen=True, kw_only=True):
     key: str  # 64 hex digits
     role: str
     label: str
-    for_ms: KeyLifeMs = 0  # 0: until it is revoked
+    for_ms: KeyLifetimeMs = 0  # 0: until it is revoked
     uses: KeyUses = 0  # of an invitation; 0: any number
 
 

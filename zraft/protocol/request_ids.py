@@ -12,10 +12,10 @@ from __future__ import annotations
 
 from zraft.errors import ControlError
 
-Name = tuple[int, int]
+WriteId = tuple[int, int]
 """The (session, sequence) pair that identifies a write."""
 
-UNNAMED: Name = (0, 0)
+NO_WRITE_ID: WriteId = (0, 0)
 WITHOUT_SESSION = 1 << 31
 """The bit that is set in every nonce, so that no nonce looks like a session."""
 
@@ -27,17 +27,17 @@ def format_request_id(request_id: int) -> str:
     return f"{request_id >> 32:08x}-{request_id & 0xFFFFFFFF}"
 
 
-def format_name(name: Name) -> str:
+def format_write_id(name: WriteId) -> str:
     """Format the request id of a write in a session: `1f-3`."""
     return f"{name[0]:x}-{name[1]}"
 
 
-def shown_id(name: Name, request_id: int) -> str:
+def display_id(name: WriteId, request_id: int) -> str:
     """Format a request id: session and sequence if it has them, else nonce and number."""
-    return format_name(name) if name[0] else format_request_id(request_id)
+    return format_write_id(name) if name[0] else format_request_id(request_id)
 
 
-def parse_name(text: str) -> Name:
+def parse_write_id(text: str) -> WriteId:
     """Return the session and the sequence of a request id; ControlError for anything else."""
     session, dash, number = text.partition("-")
     is_number = number.isascii() and number.isdigit() and len(number) <= 10

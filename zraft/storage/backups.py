@@ -35,7 +35,7 @@ SNAPSHOTS = "snap"
 WAL = "wal"
 
 
-class Note(NamedTuple):
+class BackupOrigin(NamedTuple):
     """A backup's description of the cluster it was taken from."""
 
     cluster: str
@@ -49,14 +49,14 @@ class Backup(NamedTuple):
     path: Path
     cluster_id: int
     meta: SnapshotMeta
-    note: Note
+    note: BackupOrigin
 
 
 def write_backup(
     path: Path,
     cluster_id: int,
     meta: SnapshotMeta,
-    note: Note,
+    note: BackupOrigin,
     sections: Iterable[Chunk],
     *,
     files: Files = OS_FILES,
@@ -92,7 +92,7 @@ def open_backup(path: Path, *, files: Files = OS_FILES) -> Backup:
         ForeignDataError: it has a newer format (exit 65).
         StorageError: it cannot be read.
     """
-    with blaming(path):
+    with as_backup_error(path):
         header = read_header(path, files=files)
         section, chunk = next(read_chunks(path, header.meta, files=files), ("", b""))
     if section != SECTION:
@@ -117,7 +117,7 @@ def read_sections(backup: Backup, *, files: Files = OS_FILES) -> Iterator[Chunk]
         CorruptLogError: the file is damaged; possibly raised only after some chunks.
         StorageError: it cannot be read.
     """
-    with blaming(backup.path):
+    with as_backup_error(backup.path):
         for section, chunk in read_chunks(backup.path, backup.meta, files=files):
             if section != SECTION:
                 yield section, chunk
@@ -171,7 +171,7 @@ def damaged(what: str, path: Path, why: str, offset: int = 0) -> CorruptLogError
 
 
 @contextlib.contextmanager
-def blaming(path: Path) -> Iterator[None]:
+def as_backup_error(path: Path) -> Iterator[None]:
     """Report corruption as the backup's, not a member's, because the remedy differs."""
     try:
         yield
@@ -182,11 +182,11 @@ def blaming(path: Path) -> Iterator[None]:
         raise damaged(what, path, error.why, error.offset) from error
 
 
-def _encode_note(note: Note) -> bytes:
+def _encode_note(note: BackupOrigin) -> bytes:
     return pack([FORMAT, note.cluster.encode(), note.machine.encode(), note.directory.encode()])
 
 
-def _decode_note(chunk: bytes) -> Note | None:
+def _decode_note(chunk: bytes) -> BackupOrigin | None:
     """Return the note, or None if it has a newer format."""
     fields = unpack(chunk)
     if type(fields) is not list or len(fields) < 4 or type(fields[0]) is not int:
@@ -199,4 +199,4 @@ def _decode_note(chunk: bytes) -> Note | None:
         cluster, machine, directory = (field.decode() for field in fields[1:4])
     except UnicodeDecodeError:
         raise DecodeError("its first section is not UTF-8") from None
-    return Note(cluster, machine, directory)
+    return BackupOrigin(cluster, machine, directory)

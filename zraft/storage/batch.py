@@ -108,7 +108,7 @@ class Batch(NamedTuple):
     end_offset: int  # where the next batch starts
 
 
-class Damage(NamedTuple):
+class BatchDamage(NamedTuple):
     """The diagnosis of an invalid batch: torn or corrupt, and why."""
 
     torn: bool  # never acknowledged; everything from here on may be zeroed
@@ -208,7 +208,7 @@ def used_bytes(data: bytes) -> int:
     return start + len(data[start:end].rstrip(b"\0"))
 
 
-def judge(data: bytes, offset: int, seed: int, number: int) -> Damage | None:
+def classify_damage(data: bytes, offset: int, seed: int, number: int) -> BatchDamage | None:
     """Classify the bytes at `offset`, where `read_batch` found no complete batch.
 
     `number` is the number of the batch expected there. Returns None if only zeros follow: the clean
@@ -221,25 +221,27 @@ def judge(data: bytes, offset: int, seed: int, number: int) -> Damage | None:
     search = offset + (SECTOR_BYTES if header is None else header.size_bytes)
     later = _find_later(data, search, seed, number)
     if later is not None:
-        return Damage(torn=False, why=f"the batch is damaged, and a later one starts at {later}")
+        return BatchDamage(
+            torn=False, why=f"the batch is damaged, and a later one starts at {later}"
+        )
     if header is None:
         return _classify_header(data, offset, used)
     end = offset + header.size_bytes
     if end > len(data) or data[end - 1] == 0:
-        return Damage(torn=True, why="the last sector of the batch was not written")
+        return BatchDamage(torn=True, why="the last sector of the batch was not written")
     middle = range(offset + SECTOR_BYTES, end - SECTOR_BYTES, SECTOR_BYTES)
     zeros = sum(data.startswith(_ZERO_SECTOR, at) for at in middle)
     if zeros > header.blank_pieces:
-        return Damage(torn=True, why=f"{zeros} sectors of the batch were not written")
-    return Damage(torn=False, why="the batch is complete, but its checksum is wrong")
+        return BatchDamage(torn=True, why=f"{zeros} sectors of the batch were not written")
+    return BatchDamage(torn=False, why="the batch is complete, but its checksum is wrong")
 
 
-def _classify_header(data: bytes, offset: int, used: int) -> Damage:
+def _classify_header(data: bytes, offset: int, used: int) -> BatchDamage:
     if data.startswith(_NO_MAGIC[: len(data) - offset], offset):
-        return Damage(torn=True, why="the first sector of the batch was not written")
+        return BatchDamage(torn=True, why="the first sector of the batch was not written")
     if used < offset + HEADER_BYTES:
-        return Damage(torn=True, why="the header of the batch was cut")
-    return Damage(torn=False, why="the header is complete, but its checksum is wrong")
+        return BatchDamage(torn=True, why="the header of the batch was cut")
+    return BatchDamage(torn=False, why="the header is complete, but its checksum is wrong")
 
 
 def _find_later(data: bytes, offset: int, seed: int, number: int) -> int | None:

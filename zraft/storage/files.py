@@ -33,7 +33,7 @@ WHAT_TO_TRY = {
 }
 
 
-def refused(action: str, path: Path, error: OSError) -> StorageError:
+def io_error(action: str, path: Path, error: OSError) -> StorageError:
     """Return the StorageError for a failed file operation."""
     try_ = WHAT_TO_TRY.get(error.errno or 0, "check the disk")
     return StorageError(f"cannot {action} {path}", why=error.strerror or str(error), try_=try_)
@@ -48,7 +48,7 @@ class DiskStep:
         self,
         action: str,
         path: Path,
-        refused: Callable[[str, Path, OSError], StorageError] = refused,
+        refused: Callable[[str, Path, OSError], StorageError] = io_error,
     ) -> None:
         self._action = action
         self._path = path

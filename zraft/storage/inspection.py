@@ -32,10 +32,10 @@ from zraft.storage.segment import (
     unpack_records,
 )
 
-LOOKS = 20  # attempts to read a log that is changing
+MAX_READ_ATTEMPTS = 20  # attempts to read a log that is changing
 
 
-class SegmentFacts(NamedTuple):
+class SegmentSummary(NamedTuple):
     """A summary of the valid part of one segment."""
 
     name: str
@@ -56,7 +56,7 @@ class TornEnd(NamedTuple):
     why: str
 
 
-class Damage(NamedTuple):
+class LogDamage(NamedTuple):
     """Damaged bytes: the member would refuse to start (exit 65)."""
 
     path: str
@@ -65,14 +65,14 @@ class Damage(NamedTuple):
     why: str
 
 
-class Place(NamedTuple):
+class EntryLocation(NamedTuple):
     """The segment and offset of the current entry for an index."""
 
     segment: int
     offset: int
 
 
-class LogFacts(NamedTuple):
+class LogSummary(NamedTuple):
     """A log as of one moment. `entries` and the other fields end before any damage.
 
     `places[i]` belongs to `entries.first_index + i`. `replaced` counts entries that later ones
@@ -84,14 +84,14 @@ class LogFacts(NamedTuple):
     configuration: Configuration
     compacted: EntryId
     entries: Entries
-    places: list[Place]
+    places: list[EntryLocation]
     replaced: int
-    segments: list[SegmentFacts]
+    segments: list[SegmentSummary]
     torn: TornEnd | None
-    damage: Damage | None
+    damage: LogDamage | None
 
 
-def inspect_log(directory: Path, *, writing: bool = False, files: Files = OS_FILES) -> LogFacts:
+def inspect_log(directory: Path, *, writing: bool = False, files: Files = OS_FILES) -> LogSummary:
     """Return what the log in `directory` holds; `writing`: a process may be appending to it.
 
     Raises:
@@ -99,7 +99,7 @@ def inspect_log(directory: Path, *, writing: bool = False, files: Files = OS_FIL
         StorageError: it cannot be read.
     """
     seen: tuple[object, ...] = ()
-    for _ in range(LOOKS):
+    for _ in range(MAX_READ_ATTEMPTS):
         contents = _read_consistent(directory, files)
         facts = _facts(directory, contents)
         if not writing or (facts.torn is None and facts.damage is None):
@@ -112,7 +112,7 @@ def inspect_log(directory: Path, *, writing: bool = False, files: Files = OS_FIL
     return facts._replace(torn=None, damage=None)  # it is changing: a batch is being written
 
 
-def newest_configuration(log: LogFacts, snapshot: SnapshotMeta | None) -> Configuration:
+def newest_configuration(log: LogSummary, snapshot: SnapshotMeta | None) -> Configuration:
     """Return the newest configuration on a member's disk, committed or not (Raft §6).
 
     It is in an entry. If that was compacted, it is in the newest valid snapshot. If the
@@ -129,7 +129,7 @@ def newest_configuration(log: LogFacts, snapshot: SnapshotMeta | None) -> Config
 
 def _read_consistent(directory: Path, files: Files) -> list[tuple[int, bytes]]:
     """Return number and content of all segments, read while none was added or deleted."""
-    for _ in range(LOOKS):
+    for _ in range(MAX_READ_ATTEMPTS):
         numbers = _numbers(directory, files)
         try:
             contents = [(n, files.read(directory / segment_name(n))) for n in numbers]
@@ -160,11 +160,11 @@ def _unreadable(directory: Path, error: OSError) -> StorageError:
     )
 
 
-def _facts(directory: Path, contents: list[tuple[int, bytes]]) -> LogFacts:
+def _facts(directory: Path, contents: list[tuple[int, bytes]]) -> LogSummary:
     """Replay the segments up to the first damage."""
     log: Replay | None = None
     valid: list[Segment] = []
-    damage: Damage | None = None
+    damage: LogDamage | None = None
     torn: TornEnd | None = None
     for number, data in contents:
         path = directory / segment_name(number)
@@ -183,7 +183,7 @@ def _facts(directory: Path, contents: list[tuple[int, bytes]]) -> LogFacts:
             damage = damage or _damage(error)
             break
         except ForeignDataError as error:
-            damage = damage or Damage(str(path), 0, error.what, error.why)
+            damage = damage or LogDamage(str(path), 0, error.what, error.why)
             break
         valid.append(segment)
         if damage is not None:
@@ -191,13 +191,13 @@ def _facts(directory: Path, contents: list[tuple[int, bytes]]) -> LogFacts:
         if segment.torn_bytes:
             torn = TornEnd(str(path), segment.end_offset, segment.torn_bytes, segment.torn_why)
     if not contents:
-        damage = Damage(
+        damage = LogDamage(
             str(directory), 0, "the log has no segment", "they are gone, or never existed"
         )
     recovered, compacted, late = _finish(log)
     damage = damage or late
     places, replaced = _locations(valid, recovered.entries)
-    return LogFacts(
+    return LogSummary(
         identity=valid[0].header.identity if valid else None,
         hard_state=recovered.hard_state,
         configuration=recovered.configuration,
@@ -211,7 +211,7 @@ def _facts(directory: Path, contents: list[tuple[int, bytes]]) -> LogFacts:
     )
 
 
-def _finish(log: Replay | None) -> tuple[Recovered, EntryId, Damage | None]:
+def _finish(log: Replay | None) -> tuple[Recovered, EntryId, LogDamage | None]:
     nothing = EntryId(0, 0)
     if log is None:
         return Recovered(HardState(), Configuration(()), Entries(1, [], [])), nothing, None
@@ -222,8 +222,8 @@ def _finish(log: Replay | None) -> tuple[Recovered, EntryId, Damage | None]:
         return Recovered(log.hard_state, log.configuration, empty), log.compacted, _damage(error)
 
 
-def _damage(error: CorruptLogError) -> Damage:
-    return Damage(error.path, error.offset, error.what, error.why)
+def _damage(error: CorruptLogError) -> LogDamage:
+    return LogDamage(error.path, error.offset, error.what, error.why)
 
 
 def _valid_prefix(path: Path, data: bytes) -> Segment | None:
@@ -259,8 +259,8 @@ def _valid_prefix(path: Path, data: bytes) -> Segment | None:
     )
 
 
-def _segment_facts(segment: Segment) -> SegmentFacts:
-    return SegmentFacts(
+def _segment_facts(segment: Segment) -> SegmentSummary:
+    return SegmentSummary(
         name=segment.path.name,
         number=segment.header.number,
         first_index=segment.header.first_index,
@@ -271,14 +271,14 @@ def _segment_facts(segment: Segment) -> SegmentFacts:
     )
 
 
-def _locations(segments: list[Segment], entries: Entries) -> tuple[list[Place], int]:
+def _locations(segments: list[Segment], entries: Entries) -> tuple[list[EntryLocation], int]:
     """Return where each entry is, and how many entries later ones replaced."""
-    places: dict[int, Place] = {}
+    places: dict[int, EntryLocation] = {}
     replaced = 0
     last_index = 0
     for segment in segments:
         for batch in segment.batches:
-            location = Place(segment.header.number, batch.offset)
+            location = EntryLocation(segment.header.number, batch.offset)
             for record in unpack_records(batch.body):
                 run = record.entries
                 if run is None:

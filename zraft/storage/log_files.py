@@ -16,7 +16,7 @@ from zraft.storage.files import (
     PRIVATE_FILE,
     DiskStep,
     Files,
-    refused,
+    io_error,
     sync_directory,
     sync_rename,
     write_all,
@@ -29,7 +29,7 @@ FREE_BYTES = 4 << 20  # of a deleted segment, freed per call
 _ZEROS = bytes(SLICE_BYTES)
 
 
-class LogSteps:
+class WalFiles:
     """The log's operations on the files in its directory. All methods raise StorageError."""
 
     def __init__(self, directory: Path, files: Files) -> None:
@@ -52,7 +52,7 @@ class LogSteps:
         self._failure = self._failure or "it was closed"
 
     def _fail(self, action: str, path: Path, error: OSError) -> StorageError:
-        found = refused(action, path, error)
+        found = io_error(action, path, error)
         self._failure = f"cannot {action} {path.name}: {found.why}"
         found.try_ = tuple(f"{line}, then start the node again" for line in found.try_)
         return found

@@ -38,8 +38,8 @@ from zraft.storage.batch import (
     Batch,
     BatchType,
     batch_bytes,
+    classify_damage,
     encode_batch,
-    judge,
     make_seed,
     read_batch,
     read_batches,
@@ -276,7 +276,7 @@ def read_segment(path: Path, data: bytes, *, is_last: bool) -> Segment:
             batches.append(batch)
         last = batch
     sealed = last.header.type is BatchType.SEAL
-    damage = judge(data, last.end_offset, seed, last.header.number + 1)
+    damage = classify_damage(data, last.end_offset, seed, last.header.number + 1)
     if damage is not None and (sealed or not damage.torn):
         why = "bytes after the seal" if sealed else damage.why
         raise corrupt("a damaged batch", path, last.end_offset, why)

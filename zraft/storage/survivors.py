@@ -24,14 +24,14 @@ from typing import NamedTuple
 
 from zraft.core.model import Configuration, EntryId, MemberId, SnapshotMeta, quorum_size
 from zraft.storage.directory import Member
-from zraft.storage.inspection import LogFacts, newest_configuration
+from zraft.storage.inspection import LogSummary, newest_configuration
 
 
 class Survivor(NamedTuple):
     """A member whose directory was found."""
 
     member: Member
-    log: LogFacts
+    log: LogSummary
     snapshot: SnapshotMeta | None = None  # its newest valid one
 
     @property
@@ -67,7 +67,7 @@ class Survivor(NamedTuple):
         return entries.terms[position] if 0 <= position < len(entries.terms) else None
 
 
-class Finding(NamedTuple):
+class SurvivorComparison(NamedTuple):
     """The result of comparing the survivors. All indices refer to the best log."""
 
     best: Survivor
@@ -81,7 +81,7 @@ class Finding(NamedTuple):
     contradictions: list[tuple[str, int]]  # which survivors differ, and from which index on
 
 
-def compare(survivors: Sequence[Survivor]) -> Finding:
+def compare(survivors: Sequence[Survivor]) -> SurvivorComparison:
     """Compare the survivors: at least one, all different, all of one cluster."""
     assert survivors
     ordered = sorted(survivors, key=lambda one: one.rank, reverse=True)
@@ -92,7 +92,7 @@ def compare(survivors: Sequence[Survivor]) -> Finding:
     missing = [member for member in configuration.electorate if member not in there]
     unsure = [member for member in configuration.electorate if member not in present]
     groups = [configuration.voters, *([configuration.outgoing] if configuration.outgoing else [])]
-    return Finding(
+    return SurvivorComparison(
         best=best,
         survivors=ordered,
         configuration=configuration,

@@ -40,13 +40,13 @@ from zraft.core.model import (
     Recovered,
     SnapshotMeta,
 )
-from zraft.events.histogram import SYNC_LIMITS_MS, Lengths
-from zraft.events.spec import Report
+from zraft.events.histogram import SYNC_LIMITS_MS, DurationHistogram
+from zraft.events.spec import EventReporter
 from zraft.faults import crashpoints
 from zraft.storage.base import Identity, StorageStats, no_report
 from zraft.storage.batch import BatchType, batch_bytes, encode_batch, make_seed
 from zraft.storage.files import OS_FILES, Files
-from zraft.storage.log_files import SLICE_BYTES, LogSteps
+from zraft.storage.log_files import SLICE_BYTES, WalFiles
 from zraft.storage.replay import Replay, may_follow
 from zraft.storage.segment import (
     SEAL_BODY,
@@ -94,10 +94,10 @@ class Wal:
         *,
         segment_bytes: int = SEGMENT_BYTES,
         files: Files = OS_FILES,
-        report: Report = no_report,
+        report: EventReporter = no_report,
     ) -> None:
         assert segment_bytes >= 4096
-        self._steps = LogSteps(directory, files)
+        self._steps = WalFiles(directory, files)
         self._report = report
         self._identity = identity
         self._segment_bytes = segment_bytes
@@ -119,7 +119,7 @@ class Wal:
         self._waited = 0  # calls of `prepare` since
         self._deleted_fd: int | None = None  # of a deleted segment, to be freed in pieces
         self._syncs = self._last_sync_us = self._max_sync_us = self._total_sync_us = 0
-        self._sync_lengths = Lengths("storage.syncs", SYNC_LIMITS_MS)
+        self._sync_lengths = DurationHistogram("storage.syncs", SYNC_LIMITS_MS)
         self._bytes_written = self._repaired_bytes = 0
 
     @classmethod

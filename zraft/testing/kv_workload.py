@@ -31,7 +31,7 @@ from zraft.testing.checker.store_history import (
     Step,
     Txn,
 )
-from zraft.testing.rng import Draws
+from zraft.testing.rng import RandomStream
 
 PREFIX = "s"  # of all keys
 KINDS = (("change", 70.0), ("get", 15.0), ("scan", 5.0), ("past", 10.0))
@@ -52,10 +52,10 @@ _RELATIONS = {
 }
 
 
-class StoreUser:
+class TxnGenerator:
     """Draws requests over a few keys. Each value is written once; conditions are often true."""
 
-    def __init__(self, draws: Draws, number: int, keys: int) -> None:
+    def __init__(self, draws: RandomStream, number: int, keys: int) -> None:
         self.lease = 0
         """The lease that half of its keys get, if there is one."""
         self.newest = 1

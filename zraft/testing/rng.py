@@ -14,7 +14,7 @@ from typing import TypeVar
 T = TypeVar("T")
 
 
-class Draws:
+class RandomStream:
     """One named random stream; satisfies every `Random` protocol of the production code."""
 
     __slots__ = ("getrandbits", "random")

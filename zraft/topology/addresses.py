@@ -24,7 +24,7 @@ from typing import Annotated, Literal, NamedTuple, Self, get_args
 import msgspec
 
 from zraft.errors import ControlError
-from zraft.topology.hostnames import is_name
+from zraft.topology.hostnames import is_hostname
 
 EndpointKind = Literal["ctl", "client", "peer", "bulk"]
 ENDPOINT_KINDS: tuple[EndpointKind, ...] = get_args(EndpointKind)
@@ -55,7 +55,7 @@ class NodeAddress(NamedTuple):
 
         host_port, _, slot = text.rpartition("/")
         host, _, port = host_port.rpartition(":")
-        is_valid = is_name(host)
+        is_valid = is_hostname(host)
         try:
             if not is_valid:
                 ip = ip_address(host.removeprefix("[").removesuffix("]"))

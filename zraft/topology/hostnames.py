@@ -27,7 +27,7 @@ _PART = "[a-zA-Z0-9_]([a-zA-Z0-9_-]{0,61}[a-zA-Z0-9_])?"
 _NAME = re.compile(rf"(?=.{{1,253}}$){_PART}(\.{_PART})*")
 
 
-def is_number(host: str) -> bool:
+def is_ip_address(host: str) -> bool:
     """Return whether a host is an IP address."""
     from ipaddress import ip_address  # not every command needs it
 
@@ -38,27 +38,27 @@ def is_number(host: str) -> bool:
     return True
 
 
-def is_name(host: str) -> bool:
+def is_hostname(host: str) -> bool:
     """Return whether a host is a valid DNS name. `10.0.0.300` is a typo, not a name."""
     return bool(_NAME.fullmatch(host)) and not host.rpartition(".")[2].isdecimal()
 
 
-def read_numbers(directory: Path) -> dict[str, str]:
+def read_cached_ips(directory: Path) -> dict[str, str]:
     """Return the cached IP address of every name in a cluster's `names.json`."""
     try:
         content = json.loads((directory / NAMES_FILE).read_bytes())
     except (OSError, ValueError):
         return {}
     pairs = content.items() if isinstance(content, dict) else ()
-    return {name: ip for name, ip in pairs if is_number(str(ip))}
+    return {name: ip for name, ip in pairs if is_ip_address(str(ip))}
 
 
-def keep_numbers(directory: Path, found: Mapping[str, Sequence[str]]) -> dict[str, str]:
+def update_cached_ips(directory: Path, found: Mapping[str, Sequence[str]]) -> dict[str, str]:
     """Store lookup results in `names.json`, and return the IP address of every name.
 
     A name with several IP addresses keeps its current one, because name servers rotate their order.
     """
-    before = read_numbers(directory)
+    before = read_cached_ips(directory)
     ips = before.copy()
     for name, candidates in found.items():
         if candidates and before.get(name) not in candidates:

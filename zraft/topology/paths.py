@@ -39,7 +39,7 @@ from zraft.topology.addresses import (
     read_known,
     tcp_endpoint,
 )
-from zraft.topology.hostnames import is_name, read_numbers
+from zraft.topology.hostnames import is_hostname, read_cached_ips
 from zraft.topology.keys import KEY_FILE, KeyPair, read_key_pair
 
 FORMAT = 1
@@ -51,7 +51,7 @@ until the level rises.
 """
 DEFAULT_CLUSTER = "default"
 LOOPBACK = "127.0.0.1"
-EVERYWHERE = frozenset({"", "0.0.0.0", "::"})
+ALL_INTERFACES = frozenset({"", "0.0.0.0", "::"})
 """The values of `listen` with which a named host listens on all interfaces."""
 MAX_SOCKET_PATH_BYTES = 107
 MAX_NODES = 9  # of a cluster on one host, at one time
@@ -221,9 +221,9 @@ class ClusterFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     @property
     def own_number(self) -> dict[str, str]:
         """This host's name, mapped to the IP address for local connections; empty if unnamed."""
-        if not is_name(self.host):
+        if not is_hostname(self.host):
             return {}
-        return {self.host: LOOPBACK if self.listen in EVERYWHERE else self.listen}
+        return {self.host: LOOPBACK if self.listen in ALL_INTERFACES else self.listen}
 
     def reach(self, member: KnownMember) -> NodeAddress:
         """Return the address of a node on another host, resolved if its IP address is cached."""
@@ -397,15 +397,15 @@ def read_cluster(directory: Path, *, look_up: bool = False) -> ClusterFile:
     names = _names_in(elsewhere)
     numbers: dict[str, str] = {}
     if names and look_up:
-        from zraft.topology.resolver import fresh_numbers  # few commands need it
+        from zraft.topology.resolver import fresh_ips  # few commands need it
 
-        numbers = fresh_numbers(directory, names)
+        numbers = fresh_ips(directory, names)
     elif names:
-        numbers = read_numbers(directory)
+        numbers = read_cached_ips(directory)
     return msgspec.structs.replace(cluster, elsewhere=elsewhere, numbers=numbers)
 
 
-def renew_numbers(directory: Path, cluster: ClusterFile) -> None:
+def refresh_cached_ips(directory: Path, cluster: ClusterFile) -> None:
     """Resolve the host names in the background, unless the cache is fresh."""
     names = _names_in(cluster.elsewhere)
     if names:
@@ -415,7 +415,7 @@ def renew_numbers(directory: Path, cluster: ClusterFile) -> None:
 
 
 def _names_in(members: Iterable[KnownMember]) -> set[str]:
-    return {member.host for member in members if is_name(member.host)}
+    return {member.host for member in members if is_hostname(member.host)}
 
 
 def read_keys(directory: Path, cluster: ClusterFile) -> KeyPair | None:

@@ -11,7 +11,7 @@ from queue import Empty, SimpleQueue
 from threading import Thread
 
 from zraft import clock
-from zraft.topology.hostnames import NAMES_FILE, is_number, keep_numbers, read_numbers
+from zraft.topology.hostnames import NAMES_FILE, is_ip_address, read_cached_ips, update_cached_ips
 
 FRESH_NS = 15_000_000_000
 """How long the cache counts as fresh: three of the helper's lookup intervals."""
@@ -21,7 +21,7 @@ RENEW_MS = 1_000
 """The timeout for refreshing cached names."""
 
 
-class Lookups:
+class ThreadedResolver:
     """Concurrent DNS lookups, one thread each.
 
     `getaddrinfo` has no timeout, and without threads one slow lookup would delay the others.
@@ -51,27 +51,27 @@ class Lookups:
 
 def look_up(hosts: Iterable[str], timeout_ms: int) -> dict[str, list[str]]:
     """Return the IP addresses of each host; an empty list if its lookup fails or times out."""
-    found = {host: [host] if is_number(host) else [] for host in hosts}
+    found = {host: [host] if is_ip_address(host) else [] for host in hosts}
     names = [host for host, ips in found.items() if not ips]
-    lookups = Lookups()
+    lookups = ThreadedResolver()
     lookups.begin(names)
     answers = lookups.finish(clock.now_ms() + timeout_ms)
     return found | dict(islice(answers, len(names)))
 
 
-def fresh_numbers(directory: Path, names: Collection[str]) -> dict[str, str]:
+def fresh_ips(directory: Path, names: Collection[str]) -> dict[str, str]:
     """Return the IP address of every name, refreshing the cache if it is stale."""
-    ips = read_numbers(directory)
+    ips = read_cached_ips(directory)
     if not names or _is_fresh(directory):
         return ips
     timeout_ms = RENEW_MS if ips.keys() >= {*names} else FIRST_MS
-    return keep_numbers(directory, look_up(names, timeout_ms))
+    return update_cached_ips(directory, look_up(names, timeout_ms))
 
 
 def begin_lookup(directory: Path, names: Collection[str]) -> None:
     """Refresh a stale cache in the background."""
     if not _is_fresh(directory):
-        Thread(target=fresh_numbers, args=(directory, names), daemon=True).start()
+        Thread(target=fresh_ips, args=(directory, names), daemon=True).start()
 
 
 def _is_fresh(directory: Path) -> bool:

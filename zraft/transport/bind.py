@@ -17,7 +17,7 @@ import zmq
 from zraft import clock
 from zraft.errors import EXIT_LOCKED, StorageError, SupervisorError
 from zraft.topology.addresses import split_endpoint, tcp_endpoint
-from zraft.topology.hostnames import is_number
+from zraft.topology.hostnames import is_ip_address
 from zraft.topology.keys import KeyPair
 from zraft.transport.probe import tcp_address
 from zraft.transport.tcp import before_bind, is_tcp
@@ -25,7 +25,7 @@ from zraft.transport.tcp import before_bind, is_tcp
 if TYPE_CHECKING:
     from zraft.transport.listeners import Listeners
 
-BIND_PATIENCE_MS = 1000  # closing a socket is asynchronous: its port is free a moment later
+BIND_TIMEOUT_MS = 1000  # closing a socket is asynchronous: its port is free a moment later
 _RETRY_MS = 10
 
 HANDSHAKE_MS = 2000  # a stopped process still accepts; libzmq's default is 30 s
@@ -73,7 +73,7 @@ def make_router(
     if is_tcp(endpoint):
         assert keys is not None, "tcp is always encrypted"
         host, port = tcp_address(endpoint)
-        if not is_number(host):
+        if not is_ip_address(host):
             endpoint = tcp_endpoint("*", port)
         before_bind(router, endpoint, keys)
     address = split_endpoint(endpoint)[0]
@@ -92,7 +92,7 @@ def make_router(
 
 
 def _bind(router: zmq.Socket[bytes], endpoint: str, now_ms: Callable[[], int]) -> None:
-    deadline_ms = now_ms() + BIND_PATIENCE_MS
+    deadline_ms = now_ms() + BIND_TIMEOUT_MS
     while True:
         try:
             with private_files():

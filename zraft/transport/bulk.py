@@ -21,7 +21,7 @@ from zraft.core.messages import InstallSnapshot
 from zraft.core.model import MemberId
 from zraft.protocol.wire import KIND_INSTALL_SNAPSHOT, PeerHeader, UnknownKind, decode_message
 from zraft.transport.base import Lane
-from zraft.transport.frames import FrameSocket, Owner
+from zraft.transport.frames import FrameSocket, SocketOwner
 from zraft.transport.lanes import BULK_LANE
 from zraft.transport.reports import (
     COUNTERS,
@@ -50,7 +50,7 @@ class BulkSockets(FrameSocket[InstallSnapshot]):
         *,
         peers: Collection[MemberId],
         endpoint_of: Callable[[MemberId], str | None],
-        **owner: Unpack[Owner],
+        **owner: Unpack[SocketOwner],
     ) -> None:
         """Bind, and accept chunks from `peers` other than `me`. `open` connects to them.
 

@@ -29,19 +29,19 @@ from zraft.system.procfs import open_pidfd
 from zraft.topology.keys import KeyPair, read_key_pair
 from zraft.transport.deadlines import Deadline
 from zraft.transport.probe import Probe
-from zraft.transport.tcp import connect, is_tcp, leads_nowhere
+from zraft.transport.tcp import connect, is_tcp, is_unresolved
 
 _node_replies: msgspec.json.Decoder[NodeReply] = msgspec.json.Decoder(NodeReply)
 _supervisor_replies: msgspec.json.Decoder[SupervisorReply] = msgspec.json.Decoder(SupervisorReply)
 _encoder = msgspec.json.Encoder()
 
 LAST_ANSWER_MS = 500  # a process's exit may be seen before libzmq has read its last reply
-LOOK_AFTER_MS = 50  # over tcp: well above a normal reply time, well below a timeout
+PROBE_AFTER_MS = 50  # over tcp: well above a normal reply time, well below a timeout
 
 R = TypeVar("R")
 
 
-class Running(NamedTuple):
+class RunningSupervisor(NamedTuple):
     """The pid and control endpoint of a running supervisor."""
 
     pid: int
@@ -55,7 +55,7 @@ class SupervisorGone(SupervisorError):
 
 
 def refuses(endpoint: str) -> bool:
-    """Return whether no process listens at an ipc endpoint. `Question` probes tcp ones."""
+    """Return whether no process listens at an ipc endpoint. `PendingRequests` probes tcp ones."""
     if is_tcp(endpoint):
         return False
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
@@ -78,7 +78,7 @@ class ControlSockets:
 
     def __init__(self, directory: Path | None = None, keys: KeyPair | None = None) -> None:
         """For tcp, pass `keys`, or the cluster's `directory` to read them from."""
-        self.greeted: dict[Running, HelloReply] = {}  # each supervisor's reply to `Hello`
+        self.greeted: dict[RunningSupervisor, HelloReply] = {}  # each supervisor's reply to `Hello`
         self._directory = directory
         self._keys = keys
         self._context: zmq.Context[zmq.Socket[bytes]] | None = None
@@ -117,12 +117,12 @@ class ControlSockets:
         answers = pending.finish(timeout_ms)
         for endpoint, answer in answers.items():
             if isinstance(answer, NodeStatus) and is_tcp(endpoint):
-                answers[endpoint] = _with_local_times(answer, pending.heard_ns[endpoint])
+                answers[endpoint] = _with_local_times(answer, pending.received_ns[endpoint])
         return {name: answers.get(endpoint) for name, endpoint in endpoints.items()}
 
     def ask_supervisors(
         self, requests: Mapping[str, SupervisorRequest]
-    ) -> Question[SupervisorReply]:
+    ) -> PendingRequests[SupervisorReply]:
         """Send requests to supervisors on other hosts, without waiting for the replies."""
         return self._ask(requests, _supervisor_replies)
 
@@ -130,10 +130,10 @@ class ControlSockets:
         self,
         requests: Mapping[str, NodeRequest | SupervisorRequest],
         decoder: msgspec.json.Decoder[R],
-    ) -> Question[R]:
-        pending = Question(self, decoder)
+    ) -> PendingRequests[R]:
+        pending = PendingRequests(self, decoder)
         for endpoint, request in requests.items():
-            if leads_nowhere(endpoint):
+            if is_unresolved(endpoint):
                 continue  # an unresolved name: treated like a host that is down
             dealer = self._connect(endpoint)
             pending.waiting[endpoint] = dealer
@@ -151,7 +151,7 @@ class ControlSockets:
 
     def ask_supervisor(
         self,
-        running: Running,
+        running: RunningSupervisor,
         request: SupervisorRequest,
         *,
         timeout_ms: int,
@@ -222,7 +222,7 @@ class ControlSockets:
             dealer.close(0)
 
 
-class Question(Generic[R]):
+class PendingRequests(Generic[R]):
     """Requests in flight to several endpoints. `finish` collects the replies."""
 
     def __init__(self, sockets: ControlSockets, decoder: msgspec.json.Decoder[R]) -> None:
@@ -230,7 +230,7 @@ class Question(Generic[R]):
         self.waiting: dict[str, zmq.Socket[bytes]] = {}  # by endpoint
         self._sockets = sockets
         self._decoder = decoder
-        self.heard_ns: dict[str, int] = {}  # when each reply arrived
+        self.received_ns: dict[str, int] = {}  # when each reply arrived
 
     def finish(self, timeout_ms: int) -> dict[str, R]:
         """Wait for the answers, at most this long; return those that came, by endpoint.
@@ -240,7 +240,7 @@ class Question(Generic[R]):
         answers: dict[str, R] = {}
         probes: dict[str, Probe] = {}
         deadline = Deadline(timeout_ms)
-        probe_ms = clock.now_ms() + LOOK_AFTER_MS
+        probe_ms = clock.now_ms() + PROBE_AFTER_MS
         try:
             while self.waiting and not deadline.over:
                 left_ms = deadline.left_ms
@@ -249,7 +249,7 @@ class Question(Generic[R]):
                     ends_ms = clock.now_ms() + left_ms
                     probes = {e: Probe(e, ends_ms) for e in self.waiting if is_tcp(e)}
                     will_probe = False
-                self._poll(probes, min(left_ms, LOOK_AFTER_MS) if will_probe else left_ms)
+                self._poll(probes, min(left_ms, PROBE_AFTER_MS) if will_probe else left_ms)
                 if self._receive(answers):
                     deadline.on_progress()
                 for endpoint in [e for e, probe in probes.items() if probe.refused]:
@@ -294,7 +294,7 @@ class Question(Generic[R]):
                     continue
                 del self.waiting[endpoint]
                 self._sockets.on_answer(endpoint)
-                self.heard_ns[endpoint] = clock.monotonic_ns()
+                self.received_ns[endpoint] = clock.monotonic_ns()
                 if answer is not None:
                     answers[endpoint] = answer
         return has_progress
@@ -304,15 +304,15 @@ class Question(Generic[R]):
             self._sockets.on_silence(endpoint)
 
 
-def _with_local_times(status: NodeStatus, heard_ns: int) -> NodeStatus:
+def _with_local_times(status: NodeStatus, received_ns: int) -> NodeStatus:
     """Convert another host's monotonic times to ours. They are late by the reply's latency."""
     if not status.mono_ns:
         return status  # an older version, which does not report its clock
-    ahead_ns = heard_ns - status.mono_ns
+    ahead_ns = received_ns - status.mono_ns
     leads, began = status.leader_since_mono_ns, status.election_started_mono_ns
     return msgspec.structs.replace(
         status,
-        mono_ns=heard_ns,
+        mono_ns=received_ns,
         leader_since_mono_ns=None if leads is None else leads + ahead_ns,
         election_started_mono_ns=None if began is None else began + ahead_ns,
     )
@@ -350,7 +350,7 @@ def _final(frame: bytes, on_progress: Callable[[Progress], None] | None) -> Supe
     return None
 
 
-def _gone(running: Running) -> SupervisorGone:
+def _gone(running: RunningSupervisor) -> SupervisorGone:
     return SupervisorGone(
         f"the supervisor (pid {running.pid}) ended before it answered",
         why="what was asked for may have been done",

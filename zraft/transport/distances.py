@@ -14,10 +14,10 @@ from typing import NamedTuple
 from zraft.core.model import MemberId
 
 ASK_EVERY_MS = 5000
-KEPT = 8
+MAX_SAMPLES = 8
 
 
-class Distance(NamedTuple):
+class LatencySample(NamedTuple):
     """A peer's round-trip time, and how far its wall clock is ahead of this host's.
 
     The error of the offset is at most half the round-trip time.
@@ -27,11 +27,11 @@ class Distance(NamedTuple):
     ahead_us: int
 
 
-class Distances:
+class PeerLatencies:
     """The recent samples of each peer. This class reads no clock and sends nothing."""
 
     def __init__(self, now_ms: int) -> None:
-        self._samples: dict[MemberId, deque[Distance]] = {}
+        self._samples: dict[MemberId, deque[LatencySample]] = {}
         self._ask_ms = now_ms + ASK_EVERY_MS
 
     def is_time_to_ask(self, now_ms: int) -> bool:
@@ -48,10 +48,10 @@ class Distances:
         round_trip_us = now_us - asked_us
         if round_trip_us >= 0:  # else it answers a request from before this host rebooted
             ahead_us = peer_us + round_trip_us // 2 - wall_us
-            samples = self._samples.setdefault(peer, deque(maxlen=KEPT))
-            samples.append(Distance(round_trip_us, ahead_us))
+            samples = self._samples.setdefault(peer, deque(maxlen=MAX_SAMPLES))
+            samples.append(LatencySample(round_trip_us, ahead_us))
 
-    def to(self, peer: MemberId) -> Distance | None:
+    def to(self, peer: MemberId) -> LatencySample | None:
         """Return the distance to a peer; None if it has not answered yet."""
         return min(self._samples.get(peer, ()), default=None)
 

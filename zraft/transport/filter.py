@@ -29,16 +29,16 @@ from zraft.topology.keys import Role
 from zraft.transport.gate import Access
 
 
-class Refused(NamedTuple):
+class DroppedFrame(NamedTuple):
     """A dropped frame. `counter` names the reason.
 
-    `older_life` is the sender's incarnation if a higher one was seen before, else 0. `process`
+    `old_incarnation` is the sender's incarnation if a higher one was seen before, else 0. `process`
     is the sender's random id if another process was seen with the same identity.
     """
 
     counter: str
     src: MemberId = 0
-    older_life: int = 0
+    old_incarnation: int = 0
     process: int = 0
 
 
@@ -115,45 +115,47 @@ class HeaderFilter:
         """Return the highest incarnation seen from `peer`, 0 for none."""
         return self._newest[peer][0]
 
-    def check(self, parts: list[bytes], key: bytes = b"") -> tuple[PeerHeader, bytes] | Refused:
+    def check(
+        self, parts: list[bytes], key: bytes = b""
+    ) -> tuple[PeerHeader, bytes] | DroppedFrame:
         """Return the header and the frame if it passes every check, else the reason.
 
         `parts` is what a ROUTER received: the connection's id, then what was sent; with tcp, `key`
         is that of the sender's host.
         """
         if len(parts) != 2:
-            return Refused(DROPPED_PARTS)
+            return DroppedFrame(DROPPED_PARTS)
         frame = parts[1]
         if len(frame) > MAX_FRAME_BYTES:
-            return Refused(DROPPED_SIZE)
+            return DroppedFrame(DROPPED_SIZE)
         try:
             header, _ = decode_header(frame)
         except VersionError:
-            return Refused(DROPPED_VERSION)
+            return DroppedFrame(DROPPED_VERSION)
         except DecodeError:
-            return Refused(DROPPED_GARBAGE)
+            return DroppedFrame(DROPPED_GARBAGE)
         if header.cluster != self._cluster:
-            return Refused(DROPPED_CLUSTER)
+            return DroppedFrame(DROPPED_CLUSTER)
         if header.dst != self._me:
-            return Refused(DROPPED_DST)
+            return DroppedFrame(DROPPED_DST)
         src = header.src
         newest = self._newest.get(src)
         if self._access is not None and not _may_send_as(
             self._access, key, src, newest is not None
         ):
-            return Refused(DROPPED_KEY)
+            return DroppedFrame(DROPPED_KEY)
         if newest is None:
-            return Refused(DROPPED_SRC, src)
+            return DroppedFrame(DROPPED_SRC, src)
         if header.lane != self._lane:
-            return Refused(DROPPED_LANE, src)
+            return DroppedFrame(DROPPED_LANE, src)
         generation = (header.incarnation, header.epoch)
         if generation != newest:
             process = process_of(header.epoch)
             if header.incarnation == newest[0] and process != process_of(newest[1]):
-                return Refused(DROPPED_COPY, src, process=process)
+                return DroppedFrame(DROPPED_COPY, src, process=process)
             if generation < newest:
-                older_life = header.incarnation if header.incarnation < newest[0] else 0
-                return Refused(DROPPED_STALE, src, older_life)
+                old_incarnation = header.incarnation if header.incarnation < newest[0] else 0
+                return DroppedFrame(DROPPED_STALE, src, old_incarnation)
             self._newest[src] = generation
             if header.incarnation > newest[0]:
                 self._heard[src] = 0

@@ -25,8 +25,8 @@ import zmq
 from zraft.core.messages import Message
 from zraft.core.model import MemberId
 from zraft.errors import DecodeError
-from zraft.events.spec import Report
-from zraft.faults.links import HeldFrames, Links
+from zraft.events.spec import EventReporter
+from zraft.faults.links import DelayedFrames, LinkFaultSet
 from zraft.protocol.wire import (
     KINDS,
     FrameHead,
@@ -38,8 +38,8 @@ from zraft.protocol.wire import (
 )
 from zraft.transport import filter as rules
 from zraft.transport.bind import make_router
-from zraft.transport.filter import FOREIGN_COUNTERS, HeaderFilter, Refused
-from zraft.transport.gate import Trust
+from zraft.transport.filter import FOREIGN_COUNTERS, DroppedFrame, HeaderFilter
+from zraft.transport.gate import Credentials
 from zraft.transport.lanes import LaneOptions, OutgoingLane
 from zraft.transport.listeners import Listeners
 from zraft.transport.poller import has_message
@@ -51,9 +51,9 @@ from zraft.transport.reports import (
     SENT_FAULT,
     SENT_TOO_LARGE,
     SENT_UNKNOWN,
-    Frame,
-    Garbage,
-    Trace,
+    FrameInfo,
+    FrameTracer,
+    InvalidFrameCounter,
     frame_of,
 )
 from zraft.transport.tcp import receive
@@ -61,7 +61,7 @@ from zraft.transport.tcp import receive
 M = TypeVar("M", bound=Message)
 
 
-class Owner(TypedDict):
+class SocketOwner(TypedDict):
     """The identity, bind address and dependencies that a node passes to a `FrameSocket`."""
 
     me: MemberId
@@ -69,10 +69,10 @@ class Owner(TypedDict):
     incarnation: int
     process: int  # a random id, unique among this member's processes
     bind: str
-    links: Links
-    report: Report
+    links: LinkFaultSet
+    report: EventReporter
     now_ms: Callable[[], int]
-    trust: NotRequired[Trust | None]  # with tcp
+    trust: NotRequired[Credentials | None]  # with tcp
     listeners: NotRequired[Listeners]
 
 
@@ -94,7 +94,7 @@ class FrameSocket(ABC, Generic[M]):
         self,
         context: zmq.Context[zmq.Socket[bytes]],
         peers: Collection[MemberId],
-        **owner: Unpack[Owner],
+        **owner: Unpack[SocketOwner],
     ) -> None:
         """Bind, and accept frames from `peers`. Subclasses connect the lanes.
 
@@ -107,7 +107,7 @@ class FrameSocket(ABC, Generic[M]):
         """
         assert len(owner["cluster"]) == 8, "a cluster id is eight bytes"
         assert 0 < owner["incarnation"] < 1 << 32, "incarnations count boots from 1"
-        self.trace: Trace | None = None
+        self.trace: FrameTracer | None = None
         self.links = owner["links"]
         self.pollables_version = 0
         self.inbox_empty = True
@@ -124,9 +124,9 @@ class FrameSocket(ABC, Generic[M]):
             MemberId, OutgoingLane
         ] = {}  # their epoch and seq continue on reopening
         self._counters = dict.fromkeys(self.COUNTERS, 0)
-        self._invalid_frames = Garbage(self._emit)
-        self._delayed_out = HeldFrames()
-        self._arriving = HeldFrames()
+        self._invalid_frames = InvalidFrameCounter(self._emit)
+        self._delayed_out = DelayedFrames()
+        self._arriving = DelayedFrames()
         trust = owner.get("trust")
         self._keys = None if trust is None else trust.keys
         self._filter = HeaderFilter(
@@ -199,7 +199,7 @@ class FrameSocket(ABC, Generic[M]):
         if self.trace is not None and self.trace.takes("dropped" if reason else "sent"):
             name = type(message).__name__
             size = len(frame)
-            facts = Frame(name, lane.peer, message.term, lane.epoch, lane.seq, size, reason)
+            facts = FrameInfo(name, lane.peer, message.term, lane.epoch, lane.seq, size, reason)
             self.trace("dropped" if reason else "sent", message, facts)
         return counter
 
@@ -267,7 +267,7 @@ class FrameSocket(ABC, Generic[M]):
 
     def _accept(self, parts: list[bytes], key: bytes, now_ms: int) -> M | None:
         checked = self._filter.check(parts, key)
-        if isinstance(checked, Refused):
+        if isinstance(checked, DroppedFrame):
             self._on_refused(checked, parts[0], now_ms)
             return None
         header, frame = checked
@@ -287,12 +287,12 @@ class FrameSocket(ABC, Generic[M]):
         del header, now_ms
         return True
 
-    def _on_refused(self, refused: Refused, connection: bytes, now_ms: int) -> None:
+    def _on_refused(self, refused: DroppedFrame, connection: bytes, now_ms: int) -> None:
         """Count a frame that the filter dropped; `connection` is its routing id."""
         del connection, now_ms
         self._count(refused.counter)
         if self.trace is not None and refused.src and self.trace.takes("dropped"):
-            self.trace("dropped", None, Frame("", refused.src, 0, 0, 0, 0, refused.counter))
+            self.trace("dropped", None, FrameInfo("", refused.src, 0, 0, 0, 0, refused.counter))
 
     def _decode_again(self, frame: bytes) -> M | None:
         """Decode a frame that fault rules held back or changed; its header passed the filter."""

@@ -45,14 +45,14 @@ class Access(Protocol):
         ...
 
 
-class Trust(NamedTuple):
+class Credentials(NamedTuple):
     """The credentials of tcp sockets: our own key pair, and the table of authorized keys."""
 
     keys: KeyPair
     access: Access
 
 
-class Gate:
+class ZapHandler:
     """The ZAP handler of one context. Create it before binding any tcp endpoint there."""
 
     def __init__(

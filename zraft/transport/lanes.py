@@ -36,9 +36,9 @@ from zraft.transport.tcp import connect
 
 MIN_BACKOFF_MS: Final = 1000
 MAX_BACKOFF_MS: Final = 10_000
-UNHEARD_MS: Final = 1000
+ACK_TIMEOUT_MS: Final = 1000
 """A lane is suspect if an acknowledgement or handshake takes longer than this."""
-OWED_MS: Final = 500
+ACK_DELAY_MS: Final = 500
 """The delay before an explicit acknowledgement, unless another frame carries it."""
 
 MAX_INBOUND_FRAMES: Final = 16  # on a socket where nearly nothing should arrive
@@ -170,7 +170,7 @@ class OutgoingLane:
         """Return when an explicit acknowledgement is due; None if none is needed."""
         if self._ack_pending_since_ms is None or not self.connected:
             return None
-        return self._ack_pending_since_ms + OWED_MS
+        return self._ack_pending_since_ms + ACK_DELAY_MS
 
     def on_ack(self, heard: int, now_ms: int) -> None:
         """Note that the peer received frame `heard`; if this socket sent it, the lane works."""
@@ -205,9 +205,9 @@ class OutgoingLane:
     def renewal_deadline_ms(self) -> int | None:
         """Return when to replace the socket if nothing changes; None for never."""
         if not self.connected:
-            suspected_ms = self._changed_ms + UNHEARD_MS
+            suspected_ms = self._changed_ms + ACK_TIMEOUT_MS
         elif self._unacked_seq:
-            suspected_ms = self._unacked_since_ms + UNHEARD_MS
+            suspected_ms = self._unacked_since_ms + ACK_TIMEOUT_MS
         else:
             return None
         allowed_ms = self._opened_ms + self.backoff_ms

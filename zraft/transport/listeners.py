@@ -30,7 +30,7 @@ import zmq
 
 from zraft import clock
 from zraft.errors import ZraftError
-from zraft.events.spec import Report
+from zraft.events.spec import EventReporter
 from zraft.transport.accepting import AcceptSwitch, find_switch
 from zraft.transport.bind import HANDSHAKE_MS, private_files
 from zraft.transport.poller import has_message
@@ -50,14 +50,14 @@ _EVENT_HEAD = struct.Struct("=HI")  # event, descriptor
 _monitor_numbers = count()
 
 
-class Share(NamedTuple):
+class ConnectionShare(NamedTuple):
     """The connection limits of one socket: regular ones, and short-lived excess ones."""
 
     regular: int
     excess: int
 
 
-class Budget(NamedTuple):
+class DescriptorBudget(NamedTuple):
     """How a process divides its `limit` on open files."""
 
     limit: int
@@ -68,17 +68,17 @@ class Budget(NamedTuple):
         return min(max(self.limit // 6, 96), 1024)
 
     @property
-    def members(self) -> Share:
+    def members(self) -> ConnectionShare:
         """The share of each socket for peers or operators; a node has up to four."""
         total = min(max(self.limit // 20, 16), 16_384)
-        return Share(total - total // 4, total // 4)
+        return ConnectionShare(total - total // 4, total // 4)
 
     @property
-    def clients(self) -> Share:
+    def clients(self) -> ConnectionShare:
         """The share of the socket for clients."""
         total = max(self.limit - self.reserve - 4 * sum(self.members), 16)
         excess = min(total // 8, 256)
-        return Share(total - excess, excess)
+        return ConnectionShare(total - excess, excess)
 
 
 def attainable_limit() -> int:
@@ -87,7 +87,7 @@ def attainable_limit() -> int:
     return max(soft, min(hard, MAX_OPEN_FILES))
 
 
-def raise_limit() -> Budget:
+def raise_limit() -> DescriptorBudget:
     """Raise the soft limit on open files to the hard one, and return the budget for it."""
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     with contextlib.suppress(OSError, ValueError):  # a sandbox may forbid it
@@ -95,9 +95,9 @@ def raise_limit() -> Budget:
     return current_budget()
 
 
-def current_budget() -> Budget:
+def current_budget() -> DescriptorBudget:
     """Return the budget for the soft limit on open files as it is."""
-    return Budget(resource.getrlimit(resource.RLIMIT_NOFILE)[0])
+    return DescriptorBudget(resource.getrlimit(resource.RLIMIT_NOFILE)[0])
 
 
 class AnyPoller(Protocol):
@@ -111,7 +111,7 @@ class AnyPoller(Protocol):
 class Listener:
     """The incoming connections of one ROUTER, by their descriptors."""
 
-    def __init__(self, router: zmq.Socket[bytes], endpoint: str, share: Share) -> None:
+    def __init__(self, router: zmq.Socket[bytes], endpoint: str, share: ConnectionShare) -> None:
         """Monitor a socket that is about to be bound."""
         self.router = router
         self.endpoint = endpoint
@@ -222,9 +222,9 @@ class Listeners:
 
     def __init__(
         self,
-        budget: Budget,
+        budget: DescriptorBudget,
         poller: AnyPoller,
-        report: Report,
+        report: EventReporter,
         make_directory: Callable[[Path], None],
     ) -> None:
         """`make_directory` creates the directory of a socket file, or raises ZraftError."""

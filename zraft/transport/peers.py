@@ -45,9 +45,9 @@ from zraft.protocol.wire import (
 from zraft.topology.addresses import split_endpoint
 from zraft.transport import filter as rules
 from zraft.transport.base import Lane, PeerDown
-from zraft.transport.distances import Distances
-from zraft.transport.filter import Refused
-from zraft.transport.frames import FrameSocket, Owner, earliest
+from zraft.transport.distances import PeerLatencies
+from zraft.transport.filter import DroppedFrame
+from zraft.transport.frames import FrameSocket, SocketOwner, earliest
 from zraft.transport.lanes import MAX_BACKOFF_MS, PEER_LANE, OutgoingLane
 from zraft.transport.probe import PROBE_MS, Probe
 from zraft.transport.rejections import Rejections
@@ -57,8 +57,8 @@ from zraft.transport.reports import (
     REJECTED_SENT,
     SENT,
     SENT_DROPPED,
-    Allowance,
-    Strangers,
+    PeerObserver,
+    TokenBucket,
 )
 
 
@@ -81,7 +81,7 @@ class PeerSockets(FrameSocket[Message]):
         *,
         endpoints: Mapping[MemberId, str],
         label: Callable[[MemberId], str] = _hex,
-        **owner: Unpack[Owner],
+        **owner: Unpack[SocketOwner],
     ) -> None:
         """Bind, and start connecting to every peer in `endpoints`; this member is left out.
 
@@ -90,7 +90,7 @@ class PeerSockets(FrameSocket[Message]):
             StorageError: the endpoint cannot be bound.
         """
         super().__init__(context, (), **owner)
-        self.strangers: Strangers | None = None
+        self.strangers: PeerObserver | None = None
         self.rejections = Rejections(
             me=self._me,
             incarnation=self._incarnation,
@@ -100,10 +100,10 @@ class PeerSockets(FrameSocket[Message]):
             label=label,
         )
         self._label = label
-        self.distances = Distances(self._now_ms())
+        self.distances = PeerLatencies(self._now_ms())
         self._downs: list[PeerDown] = []
         self._probes: dict[MemberId, Probe] = {}
-        self._flaps: dict[MemberId, Allowance] = {}
+        self._flaps: dict[MemberId, TokenBucket] = {}
         for peer, endpoint in endpoints.items():
             if peer != self._me:
                 self.add_peer(peer, endpoint)
@@ -118,7 +118,7 @@ class PeerSockets(FrameSocket[Message]):
         """Start connecting to a member that has no lane, and accept its frames."""
         assert peer not in {self._me, *self._lanes}, peer
         self._connect(peer, endpoint)
-        self._flaps[peer] = Allowance(self._now_ms())
+        self._flaps[peer] = TokenBucket(self._now_ms())
         self._filter.add(peer)
 
     def move_peer(self, peer: MemberId, endpoint: str) -> None:
@@ -206,13 +206,13 @@ class PeerSockets(FrameSocket[Message]):
             lane.schedule_ack(now_ms)
         return True
 
-    def _on_refused(self, refused: Refused, connection: bytes, now_ms: int) -> None:
+    def _on_refused(self, refused: DroppedFrame, connection: bytes, now_ms: int) -> None:
         super()._on_refused(refused, connection, now_ms)
         if refused.counter == rules.DROPPED_SRC and self.strangers is not None:
             self.strangers.on_unknown(refused.src, now_ms)
-        if refused.older_life:
+        if refused.old_incarnation:
             seen = self._filter.incarnation(refused.src)
-            self.rejections.reject_rolled_back(refused.src, refused.older_life, seen, now_ms)
+            self.rejections.reject_rolled_back(refused.src, refused.old_incarnation, seen, now_ms)
         if refused.counter == rules.DROPPED_COPY:
 
             def answer(rejected: Rejected) -> None:

@@ -22,7 +22,7 @@ import socket
 import zmq
 
 from zraft.topology.addresses import split_endpoint
-from zraft.topology.hostnames import is_number
+from zraft.topology.hostnames import is_ip_address
 
 PROBE_MS = 1000  # from the first connect until it gives up
 MAX_CONNECTS = 5  # of a probe that is accepted and hung up on
@@ -54,7 +54,7 @@ class Probe:
         self._socket: socket.socket | None = None
         self._accepted = False
         self._connects = 0
-        if not self._ipc and not is_number(self._address[0]):
+        if not self._ipc and not is_ip_address(self._address[0]):
             self._decide("unprobed")  # a DNS lookup would block the loop
         else:
             self._connect()

@@ -13,9 +13,9 @@ from collections.abc import Callable
 
 from zraft.core.model import MemberId
 from zraft.errors import CopiedDataError, OutdatedDataError
-from zraft.events.spec import Report
+from zraft.events.spec import EventReporter
 from zraft.protocol.wire import REJECTED_COPY, REJECTED_REMOVED, REJECTED_ROLLED_BACK, Rejected
-from zraft.transport.reports import REPORT_MS, RolledBack
+from zraft.transport.reports import REPORT_MS, RollbackRecord
 
 MAX_KEPT = 16
 REPLACE = "zraft node replace NAME    an empty directory joins as a new member"
@@ -31,7 +31,7 @@ class Rejections:
         incarnation: int,
         process: int,
         send: Callable[[Rejected, int], bool],
-        report: Report,
+        report: EventReporter,
         label: Callable[[MemberId], str],
     ) -> None:
         self._me = me
@@ -42,13 +42,13 @@ class Rejections:
         self._label = label
         self._sent_ms: dict[MemberId, int] = {}
         self._copies: deque[tuple[MemberId, int]] = deque(maxlen=MAX_KEPT)
-        self._rolled_back: deque[RolledBack] = deque(maxlen=MAX_KEPT)
+        self._rolled_back: deque[RollbackRecord] = deque(maxlen=MAX_KEPT)
 
-    def rolled_back(self) -> list[RolledBack]:
+    def rolled_back(self) -> list[RollbackRecord]:
         """Return the distinct cases of an old incarnation that was seen after a newer one."""
         return list(self._rolled_back)
 
-    def tell_removed(self, peer: MemberId, index: int, now_ms: int) -> bool:
+    def reject_removed(self, peer: MemberId, index: int, now_ms: int) -> bool:
         """Notify a member that the configuration committed at `index` removed it.
 
         Returns whether that was sent now.
@@ -59,7 +59,7 @@ class Rejections:
         """Send a peer the highest incarnation seen from it; it checks for a rollback itself."""
         if not self._reject(peer, REJECTED_ROLLED_BACK, seen, now_ms):
             return
-        rolled_back = RolledBack(peer, incarnation, seen)
+        rolled_back = RollbackRecord(peer, incarnation, seen)
         if rolled_back not in self._rolled_back:
             self._rolled_back.append(rolled_back)
             self._emit(

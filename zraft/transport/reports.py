@@ -7,7 +7,7 @@ from typing import Literal, NamedTuple, Protocol
 
 from zraft.core.messages import Message
 from zraft.core.model import MemberId
-from zraft.events.spec import Report
+from zraft.events.spec import EventReporter
 from zraft.protocol.wire import KIND_NAMES, Here, PeerHeader
 from zraft.transport.filter import DROP_COUNTERS
 
@@ -37,7 +37,7 @@ COUNTERS = (
 )
 
 
-class Frame(NamedTuple):
+class FrameInfo(NamedTuple):
     """A frame's metadata, for trace hooks. `reason` is the counter of a drop, else empty."""
 
     kind: str
@@ -49,28 +49,28 @@ class Frame(NamedTuple):
     reason: str = ""
 
 
-def frame_of(header: PeerHeader, size: int = 0, reason: str = "") -> Frame:
+def frame_of(header: PeerHeader, size: int = 0, reason: str = "") -> FrameInfo:
     """Return the metadata of a received frame."""
     kind = KIND_NAMES.get(header.kind, str(header.kind))
-    return Frame(kind, header.src, header.term, header.epoch, header.seq, size, reason)
+    return FrameInfo(kind, header.src, header.term, header.epoch, header.seq, size, reason)
 
 
 Direction = Literal["sent", "received", "dropped"]
 
 
-class Trace(Protocol):
+class FrameTracer(Protocol):
     """A hook that traces single frames."""
 
     def takes(self, direction: Direction) -> bool:
         """Return whether a frame would be traced; call this before building the arguments."""
         ...
 
-    def __call__(self, direction: Direction, message: Message | None, frame: Frame) -> None:
+    def __call__(self, direction: Direction, message: Message | None, frame: FrameInfo) -> None:
         """Trace a frame. One that was dropped on arrival has no message."""
         ...
 
 
-class RolledBack(NamedTuple):
+class RollbackRecord(NamedTuple):
     """A frame of `incarnation` that arrived after one of the higher incarnation `seen`."""
 
     peer: MemberId
@@ -78,7 +78,7 @@ class RolledBack(NamedTuple):
     seen: int
 
 
-class Strangers(Protocol):
+class PeerObserver(Protocol):
     """Callbacks through which the transport reports peer discovery and membership events."""
 
     def on_connected(self, member: MemberId, now_ms: int) -> None:
@@ -102,7 +102,7 @@ class Strangers(Protocol):
         ...
 
 
-class Allowance:
+class TokenBucket:
     """A token bucket (burst 10, one per second) that limits log lines of a flapping connection."""
 
     BURST = 10
@@ -124,13 +124,13 @@ class Allowance:
         return True
 
 
-class Garbage:
+class InvalidFrameCounter:
     """Counters of invalid frames, with rate-limited logging.
 
     There may be a flood of them, so each socket and reason gets at most one line per second.
     """
 
-    def __init__(self, report: Report) -> None:
+    def __init__(self, report: EventReporter) -> None:
         self._emit = report
         self._counts: Counter[tuple[str, str]] = Counter()
         self._unreported: Counter[tuple[str, str]] = Counter()

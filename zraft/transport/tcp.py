@@ -11,7 +11,7 @@ import zmq
 
 from zraft.errors import ConfigError, Unavailable
 from zraft.topology.addresses import split_endpoint
-from zraft.topology.hostnames import is_number
+from zraft.topology.hostnames import is_ip_address
 from zraft.topology.keys import KeyPair
 from zraft.transport.probe import tcp_address
 
@@ -26,9 +26,9 @@ def is_tcp(endpoint: str) -> bool:
     return endpoint.startswith("tcp:")
 
 
-def leads_nowhere(endpoint: str) -> bool:
+def is_unresolved(endpoint: str) -> bool:
     """Return whether an endpoint has a host name instead of an IP address."""
-    return is_tcp(endpoint) and not is_number(tcp_address(endpoint)[0])
+    return is_tcp(endpoint) and not is_ip_address(tcp_address(endpoint)[0])
 
 
 def before_bind(router: zmq.Socket[bytes], endpoint: str, keys: KeyPair) -> None:
@@ -49,7 +49,7 @@ def connect(dealer: zmq.Socket[bytes], endpoint: str, keys: KeyPair | None) -> N
     """
     address, key = split_endpoint(endpoint)
     if is_tcp(endpoint):
-        if leads_nowhere(endpoint):
+        if is_unresolved(endpoint):
             raise Unavailable(f"cannot resolve {address}", why="the DNS lookup returned no address")
         if not key or keys is None:
             raise ConfigError(

@@ -55,29 +55,31 @@ def main() -> int:
 def _serve(directory: Path, listen: str) -> None:
     try:
         from zraft.web.app import make_app
-        from zraft.web.server import Server
+        from zraft.web.server import HttpServer
     except ModuleNotFoundError as error:
         raise ConfigError(
             "this zraft was installed without its web part",
             why=str(error),
             try_=install_hint("web"),
         ) from error
-    from zraft.web.page import Page
-    from zraft.web.poller import Watch
-    from zraft.web.tokens import make_door
+    from zraft.web.page import DashboardRoutes
+    from zraft.web.poller import HostPoller
+    from zraft.web.tokens import make_tokens
 
-    poller = Watch(directory, os.environ)
+    poller = HostPoller(directory, os.environ)
     with _bind(listen) as listener:
         address = host_and_port(*listener.getsockname()[:2])
         try:
-            tokens = make_door(directory, address)
-            page = Page(directory, os.environ, tokens, lambda: server.should_exit).routes()
+            tokens = make_tokens(directory, address)
+            page = DashboardRoutes(
+                directory, os.environ, tokens, lambda: server.should_exit
+            ).routes()
         except OSError:  # no tokens, no dashboard; probes and metrics still work
             page = []
         app = make_app(poller, page)
         sys.stdout.write(f"http://{address}\n")
         sys.stdout.flush()
-        server = Server(app)
+        server = HttpServer(app)
         with suppress(KeyboardInterrupt):
             server.run(sockets=[listener])
 

@@ -28,11 +28,11 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 
 from zraft.web import health
 from zraft.web.health import Health
-from zraft.web.metrics import Sight
-from zraft.web.poller import Watch
+from zraft.web.metrics import HostCollector
+from zraft.web.poller import HostPoller
 
 
-def make_app(poller: Watch, more: Sequence[Route] = ()) -> Starlette:
+def make_app(poller: HostPoller, more: Sequence[Route] = ()) -> Starlette:
     """Return the application for one host; `more`: additional routes."""
 
     async def live(_request: Request) -> Response:
@@ -44,16 +44,16 @@ def make_app(poller: Watch, more: Sequence[Route] = ()) -> Starlette:
     async def metrics(request: Request) -> Response:
         encode, content_type = choose_encoder(request.headers.get("accept", ""))
         registry = CollectorRegistry()
-        registry.register(Sight(await poller.host.get()))
+        registry.register(HostCollector(await poller.host.get()))
         return Response(encode(registry), media_type=content_type)
 
     return Starlette(
         routes=[Route("/live", live), Route("/ready", ready), Route("/metrics", metrics), *more],
-        middleware=[Middleware(OnlyOurNames, names=poller.names)],
+        middleware=[Middleware(HostHeaderCheck, names=poller.names)],
     )
 
 
-class OnlyOurNames:
+class HostHeaderCheck:
     """Middleware that refuses requests whose `Host` header names another host."""
 
     def __init__(self, app: ASGIApp, names: Collection[str]) -> None:

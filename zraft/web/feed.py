@@ -12,18 +12,18 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from zraft.cluster.logs.heartbeats import Heartbeats
+from zraft.cluster.logs.heartbeats import HeartbeatClassifier
 from zraft.cluster.logs.merge import Line
 from zraft.events.writer import REPEAT_WINDOW_NS
 
 Event = dict[str, Any]
 
 FOLD_NS = 100_000_000
-MOMENT = ("role", "term", "own_term", "leader", "commit", "applied", "last")
+STATE_FIELDS = ("role", "term", "own_term", "leader", "commit", "applied", "last")
 UNUSED = frozenset(
     "ts msg level cluster pid inc seq mono_ns v bytes skipped config_digest endpoint".split()
 )
-UNTOLD = (
+OMITTED_EVENTS = (
     "storage.",
     "gc.",
     "loop.",
@@ -46,7 +46,7 @@ class Feed:
         """Lines from before `began_ns` (CLOCK_MONOTONIC) are skipped."""
         self._began_ns = began_ns
         self._last_ms = 0.0
-        self._beats = Heartbeats()
+        self._beats = HeartbeatClassifier()
         self._last_beats: dict[str, Event] = {}
         self._folded_ns = 0
         self._answered_ms: dict[str, float] = {}
@@ -57,11 +57,11 @@ class Feed:
         events: list[Event] = []
         for line in lines:
             kind = str(line.fields.get("event"))
-            if line.old or line.mono_ns < self._began_ns or kind.startswith(UNTOLD):
+            if line.old or line.mono_ns < self._began_ns or kind.startswith(OMITTED_EVENTS):
                 continue
             if _is_response(line):
                 events += self._skipped(line)
-            state = tuple(line.fields.get(name) for name in MOMENT)
+            state = tuple(line.fields.get(name) for name in STATE_FIELDS)
             same = self._states.get(line.node) == state
             if self._beats.is_one(line) and same:
                 self._note_heartbeat(line)

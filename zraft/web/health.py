@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from zraft.cluster.quorum import is_in_contact
 from zraft.protocol.node import NodeStatus
-from zraft.web.poller import Host
+from zraft.web.poller import HostSample
 
 MAX_BEHIND = 1000
 """How many committed entries a ready node may still have to apply."""
@@ -29,7 +29,7 @@ def live(supervisor_answers: bool) -> Health:
     return Health(supervisor_answers, {"supervisor": says})
 
 
-def ready(host: Host) -> Health:
+def ready(host: HostSample) -> Health:
     """Return whether every node that should run can serve, and there is one.
 
     Nodes that an operator stopped or paused do not count.

@@ -22,7 +22,7 @@ from prometheus_client.registry import Collector
 from zraft.cluster.quorum import is_in_contact
 from zraft.events.histogram import SYNC_LIMITS_MS
 from zraft.protocol.node import NodeStatus, PeerStatus
-from zraft.web.poller import Host
+from zraft.web.poller import HostSample
 
 LABELS = ("cluster", "node")
 DROPPED = re.compile(r"(peer|bulk|client|forward|ctl|gate)\.dropped[._](.+)")
@@ -30,7 +30,7 @@ DROPPED = re.compile(r"(peer|bulk|client|forward|ctl|gate)\.dropped[._](.+)")
 KEY_REASONS = frozenset({"key", "unknown_key", "revoked_key"})
 
 
-class Number(NamedTuple):
+class NodeMetric(NamedTuple):
     """The definition of a per-node metric."""
 
     kind: type[CounterMetricFamily | GaugeMetricFamily]
@@ -39,7 +39,7 @@ class Number(NamedTuple):
     read: Callable[[NodeStatus], float]
 
 
-class PeerNumber(NamedTuple):
+class PeerMetric(NamedTuple):
     """The definition of a per-peer metric; `read` returns None where it does not apply."""
 
     name: str
@@ -47,80 +47,80 @@ class PeerNumber(NamedTuple):
     read: Callable[[PeerStatus], float | None]
 
 
-NUMBERS = (
-    Number(
+NODE_METRICS = (
+    NodeMetric(
         GaugeMetricFamily,
         "zraft_server_has_leader",
         "Whether the node has contact with a leader or, as the leader, with a majority.",
         is_in_contact,
     ),
-    Number(
+    NodeMetric(
         GaugeMetricFamily,
         "zraft_server_is_leader",
         "Whether the node is the leader.",
         lambda status: status.role == "leader",
     ),
-    Number(
+    NodeMetric(
         CounterMetricFamily,
         "zraft_server_leader_changes_seen_total",
         "New leaders since the start of the node, after the first one.",
         lambda status: status.counters.get("leader.changes", 0),
     ),
-    Number(
+    NodeMetric(
         CounterMetricFamily,
         "zraft_server_proposals_committed_total",
         "The commit index.",
         lambda status: status.commit,
     ),
-    Number(
+    NodeMetric(
         CounterMetricFamily,
         "zraft_server_proposals_applied_total",
         "The index of the last entry that the state machine has applied.",
         lambda status: status.applied,
     ),
-    Number(
+    NodeMetric(
         GaugeMetricFamily,
         "zraft_server_proposals_pending",
         "Writes that this node proposed and that are not decided yet.",
         lambda status: status.counters.get("proposals.pending", 0),
     ),
-    Number(
+    NodeMetric(
         CounterMetricFamily,
         "zraft_server_proposals_failed_total",
         "Writes that this node accepted and that failed, or whose outcome is unknown.",
         lambda status: status.counters.get("proposals.failed", 0),
     ),
-    Number(
+    NodeMetric(
         GaugeMetricFamily,
         "zraft_snapshot_last_index",
         "The last entry in the newest snapshot, 0 without one.",
         lambda status: status.snapshot_index,
     ),
-    Number(
+    NodeMetric(
         GaugeMetricFamily,
         "zraft_mvcc_db_total_size_in_bytes",
         "The size of the key-value store, by a formula that is the same on all nodes.",
         lambda status: status.store_bytes,
     ),
-    Number(
+    NodeMetric(
         GaugeMetricFamily,
         "zraft_mvcc_db_total_size_in_use_in_bytes",
         "The size of keys and leases: the store without its reclaimable history.",
         lambda status: status.store_bytes - status.store_reclaimable_bytes,
     ),
-    Number(
+    NodeMetric(
         GaugeMetricFamily,
         "zraft_server_quota_backend_bytes",
         "The store's quota, above which it refuses writes; 0 for no limit.",
         lambda status: status.store_max_bytes,
     ),
-    Number(
+    NodeMetric(
         GaugeMetricFamily,
         "zraft_network_connections",
         "Connections that the node has accepted and that are open.",
         lambda status: status.counters.get("connections.open", 0),
     ),
-    Number(
+    NodeMetric(
         CounterMetricFamily,
         "zraft_network_connections_refused_total",
         "Connections that the node refused to keep file descriptors for its peers and files.",
@@ -128,23 +128,23 @@ NUMBERS = (
     ),
 )
 
-PEER_NUMBERS = (
-    PeerNumber(
+PEER_METRICS = (
+    PeerMetric(
         "zraft_network_peer_connected",
         "Whether the node has a connection to another member.",
         lambda peer: peer.connected,
     ),
-    PeerNumber(
+    PeerMetric(
         "zraft_network_voter_silence_seconds",
         "The time since the leader's last contact with a voter.",
         lambda peer: _scaled(peer.contact_ms, 1000) if peer.voter else None,
     ),
-    PeerNumber(
+    PeerMetric(
         "zraft_network_peer_round_trip_time_seconds",
         "The shortest recent round-trip time to another member.",
         lambda peer: _scaled(peer.round_trip_us, 1e6),
     ),
-    PeerNumber(
+    PeerMetric(
         "zraft_clock_offset_seconds",
         "How far the clock of another member's host is ahead of this one's.",
         lambda peer: _scaled(peer.clock_ahead_us, 1e6),
@@ -156,10 +156,10 @@ def _scaled(value: int | None, unit: float) -> float | None:
     return None if value is None else value / unit
 
 
-class Sight(Collector):
+class HostCollector(Collector):
     """A Prometheus collector for one sample of this host's state."""
 
-    def __init__(self, host: Host) -> None:
+    def __init__(self, host: HostSample) -> None:
         self._host = host
         self._cluster = host.cluster
         self._statuses = [status for status in host.statuses.values() if status is not None]
@@ -185,13 +185,13 @@ class Sight(Collector):
             "The configured heartbeat interval, which alerts use as their unit of time.",
             ((name, host.heartbeat_ms / 1000) for name in host.statuses),
         )
-        for metric in NUMBERS:
+        for metric in NODE_METRICS:
             family = metric.kind(metric.name, metric.help, labels=LABELS)
             for status in self._statuses:
                 family.add_metric((self._cluster, status.name), metric.read(status))
             yield family
         yield self._syncs()
-        yield from map(self._peers, PEER_NUMBERS)
+        yield from map(self._peers, PEER_METRICS)
         yield from self._refused()
 
     def _gauge(self, name: str, help_: str, values: Iterable[tuple[str, float]]) -> Metric:
@@ -220,7 +220,7 @@ class Sight(Collector):
             )
         return family
 
-    def _peers(self, metric: PeerNumber) -> Metric:
+    def _peers(self, metric: PeerMetric) -> Metric:
         family = GaugeMetricFamily(metric.name, metric.help, labels=(*LABELS, "to"))
         for status in self._statuses:
             for peer in status.peers:

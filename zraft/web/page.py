@@ -32,11 +32,11 @@ from zraft.protocol.node import Trace
 from zraft.topology.paths import DEFAULT_CLUSTER
 from zraft.web.export import PAGE
 from zraft.web.feed import Event, Feed
-from zraft.web.recent import Recent
-from zraft.web.sampler import Sieve
+from zraft.web.recent import CachedCall
+from zraft.web.sampler import TraceSampler
 from zraft.web.texts import EntryTexts
-from zraft.web.tokens import KEY_HEADER, Door, Right
-from zraft.web.verbs import Wish, carry_out
+from zraft.web.tokens import KEY_HEADER, DashboardTokens, Permission
+from zraft.web.verbs import DashboardAction, perform_action
 
 TAIL_BYTES = 256 << 10  # of each file, for the initial events
 POLL_S = 0.1
@@ -54,18 +54,22 @@ HEADERS = {
 }
 
 
-class Page:
+class DashboardRoutes:
     """The dashboard's routes for one cluster, whose directory is `link`."""
 
     def __init__(
-        self, link: Path, environ: Mapping[str, str], tokens: Door, is_ending: Callable[[], bool]
+        self,
+        link: Path,
+        environ: Mapping[str, str],
+        tokens: DashboardTokens,
+        is_ending: Callable[[], bool],
     ) -> None:
         """`is_ending`: whether the process is shutting down, so that streams must end."""
         self._link = link
         self._environ = environ
         self._tokens = tokens
         self._is_ending = is_ending
-        self._traces = Recent(self._ask_for_traces)
+        self._traces = CachedCall(self._ask_for_traces)
 
     def routes(self) -> list[Route]:
         """Return the routes. Register them last, because `/{name}` matches any path."""
@@ -84,7 +88,7 @@ class Page:
         kind = TYPES[Path(name).suffix]
         return Response(path.read_bytes(), headers=HEADERS, media_type=kind)
 
-    def _right(self, request: Request) -> Right | None:
+    def _right(self, request: Request) -> Permission | None:
         client, server = request.client, request.scope["server"]
         is_here = client is not None and (
             client.host == server[0] or ipaddress.ip_address(client.host).is_loopback
@@ -107,15 +111,15 @@ class Page:
         if self._right(request) != "act" or request.headers.get("origin") != ours:
             return _refusal()
         try:
-            action = msgspec.json.decode(await request.body(), type=Wish)
+            action = msgspec.json.decode(await request.body(), type=DashboardAction)
         except msgspec.MsgspecError as error:
             return PlainTextResponse(f"{error}\n", 400, HEADERS)
-        done = await carry_out(action, self._link.name, self._environ)
+        done = await perform_action(action, self._link.name, self._environ)
         return Response(msgspec.json.encode(done), headers=HEADERS, media_type="application/json")
 
-    async def _stream(self, right: Right) -> AsyncIterator[bytes]:
+    async def _stream(self, right: Permission) -> AsyncIterator[bytes]:
         """Yield the cluster's description, then events, until the client disconnects."""
-        reader = await asyncio.to_thread(Story, self._link.name, self._environ)
+        reader = await asyncio.to_thread(EventStream, self._link.name, self._environ)
         traces = asyncio.create_task(self._keep_traces())
         try:
             yield _line(reader.about | {"can": {"act": right == "act"}})
@@ -142,7 +146,7 @@ class Page:
             view.ask_all(view.file.names, Trace("full", TRACE_MS), timeout_ms=ASK_MS)
 
 
-class Story:
+class EventStream:
     """A blocking reader that follows a cluster's log files and returns dashboard events."""
 
     def __init__(self, name: str, environ: Mapping[str, str]) -> None:
@@ -152,7 +156,7 @@ class Story:
         if self._files.elsewhere:  # remote lines come too late for sampling
             self._merger, self._choose = Merger(WINDOW_ELSEWHERE_NS), None
         else:
-            self._merger, self._choose = Merger(WINDOW_NS + POLL_NS), Sieve().choose
+            self._merger, self._choose = Merger(WINDOW_NS + POLL_NS), TraceSampler().choose
         lines, _ = self._files.tails(TAIL_BYTES)
         self._merger.add(lines)
         now_ns = clock.monotonic_ns()

@@ -18,10 +18,10 @@ from zraft.errors import ZraftError
 from zraft.protocol.node import GetStatus, NodeStatus
 from zraft.protocol.supervisor import NodeRow
 from zraft.topology.paths import ClusterFile, read_cluster_file
-from zraft.web.recent import Recent
+from zraft.web.recent import CachedCall
 
 
-class Host(NamedTuple):
+class HostSample(NamedTuple):
     """A sample of this host's nodes: their processes, and their statuses (None: no reply)."""
 
     cluster: str
@@ -30,7 +30,7 @@ class Host(NamedTuple):
     statuses: dict[str, NodeStatus | None]
 
 
-class Watch:
+class HostPoller:
     """The cached state of this host's nodes and supervisor, each polled at most once a second.
 
     `names`: this host's names. `supervisor`: whether the supervisor responds.
@@ -46,16 +46,16 @@ class Watch:
         cluster = read_cluster_file(link)
         nodes, supervisor = (ClusterView(link, cluster, environ) for _ in range(2))
         self.names = frozenset({"localhost", cluster.host} - {""})
-        self.host = Recent(lambda: _ask_nodes(nodes))
-        self.supervisor = Recent(lambda: supervisor.supervisor_table() is not None)
+        self.host = CachedCall(lambda: _ask_nodes(nodes))
+        self.supervisor = CachedCall(lambda: supervisor.supervisor_table() is not None)
 
 
-def _ask_nodes(view: ClusterView) -> Host:
+def _ask_nodes(view: ClusterView) -> HostSample:
     with contextlib.suppress(ZraftError):  # unreadable: keep the last version
         view.reload()
     names = [member.name for member in view.file.members]
     answers = view.ask_all(names, GetStatus(), timeout_ms=ASK_MS)
-    return Host(
+    return HostSample(
         view.file.name,
         _heartbeat_ms(view.file),
         rows_without_supervisor(view.directory, view.file),

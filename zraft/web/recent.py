@@ -13,7 +13,7 @@ ASK_EVERY_MS = 1000
 T = TypeVar("T")
 
 
-class Recent(Generic[T]):
+class CachedCall(Generic[T]):
     """The cached result of `ask`.
 
     `ask` blocks, so it runs in a thread, and never concurrently: it may own sockets. Cancelling a

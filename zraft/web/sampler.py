@@ -11,7 +11,7 @@ time. So messages are held back for one round of reading.
 from __future__ import annotations
 
 from zraft.cluster.logs.files import LogFile, NewLines
-from zraft.web.feed import UNTOLD
+from zraft.web.feed import OMITTED_EVENTS
 
 AROUND = 3
 """Rounds kept around a significant event: the dashboard's 60 ms, plus late log writes."""
@@ -24,12 +24,12 @@ _COMMIT, _OF_FOLLOWER = b"commit.advanced", b'"role":"follower"'
 _WRITE = b"entries.appended"
 _USUAL = (
     *(_COMMIT, _WRITE, b"request.", b"trace.suppressed"),
-    *(name.encode() for name in UNTOLD),
+    *(name.encode() for name in OMITTED_EVENTS),
 )
 """Prefixes of events that are not significant, besides the messages."""
 
 
-class Sieve:
+class TraceSampler:
     """A line filter for `LogFiles.read_new`, which calls `choose` once a round."""
 
     def __init__(self) -> None:

@@ -23,7 +23,7 @@ FIRST_REQUEST_S = 10.0
 """How long a connection may take for its first request. uvicorn times only the later ones."""
 
 
-class Connection(H11Protocol):
+class HttpConnection(H11Protocol):
     """An HTTP connection that evicts an older one when the limit is reached."""
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
@@ -31,7 +31,7 @@ class Connection(H11Protocol):
         others = [
             other
             for other in self.connections
-            if isinstance(other, Connection) and not other.transport.is_closing()
+            if isinstance(other, HttpConnection) and not other.transport.is_closing()
         ]
         if len(others) >= MAX_CONNECTIONS:
             min(others, key=lambda other: (other.is_busy, other.opened_s)).transport.abort()
@@ -58,7 +58,7 @@ class Connection(H11Protocol):
             self.transport.abort()
 
 
-class Server(uvicorn.Server):
+class HttpServer(uvicorn.Server):
     """Serves one application until a signal comes."""
 
     def __init__(self, app: ASGIApp) -> None:
@@ -72,7 +72,7 @@ class Server(uvicorn.Server):
                 date_header=False,
                 lifespan="off",
                 ws="none",
-                http=Connection,
+                http=HttpConnection,
                 backlog=BACKLOG,
                 timeout_graceful_shutdown=1,
             )

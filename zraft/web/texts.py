@@ -10,9 +10,9 @@ from zraft.errors import ZraftError
 from zraft.machine.kv.describe import entry_text
 from zraft.storage.tail import LogTail
 
-MOST = 200
+MAX_ENTRIES_PER_READ = 200
 """How many entries of a log are returned per call: more than any screen shows."""
-KNOWN = 20 * MOST
+KNOWN = 20 * MAX_ENTRIES_PER_READ
 COST = 200
 """Reading may use at most 1/200 of the time."""
 
@@ -42,7 +42,7 @@ class EntryTexts:
 
     def _read(self, log: LogTail) -> Iterator[Text]:
         try:
-            runs = log.read_new(MOST)
+            runs = log.read_new(MAX_ENTRIES_PER_READ)
         except (ZraftError, OSError, ValueError, TypeError):
             # missing, damaged, or a newer format: the dashboard works without descriptions
             return
@@ -51,7 +51,7 @@ class EntryTexts:
             for run in runs
             for position, (term, payload) in enumerate(zip(run.terms, run.payloads, strict=True))
         ]
-        for index, term, payload in rows[-MOST:]:
+        for index, term, payload in rows[-MAX_ENTRIES_PER_READ:]:
             if (index, term) not in self._known:
                 self._known[index, term] = None
                 yield index, term, entry_text(payload)

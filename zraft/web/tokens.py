@@ -18,24 +18,24 @@ import msgspec
 from zraft.storage.files import OS_FILES, replace_file
 from zraft.topology.addresses import WEB_FILE
 
-Right = Literal["look", "act"]
+Permission = Literal["look", "act"]
 KEY_HEADER = "X-Zraft-Token"
 
 
-class Door(msgspec.Struct, frozen=True):
+class DashboardTokens(msgspec.Struct, frozen=True):
     """The content of `web.json`: the address and tokens of the running web process."""
 
     address: str  # HOST:PORT
     look: str
     act: str
 
-    def permission_of(self, token: str) -> Right | None:
+    def permission_of(self, token: str) -> Permission | None:
         """Return the permission that a token grants; None if it is invalid."""
         if hmac.compare_digest(token.encode(), self.act.encode()):
             return "act"
         return "look" if hmac.compare_digest(token.encode(), self.look.encode()) else None
 
-    def url(self, right: Right) -> str:
+    def url(self, right: Permission) -> str:
         """Return the dashboard's URL with a token in it."""
         address = self.address.replace("0.0.0.0", "127.0.0.1").replace("[::]", "[::1]")
         return f"http://{address}/#token={self.act if right == 'act' else self.look}"
@@ -52,21 +52,21 @@ class Door(msgspec.Struct, frozen=True):
             connection.close()
 
 
-def door_file(directory: Path) -> Path:
+def tokens_file(directory: Path) -> Path:
     """Return the path of `web.json` in a cluster's directory."""
     return directory / WEB_FILE
 
 
-def make_door(directory: Path, address: str) -> Door:
+def make_tokens(directory: Path, address: str) -> DashboardTokens:
     """Create new tokens and write them to `web.json`; OSError if that fails."""
-    tokens = Door(address, secrets.token_urlsafe(16), secrets.token_urlsafe(16))
-    replace_file(OS_FILES, door_file(directory), msgspec.json.encode(tokens))
+    tokens = DashboardTokens(address, secrets.token_urlsafe(16), secrets.token_urlsafe(16))
+    replace_file(OS_FILES, tokens_file(directory), msgspec.json.encode(tokens))
     return tokens
 
 
-def read_door(directory: Path) -> Door | None:
+def read_tokens(directory: Path) -> DashboardTokens | None:
     """Return what the last web process wrote; it may have ended."""
     try:
-        return msgspec.json.decode(door_file(directory).read_bytes(), type=Door)
+        return msgspec.json.decode(tokens_file(directory).read_bytes(), type=DashboardTokens)
     except (OSError, msgspec.MsgspecError):
         return None

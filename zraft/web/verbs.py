@@ -15,10 +15,10 @@ from zraft.errors import ZraftError
 from zraft.transport.control import error_of
 
 TIMEOUT_MS = 10_000
-MOST_CHARACTERS = 100
+MAX_CHARACTERS = 100
 
 
-class Wish(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class DashboardAction(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A request from the dashboard: a verb and its arguments."""
 
     verb: Literal["write", "kill", "start", "restart", "pause", "resume", "split", "heal"]
@@ -29,32 +29,36 @@ class Wish(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     at: str | None = None
 
 
-class Done(msgspec.Struct, frozen=True):
+class DashboardResult(msgspec.Struct, frozen=True):
     """The result of an action: whether it succeeded, and a message."""
 
     ok: bool
     text: str
 
 
-async def carry_out(request: Wish, name: str, environ: Mapping[str, str]) -> Done:
+async def perform_action(
+    request: DashboardAction, name: str, environ: Mapping[str, str]
+) -> DashboardResult:
     """Perform an action on the cluster `name`. Errors are returned, not raised."""
     try:
         if request.verb == "write":
             return await _write(request, name, environ)
         return await asyncio.to_thread(_control, request, name, environ)
     except ZraftError as error:
-        return Done(False, f"{error.what}: {error.why}" if error.why else error.what)
+        return DashboardResult(False, f"{error.what}: {error.why}" if error.why else error.what)
 
 
-async def _write(request: Wish, name: str, environ: Mapping[str, str]) -> Done:
-    if max(len(request.key), len(request.value)) > MOST_CHARACTERS:
-        return Done(False, f"a click writes at most {MOST_CHARACTERS} characters")
+async def _write(
+    request: DashboardAction, name: str, environ: Mapping[str, str]
+) -> DashboardResult:
+    if max(len(request.key), len(request.value)) > MAX_CHARACTERS:
+        return DashboardResult(False, f"a click writes at most {MAX_CHARACTERS} characters")
     async with AsyncClient(name, timeout=TIMEOUT_MS / 1000, environ=environ) as client:
         written = await client.kv.put(request.key, request.value, at=request.at or None)
-    return Done(True, f"revision {written.revision}")
+    return DashboardResult(True, f"revision {written.revision}")
 
 
-def _control(request: Wish, name: str, environ: Mapping[str, str]) -> Done:
+def _control(request: DashboardAction, name: str, environ: Mapping[str, str]) -> DashboardResult:
     assert request.verb != "write"
     cluster = Cluster.open(name, environ)
     try:
@@ -69,4 +73,4 @@ def _control(request: Wish, name: str, environ: Mapping[str, str]) -> Done:
                     raise error_of(result.failure)
     finally:
         cluster.close()
-    return Done(True, "")
+    return DashboardResult(True, "")

@@ -7,7 +7,7 @@ import pytest
 from tests.support.kv_store import Store
 from zraft.cli.commands.kv.listing import HELD_PAGES, Listing
 from zraft.cli.commands.kv.options import ReadOptions
-from zraft.client.outcomes import Case, refused
+from zraft.client.outcomes import RequestContext, refused
 from zraft.client.results import CallResult
 from zraft.client.sync.kv import KvClient
 from zraft.errors import Compacted
@@ -39,7 +39,7 @@ class BusyStore(Store):
             return CallResult(self.query(body))
         except CommandError as error:
             reply = Reply(1, Code.INVALID, 1, 1, 1, 1, str(error).encode())
-            raise refused(Case(False, "", None), "n1", reply) from None
+            raise refused(RequestContext(False, "", None), "n1", reply) from None
 
     def note_revision(self, revision):
         pass

@@ -14,7 +14,7 @@ from zraft import clock
 from zraft.cli.commands.logs import wait_for_line
 from zraft.cli.main import main
 from zraft.cluster.logs.files import LogFile, LogFiles, boot_time
-from zraft.cluster.logs.heartbeats import Heartbeats
+from zraft.cluster.logs.heartbeats import HeartbeatClassifier
 from zraft.cluster.logs.merge import Line
 from zraft.cluster.logs.search import Filters
 from zraft.cluster.logs.where import parse_where
@@ -299,7 +299,7 @@ def test_answer_to_an_unseen_append_counts_as_heartbeat() -> None:
     fields = {"event": "rpc.sent", "peer": "n1", "kind": "AppendEntriesResponse"}
     content = {**fields, "epoch": 0, "frame_seq": 1, "heartbeat": False}
     line = Line("n2", 1, 1, (1, 0), 1, "", True, b"", content)
-    assert Heartbeats().is_one(line)
+    assert HeartbeatClassifier().is_one(line)
 
 
 def test_story_is_aligned(cluster: Path, capsys: pytest.CaptureFixture[str]) -> None:

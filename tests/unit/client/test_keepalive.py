@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from zraft import clock
-from zraft.client.keepalive import Hold
+from zraft.client.keepalive import HeldLease
 from zraft.errors import Unavailable
 
 TTL_MS = 9_000
@@ -51,10 +51,12 @@ def cluster(monkeypatch: pytest.MonkeyPatch) -> Cluster:
     return Cluster(monkeypatch)
 
 
-def keep(cluster: Cluster, answers: list[tuple[int, bool | None]]) -> tuple[Hold, asyncio.Event]:
+def keep(
+    cluster: Cluster, answers: list[tuple[int, bool | None]]
+) -> tuple[HeldLease, asyncio.Event]:
     """Renew a lease until it is lost."""
     lost = asyncio.Event()
-    hold = Hold(7, TTL_MS, cluster.now_ms, lost)
+    hold = HeldLease(7, TTL_MS, cluster.now_ms, lost)
     cluster.answers = iter(answers)
     asyncio.run(hold.renew(cluster))  # type: ignore[arg-type]  # the part that is used
     return hold, lost
@@ -84,7 +86,7 @@ def test_lease_that_the_store_has_ended_is_lost_at_once(cluster: Cluster) -> Non
 def test_renewal_after_the_end_does_not_bring_a_lost_lease_back(cluster: Cluster) -> None:
     """Somebody looked while the answer was late, and was told that the lease is over."""
     lost = asyncio.Event()
-    hold = Hold(7, TTL_MS, cluster.now_ms, lost)
+    hold = HeldLease(7, TTL_MS, cluster.now_ms, lost)
     cluster.now_ms += TTL_MS - 1
     assert hold.left_ms() == 1
     cluster.now_ms += 1
@@ -96,7 +98,7 @@ def test_renewal_after_the_end_does_not_bring_a_lost_lease_back(cluster: Cluster
 
 def test_lease_that_was_given_back_is_not_lost(cluster: Cluster) -> None:
     lost = asyncio.Event()
-    hold = Hold(7, TTL_MS, cluster.now_ms, lost)
+    hold = HeldLease(7, TTL_MS, cluster.now_ms, lost)
     hold.give_back()
     asyncio.run(hold.renew(cluster))  # type: ignore[arg-type]  # the part that is used
     assert hold.left_ms() == 0

@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.kv_store import Store
 from zraft.client.arguments import to_ttl_ms
-from zraft.client.outcomes import Case, refused
+from zraft.client.outcomes import RequestContext, refused
 from zraft.client.results import CallResult
 from zraft.client.sync.kv import SCAN_ATTEMPTS, KvClient
 from zraft.errors import Compacted, ControlError, InvalidCommand, Unsupported
@@ -43,7 +43,7 @@ class Direct:
             answer = self.store.apply(body) if is_write else self.store.query(self.rewrite(body))
         except CommandError as error:
             reply = Reply(1, Code.INVALID, 1, 1, 0, 1, str(error).encode())
-            raise refused(Case(is_write, "1", None), "n1", reply) from None
+            raise refused(RequestContext(is_write, "1", None), "n1", reply) from None
         assert len(answer) < 2 * MAX_PAGE_BYTES
         if not is_write:
             self.reads += 1

@@ -12,7 +12,7 @@ from zraft.client.core import (
     ANY_CLUSTER,
     ClientCore,
 )
-from zraft.client.nodes import PATIENCE_MS, RECREATE_MS, SILENCE_MS, Member
+from zraft.client.nodes import RECREATE_MS, SILENCE_MS, SLOW_CONNECT_MS, Member
 from zraft.client.pending import State
 from zraft.errors import (
     Busy,
@@ -115,7 +115,7 @@ def test_another_node_is_tried_when_a_connection_takes_too_long() -> None:
     shell.submit()
     shell.turn()
     assert len(shell.connects) == 1
-    shell.turn(PATIENCE_MS - 1)
+    shell.turn(SLOW_CONNECT_MS - 1)
     assert len(shell.connects) == 1
     shell.turn(1)
     assert len(shell.connects) == 2

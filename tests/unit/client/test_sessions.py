@@ -21,7 +21,7 @@ from zraft.errors import (
 from zraft.machine.session_ops import SessionOp, encode_op
 from zraft.protocol.client import Code, Flag, Reply, Request
 from zraft.protocol.entries import pack
-from zraft.protocol.request_ids import WITHOUT_SESSION, format_name, parse_name
+from zraft.protocol.request_ids import WITHOUT_SESSION, format_write_id, parse_write_id
 
 TTL_MS = 60_000
 SESSION = 0x1F
@@ -52,16 +52,16 @@ def outcome(shell: Shell) -> object:
 
 def test_a_request_id_of_a_session_has_a_text_form_and_back() -> None:
     """The session in hex and the sequence."""
-    assert format_name((0x1F, 3)) == "1f-3"
+    assert format_write_id((0x1F, 3)) == "1f-3"
     for name in ((1, 1), (1 << 40, 4_000_000_000)):
-        assert parse_name(format_name(name)) == name
+        assert parse_write_id(format_write_id(name)) == name
 
 
 @pytest.mark.parametrize("text", ["", "1f", "1f-", "-3", "0-3", "1f-0", "1F-3", "1f-3-4", "1f-²"])
 def test_what_is_no_request_id_of_a_session_is_refused(text: str) -> None:
     """ControlError with why and try."""
     with pytest.raises(ControlError) as caught:
-        parse_name(text)
+        parse_write_id(text)
     assert caught.value.why
     assert caught.value.try_
 
@@ -73,7 +73,7 @@ def test_an_id_without_a_session_is_not_taken_for_one_with() -> None:
         request_id = core.submit(b"", WRITE, timeout_ms=1, now_ms=1)
         assert request_id >> 32 & WITHOUT_SESSION
     with pytest.raises(ControlError, match="without a session"):
-        parse_name("8f3c01aa-19")
+        parse_write_id("8f3c01aa-19")
 
 
 # Opening

@@ -12,7 +12,7 @@ from tests.unit.cluster.test_conditions import view
 from zraft.cluster import membership
 from zraft.cluster.conditions import Statuses
 from zraft.cluster.control import Cluster
-from zraft.cluster.membership import MemberEvent, Members
+from zraft.cluster.membership import MemberEvent, MembershipOperation
 from zraft.cluster.view import NotYet
 from zraft.errors import MembershipRefused, Unavailable
 from zraft.protocol.node import ControlFailure, NodeReply, NodeRequest, NodeStatus, PeerStatus
@@ -92,7 +92,9 @@ def test_voters_that_come_back_by_themselves_are_waited_for(why: dict[str, objec
     """Two of five are away for a moment: removing a third waits, within the caller's time."""
     cluster = Answers({name: row(name, **why) for name in ("n3", "n4")}, looks=4)
     steps: list[MemberEvent] = []
-    result = Members(cluster, drop, 10_000, steps.append).remove("n5", purge=False, force=False)
+    result = MembershipOperation(cluster, drop, 10_000, steps.append).remove(
+        "n5", purge=False, force=False
+    )
     assert result.voters == ["n1", "n2", "n3", "n4"]
     assert [step.kind for step in steps][-2:] == ["out", "stopped"]
     assert steps[0].kind == "waiting"
@@ -106,7 +108,7 @@ def test_voters_that_need_help_are_not_waited_for(why: dict[str, object]) -> Non
     """The refusal comes at once and says whom to start."""
     cluster = Answers({name: row(name, **why) for name in ("n3", "n4")}, looks=1_000)
     with pytest.raises(MembershipRefused) as refused:
-        Members(cluster, drop, 10_000).remove("n5", purge=False, force=False)
+        MembershipOperation(cluster, drop, 10_000).remove("n5", purge=False, force=False)
     assert refused.value.try_[0] == "zraft node start n3,n4 -C t"
     assert cluster.looks > 990, "it waited for nothing"
     assert cluster.voters == VOTERS
@@ -120,7 +122,7 @@ def test_a_refusal_that_passes_by_itself_is_no_answer(
     monkeypatch.setattr(membership, "REFUSED_MS", 0)
     cluster = Answers({}, looks=0)
     cluster.refusals = [ControlFailure("membership_refused", "not now", passes=passes)] * 3
-    members = Members(cluster, drop, 10_000)
+    members = MembershipOperation(cluster, drop, 10_000)
     if passes:
         assert "n5" not in members.remove("n5", purge=False, force=False).voters
     else:

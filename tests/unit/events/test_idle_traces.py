@@ -11,7 +11,7 @@ from zraft.core.messages import AppendEntries, AppendEntriesResponse
 from zraft.core.model import Entries
 from zraft.events.writer import Telemetry
 from zraft.node.server.tracing import PeerTrace
-from zraft.transport.reports import Frame
+from zraft.transport.reports import FrameInfo
 from zraft.web.feed import Feed, is_beat
 
 
@@ -43,7 +43,7 @@ class Follower:
             response = AppendEntriesResponse(2, 1, 1, ok, last + len(terms), 0, 0, self.frames)
             for direction, message in (("received", append), ("sent", response)):
                 if self.hook.takes(direction):
-                    self.hook(direction, message, Frame("", 1, 1, 0, self.frames, 60))
+                    self.hook(direction, message, FrameInfo("", 1, 1, 0, self.frames, 60))
 
     def lines(self):
         self.telemetry.close()

@@ -5,20 +5,20 @@ from __future__ import annotations
 import random
 
 from zraft.core.model import MemberId, Random
-from zraft.faults.links import Delivery, Fault, HeldFrames, Links
+from zraft.faults.links import DelayedFrames, Delivery, LinkFault, LinkFaultSet
 
 FRAME = b"frame"
 
 
-def make_links() -> Links:
-    return Links(random.Random(1))
+def make_links() -> LinkFaultSet:
+    return LinkFaultSet(random.Random(1))
 
 
-def leaves(links: Links, dst: MemberId, now_ms: int = 0) -> bool:
+def leaves(links: LinkFaultSet, dst: MemberId, now_ms: int = 0) -> bool:
     return bool(links.outgoing(dst, 0, 3, FRAME, now_ms))
 
 
-def arrives(links: Links, src: MemberId, now_ms: int = 0) -> bool:
+def arrives(links: LinkFaultSet, src: MemberId, now_ms: int = 0) -> bool:
     return bool(links.incoming(src, 0, 3, FRAME, now_ms))
 
 
@@ -85,7 +85,7 @@ def test_a_rule_can_be_read() -> None:
     assert links.isolate().rule(str) == "isolate all"
 
 
-class Doubled(Fault):
+class Doubled(LinkFault):
     """Each frame leaves twice: now, and after a time drawn from the seeded generator."""
 
     kind = "doubled"
@@ -113,7 +113,7 @@ def test_rules_apply_one_after_the_other_and_repeat_from_their_seed() -> None:
 
 def test_held_frames_come_out_in_the_order_in_which_they_are_due() -> None:
     """Frames are due by time, then in the order in which they were held."""
-    held = HeldFrames()
+    held = DelayedFrames()
     held.add(30, 2, b"c")
     held.add(10, 2, b"a")
     held.add(10, 3, b"b")

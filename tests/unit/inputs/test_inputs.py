@@ -14,7 +14,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from zraft.cli.main import load_command, main
-from zraft.cluster.refusals import check_place
+from zraft.cluster.refusals import check_data_dir
 from zraft.config import load_config
 from zraft.errors import ConfigError, ControlError
 from zraft.inputs import files, units
@@ -194,7 +194,7 @@ def test_settings_that_would_exhaust_the_parser_are_refused(tmp_path, text):
 
 def test_a_directory_whose_path_is_not_text_is_refused(tmp_path):
     with pytest.raises(ControlError, match="not UTF-8"):
-        check_place(tmp_path / "link", tmp_path / "caf\udce9", ephemeral=False)
+        check_data_dir(tmp_path / "link", tmp_path / "caf\udce9", ephemeral=False)
 
 
 def test_a_shell_reads_a_quoted_word_back():

@@ -20,8 +20,8 @@ from zraft.events.catalog import EVENTS
 from zraft.events.writer import sentence
 from zraft.lab.core_world import CoreWorld
 from zraft.lab.lesson import LESSONS, Lesson, load, names, parse
-from zraft.lab.runner import Play
-from zraft.lab.steps import Stage
+from zraft.lab.runner import LessonRun
+from zraft.lab.steps import LessonStepper
 from zraft.lab.world import Setup
 
 ROOT = Path(__file__).parents[3]
@@ -40,7 +40,7 @@ BREAKS = re.compile(r"node (kill|pause|campaign)|fault (partition|isolate|drop|d
 def holds(lesson: Lesson) -> bool:
     """Play a lesson; tell whether all of it came true."""
     try:
-        return all(played.ok for played in Play(lesson, CoreWorld))
+        return all(played.ok for played in LessonRun(lesson, CoreWorld))
     except ZraftError:  # a command that makes no sense any more
         return False
 
@@ -53,7 +53,7 @@ def test_the_course_has_every_lesson_once() -> None:
 @pytest.mark.parametrize("name", names())
 def test_lesson_holds_on_the_core(name: str) -> None:
     """Each step does what the lesson says."""
-    for played in Play(load(name), CoreWorld):
+    for played in LessonRun(load(name), CoreWorld):
         assert played.ok, f"{played.step.location}: {played.text}"
         shown = [played.text, played.zh, *(one.en + one.zh for one in played.choices)]
         assert "$" not in "".join(shown), "a node without its name"
@@ -94,7 +94,7 @@ def test_what_is_no_lesson_is_refused(more: str, why: str) -> None:
 
 def test_a_page_takes_one_step_after_the_other() -> None:
     """Each has what is new since the one before, and nothing happens in between."""
-    stage = Stage()
+    stage = LessonStepper()
     about = stage.open("two-leaders")
     steps = list(iter(stage.next, None))
     assert [step["kind"] for step in steps] == about["kinds"]
@@ -109,7 +109,7 @@ def test_a_page_takes_one_step_after_the_other() -> None:
 
 def test_a_curve_grows_while_somebody_watches() -> None:
     """A crash after the other, until the curve is done; all of it lies within the axes."""
-    stage = Stage(trials=3)
+    stage = LessonStepper(trials=3)
     assert stage.open("figure-16")["marks"][-1] == (1, "4 s")
     curves = [step for step in iter(stage.next, None) if step["text"] == "150-300"]
     assert [curve["done"] for curve in curves] == [False, False, True]
@@ -141,7 +141,7 @@ def test_events_of_the_core_are_those_of_the_logs() -> None:
         return worlds[-1]
 
     for name in ("figure-8", "install-snapshot", "timeout"):
-        assert all(played.ok for played in Play(load(name), remember))
+        assert all(played.ok for played in LessonRun(load(name), remember))
     events = [event for world in worlds for event in world.events]
     for event in events:
         assert {*EVENTS[event["event"]].fields} <= event.keys()

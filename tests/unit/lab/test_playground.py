@@ -88,7 +88,7 @@ def test_a_command_of_long_ago_is_not_forgotten(
     playground: Playground, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Even when hardly any copies are kept."""
-    monkeypatch.setattr("zraft.lab.playground.MOST_COPIES", 2)
+    monkeypatch.setattr("zraft.lab.playground.MAX_CHECKPOINTS", 2)
     playground.act(LEADER_MS, "node kill n2")
     playground.run(LEADER_MS + 20 * COPY_EVERY_MS)
     started = playground.act(LEADER_MS + 7 * COPY_EVERY_MS, "node start down").events

@@ -8,7 +8,7 @@ import pytest
 
 from zraft.errors import DecodeError, MachineError
 from zraft.machine.apply import apply_safely, query_safely, restore_safely, snapshot_safely
-from zraft.machine.base import CommandError, Ctx, StateMachine, at_once
+from zraft.machine.base import CommandError, Ctx, StateMachine, run_steps
 from zraft.machine.kv.commands import encode_get, encode_put
 from zraft.machine.kv.store import KV
 from zraft.protocol.wire import MAX_RESULT_BYTES
@@ -145,13 +145,13 @@ def test_a_snapshot_that_can_not_be_begun_fails_at_once() -> None:
 def test_a_restore_that_raises_is_the_machine_s_unless_the_bytes_are_wrong() -> None:
     """What is found wrong with a snapshot keeps its name, wherever it is found."""
     machine = Frozen(lambda: ())
-    at_once(restore_safely(machine, [b"b"]))
+    run_steps(restore_safely(machine, [b"b"]))
     with pytest.raises(MachineError, match=r"restore\(\) failed") as caught:
-        at_once(restore_safely(machine, [b"a"]))
+        run_steps(restore_safely(machine, [b"a"]))
     assert caught.value.why == "KeyError: 'a'"
     assert caught.value.exit_code == 70
     with pytest.raises(DecodeError):
-        at_once(restore_safely(machine, raising(DecodeError("damaged"))))  # type: ignore[arg-type]
+        run_steps(restore_safely(machine, raising(DecodeError("damaged"))))  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize("error", [MemoryError(), RecursionError(), KeyboardInterrupt()])

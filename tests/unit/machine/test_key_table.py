@@ -10,8 +10,8 @@ from zraft.errors import DecodeError
 from zraft.machine.access import (
     MAX_REVOKED,
     AddKey,
-    Grant,
     KeyChange,
+    KeyGrant,
     KeyTable,
     RevokeKey,
     UseInvitation,
@@ -42,7 +42,7 @@ def test_a_key_is_let_in_until_it_is_revoked() -> None:
     """Then it is remembered, so that nodes can refuse it for good."""
     add = AddKey(LAPTOP, b"client", b"laptop", 0, 0)
     table = after(add)
-    assert table.find(LAPTOP) == Grant(b"client", b"laptop", 0, 0)
+    assert table.find(LAPTOP) == KeyGrant(b"client", b"laptop", 0, 0)
     assert not table.is_revoked(LAPTOP)
     table = after(add, RevokeKey(LAPTOP))
     assert table.find(LAPTOP) is None
@@ -72,7 +72,7 @@ def test_a_key_ends_by_log_time() -> None:
     """To the millisecond when it is used; then it counts as revoked."""
     table = after(invitation(lasts_ms=3_600_000))
     use = UseInvitation(INVITATION, HOST)
-    assert table.has_ends
+    assert table.has_expiries
     assert not table.refusal(use, 3_600_999)
     assert table.refusal(use, 3_601_000)
     table.sweep(3_600_999)
@@ -80,7 +80,7 @@ def test_a_key_ends_by_log_time() -> None:
     table.sweep(3_601_000)
     assert table.find(INVITATION) is None
     assert table.is_revoked(INVITATION)
-    assert not table.has_ends
+    assert not table.has_expiries
 
 
 @pytest.mark.parametrize("lasts_ms", [1 << 43, (1 << 64) - 1])

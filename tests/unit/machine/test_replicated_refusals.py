@@ -18,7 +18,7 @@ from zraft.machine.kv import refusals
 from zraft.machine.kv.store import KV
 from zraft.machine.levels import encode_level
 from zraft.machine.replica import Replica
-from zraft.machine.session_ops import SessionOp, Terms, encode_op, encode_open
+from zraft.machine.session_ops import SessionLimits, SessionOp, encode_op, encode_open
 from zraft.protocol.client import Code
 from zraft.protocol.entries import EntryCodec, pack
 
@@ -195,7 +195,7 @@ REFUSALS: dict[str, tuple[Command | list[Command], Pinned]] = {
     ),
     "a command that was withdrawn": (
         [
-            session(encode_open(Terms())),
+            session(encode_open(SessionLimits())),
             session(encode_op(SessionOp.RESOLVE), 1, 5),
             Command(pack([1, K, V]), session=1, sequence=5),
         ],
@@ -207,7 +207,7 @@ REFUSALS: dict[str, tuple[Command | list[Command], Pinned]] = {
     ),
     "a command whose result was acknowledged": (
         [
-            session(encode_open(Terms())),
+            session(encode_open(SessionLimits())),
             Command(pack([1, K, V]), session=1, sequence=5, ack_below=9),
         ],
         Pinned(

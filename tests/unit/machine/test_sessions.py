@@ -13,8 +13,8 @@ from zraft.machine.replica import MACHINE, SESSIONS, Outcome, Replica
 from zraft.machine.session_ops import (
     Fate,
     Resolution,
+    SessionLimits,
     SessionOp,
-    Terms,
     decode_op,
     decode_opened,
     decode_resolution,
@@ -43,9 +43,9 @@ class Log:
         payload = CODEC.encode(command, term=1, log_time_ms=self.now_ms)
         return self.replica.apply(self.replica.applied.index + 1, payload)
 
-    def open(self, terms: Terms | None = None, *, after_ms: int = 10) -> int:
+    def open(self, terms: SessionLimits | None = None, *, after_ms: int = 10) -> int:
         """Open a session and return its id."""
-        body = encode_open(terms or Terms(TTL_MS))
+        body = encode_open(terms or SessionLimits(TTL_MS))
         outcome = self.entry(Command(body, EntryType.SESSION), after_ms=after_ms)
         assert outcome.code == Code.OK
         return outcome.index
@@ -155,7 +155,7 @@ def test_expiry_is_judged_by_log_time_when_the_entry_is_applied() -> None:
 def test_sessions_that_are_over_are_swept_out_by_any_entry() -> None:
     """Nobody has to come back for its memory to be freed."""
     log = Log()
-    kept = log.open(Terms(10 * TTL_MS))
+    kept = log.open(SessionLimits(10 * TTL_MS))
     for _ in range(5):
         log.put(log.open(), 1)
     log.entry(Command(b"", EntryType.NOOP), after_ms=TTL_MS + 1000)
@@ -166,20 +166,20 @@ def test_sessions_that_are_over_are_swept_out_by_any_entry() -> None:
 def test_of_too_many_sessions_the_longest_unused_ends() -> None:
     """The bound stands in the opening entry: nodes with other configurations agree."""
     log = Log()
-    terms = Terms(TTL_MS, max_sessions=3)
+    terms = SessionLimits(TTL_MS, max_sessions=3)
     first, second, third = (log.open(terms) for _ in range(3))
     log.put(first, 1)
     fourth = log.open(terms)
     assert [s.session_id for s in log.replica.sessions] == [third, first, fourth]
     assert log.put(second, 1).code == Code.SESSION_EXPIRED
-    log.open(Terms(TTL_MS, max_sessions=1))
+    log.open(SessionLimits(TTL_MS, max_sessions=1))
     assert len(log.replica.sessions) == 1
 
 
 def test_too_many_kept_bytes_end_the_longest_unused_sessions() -> None:
     """A client that acknowledges nothing can't fill the memory; its own session ends at last."""
     log = Log()
-    terms = Terms(TTL_MS, max_bytes=5 * (RESULT_OVERHEAD_BYTES + 50))
+    terms = SessionLimits(TTL_MS, max_bytes=5 * (RESULT_OVERHEAD_BYTES + 50))
     idle, greedy = log.open(terms), log.open(terms)
     log.put(idle, 1)
     outcomes = [log.put(greedy, sequence).code for sequence in range(1, 12)]
@@ -215,7 +215,7 @@ def test_what_was_resolved_as_not_applied_never_is() -> None:
 def test_a_snapshot_keeps_sessions_and_results() -> None:
     """PySyncObj-like snapshots lose who did what: here a restored replica refuses doubles, too."""
     log = Log()
-    sessions = [log.open(Terms(TTL_MS, max_bytes=40 << 20)) for _ in range(50)]
+    sessions = [log.open(SessionLimits(TTL_MS, max_bytes=40 << 20)) for _ in range(50)]
     firsts = {session: log.put(session, 1) for session in sessions}
     for sequence in range(2, 3000):
         log.put(sessions[7], sequence, after_ms=0)
@@ -265,7 +265,7 @@ def test_a_session_entry_that_makes_no_sense_is_a_refusal(body: bytes) -> None:
 def test_bodies_and_results_come_back_as_they_went() -> None:
     """And what is longer, from a newer program, is read as far as it is known."""
     assert decode_op(encode_op(SessionOp.KEEP)) == (SessionOp.KEEP, [])
-    assert decode_op(encode_open(Terms(1, 2, 3))) == (SessionOp.OPEN, [1, 2, 3])
+    assert decode_op(encode_open(SessionLimits(1, 2, 3))) == (SessionOp.OPEN, [1, 2, 3])
     assert decode_opened(pack([1500, b"new"])) == 1500
     resolution = Resolution(Fate.APPLIED, 7, Code.INVALID, b"why")
     assert decode_resolution(encode_resolution(resolution)) == resolution
@@ -279,7 +279,7 @@ def test_the_clock_of_a_node_plays_no_part() -> None:
     log, other = Log(), Replica(KV())
     payloads = []
     for number in range(50):
-        body = encode_open(Terms(1000)) if number % 5 == 0 else encode_put(b"k", b"v")
+        body = encode_open(SessionLimits(1000)) if number % 5 == 0 else encode_put(b"k", b"v")
         kind = EntryType.SESSION if number % 5 == 0 else EntryType.COMMAND
         command = Command(body, kind, 0 if number % 5 == 0 else 1, number, 0)
         payloads.append(CODEC.encode(command, term=1, log_time_ms=number * 190))

@@ -14,7 +14,7 @@ import pytest
 import zmq
 
 from zraft import clock
-from zraft.faults.links import Cut, Links
+from zraft.faults.links import Cut, LinkFaultSet
 from zraft.node.clients import (
     ANY_CLUSTER,
     MAX_REQUESTS,
@@ -25,7 +25,7 @@ from zraft.node.server.ports import ForwardBatch, RequestBatch
 from zraft.protocol import wire
 from zraft.protocol.client import Code, Reply, Request
 from zraft.transport.poller import Poller
-from zraft.transport.reports import REPORT_MS, Garbage
+from zraft.transport.reports import REPORT_MS, InvalidFrameCounter
 
 CLUSTER = b"cluster8"
 LEADER = 7
@@ -53,8 +53,8 @@ class Bench:
         self.node_endpoint = f"ipc://{directory}/node"
         self.leader_endpoint = f"ipc://{directory}/leader"
         self.pollers: dict[ClientSockets, Poller] = {}
-        self.links = Links(random.Random(1))
-        self.garbage = Garbage(lambda _event, /, **fields: self.reports.append(fields))
+        self.links = LinkFaultSet(random.Random(1))
+        self.garbage = InvalidFrameCounter(lambda _event, /, **fields: self.reports.append(fields))
         self.node = self.sockets()
         self.router = self.node.bind(self.node_endpoint)
         self._dealers: list[zmq.Socket[bytes]] = []
@@ -376,7 +376,7 @@ def test_links_to_members_that_do_not_lead_are_given_up(bench: Bench) -> None:
 def test_drops_are_reported_once_a_second_and_reason() -> None:
     """Whoever sends garbage does not fill the log; the counts are complete."""
     reports: list[dict[str, object]] = []
-    garbage = Garbage(lambda _event, /, **fields: reports.append(fields))
+    garbage = InvalidFrameCounter(lambda _event, /, **fields: reports.append(fields))
     for now_ms in range(0, 3 * REPORT_MS, 10):
         garbage.count("client", "decode")
         garbage.on_timer(now_ms)

@@ -19,16 +19,16 @@ from zraft.machine.kv.store import KV
 from zraft.machine.replica import MARK, Replica
 from zraft.protocol.entries import pack
 from zraft.protocol.supervisor import Up
-from zraft.storage.backups import Backup, Note, open_backup, read_sections
+from zraft.storage.backups import Backup, BackupOrigin, open_backup, read_sections
 from zraft.storage.directory import open_member
 from zraft.storage.recovery import recover
 from zraft.storage.snapshots.format import MAGIC, RecordType, encode_end, encode_record
 from zraft.storage.snapshots.store import SnapshotStore
 from zraft.storage.wal import Wal
 from zraft_supervisor.creation import make_members, new_cluster, write_cluster_file
-from zraft_supervisor.layout import make_place
+from zraft_supervisor.layout import make_cluster_dirs
 
-NOTE = Note("t", "zraft.machine.kv:KV", "")
+NOTE = BackupOrigin("t", "zraft.machine.kv:KV", "")
 PAYLOADS = [noop(1), put(1, "a", "1"), put(1, "b", "2"), put(1, "a", "3")]
 
 
@@ -151,7 +151,7 @@ def test_new_members_begin_with_a_backup(cluster: DiskCluster, nodes: int) -> No
     """New ids, the new membership, index and term and digest of the old one; repeatable."""
     backup = save(cluster, 4)
     home = cluster.place.directory.parent
-    place = make_place(home / "again", data=None, ephemeral=False)
+    place = make_cluster_dirs(home / "again", data=None, ephemeral=False)
     up = Up(name="again", nodes=nodes, restore=str(backup.path))
     file = new_cluster(place, up, {"ZRAFT_HOME": str(home), "XDG_RUNTIME_DIR": str(home)})
     write_cluster_file(place.directory, file)

@@ -25,12 +25,12 @@ from tests.support.wal_logs import (
 from zraft.core.model import Entries, HardState
 from zraft.errors import CorruptLogError, ForeignDataError, StorageError
 from zraft.storage.batch import BatchType, encode_batch
-from zraft.storage.inspection import LogFacts, inspect_log
+from zraft.storage.inspection import LogSummary, inspect_log
 from zraft.storage.segment import segment_name
 from zraft.testing.sim.env.disk import SimulatedDisk
 
 
-def look(disk: SimulatedDisk, *, writing: bool = False) -> LogFacts:
+def look(disk: SimulatedDisk, *, writing: bool = False) -> LogSummary:
     """Inspect the log on a simulated disk, and check that nothing was changed."""
     before = {name: disk.read(DIRECTORY / name) for name in segment_names(disk)}
     facts = inspect_log(DIRECTORY, writing=writing, files=disk)

@@ -38,7 +38,7 @@ from zraft.storage.snapshots.format import (
     snapshot_name,
 )
 from zraft.storage.snapshots.reader import READ_BYTES, verify_snapshot
-from zraft.storage.snapshots.store import Incoming, SnapshotStore
+from zraft.storage.snapshots.store import IncomingSnapshot, SnapshotStore
 from zraft.testing.sim.env.disk import Stopped
 
 # ------------------------------------------------------------------------------------ write, read
@@ -310,7 +310,7 @@ def sent() -> tuple[bytes, tuple[int, int, int, int]]:
     return data, (meta.index, meta.term, meta.size_bytes, meta.crc)
 
 
-def receive_all(incoming: Incoming, data: bytes) -> None:
+def receive_all(incoming: IncomingSnapshot, data: bytes) -> None:
     """Take in all pieces and finish."""
     transfer(incoming, data)
     incoming.finish()

@@ -17,7 +17,7 @@ from zraft.core.model import (
 )
 from zraft.protocol.entries import encode_configuration
 from zraft.storage.directory import Member, NamedMember
-from zraft.storage.inspection import Damage, LogFacts
+from zraft.storage.inspection import LogDamage, LogSummary
 from zraft.storage.survivors import Survivor, compare
 from zraft.testing.bare.core_cluster import CoreCluster
 
@@ -37,7 +37,7 @@ def survivor(
     """Return a member that holds entries of these terms after what it compacted."""
     member = Member(Path(f"/n{number}"), f"n{number}", number, "c", 1, MEMBERS[:size])
     entries = Entries(compacted.index + 1, terms, payloads or [b"\x97\x01"] * len(terms))
-    log = LogFacts(
+    log = LogSummary(
         identity=member.identity,
         hard_state=HardState(max([*terms, compacted.term])),
         configuration=member.configuration,
@@ -47,7 +47,7 @@ def survivor(
         replaced=0,
         segments=[],
         torn=None,
-        damage=Damage("/n", 512, "a damaged batch", "rot") if damaged else None,
+        damage=LogDamage("/n", 512, "a damaged batch", "rot") if damaged else None,
     )
     return Survivor(member, log)
 

@@ -12,7 +12,7 @@ import pytest
 
 from tests.support.ports import own_address
 from zraft.cluster.provision.ports import free_block, parse_host, parse_listen
-from zraft.cluster.refusals import check_place, check_platform, check_same
+from zraft.cluster.refusals import check_data_dir, check_platform, check_same
 from zraft.cluster.supervisors.ownership import runs_node
 from zraft.cluster.supervisors.record import read_state, rows_without_supervisor
 from zraft.config import Config, to_jsonable
@@ -25,15 +25,15 @@ from zraft.topology.paths import ClusterFile, read_cluster_file, render_cluster_
 from zraft_supervisor.creation import (
     make_members,
     new_cluster,
+    with_address,
     with_keys,
-    with_place,
     with_settings,
     write_cluster_file,
 )
 from zraft_supervisor.layout import (
     EPHEMERAL_PREFIX,
-    Place,
-    make_place,
+    ClusterDirs,
+    make_cluster_dirs,
     make_private,
     remove_data,
 )
@@ -46,9 +46,9 @@ def link(tmp_path: Path) -> Path:
     return tmp_path / "state" / "c"
 
 
-def made(link: Path, **wishes: object) -> tuple[Place, ClusterFile]:
+def made(link: Path, **wishes: object) -> tuple[ClusterDirs, ClusterFile]:
     """Make a place and describe a cluster of three in it."""
-    place = make_place(link, data=None, ephemeral=False)
+    place = make_cluster_dirs(link, data=None, ephemeral=False)
     up = msgspec.convert({"type": "up", "name": "c", "nodes": 3, **wishes}, Up)
     return place, new_cluster(place, up, {"XDG_RUNTIME_DIR": "/tmp/zrt"})
 
@@ -59,10 +59,10 @@ def ignore(_step: str) -> None:
 
 def test_a_place_is_private_and_may_be_made_again(link: Path) -> None:
     """Every directory has mode 0700; a second time is the same place."""
-    place = make_place(link, data=None, ephemeral=False)
+    place = make_cluster_dirs(link, data=None, ephemeral=False)
     for path in (link, link / "supervisor"):
         assert stat.S_IMODE(path.stat().st_mode) == 0o700
-    assert make_place(link, data=None, ephemeral=False) == place
+    assert make_cluster_dirs(link, data=None, ephemeral=False) == place
 
 
 def test_links_files_and_open_directories_are_refused(tmp_path: Path) -> None:
@@ -93,19 +93,19 @@ def test_a_lost_ephemeral_directory_is_replaced_and_a_lost_disk_is_not(
     link: Path, tmp_path: Path
 ) -> None:
     """/tmp was cleaned: begin anew. Any other target that is gone may be a disk not mounted."""
-    make_place(tmp_path / "state" / "other", data=None, ephemeral=False)
+    make_cluster_dirs(tmp_path / "state" / "other", data=None, ephemeral=False)
     link.symlink_to(tmp_path / f"{EPHEMERAL_PREFIX}gone")
-    assert make_place(link, data=None, ephemeral=False).directory == link
+    assert make_cluster_dirs(link, data=None, ephemeral=False).directory == link
     lost = link.with_name("lost")
     lost.symlink_to(tmp_path / "disk")
     with pytest.raises(StorageError, match="does not exist"):
-        make_place(lost, data=None, ephemeral=False)
+        make_cluster_dirs(lost, data=None, ephemeral=False)
 
 
 def test_removing_a_cluster_leaves_what_is_not_its_own(link: Path, tmp_path: Path) -> None:
     """In a directory given with --dir, other files stay; the link in STATE goes."""
     data = tmp_path / "data"
-    place = make_place(link, data=data, ephemeral=False)
+    place = make_cluster_dirs(link, data=data, ephemeral=False)
     _, cluster = made(link)
     write_cluster_file(place.directory, cluster)
     make_members(place, cluster, ignore)
@@ -219,11 +219,11 @@ def test_another_platform_is_refused_with_one_sentence(system: str, release: str
 
 def test_a_cluster_is_in_one_place(link: Path, tmp_path: Path) -> None:
     """--dir must agree with where it is; --ephemeral and --dir exclude each other."""
-    make_place(link, data=None, ephemeral=False)
-    check_place(link, link, ephemeral=False)
+    make_cluster_dirs(link, data=None, ephemeral=False)
+    check_data_dir(link, link, ephemeral=False)
     for data, ephemeral in ((tmp_path, False), (link, True)):
         with pytest.raises(ControlError):
-            check_place(link, data, ephemeral=ephemeral)
+            check_data_dir(link, data, ephemeral=ephemeral)
 
 
 def test_tcp_ports_are_below_the_range_that_connections_take_theirs_from() -> None:
@@ -273,8 +273,8 @@ def test_a_cluster_moves_to_an_address_after_a_full_stop(link: Path) -> None:
     assert with_keys(place, behind, "127.0.0.3", 31000) == again
     up = Up(name="c", host="127.0.0.2")
     with pytest.raises(ControlError, match=r"runs on 127.0.0.3:31000"):
-        with_place(place, up, again, alive=True)
-    assert with_place(place, Up(name="c"), again, alive=True) is again
+        with_address(place, up, again, alive=True)
+    assert with_address(place, Up(name="c"), again, alive=True) is again
 
 
 @pytest.mark.parametrize(

@@ -14,50 +14,50 @@ from zraft.protocol.supervisor import AddMember, DropMember, ReplaceMember
 from zraft.storage.directory import MEMBER_FILE, open_member
 from zraft.topology.paths import MAX_NODES, ClusterFile, read_cluster_file
 from zraft_supervisor.creation import make_members, write_cluster_file
-from zraft_supervisor.layout import Place
-from zraft_supervisor.members import settle, with_added, with_dropped, with_replaced
+from zraft_supervisor.layout import ClusterDirs
+from zraft_supervisor.members import archive_former, with_added, with_dropped, with_replaced
 
 NEW_ID = "00000000000000aa"
 Step = Callable[[str], None]
-Change = Callable[[Place, ClusterFile, Step], ClusterFile]
+Change = Callable[[ClusterDirs, ClusterFile, Step], ClusterFile]
 
 
 class Crash(BaseException):
     """The process ends here."""
 
 
-def carry_out(place: Place, wanted: ClusterFile, on_step: Step) -> ClusterFile:
+def carry_out(place: ClusterDirs, wanted: ClusterFile, on_step: Step) -> ClusterFile:
     """Do what the supervisor does with a file that says what is wanted."""
     write_cluster_file(place.directory, wanted)
     on_step("recorded")
-    return make_members(place, settle(place, wanted, on_step), on_step)
+    return make_members(place, archive_former(place, wanted, on_step), on_step)
 
 
-def add(place: Place, cluster: ClusterFile, on_step: Step) -> ClusterFile:
+def add(place: ClusterDirs, cluster: ClusterFile, on_step: Step) -> ClusterFile:
     """A fourth node."""
     return carry_out(place, with_added(cluster, AddMember(member_id=NEW_ID)), on_step)
 
 
-def replace(place: Place, cluster: ClusterFile, on_step: Step) -> ClusterFile:
+def replace(place: ClusterDirs, cluster: ClusterFile, on_step: Step) -> ClusterFile:
     """Another member under the name n2."""
     old_id = cluster.member_id("n2")
     request = ReplaceMember(name="n2", old_id=f"{old_id:016x}", member_id=NEW_ID)
     return carry_out(place, with_replaced(cluster, request), on_step)
 
 
-def drop(place: Place, cluster: ClusterFile, on_step: Step) -> ClusterFile:
+def drop(place: ClusterDirs, cluster: ClusterFile, on_step: Step) -> ClusterFile:
     """No node n2 any more."""
     request = DropMember(name="n2", member_id=f"{cluster.member_id('n2'):016x}")
     return carry_out(place, with_dropped(cluster, request), on_step)
 
 
-def purge(place: Place, cluster: ClusterFile, on_step: Step) -> ClusterFile:
+def purge(place: ClusterDirs, cluster: ClusterFile, on_step: Step) -> ClusterFile:
     """The same, and its data is deleted."""
     request = DropMember(name="n2", member_id=f"{cluster.member_id('n2'):016x}", purge=True)
     wanted = with_dropped(cluster, request)
     write_cluster_file(place.directory, wanted)
     on_step("recorded")
-    return settle(place, wanted, on_step, purge=True)
+    return archive_former(place, wanted, on_step, purge=True)
 
 
 def steps_of(change: Change, home: Path) -> list[str]:
@@ -94,7 +94,7 @@ def test_a_crash_after_any_step_is_finished_by_the_next_supervisor(
         with pytest.raises(Crash):
             change(made.place, made.file, burn)
         again = read_cluster_file(made.place.directory)
-        again = settle(made.place, again, lambda _: None)
+        again = archive_former(made.place, again, lambda _: None)
         again = make_members(made.place, again, lambda _: None)
         assert again == read_cluster_file(made.place.directory), "what it knows is what it wrote"
         check_directories(made.place, again)
@@ -110,7 +110,7 @@ def test_a_crash_after_any_step_is_finished_by_the_next_supervisor(
             assert open_member_id(path) == old_id, "nothing of it was changed"
 
 
-def check_directories(place: Place, cluster: ClusterFile) -> None:
+def check_directories(place: ClusterDirs, cluster: ClusterFile) -> None:
     """Every member has a directory that names it, and every former one is where the file says."""
     for member in cluster.members:
         assert not member.new

@@ -11,24 +11,24 @@ import pytest
 from zraft.protocol.supervisor import Desired, LastExit, NodeRecord, ProcessState
 from zraft_supervisor.process import (
     CLOSED_EARLY_MS,
-    FOREIGN_LOOK_MS,
+    FOREIGN_POLL_MS,
     AskToStop,
     BackedOff,
     Effect,
     GivenUp,
-    LookAgain,
     Policy,
     Process,
-    Send,
+    RecheckLock,
+    SendSignal,
     Spawn,
 )
 
 POLICY = Policy()
 NOW = 1_000_000
-KILL = Send(signal.SIGKILL)
-TERM = Send(signal.SIGTERM)
-STOP = Send(signal.SIGSTOP)
-CONT = Send(signal.SIGCONT)
+KILL = SendSignal(signal.SIGKILL)
+TERM = SendSignal(signal.SIGTERM)
+STOP = SendSignal(signal.SIGSTOP)
+CONT = SendSignal(signal.SIGCONT)
 
 
 class Middle:
@@ -312,8 +312,8 @@ def test_a_foreign_process_is_looked_at_again_each_second_and_never_touched() ->
     """When the lock is free the node is started, if it is wanted."""
     process = make("foreign")
     process.start()
-    assert process.on_timer(NOW + FOREIGN_LOOK_MS) == [LookAgain()]
-    assert process.on_timer(NOW + 2 * FOREIGN_LOOK_MS) == [LookAgain()]
+    assert process.on_timer(NOW + FOREIGN_POLL_MS) == [RecheckLock()]
+    assert process.on_timer(NOW + 2 * FOREIGN_POLL_MS) == [RecheckLock()]
     assert process.on_absent() == [Spawn()]
 
 

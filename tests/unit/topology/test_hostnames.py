@@ -15,21 +15,21 @@ from tests.cluster.harness import wait_until
 from tests.support.cluster_files import tcp_cluster_file
 from tests.support.server_bench import ServerBench
 from zraft import clock
-from zraft.client.discovery import Discovery, Found
+from zraft.client.discovery import DiscoveredCluster, Discovery
 from zraft.client.nodes import Member
 from zraft.core.model import MemberInfo
-from zraft.node.discovery.address_book import NUMBERS_MS, AddressBook
+from zraft.node.discovery.address_book import RESOLVE_MS, AddressBook
 from zraft.node.discovery.member_table import to_known
 from zraft.testing.sim.env.discovery import SimLanes
 from zraft.topology import resolver as lookups
 from zraft.topology.addresses import KNOWN_FILE, Known, KnownMember
-from zraft.topology.hostnames import NAMES_FILE, is_name, keep_numbers, read_numbers
+from zraft.topology.hostnames import NAMES_FILE, is_hostname, read_cached_ips, update_cached_ips
 from zraft.topology.keys import new_key_pair, write_key_pair
 from zraft.topology.paths import MemberRecord, render_cluster_file
-from zraft.topology.resolver import fresh_numbers, look_up
+from zraft.topology.resolver import fresh_ips, look_up
 from zraft.transport.bulk import BulkSockets
 from zraft.transport.peers import PeerSockets
-from zraft.transport.tcp import leads_nowhere
+from zraft.transport.tcp import is_unresolved
 
 CLUSTER = tcp_cluster_file(
     members=[MemberRecord("n1", f"{1:016x}")],
@@ -68,7 +68,7 @@ def resolver(monkeypatch: pytest.MonkeyPatch) -> Iterator[Resolver]:
 @pytest.mark.parametrize("host", ["db1", "DB-1.example.net", "zraft-0.zraft", "a_b", "1und1.de"])
 def test_these_are_names(host: str) -> None:
     """Containers have an underline in theirs."""
-    assert is_name(host)
+    assert is_hostname(host)
 
 
 @pytest.mark.parametrize(
@@ -77,7 +77,7 @@ def test_these_are_names(host: str) -> None:
 )
 def test_these_are_none(host: str) -> None:
     """Nobody would find them; a number with a typing error is no name either."""
-    assert not is_name(host)
+    assert not is_hostname(host)
 
 
 def test_a_silent_name_holds_up_nobody(resolver: Resolver) -> None:
@@ -95,12 +95,12 @@ def test_a_silent_name_holds_up_nobody(resolver: Resolver) -> None:
 
 def test_the_last_number_stays(tmp_path: Path) -> None:
     """Without an answer, and while it is one of several, in whatever order they come."""
-    assert keep_numbers(tmp_path, {"a.test": ["10.0.0.1"]}) == {"a.test": "10.0.0.1"}
-    keep_numbers(tmp_path, {"a.test": [], "b.test": []})
-    keep_numbers(tmp_path, {"a.test": ["10.0.0.2", "10.0.0.1"]})
-    assert read_numbers(tmp_path) == {"a.test": "10.0.0.1"}
-    keep_numbers(tmp_path, {"a.test": ["10.0.0.2"]})
-    assert read_numbers(tmp_path) == {"a.test": "10.0.0.2"}
+    assert update_cached_ips(tmp_path, {"a.test": ["10.0.0.1"]}) == {"a.test": "10.0.0.1"}
+    update_cached_ips(tmp_path, {"a.test": [], "b.test": []})
+    update_cached_ips(tmp_path, {"a.test": ["10.0.0.2", "10.0.0.1"]})
+    assert read_cached_ips(tmp_path) == {"a.test": "10.0.0.1"}
+    update_cached_ips(tmp_path, {"a.test": ["10.0.0.2"]})
+    assert read_cached_ips(tmp_path) == {"a.test": "10.0.0.2"}
     assert os.listdir(tmp_path) == [NAMES_FILE]
 
 
@@ -110,27 +110,27 @@ def test_the_last_number_stays(tmp_path: Path) -> None:
 def test_a_damaged_file_has_no_numbers(text: str, tmp_path: Path) -> None:
     """It is a cache: nothing in it may stop a node, or reach a socket as a name."""
     (tmp_path / NAMES_FILE).write_text(text, "latin-1")
-    assert read_numbers(tmp_path) == {}
+    assert read_cached_ips(tmp_path) == {}
 
 
 def test_commands_ask_only_where_nobody_else_does(resolver: Resolver, tmp_path: Path) -> None:
     """A helper renews the file; without one, a command does."""
     resolver.numbers = {"a.test": ["10.0.0.1"]}
-    assert fresh_numbers(tmp_path, []) == {}
+    assert fresh_ips(tmp_path, []) == {}
     for _ in range(2):
-        assert fresh_numbers(tmp_path, ["a.test"]) == {"a.test": "10.0.0.1"}
+        assert fresh_ips(tmp_path, ["a.test"]) == {"a.test": "10.0.0.1"}
     assert resolver.asked == ["a.test"]
     resolver.numbers = {"a.test": ["10.0.0.2"]}
     old_ns = clock.wall_time_ns() - lookups.FRESH_NS
     os.utime(tmp_path / NAMES_FILE, ns=(old_ns, old_ns))
-    assert fresh_numbers(tmp_path, ["a.test"]) == {"a.test": "10.0.0.2"}
+    assert fresh_ips(tmp_path, ["a.test"]) == {"a.test": "10.0.0.2"}
 
 
 def test_endpoints_without_a_number_are_told_apart() -> None:
     """Nobody connects to them."""
-    assert leads_nowhere("tcp://a.test:21000/" + "ab" * 32)
-    assert not leads_nowhere("tcp://[fd00::1]:21000/" + "ab" * 32)
-    assert not leads_nowhere("ipc:///run/a.test")
+    assert is_unresolved("tcp://a.test:21000/" + "ab" * 32)
+    assert not is_unresolved("tcp://[fd00::1]:21000/" + "ab" * 32)
+    assert not is_unresolved("ipc:///run/a.test")
 
 
 def test_a_client_follows_names(resolver: Resolver, tmp_path: Path) -> None:
@@ -144,11 +144,11 @@ def test_a_client_follows_names(resolver: Resolver, tmp_path: Path) -> None:
     (tmp_path / "cluster.toml").write_text(render_cluster_file(file))
     (tmp_path / KNOWN_FILE).write_bytes(msgspec.json.encode(known))
     before = [Member(2, "n2", "where it was")]
-    discovery = Discovery(Found(before, file.cluster_bytes, keys, tmp_path, file))
+    discovery = Discovery(DiscoveredCluster(before, file.cluster_bytes, keys, tmp_path, file))
     resolver.numbers = {"h2.test": ["127.0.0.2"]}
     assert discovery.refresh().members[-1].endpoint == "where it was"
     discovery.renew_addresses()
-    wait_until("it is looked up", lambda: read_numbers(tmp_path) or None, timeout_ms=5_000)
+    wait_until("it is looked up", lambda: read_cached_ips(tmp_path) or None, timeout_ms=5_000)
     assert discovery.refresh().members[-1].endpoint == f"tcp://127.0.0.2:21002/{key}"
     discovery.close()
 
@@ -164,6 +164,6 @@ def test_lanes_follow_names(tmp_path: Path) -> None:
     seen = []
     for turn, news in enumerate(({}, {"h2.test": "10.0.0.2"}, {"h2.test": "10.0.0.9"}, {})):
         numbers = news
-        book.on_turn(turn * NUMBERS_MS)
+        book.on_turn(turn * RESOLVE_MS)
         seen.append(lanes.endpoints.get(2, "").partition(":21003")[0])
     assert seen == ["", "tcp://10.0.0.2", "tcp://10.0.0.9", "tcp://10.0.0.9"]

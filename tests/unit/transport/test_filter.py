@@ -9,7 +9,7 @@ import pytest
 
 from zraft.core.messages import RequestVote
 from zraft.protocol import entries, wire
-from zraft.transport.filter import HeaderFilter, Refused
+from zraft.transport.filter import DroppedFrame, HeaderFilter
 
 CLUSTER = b"cluster8"
 ME, PEER, STRANGER = 1, 2, 77
@@ -30,7 +30,7 @@ def frame(
 def check(filter_: HeaderFilter, *parts: bytes) -> str:
     """Return "accepted" or the counter of the refusal."""
     result = filter_.check([b"\0conn", *parts])
-    return result.counter if isinstance(result, Refused) else "accepted"
+    return result.counter if isinstance(result, DroppedFrame) else "accepted"
 
 
 def newer_version() -> bytes:
@@ -104,8 +104,8 @@ def test_only_a_lower_incarnation_is_reported_as_an_older_life() -> None:
     filter_ = make_filter()
     check(filter_, frame(incarnation=5, epoch=2))
     socket, disk = (filter_.check([b"c", frame(incarnation=life, epoch=1)]) for life in (5, 4))
-    assert socket == Refused("dropped_stale", PEER)
-    assert disk == Refused("dropped_stale", PEER, older_life=4)
+    assert socket == DroppedFrame("dropped_stale", PEER)
+    assert disk == DroppedFrame("dropped_stale", PEER, old_incarnation=4)
 
 
 def test_of_two_processes_with_one_boot_count_the_first_is_heard() -> None:
@@ -114,7 +114,7 @@ def test_of_two_processes_with_one_boot_count_the_first_is_heard() -> None:
         filter_ = make_filter()
         known, copy = wire.first_epoch(first), wire.first_epoch(second)
         assert check(filter_, frame(epoch=known)) == "accepted"
-        assert filter_.check([b"c", frame(epoch=copy)]) == Refused(
+        assert filter_.check([b"c", frame(epoch=copy)]) == DroppedFrame(
             "dropped_copy", PEER, process=second
         )
         assert check(filter_, frame(epoch=known + 1)) == "accepted", "a new socket"

@@ -12,7 +12,7 @@ import pytest
 from prometheus_client import CollectorRegistry, generate_latest
 
 from tests.unit.web.test_web import host
-from zraft.web.metrics import Sight
+from zraft.web.metrics import HostCollector
 
 ROOT = Path(__file__).parents[3]
 ALERTS = ROOT / "configs/observe/alerts.yaml"
@@ -31,7 +31,7 @@ def queries() -> Iterator[str]:
 def exported() -> set[str]:
     """Return the names of all metrics."""
     registry = CollectorRegistry()
-    registry.register(Sight(host(None)))
+    registry.register(HostCollector(host(None)))
     return set(re.findall(r"^# HELP (\w+)", generate_latest(registry).decode(), re.MULTILINE))
 
 

@@ -10,7 +10,7 @@ import pytest
 
 from zraft.cluster.logs.files import LogFile
 from zraft.events.writer import Telemetry
-from zraft.web.sampler import AROUND, SILENCE, Sieve
+from zraft.web.sampler import AROUND, SILENCE, TraceSampler
 
 APPEND = {"kind": "AppendEntries", "message_term": 1, "epoch": 1, "bytes": 70, "heartbeat": False}
 ANSWER = APPEND | {"kind": "AppendEntriesResponse"}
@@ -25,7 +25,7 @@ class Node:
         self.telemetry = Telemetry(directory, node="n1", cluster="c", trace="full")
         self.telemetry.context = lambda: {"role": "leader"}
         self._file = LogFile(directory / "trace.jsonl", "n1", "")
-        self._sieve = Sieve()
+        self._sieve = TraceSampler()
         for _ in range(AROUND):
             self.read()
 

@@ -39,7 +39,7 @@ async def serving():
         writer.write(data)
         return reader
 
-    running = server.Server(APP)
+    running = server.HttpServer(APP)
     with socket.create_server(("127.0.0.1", 0)) as listener:
         task = asyncio.create_task(running.serve(sockets=[listener]))
         try:

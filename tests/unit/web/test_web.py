@@ -23,14 +23,14 @@ from zraft.protocol.supervisor import Desired, NodeRow
 from zraft.web import health
 from zraft.web.app import is_ours
 from zraft.web.feed import Feed
-from zraft.web.metrics import Sight
-from zraft.web.poller import Host
-from zraft.web.recent import ASK_EVERY_MS, Recent
+from zraft.web.metrics import HostCollector
+from zraft.web.poller import HostSample
+from zraft.web.recent import ASK_EVERY_MS, CachedCall
 
 Samples = dict[tuple[str, ...], float]
 
 
-def host(*statuses: NodeStatus | None, desired: Iterable[Desired] = ()) -> Host:
+def host(*statuses: NodeStatus | None, desired: Iterable[Desired] = ()) -> HostSample:
     """Return a host whose nodes n1, n2, … say this."""
     names = [f"n{number}" for number in range(1, len(statuses) + 1)]
     wishes = list(desired) or ["up"] * len(names)
@@ -38,13 +38,13 @@ def host(*statuses: NodeStatus | None, desired: Iterable[Desired] = ()) -> Host:
         name: NodeRow(name=name, desired=wish, state="running", restarts=2)
         for name, wish in zip(names, wishes, strict=True)
     }
-    return Host("c", 50, rows, dict(zip(names, statuses, strict=True)))
+    return HostSample("c", 50, rows, dict(zip(names, statuses, strict=True)))
 
 
 def samples(*seen: NodeStatus | None) -> Samples:
     """Return what Prometheus would read: values by name and labels, without the cluster."""
     registry = CollectorRegistry()
-    registry.register(Sight(host(*seen)))
+    registry.register(HostCollector(host(*seen)))
     text = generate_latest(registry).decode()
     found: Samples = {}
     for family in text_string_to_metric_families(text):
@@ -159,7 +159,7 @@ def test_many_callers_cost_one_question_a_second(monkeypatch: pytest.MonkeyPatch
 
     async def run() -> None:
         nonlocal now_ms
-        recent = Recent(ask)
+        recent = CachedCall(ask)
         callers = [asyncio.create_task(recent.get()) for _ in range(100)]
         await asyncio.sleep(0)
         callers.pop().cancel()

@@ -19,7 +19,7 @@ from zraft.transport.deadlines import IdleTimeout
 
 if TYPE_CHECKING:
     from zraft.cluster.control import UpResult
-    from zraft.storage.backups import Backup, Note
+    from zraft.storage.backups import Backup, BackupOrigin
     from zraft.topology.paths import ClusterFile
 
 UP_TIMEOUT_MS = IdleTimeout(30_000)
@@ -85,14 +85,14 @@ def save(run: Run, path: File) -> int:
     return EXIT_OK
 
 
-def note_of(cluster: ClusterFile) -> Note:
+def note_of(cluster: ClusterFile) -> BackupOrigin:
     """Return what a backup records about this cluster."""
     from zraft.config import BUILT_IN_MACHINE
-    from zraft.storage.backups import Note
+    from zraft.storage.backups import BackupOrigin
 
     machine = cluster.settings.get("machine", {})
     name, directory = machine.get("name", BUILT_IN_MACHINE), machine.get("directory", "")
-    return Note(cluster.name, str(name), str(directory))
+    return BackupOrigin(cluster.name, str(name), str(directory))
 
 
 @command(app, "backup verify", examples=["zraft backup verify monday.zbak"])

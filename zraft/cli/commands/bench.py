@@ -33,7 +33,7 @@ PERCENTILES = {"p50": 50, "p90": 90, "p95": 95, "p99": 99, "p99.9": 99.9, "max":
 ROWS = 10  # of the plot in the terminal
 ROUND_TIMEOUT_MS = 30_000
 
-Picture = Annotated[
+SvgFile = Annotated[
     Path | None, typer.Option("--svg", metavar="FILE", help="Also draw the result into this file.")
 ]
 
@@ -87,7 +87,7 @@ def run(
             "--consistency", metavar="KIND", help="Read mode: linearizable, lease or stale."
         ),
     ] = "linearizable",
-    picture: Picture = None,
+    picture: SvgFile = None,
 ) -> int:
     """Put a load on the key-value store, and measure throughput and latency.
 
@@ -279,7 +279,7 @@ def failover(
     run: Run,
     rounds: Annotated[int, _number("--rounds", "How often to kill the leader.", 1, 10_000)] = 20,
     yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask first.")] = False,
-    picture: Picture = None,
+    picture: SvgFile = None,
 ) -> int:
     """Kill the leader repeatedly, and measure the time until the next write is accepted.
 
@@ -314,12 +314,12 @@ def failover(
 
 def _fail_over(cluster: Cluster, timeout_ms: int) -> int:
     """Kill the leader and start it again; return for how many nanoseconds writes had to wait."""
-    from zraft.cluster.conditions import who_leads
+    from zraft.cluster.conditions import leader_status
     from zraft.cluster.failover import WriteProbe
 
     names = cluster.file.names
     agreed = cluster.wait_for(["leader", "converged", f"up={len(names)}"], timeout_ms=timeout_ms)
-    leader = who_leads(agreed.statuses)
+    leader = leader_status(agreed.statuses)
     assert leader is not None, "that was a condition"
     if len(leader.voters) < 3:
         raise ControlError(

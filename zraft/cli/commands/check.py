@@ -21,11 +21,11 @@ from zraft.inputs.text import printable, quoted
 from zraft.system.interrupts import exit_on_signals
 
 if TYPE_CHECKING:
-    from zraft.testing.checker.formats import History
+    from zraft.testing.checker.formats import ParsedHistory
     from zraft.testing.checker.linearizability import CheckResult
     from zraft.testing.checker.store import StoreResult
     from zraft.testing.live.load import Counts
-    from zraft.testing.live.runner import Progress, RunResult, RunSpec
+    from zraft.testing.live.runner import RunProgress, RunResult, RunSpec
 
 app = noun(
     "check",
@@ -172,7 +172,9 @@ def file(
     return EXIT_OF[result.verdict]
 
 
-def _check(history: History, timeout_ms: int) -> tuple[History, CheckResult | StoreResult]:
+def _check(
+    history: ParsedHistory, timeout_ms: int
+) -> tuple[ParsedHistory, CheckResult | StoreResult]:
     from zraft.testing.checker.linearizability import check_history
     from zraft.testing.checker.store import check_store
 
@@ -183,7 +185,7 @@ def _check(history: History, timeout_ms: int) -> tuple[History, CheckResult | St
     return history, result
 
 
-def _read_history(path: str, model: str | None, initial: str | None) -> History:
+def _read_history(path: str, model: str | None, initial: str | None) -> ParsedHistory:
     from zraft.testing.checker.formats import read_any_history
     from zraft.testing.checker.history import HistoryError
     from zraft.testing.checker.jepsen import MODELS
@@ -220,7 +222,7 @@ def _parse_initial(text: str) -> object:
     return value
 
 
-def _write_file(out: Output, result: CheckResult | StoreResult, history: History) -> None:
+def _write_file(out: Output, result: CheckResult | StoreResult, history: ParsedHistory) -> None:
     from zraft.cli.render.verdict import write_verdict
 
     write_verdict(out, result)
@@ -299,7 +301,7 @@ def _describe(spec: RunSpec) -> str:
     )
 
 
-def _show_step(out: Output, step: Progress) -> None:
+def _show_step(out: Output, step: RunProgress) -> None:
     seconds = step.at_ms // 1000
     at = f"t={seconds // 60:02d}:{seconds % 60:02d}"
     out.message(f"{at}  {printable(step.what or ''):<42}  {_counts_text(step.counts)}".rstrip())

@@ -80,14 +80,14 @@ complete -c zraft -f -a '(__zraft_words)'
 """
 
 
-class Word(NamedTuple):
+class Completion(NamedTuple):
     """A completion candidate and its description."""
 
     text: str
     help: str = ""
 
 
-class Moment(NamedTuple):
+class CursorContext(NamedTuple):
     """Where the user pressed Tab: the command, the position in it, and the cluster."""
 
     command: Any  # a click command
@@ -158,7 +158,7 @@ def words(
 # ---------------------------------------------------------------------------------------- the tree
 
 
-def suggest(program: Any, typed: Sequence[str], environ: Mapping[str, str]) -> Iterator[Word]:
+def suggest(program: Any, typed: Sequence[str], environ: Mapping[str, str]) -> Iterator[Completion]:
     """Yield the completions of the last typed word."""
     *before, incomplete = typed
     moment = _walk(program, before)
@@ -170,19 +170,19 @@ def suggest(program: Any, typed: Sequence[str], environ: Mapping[str, str]) -> I
         moment = moment._replace(option=_option(moment.command, option))
         head, incomplete = f"{option}=", rest
     if moment.option is None and incomplete.startswith("-"):
-        found: Iterable[Word] = _flags(moment.command)
+        found: Iterable[Completion] = _flags(moment.command)
     elif moment.option is None and hasattr(moment.command, "list_commands"):
         found = _commands(moment.command)
     else:
         found = _values(moment, incomplete, environ)
     for word in found:
         if word.text.startswith(incomplete):
-            yield Word(head + word.text, word.help)
+            yield Completion(head + word.text, word.help)
 
 
-def _walk(program: Any, before: Sequence[str]) -> Moment | None:
+def _walk(program: Any, before: Sequence[str]) -> CursorContext | None:
     """Follow the complete words through the tree; None if one of them is unknown."""
-    moment = Moment(program, 0, None, None)
+    moment = CursorContext(program, 0, None, None)
     literal = False
     for word in before:
         if moment.option is not None:
@@ -211,25 +211,27 @@ def _option(command: Any, flag: str) -> Any | None:
     return None
 
 
-def _flags(command: Any) -> Iterator[Word]:
+def _flags(command: Any) -> Iterator[Completion]:
     for parameter in (*command.params, *GLOBAL_FLAGS):
         if parameter.param_type_name == "option":
             for flag in (*parameter.opts, *parameter.secondary_opts):
                 if flag.startswith("--"):
-                    yield Word(flag, parameter.help or "")
-    yield Word("--help", "Show help and exit.")
+                    yield Completion(flag, parameter.help or "")
+    yield Completion("--help", "Show help and exit.")
 
 
-def _commands(group: Any) -> Iterator[Word]:
+def _commands(group: Any) -> Iterator[Completion]:
     for name in group.list_commands(None):
         below = group.get_command(None, name)
-        yield Word(name, (below.help or "").partition("\n")[0])
+        yield Completion(name, (below.help or "").partition("\n")[0])
 
 
 # ------------------------------------------------------------------------------------- the values
 
 
-def _values(moment: Moment, incomplete: str, environ: Mapping[str, str]) -> Iterator[Word]:
+def _values(
+    moment: CursorContext, incomplete: str, environ: Mapping[str, str]
+) -> Iterator[Completion]:
     """Yield the values of a flag or an argument, chosen by its metavar."""
     parameter = moment.option
     if parameter is None:
@@ -244,59 +246,59 @@ def _values(moment: Moment, incomplete: str, environ: Mapping[str, str]) -> Iter
         yield from find(cluster, environ)
     elif kind in {"TARGET", "GROUP", "NODE", "FROM:TO"}:
         head = incomplete[: max(incomplete.rfind(","), incomplete.rfind(":")) + 1]
-        yield from (Word(head + text, about) for text, about in _targets(cluster, environ))
+        yield from (Completion(head + text, about) for text, about in _targets(cluster, environ))
     elif parameter.name == "cluster":
         yield from _clusters(environ)
 
 
-def _targets(cluster: str | None, environ: Mapping[str, str]) -> Iterator[Word]:
+def _targets(cluster: str | None, environ: Mapping[str, str]) -> Iterator[Completion]:
     from zraft.cluster.targets import WORDS
 
     with contextlib.suppress(ZraftError):
         file = read_cluster_file(cluster_dir(cluster or "default", environ))
-        yield from (Word(name, "a node") for name in file.names)
-    yield from (Word(word, "whichever node that is when the command runs") for word in WORDS)
+        yield from (Completion(name, "a node") for name in file.names)
+    yield from (Completion(word, "whichever node that is when the command runs") for word in WORDS)
 
 
-def _clusters(environ: Mapping[str, str]) -> Iterator[Word]:
+def _clusters(environ: Mapping[str, str]) -> Iterator[Completion]:
     root = state_root(environ)
     with contextlib.suppress(OSError):
         for name in sorted(os.listdir(root)):
             if (Path(root) / name / "cluster.toml").exists():
-                yield Word(name, "a cluster")
+                yield Completion(name, "a cluster")
 
 
-def _faults(cluster: str | None, environ: Mapping[str, str]) -> Iterator[Word]:
+def _faults(cluster: str | None, environ: Mapping[str, str]) -> Iterator[Completion]:
     from zraft.cluster.control import Cluster
 
     with contextlib.suppress(ZraftError):
         for fault in Cluster.open(cluster or "default", environ).faults.list():
-            yield Word(fault.id, fault.kind)
+            yield Completion(fault.id, fault.kind)
 
 
-def _events(cluster: str | None, environ: Mapping[str, str]) -> Iterator[Word]:
+def _events(cluster: str | None, environ: Mapping[str, str]) -> Iterator[Completion]:
     from zraft.events.catalog import EVENTS
 
-    yield from (Word(name, event.meaning) for name, event in EVENTS.items())
+    yield from (Completion(name, event.meaning) for name, event in EVENTS.items())
 
 
-def _lessons(cluster: str | None, environ: Mapping[str, str]) -> Iterator[Word]:
+def _lessons(cluster: str | None, environ: Mapping[str, str]) -> Iterator[Completion]:
     from zraft.lab.lesson import load, names
 
-    yield from (Word(name, load(name).title) for name in names())
+    yield from (Completion(name, load(name).title) for name in names())
 
 
-def _points(cluster: str | None, environ: Mapping[str, str]) -> Iterator[Word]:
+def _points(cluster: str | None, environ: Mapping[str, str]) -> Iterator[Completion]:
     from zraft.faults.crashpoints import POINTS
 
-    yield from (Word(name, text) for name, text in POINTS.items())
+    yield from (Completion(name, text) for name, text in POINTS.items())
 
 
-def _fixed(*texts: str) -> Callable[[str | None, Mapping[str, str]], Iterator[Word]]:
-    return lambda cluster, environ: (Word(text) for text in texts)
+def _fixed(*texts: str) -> Callable[[str | None, Mapping[str, str]], Iterator[Completion]]:
+    return lambda cluster, environ: (Completion(text) for text in texts)
 
 
-_BY_KIND: dict[str, Callable[[str | None, Mapping[str, str]], Iterator[Word]]] = {
+_BY_KIND: dict[str, Callable[[str | None, Mapping[str, str]], Iterator[Completion]]] = {
     "ID": _faults,
     "EVENT": _events,
     "LESSON": _lessons,

@@ -22,13 +22,13 @@ from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import GroupWithDefault, Run, command, noun
 from zraft.errors import ConfigError, ControlError, NotRunning, Unavailable
 from zraft.inputs.text import install_hint, printable, quoted
-from zraft.web.tokens import Right, read_door
+from zraft.web.tokens import Permission, read_tokens
 
 if TYPE_CHECKING:
-    from zraft.cli.commands.recordings import Recording
+    from zraft.cli.commands.recordings import PageRecording
 
 START_TIMEOUT_MS = 15_000
-LOOK_MS = 50
+POLL_MS = 50
 
 
 class OpenByDefault(GroupWithDefault):
@@ -45,7 +45,7 @@ app = noun(
 )
 
 
-def place_to_serve(run: Run, http: str | None) -> str | None:
+def dashboard_address(run: Run, http: str | None) -> str | None:
     """Return the HTTP address to serve the dashboard on; None to keep the current one.
 
     Raises:
@@ -73,7 +73,7 @@ def place_to_serve(run: Run, http: str | None) -> str | None:
     return host_and_port(LOOPBACK, next(port for port in ports if can_bind(port)))
 
 
-def page_url(run: Run, right: Right) -> str:
+def page_url(run: Run, right: Permission) -> str:
     """Return the page's URL, once the web process serves it.
 
     Raises:
@@ -83,10 +83,10 @@ def page_url(run: Run, right: Right) -> str:
     began_ms = clock.now_ms()
     timeout_ms = run.timeout_ms(START_TIMEOUT_MS)
     while clock.now_ms() - began_ms < timeout_ms:
-        door = read_door(run.directory)
+        door = read_tokens(run.directory)
         if door is not None and door.address == address and door.is_open():
             return door.url(right)
-        clock.pause(LOOK_MS)
+        clock.pause(POLL_MS)
     raise Unavailable(
         f"the web process did not answer at {address} within {timeout_ms} ms",
         why=_last_error(run.directory),
@@ -129,7 +129,7 @@ def open_(
             why="only hosts with nodes serve the page",
             try_="zraft dashboard    on one of its hosts",
         )
-    cluster.serve(place_to_serve(run, None) or cluster.file.http_address)
+    cluster.serve(dashboard_address(run, None) or cluster.file.http_address)
     with run.out.working("starting the web process"):
         url = page_url(run, "look" if read_only else "act")
     document = {"schema": "zraft.dashboard/1", "ok": True, "url": url, "read_only": read_only}
@@ -196,7 +196,7 @@ def export(
     return EXIT_OK
 
 
-def _write_page(run: Run, file: str, recording: Recording) -> None:
+def _write_page(run: Run, file: str, recording: PageRecording) -> None:
     """Write the recording as one HTML file, and print a summary."""
     from zraft.web.export import one_file
 
@@ -243,7 +243,7 @@ def _is_stdout(file: str) -> bool:
     return file in {"-", "/dev/stdout", "/dev/fd/1", "/proc/self/fd/1"}
 
 
-def _notes(recording: Recording) -> Iterator[str]:
+def _notes(recording: PageRecording) -> Iterator[str]:
     if recording.more:
         yield "It holds only the newest events; the logs have earlier ones"
     elif recording.more_heartbeats:
@@ -254,7 +254,7 @@ def _notes(recording: Recording) -> Iterator[str]:
 
 def _record_seed(
     run: Run, seed: int, time: str, nodes: int | None, broken: str | None, last_ms: int | None
-) -> Recording:
+) -> PageRecording:
     from zraft.cli.commands.recordings import of_seed
     from zraft.testing.sim.recorder import Recorder
 
@@ -263,7 +263,7 @@ def _record_seed(
     return of_seed(outcome, recorder, last_ms)
 
 
-def _record_logs(run: Run, from_: str | None, last_ms: int | None) -> Recording:
+def _record_logs(run: Run, from_: str | None, last_ms: int | None) -> PageRecording:
     from zraft.cli.commands.recordings import LOGS, of_check, of_logs
 
     if from_ is None:

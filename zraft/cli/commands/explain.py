@@ -18,7 +18,7 @@ import typer
 
 from zraft import errors
 from zraft.cli.commands.lab import WIDTH, wrap
-from zraft.cli.errors import EXIT_INTERNAL, EXIT_OK, NO_ERRORS
+from zraft.cli.errors import EXIT_INTERNAL, EXIT_OK, OTHER_EXIT_CODES
 from zraft.cli.options import Run, command
 from zraft.errors import ConfigError, ControlError, ZraftError
 from zraft.events.catalog import EVENTS
@@ -26,7 +26,7 @@ from zraft.lab.lesson import load, names
 
 app = typer.Typer(add_completion=False, rich_markup_mode=None)
 
-WITH_ERRORS = (
+ERROR_MODULES = (
     "zraft.cli.commands.check",
     "zraft.cli.commands.logs",
     "zraft.transport.control",
@@ -192,8 +192,8 @@ def _events() -> Iterator[Topic]:
 
 def _errors() -> Iterator[Topic]:
     """Return each error by its code, and each exit code with the errors that have it."""
-    exits: dict[int, list[str]] = {code: [text] for code, text in NO_ERRORS.items()}
-    for module in WITH_ERRORS:
+    exits: dict[int, list[str]] = {code: [text] for code, text in OTHER_EXIT_CODES.items()}
+    for module in ERROR_MODULES:
         import_module(module)
     for error in _kinds(ZraftError):
         text = " ".join((error.__doc__ or "").replace("`", "").split())
@@ -205,7 +205,7 @@ def _errors() -> Iterator[Topic]:
             text=[text, f"Exit code {error.exit_code}."],
             see=[],
         )
-    internal = [NO_ERRORS[EXIT_INTERNAL], f"Exit code {EXIT_INTERNAL}."]
+    internal = [OTHER_EXIT_CODES[EXIT_INTERNAL], f"Exit code {EXIT_INTERNAL}."]
     yield Topic(name="internal", kind="error", title="error[internal]", text=internal, see=[])
     for code, texts in exits.items():
         yield Topic(name=f"{code}", kind="error", title=f"Exit code {code}", text=texts, see=[])

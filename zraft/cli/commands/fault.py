@@ -29,11 +29,11 @@ from zraft.cli.render.faults import (
     parse_rate,
     where,
 )
-from zraft.cli.targets import Aim, ExpectTerm, Seed, Targets, aim
+from zraft.cli.targets import ExpectTerm, ResolvedTargets, Seed, Targets, resolve_targets
 from zraft.cluster.faults import CLI, FaultView
 from zraft.cluster.targets import resolve
 from zraft.errors import ControlError, NotRunning, Unavailable
-from zraft.faults.kinds import KINDS, SomeFrames
+from zraft.faults.kinds import KINDS, ProbabilisticFault
 from zraft.protocol.node import CrashAt, FaultKind, Heal
 
 app = noun(
@@ -74,9 +74,11 @@ Kind = Annotated[
 ]
 
 
-def take_aim(run: Run, targets: Sequence[str], expect_term: int | None, seed: int | None) -> Aim:
+def resolve_running(
+    run: Run, targets: Sequence[str], expect_term: int | None, seed: int | None
+) -> ResolvedTargets:
     """Resolve targets. Raise NotRunning if no node is running."""
-    goal = aim(run, targets, expect_term, seed)
+    goal = resolve_targets(run, targets, expect_term, seed)
     if not any(node.alive for node in goal.nodes):
         raise NotRunning(
             f'no node of cluster "{run.cluster}" is running', try_=f"zraft cluster up{run.suffix}"
@@ -84,7 +86,7 @@ def take_aim(run: Run, targets: Sequence[str], expect_term: int | None, seed: in
     return goal
 
 
-def told(run: Run, goal: Aim, fault: FaultView, what: str, target: str) -> int:
+def report_fault(run: Run, goal: ResolvedTargets, fault: FaultView, what: str, target: str) -> int:
     """Report the fault and what it means for the cluster."""
     words = explain(fault, goal.nodes, goal.leader, goal.cluster.file.settings.get("timing", {}))
     document = {
@@ -161,13 +163,13 @@ def partition(
     This replaces an earlier partition, unless you pass --add.
     """
     for_ms = for_ms_of(undo_after)
-    goal = take_aim(run, ["all"], expect_term, seed)
+    goal = resolve_running(run, ["all"], expect_term, seed)
     rng = random.Random(seed)
     parts = [resolve([group], goal.nodes, rng) for group in groups]
     goal = goal._replace(names=[name for part in parts for name in part])
     fault = goal.cluster.faults.partition(parts, for_ms=for_ms, owner=CLI, add=add)
     shown = " | ".join("{" + ",".join(group) + "}" for group in fault.groups)
-    return told(run, goal, fault, f"partition {shown} {lasting(for_ms)}", " ".join(groups))
+    return report_fault(run, goal, fault, f"partition {shown} {lasting(for_ms)}", " ".join(groups))
 
 
 @command(
@@ -184,14 +186,16 @@ def isolate(
 ) -> int:
     """Cut nodes off from all other nodes. Clients still reach them."""
     for_ms = for_ms_of(undo_after)
-    goal = take_aim(run, targets, expect_term, seed)
+    goal = resolve_running(run, targets, expect_term, seed)
     if not goal.names:
         raise ControlError(f'nothing to isolate: "{goal.target}" matches no node right now')
     fault = goal.cluster.faults.isolate(goal.names, for_ms=for_ms, owner=CLI)
     names = [
         f"{name} ({goal.described(name)})" if goal.described(name) else name for name in goal.names
     ]
-    return told(run, goal, fault, f"isolated {join_and(names)} {lasting(for_ms)}", goal.target)
+    return report_fault(
+        run, goal, fault, f"isolated {join_and(names)} {lasting(for_ms)}", goal.target
+    )
 
 
 @command(
@@ -220,11 +224,13 @@ def one_way(
             try_="zraft fault one-way --from n2 --to all",
         )
     for_ms = for_ms_of(undo_after)
-    goal = take_aim(run, ["all"], expect_term, seed)._replace(names=[])
+    goal = resolve_running(run, ["all"], expect_term, seed)._replace(names=[])
     words = link or [f"{from_}:{to}"]
     links = parse_links(words, goal.nodes, random.Random(seed))
     fault = goal.cluster.faults.one_way_links(links, for_ms=for_ms, owner=CLI)
-    return told(run, goal, fault, f"one-way {where(fault)} {lasting(for_ms)}", " ".join(words))
+    return report_fault(
+        run, goal, fault, f"one-way {where(fault)} {lasting(for_ms)}", " ".join(words)
+    )
 
 
 # --------------------------------------------------------------------------------------- bad links
@@ -248,12 +254,12 @@ def _bad(
             why="this command needs --link FROM:TO",
             try_=(f"zraft fault {kind} --link n1:n2", f"zraft fault {kind} --link '*'"),
         )
-    goal = take_aim(run, ["all"], None, seed)._replace(names=[])
+    goal = resolve_running(run, ["all"], None, seed)._replace(names=[])
     links = parse_links(link, goal.nodes, random.Random(seed))
     more |= {"rate": part, "messages": chosen, "seed": seed or 0, "for_ms": for_ms}
     fault = goal.cluster.faults.put(kind, links, owner=CLI, **more)
     numbers = params(fault)
-    return told(
+    return report_fault(
         run, goal, fault, f"{kind} {where(fault)} {numbers} {lasting(for_ms)}", " ".join(link)
     )
 
@@ -307,7 +313,7 @@ def delay(
     )
 
 
-def _register(name: FaultKind, kind: type[SomeFrames]) -> None:
+def _register(name: FaultKind, kind: type[ProbabilisticFault]) -> None:
     """Register a verb that affects a share of the messages."""
 
     def verb(
@@ -475,7 +481,7 @@ def crash_at(
             why="this command needs both",
             try_=("zraft fault crash-at n3 wal.batch.written", "zraft fault crash-at --list"),
         )
-    goal = take_aim(run, given, expect_term, seed)
+    goal = resolve_running(run, given, expect_term, seed)
     for name in goal.names:
         goal.cluster.ask(name, CrashAt(point))
     document = {

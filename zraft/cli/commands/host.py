@@ -99,11 +99,11 @@ def run_(
     """
     from zraft.cluster.provision import container
 
-    if container.is_first_process():
+    if container.is_pid_1():
         container.exit_on_stop_signals()
 
     from zraft.cli.commands.cluster.hosts import hosts_path
-    from zraft.cluster.provision.bootstrap import StandingBy
+    from zraft.cluster.provision.bootstrap import JoinWaiter
     from zraft.cluster.provision.hosts_file import read_hosts_file
     from zraft.cluster.provision.ports import parse_host, parse_http
     from zraft.cluster.supervisors.launch import become_supervisor
@@ -113,11 +113,11 @@ def run_(
     listen = parse_http(http)
     path = hosts_path(run, hosts)
     for directory in (run.directory, runtime_root(run.environ)):
-        container.close_to_group(directory)
+        container.remove_group_access(directory)
     if path is not None and _first_port(run) is None:
         file = read_hosts_file(path)
         run.out.message(f"no cluster yet: zraft cluster up{run.suffix} on {file.hosts[0].name}")
-        StandingBy(run.cluster, file, address, run.environ, run.out.message, port).wait()
+        JoinWaiter(run.cluster, file, address, run.environ, run.out.message, port).wait()
     first_port = _first_port(run)
     if port not in {0, first_port}:
         raise ControlError(
@@ -130,7 +130,7 @@ def run_(
             f"no cluster yet: zraft cluster up --host ADDRESS{run.suffix}, or zraft cluster join"
         )
     run.out.stderr.flush()
-    if container.is_first_process():
+    if container.is_pid_1():
         container.hold_stop_signals()
     become_supervisor(run.directory, run.environ, host=address, http=listen)
 
@@ -204,7 +204,7 @@ def keys(
     Give the whole file to each of them: zraft host run --hosts FILE. Then bootstrap the cluster
     with zraft cluster up on the first one.
     """
-    from zraft.cli.commands.key import close_to_others
+    from zraft.cli.commands.key import make_stdout_private
     from zraft.cluster.provision.hosts_file import new_entries, read_hosts_file, render_hosts_file
     from zraft.cluster.provision.ports import LAST_FIRST_PORT
 
@@ -216,7 +216,7 @@ def keys(
         "hosts": [{"name": host.name, "key": host.key} for host in file.hosts],
         "file": text,
     }
-    close_to_others(run)
+    make_stdout_private(run)
     run.out.result(document, lambda: run.out.line(text.rstrip("\n")))
     return EXIT_OK
 

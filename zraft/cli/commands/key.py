@@ -76,14 +76,14 @@ def add(
         "key": access.key_pair.public.hex(),
         "file": text,
     }
-    close_to_others(run)
+    make_stdout_private(run)
     run.out.result(document, lambda: run.out.line(text.rstrip("\n")))
     revoke_it = revoke_command(label, run.suffix)
     run.out.message(f"The holder of this file can {MAY[Role(role)]}. To revoke: {revoke_it}")
     return EXIT_OK
 
 
-def close_to_others(run: Run) -> None:
+def make_stdout_private(run: Run) -> None:
     """Make a file that the shell opened for our output readable for this user only."""
     try:
         descriptor = run.out.stdout.fileno()

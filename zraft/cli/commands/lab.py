@@ -22,7 +22,7 @@ from zraft.errors import ControlError, did_you_mean
 
 if TYPE_CHECKING:
     from zraft.lab.lesson import Lesson
-    from zraft.lab.runner import Played
+    from zraft.lab.runner import StepResult
     from zraft.lab.world import Setup, World
 
 app = noun(
@@ -128,7 +128,7 @@ def run_(
             f'there is no lesson "{name}"',
             try_=(f"zraft lab run {meant}",) if meant else ("zraft lab list",),
         )
-    return Teacher(run, load(name), _language(lang, run.environ), real, trials).teach()
+    return LessonPresenter(run, load(name), _language(lang, run.environ), real, trials).teach()
 
 
 @command(app, "lab next", examples=["zraft lab next"])
@@ -141,7 +141,7 @@ def next_(run: Run, real: Real = False, lang: Language = None) -> int:
     left = [name for name in names() if name not in done]
     if not left:
         raise ControlError("you have finished all lessons", try_="zraft lab list")
-    return Teacher(run, load(left[0]), _language(lang, run.environ), real, TRIALS).teach()
+    return LessonPresenter(run, load(left[0]), _language(lang, run.environ), real, TRIALS).teach()
 
 
 def _language(given: str | None, environ: Mapping[str, str]) -> str:
@@ -154,7 +154,7 @@ def _language(given: str | None, environ: Mapping[str, str]) -> str:
     return given
 
 
-class Teacher:
+class LessonPresenter:
     """Plays one lesson at the terminal, or for a program."""
 
     def __init__(self, run: Run, lesson: Lesson, language: str, real: bool, trials: int) -> None:
@@ -171,7 +171,7 @@ class Teacher:
     def teach(self) -> int:
         """Play all steps; return the exit code."""
         from zraft.lab.progress import add_done
-        from zraft.lab.runner import SCALE, Play
+        from zraft.lab.runner import SCALE, LessonRun
         from zraft.lab.steps import step_document
 
         if self._prints:
@@ -179,7 +179,7 @@ class Teacher:
         steps: list[dict[str, Any]] = []
         ok = True
         scale = 1 if self._real else SCALE
-        play = Play(self._lesson, self._make_world, scale=scale, trials=self._trials)
+        play = LessonRun(self._lesson, self._make_world, scale=scale, trials=self._trials)
         with contextlib.closing(iter(play)) as performance:  # also when you interrupt it
             for played in performance:
                 if not played.done:
@@ -232,7 +232,7 @@ class Teacher:
             title = lesson.title_zh if self._language == "zh" else lesson.title
             self._out.line(f"{self._words['next']} zraft lab next   ({title})")
 
-    def _show(self, played: Played) -> None:
+    def _show(self, played: StepResult) -> None:
         out, step = self._out, played.step
         match step.kind:
             case "say":
@@ -257,12 +257,12 @@ class Teacher:
             out.line(f"    {out.paint('✗', 'red')} {self._words['failed']}: {played.text}")
         out.stdout.flush()
 
-    def _say(self, played: Played) -> None:
+    def _say(self, played: StepResult) -> None:
         self._out.line()
         for line in wrap(played.zh if self._language == "zh" else played.text, WIDTH):
             self._out.line(line)
 
-    def _ask(self, played: Played) -> None:
+    def _ask(self, played: StepResult) -> None:
         """Print the choices, and wait for an answer unless input is disabled."""
         step = played.step
         for choice in played.choices:

@@ -19,7 +19,7 @@ from zraft import clock
 from zraft.cli.durations import parse_duration_ms
 from zraft.cli.errors import EXIT_OK, usage_error
 from zraft.cli.options import Run, command, noun
-from zraft.cli.render.logs import Story, local_time, name_width
+from zraft.cli.render.logs import LogPrinter, local_time, name_width
 from zraft.cluster.logs.blocks import read_new
 from zraft.cluster.logs.files import SUPERVISOR, LogFiles
 from zraft.cluster.logs.merge import WINDOW_ELSEWHERE_NS, WINDOW_NS, Line, Merger
@@ -172,7 +172,7 @@ def tail(
     names = run.cluster_file().names
     nodes = _chosen(run, targets or [], names)
     files = open_files(run, nodes)
-    printer = Story(run.out, filters, heartbeats=heartbeats, width=name_width(names))
+    printer = LogPrinter(run.out, filters, heartbeats=heartbeats, width=name_width(names))
     count = DEFAULT_LINES if lines is None and since is None else lines
     is_plain = lines is None and filters == Filters(level)
     window_ns = WINDOW_ELSEWHERE_NS if files.elsewhere else WINDOW_NS
@@ -300,7 +300,7 @@ def wait(
             why=f"no line of {', '.join(targets or ['any process'])} matches since {_start(since)}",
             try_="zraft logs tail -n 20, or --since 1m if the event was earlier",
         )
-    Story(run.out, filters, heartbeats=True, width=name_width(names)).show([line], fold=False)
+    LogPrinter(run.out, filters, heartbeats=True, width=name_width(names)).show([line], fold=False)
     return EXIT_OK
 
 

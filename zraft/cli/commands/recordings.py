@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
-from zraft.cluster.logs.blocks import Selection, Walk
+from zraft.cluster.logs.blocks import BackwardScan, Selection
 from zraft.cluster.logs.files import BOOT_SLACK_NS, SUPERVISOR, LogFiles, stamp
 from zraft.cluster.logs.merge import Line
 from zraft.cluster.logs.search import Filters, search
@@ -26,16 +26,16 @@ from zraft.errors import ControlError
 from zraft.inputs.files import read_text
 from zraft.inputs.text import printable
 from zraft.machine.kv.describe import entry_text, operation_text
-from zraft.web.feed import UNTOLD, Event, Feed, is_beat
+from zraft.web.feed import OMITTED_EVENTS, Event, Feed, is_beat
 from zraft.web.texts import EntryTexts, Text
 
 if TYPE_CHECKING:
     from zraft.testing.sim.recorder import Recorder
     from zraft.testing.sim.runner import Outcome
 
-MOST_EVENTS = 30_000
+MAX_EVENTS = 30_000
 """The page's limit, which keeps it responsive. The newest events are kept."""
-MOST_BEATS = 30_000
+MAX_HEARTBEATS = 30_000
 """Heartbeats are counted apart, so that a quiet hour does not push out the election before it."""
 IDLE_BYTES = 32 << 20
 """How much it reads of traces that hold nothing but heartbeats."""
@@ -57,7 +57,7 @@ class _Verdict(msgspec.Struct):
     not_linearizable: list[str]
 
 
-class Recording(msgspec.Struct, kw_only=True, omit_defaults=True):
+class PageRecording(msgspec.Struct, kw_only=True, omit_defaults=True):
     """The data of an exported page. `at`: start position; `repeat`: the command to reproduce it.
 
     `more`: earlier events were left out. `more_heartbeats`: earlier heartbeats were.
@@ -82,7 +82,7 @@ class Recording(msgspec.Struct, kw_only=True, omit_defaults=True):
             event.pop("error", None)
 
 
-def of_logs(directory: Path, last_ms: int | None) -> Recording:
+def of_logs(directory: Path, last_ms: int | None) -> PageRecording:
     """Record the logs in a directory; with `last_ms`, only their end.
 
     Raises:
@@ -93,7 +93,7 @@ def of_logs(directory: Path, last_ms: int | None) -> Recording:
     return recording
 
 
-def of_check(directory: Path, last_ms: int | None) -> Recording:
+def of_check(directory: Path, last_ms: int | None) -> PageRecording:
     """Record a run of `zraft check run`, positioned at its first failure.
 
     The disks of its nodes are gone; the entries' texts come from the clients' history. A run that
@@ -151,7 +151,7 @@ def _crashes(directory: Path) -> list[Failure]:
         ]
 
 
-def of_seed(outcome: Outcome, recorder: Recorder, last_ms: int | None) -> Recording:
+def of_seed(outcome: Outcome, recorder: Recorder, last_ms: int | None) -> PageRecording:
     """Record a simulated run; one with a violation is positioned at its end."""
     lines = recorder.lines()
     end_ns = lines[-1].mono_ns
@@ -184,7 +184,7 @@ class _Times(NamedTuple):
     ended_ns: int
 
 
-def _record_logs(directory: Path, title: str, last_ms: int | None) -> tuple[Recording, _Times]:
+def _record_logs(directory: Path, title: str, last_ms: int | None) -> tuple[PageRecording, _Times]:
     """Record the last boot of the machine that wrote the logs, which need not be this one.
 
     Each boot has its own CLOCK_MONOTONIC.
@@ -229,7 +229,7 @@ class _Part:
         self.blocks = Selection()
         self.since_ns = wanted_ns
         self.idle_bytes = 0
-        walk, events = Walk(streams), 0
+        walk, events = BackwardScan(streams), 0
         for block in walk:
             first = block.first
             assert first is not None
@@ -243,19 +243,19 @@ class _Part:
             events += sum(
                 count
                 for head, count in Counter(block.heads).items()
-                if not head.may_be_heartbeat and not head.event.startswith(UNTOLD)
+                if not head.may_be_heartbeat and not head.event.startswith(OMITTED_EVENTS)
             )
-            if events >= MOST_EVENTS and (edge := walk.edge) is not None:
+            if events >= MAX_EVENTS and (edge := walk.edge) is not None:
                 self.since_ns = max(wanted_ns, edge[2])
                 return
 
 
-def _record(title: str, lines: Iterable[Line], since_ns: int) -> tuple[Recording, _Times]:
+def _record(title: str, lines: Iterable[Line], since_ns: int) -> tuple[PageRecording, _Times]:
     """Return the newest events of merged lines."""
-    recording = Recording(cluster=title, names=[], events=[], values=True)
+    recording = PageRecording(cluster=title, names=[], events=[], values=True)
     names: set[str] = set()
-    events: deque[tuple[int, Event]] = deque(maxlen=MOST_EVENTS)
-    beats: deque[tuple[int, Event]] = deque(maxlen=MOST_BEATS)
+    events: deque[tuple[int, Event]] = deque(maxlen=MAX_EVENTS)
+    beats: deque[tuple[int, Event]] = deque(maxlen=MAX_HEARTBEATS)
     feed, numbers = None, itertools.count()
     began_ns = ended_ns = since_ns
     for line in lines:
@@ -266,10 +266,10 @@ def _record(title: str, lines: Iterable[Line], since_ns: int) -> tuple[Recording
         ended_ns = max(ended_ns, line.mono_ns)
         for event in feed.tell([line]) if feed else ():
             if is_beat(event):
-                recording.more_heartbeats |= len(beats) == MOST_BEATS
+                recording.more_heartbeats |= len(beats) == MAX_HEARTBEATS
                 beats.append((next(numbers), event))
             else:
-                recording.more |= len(events) == MOST_EVENTS
+                recording.more |= len(events) == MAX_EVENTS
                 events.append((next(numbers), event))
     first = events[0][0] if recording.more else 0
     recording.events = [event for number, event in heapq.merge(events, beats) if number >= first]
@@ -285,11 +285,11 @@ def _names(line: Line) -> Iterator[str]:
         yield str(line.fields.get("name"))
 
 
-def _add_texts(recording: Recording, texts: Iterable[Text]) -> None:
+def _add_texts(recording: PageRecording, texts: Iterable[Text]) -> None:
     recording.events.insert(0, {"event": "entries.read", "entries": sorted(texts)})
 
 
-def _add_failures(recording: Recording, times: _Times, failures: Sequence[Failure]) -> None:
+def _add_failures(recording: PageRecording, times: _Times, failures: Sequence[Failure]) -> None:
     """Insert failures at their times, or at the start if that part was dropped for size."""
     events = recording.events
     for failure in sorted(failures):

@@ -47,7 +47,7 @@ app = noun(
 )
 
 
-class Found(NamedTuple):
+class SnapshotListing(NamedTuple):
     """A snapshot file. If it is damaged, `meta` is None and `error` says how."""
 
     node: str
@@ -81,7 +81,7 @@ def take(
         "ok": True,
         "target": target,
         "resolved": names,
-        "snapshots": [found_document(one) for one in found],
+        "snapshots": [snapshot_document(one) for one in found],
         "elapsed_ms": deadline.elapsed_ms,
     }
 
@@ -111,7 +111,7 @@ def _begin(cluster: Cluster, name: str) -> Accepted:
     return reply
 
 
-def _wait(cluster: Cluster, name: str, index: int, deadline: Deadline) -> Found:
+def _wait(cluster: Cluster, name: str, index: int, deadline: Deadline) -> SnapshotListing:
     """Return the node's snapshot that covers the index, once it is there.
 
     Raises:
@@ -121,7 +121,7 @@ def _wait(cluster: Cluster, name: str, index: int, deadline: Deadline) -> Found:
     """
     from zraft.cluster.view import NotYet
 
-    def there(statuses: Statuses) -> Found | NotYet:
+    def there(statuses: Statuses) -> SnapshotListing | NotYet:
         status = statuses.get(name)
         if cluster.file.member(name) or (status is not None and status.snapshot_index >= index):
             for one in snapshots_of(cluster, name):
@@ -167,7 +167,7 @@ def list_(
         "schema": "zraft.snapshot.list/1",
         "ok": ok,
         "cluster": run.cluster,
-        "snapshots": [found_document(one) for one in found],
+        "snapshots": [snapshot_document(one) for one in found],
     }
 
     def human() -> None:
@@ -195,7 +195,7 @@ def _known(run: Run, nodes: Sequence[str] | None) -> list[str]:
     return list(nodes or file.names)
 
 
-def snapshots_of(cluster: ClusterView, name: str) -> list[Found]:
+def snapshots_of(cluster: ClusterView, name: str) -> list[SnapshotListing]:
     """Return the snapshots of a node, on whatever host it is. Raises as `find_snapshots`."""
     from zraft.cluster.disks import disk_of
 
@@ -206,7 +206,7 @@ def snapshots_of(cluster: ClusterView, name: str) -> list[Found]:
     return [one._replace(path=Path(name, "snap", one.path.name)) for one in found]  # remote
 
 
-def find_snapshots(directory: Path) -> list[Found]:
+def find_snapshots(directory: Path) -> list[SnapshotListing]:
     """Return the snapshot files in a member's directory, oldest first.
 
     Only the first and the last record are checked for damage, because that is cheap.
@@ -223,9 +223,9 @@ def find_snapshots(directory: Path) -> list[Found]:
     found = []
     for path in sorted(path for path in paths if parse_snapshot_name(path.name)):
         try:
-            found.append(Found(directory.name, path, read_snapshot_meta(path), None))
+            found.append(SnapshotListing(directory.name, path, read_snapshot_meta(path), None))
         except CorruptLogError as error:
-            found.append(Found(directory.name, path, None, error))
+            found.append(SnapshotListing(directory.name, path, None, error))
         except StorageError:
             if path.exists():
                 raise  # otherwise a newer one replaced it meanwhile
@@ -242,7 +242,7 @@ def newest_snapshot(directory: Path) -> SnapshotMeta | None:
     return max(metas, key=lambda meta: meta.last_id, default=None)
 
 
-def found_document(one: Found) -> dict[str, Any]:
+def snapshot_document(one: SnapshotListing) -> dict[str, Any]:
     """Return the facts about a snapshot file, for programs."""
     meta, error = one.meta, one.error
     return {
@@ -258,7 +258,7 @@ def found_document(one: Found) -> dict[str, Any]:
     }
 
 
-def _damage_text(one: Found) -> str:
+def _damage_text(one: SnapshotListing) -> str:
     error = one.error
     return "" if error is None else printable(f"damaged: {error.what} ({error.why})")
 
@@ -309,7 +309,7 @@ def _show_snapshot(run: Run, directory: Path, index: int | None) -> int:
         "schema": "zraft.snapshot.show/1",
         "ok": True,
         "cluster": run.cluster,
-        **found_document(one),
+        **snapshot_document(one),
         "configuration": configuration_document(one.meta.configuration, names),
         "sections": [
             {"name": name, "chunks": count, "size_bytes": sizes[name]}
@@ -320,7 +320,7 @@ def _show_snapshot(run: Run, directory: Path, index: int | None) -> int:
     return EXIT_OK
 
 
-def _chosen(directory: Path, index: int | None) -> Found:
+def _chosen(directory: Path, index: int | None) -> SnapshotListing:
     node, found = directory.name, find_snapshots(directory)
     if index is not None:
         found = [one for one in found if one.path.name.startswith(f"{index:020d}-")]
@@ -331,7 +331,9 @@ def _chosen(directory: Path, index: int | None) -> Found:
     return found[-1]
 
 
-def _print_snapshot(run: Run, one: Found, document: Mapping[str, Any], names: Names) -> None:
+def _print_snapshot(
+    run: Run, one: SnapshotListing, document: Mapping[str, Any], names: Names
+) -> None:
     meta = one.meta
     assert meta is not None
     rows = [

@@ -20,10 +20,10 @@ from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import Run, command
 from zraft.cli.output import join_and, to_json
 from zraft.cli.render.logs import local_time
-from zraft.cluster.logs.blocks import HELD_LINES, Block, Selection, Walk
+from zraft.cluster.logs.blocks import HELD_LINES, BackwardScan, Block, Selection
 from zraft.cluster.logs.files import LogFiles
 from zraft.cluster.logs.merge import WINDOW_ELSEWHERE_NS, WINDOW_NS, Line, Merger
-from zraft.cluster.logs.request_trace import AROUND_NS, Step, is_decided, journey
+from zraft.cluster.logs.request_trace import AROUND_NS, RequestStep, is_decided, request_steps
 from zraft.cluster.logs.streams import Span, Stream
 from zraft.cluster.view import ASK_MS, ClusterView
 from zraft.errors import ControlError, NotFound, RequestError
@@ -37,7 +37,7 @@ TRACE_MS = 10_000
 """How long the nodes trace everything for one request; the last steps come after its answer."""
 LATEST = "zraft logs tail -e request.taken     (shows the latest requests)"
 
-Moment = tuple[bool, int]
+LineTime = tuple[bool, int]
 """A line's sort key: whether it is from this boot (each boot has its own clock), and its time."""
 
 CODES = {
@@ -69,7 +69,7 @@ def trace(
         )
     steps = read_steps(run, request)
     if not run.out.machine:
-        for line in picture(request, steps, run.out.paint):
+        for line in timeline(request, steps, run.out.paint):
             run.out.line(line)
         return EXIT_OK
     for step in steps:
@@ -82,7 +82,7 @@ def trace(
 # ------------------------------------------------------------------------------------- reading
 
 
-def read_steps(run: Run, request: str) -> list[Step]:
+def read_steps(run: Run, request: str) -> list[RequestStep]:
     """Return the steps of a request; raise NotFound with the reason if the logs lack it.
 
     Lines reach the files with a delay, so this waits for the last lines of a recent request.
@@ -91,7 +91,7 @@ def read_steps(run: Run, request: str) -> list[Step]:
     with closing(open_files(run, None)) as files, run.out.working(f"looking for {request}"):
         _wait_until_written(files, request)
         found = _Search(files.streams(), request)
-        steps = journey(found.lines(), request, found.own) if found.own else []
+        steps = request_steps(found.lines(), request, found.own) if found.own else []
     report_gaps(run, files)
     if not steps:
         raise _unknown(request, found)
@@ -130,10 +130,10 @@ class _Search:
         self.oldest: dict[str, Line] = {}
         self.newest: list[Line] = []
         self._busy: set[str] = set()
-        self._blocks: list[tuple[Stream, Span, Moment]] = []
+        self._blocks: list[tuple[Stream, Span, LineTime]] = []
         own: list[Line] = []
         begin = None if since_ns is None else (True, since_ns)
-        walk, spelled = Walk(streams), f'"{request}"'.encode()
+        walk, spelled = BackwardScan(streams), f'"{request}"'.encode()
         for block in walk:
             stream, first = block.stream, block.first
             assert first is not None
@@ -179,13 +179,13 @@ class _Search:
             yield f"{join_and(sorted(self._busy))} had more to trace than logging.trace allows"
 
 
-def _begin(own: Sequence[Line]) -> Moment:
+def _begin(own: Sequence[Line]) -> LineTime:
     """Return the start of a request's time window, from the lines that name it."""
     taken_ns = (line.mono_ns - line.fields.get("elapsed_ms", 0) * 1_000_000 for line in own)
     return not own[0].old, min(taken_ns) - AROUND_NS
 
 
-def _when(line: Line) -> Moment:
+def _when(line: Line) -> LineTime:
     return not line.old, line.mono_ns
 
 
@@ -210,7 +210,7 @@ def _unknown(request: str, found: _Search) -> NotFound:
 
 
 @contextmanager
-def watching(run: Run) -> Iterator[None]:
+def full_tracing(run: Run) -> Iterator[None]:
     """Have the nodes trace all messages while a request is made.
 
     If the request fails, its path is shown before the error.
@@ -233,7 +233,7 @@ def explained(run: Run, request: str) -> dict[str, Any]:
         run.out.message(f"{error.what}: {error.why}")
         return {"steps": []}
     if not run.out.machine:
-        for line in picture(request, steps, run.out.paint_err):
+        for line in timeline(request, steps, run.out.paint_err):
             run.out.message(line)
     return {"steps": msgspec.to_builtins(steps)}
 
@@ -245,7 +245,7 @@ Paint = Callable[[str, str], str]
 """Returns a text in a style."""
 
 
-def picture(request: str, steps: Sequence[Step], paint: Paint) -> Iterator[str]:
+def timeline(request: str, steps: Sequence[RequestStep], paint: Paint) -> Iterator[str]:
     """Yield the lines of the timeline: time, node and step."""
     rows = [*_rows(steps)]
     width = max(len(who) for _, who, _, _ in rows)
@@ -256,9 +256,9 @@ def picture(request: str, steps: Sequence[Step], paint: Paint) -> Iterator[str]:
         yield f"{paint(f'{t_ms:9.1f} ms', 'dim')}  {who:<{width}}  {paint(text, style)}"
 
 
-def _rows(steps: Sequence[Step]) -> Iterator[tuple[float, str, str, str]]:
+def _rows(steps: Sequence[RequestStep]) -> Iterator[tuple[float, str, str, str]]:
     """Yield time, who, what and its style. Followers that apply the entry share a row."""
-    words = Words(steps)
+    words = StepDescriber(steps)
     for is_applied, group in groupby(steps, key=lambda step: step.step == "applied"):
         some = [*group]
         if is_applied:
@@ -278,17 +278,17 @@ STYLES = {
 }
 
 
-class Words:
+class StepDescriber:
     """Describes the steps of a request, which must be passed in order."""
 
-    def __init__(self, steps: Sequence[Step]) -> None:
+    def __init__(self, steps: Sequence[RequestStep]) -> None:
         """Collect the request's entries: if there are several, descriptions give their index."""
         proposed = [step for step in steps if step.step == "proposed"]
         self._entries = {(step.index, step.term) for step in proposed}
         self._leaders = {step.node for step in proposed}
         self._known: set[str] = set()  # nodes that have the request
 
-    def describe(self, step: Step) -> str:
+    def describe(self, step: RequestStep) -> str:
         """Return a description of a step."""
         it = "it" if len(self._entries) < 2 else f"entry {step.index}"
         to = join_and(sorted(step.peers))
@@ -336,7 +336,7 @@ class Words:
             case "paused":
                 return "is paused"
 
-    def _get(self, step: Step, text: str) -> str:
+    def _get(self, step: RequestStep, text: str) -> str:
         """Return `text`, with a prefix if the node has just received the request from a client."""
         is_new = step.node not in self._known
         self._known.add(step.node)

@@ -47,7 +47,7 @@ Names = Mapping[int, str]
 """Member id → name."""
 
 
-class EntryWords(NamedTuple):
+class EntryDescription(NamedTuple):
     """A described entry. If it does not decode, `type` is `?` and `text` says why."""
 
     type: str
@@ -55,30 +55,32 @@ class EntryWords(NamedTuple):
     entry: Entry | None
 
 
-def describe_entry(payload: bytes, names: Names) -> EntryWords:
+def describe_entry(payload: bytes, names: Names) -> EntryDescription:
     """Return the type of an entry and a description of its content."""
     try:
         entry = decode_entry(payload)
     except DecodeError as error:
-        return EntryWords("?", f"{len(payload)} bytes that are not an entry: {error.what}", None)
+        return EntryDescription(
+            "?", f"{len(payload)} bytes that are not an entry: {error.what}", None
+        )
     try:
         kind = EntryType(entry.type).name.lower()
     except ValueError:
-        return EntryWords(f"type {entry.type}", "from a newer version", entry)
+        return EntryDescription(f"type {entry.type}", "from a newer version", entry)
     text = ""
     if entry.type == EntryType.COMMAND:
         text = describe_command(entry.body)
     elif entry.type == EntryType.CONFIG:
         text = _describe_config(entry.body, names)
     elif entry.type == EntryType.SESSION:
-        return EntryWords(kind, _describe_session(entry), entry)
+        return EntryDescription(kind, _describe_session(entry), entry)
     elif entry.type == EntryType.LEVEL:
         text = _describe_level(entry.body)
     elif entry.type == EntryType.ACCESS:
         text = _describe_access(entry.body)
     if entry.session:
         text = f"{text} (session {entry.session:x} seq {entry.sequence})".strip()
-    return EntryWords(kind, text, entry)
+    return EntryDescription(kind, text, entry)
 
 
 def _describe_level(body: bytes) -> str:

@@ -11,7 +11,7 @@ from zraft import clock
 from zraft.cli.output import Output
 from zraft.cluster.logs.blocks import HELD_LINES
 from zraft.cluster.logs.files import SUPERVISOR, LogFiles
-from zraft.cluster.logs.heartbeats import Heartbeats
+from zraft.cluster.logs.heartbeats import HeartbeatClassifier
 from zraft.cluster.logs.merge import Line, Merger
 from zraft.cluster.logs.search import Filters, Matches, search
 from zraft.inputs.text import printable
@@ -23,7 +23,7 @@ _ROLE_STYLES = {"leader": "bold green", "candidate": "bold yellow", "pre-candida
 _LEVEL_STYLES = {"warning": "yellow", "error": "red", "debug": "dim"}
 
 
-class Story:
+class LogPrinter:
     """Prints the log lines that pass the filters, and counts the heartbeats that it hides."""
 
     def __init__(self, out: Output, filters: Filters, *, heartbeats: bool, width: int) -> None:
@@ -31,7 +31,7 @@ class Story:
         self._filters = filters
         self._heartbeats = heartbeats
         self._width = width
-        self._beats = Heartbeats()
+        self._beats = HeartbeatClassifier()
         self._hidden = 0
         self._folded_ns = 0
 
@@ -68,7 +68,7 @@ class Story:
         surplus = 0
         if count is not None and count > HELD_LINES:  # too many to hold: count them first
             surplus = max(0, sum(1 for _ in self.select(matches.blocks.lines())) - count)
-        self._beats, self._hidden = Heartbeats(), matches.hidden
+        self._beats, self._hidden = HeartbeatClassifier(), matches.hidden
         lines = matches.blocks.lines() if merger is None else _until_now(matches, merger)
         wanted = islice(self.select(lines), surplus, None)
         is_few = count is not None and count <= HELD_LINES

@@ -20,8 +20,8 @@ from zraft.cli.render.faults import cut_off, fault_document, one_line
 from zraft.cli.render.voters import weak_spot
 from zraft.cluster.contexts import NOT_ASKED
 from zraft.cluster.faults import faults_of
-from zraft.cluster.quorum import Quorum, Statuses, judge_quorum
-from zraft.cluster.supervisors.remote import NOWHERE
+from zraft.cluster.quorum import Quorum, Statuses, assess_quorum
+from zraft.cluster.supervisors.remote import UNRESOLVED
 from zraft.inputs.units import format_size
 from zraft.protocol.node import NodeStatus
 from zraft.protocol.supervisor import LastExit, NodeRow
@@ -116,7 +116,7 @@ def status_document(
     opinions = _opinions(
         {name: status for name, status in statuses.items() if _kind(name, newest) != "none"}
     )
-    quorum = judge_quorum(statuses, leader)
+    quorum = assess_quorum(statuses, leader)
     document: dict[str, Any] = {
         "schema": SCHEMA,
         "ok": bool(answers),
@@ -263,7 +263,7 @@ def _host_note(node: Mapping[str, Any], row: NodeRow | None, statuses: Statuses)
         for peer in (status.peers if status is not None else ())
         if peer.name == node["name"] and peer.contact_ms is not None
     ]
-    cause = row.message if row.message.startswith(NOWHERE) else "down or cut off"
+    cause = row.message if row.message.startswith(UNRESOLVED) else "down or cut off"
     if not heard:
         return f"{silent}: {cause}"
     last_ms = min(heard)[0]

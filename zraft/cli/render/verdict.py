@@ -179,7 +179,7 @@ def _spell_states(found: Counterexample) -> str:
 
 def _rows(core: Sequence[Operation], unplaced: Operation) -> list[str]:
     """Return one line per operation: process, description, time as a bar, and note."""
-    texts = [(str(op.process), say(op)) for op in core]
+    texts = [(str(op.process), describe_operation(op)) for op in core]
     who = max(len(process) for process, _ in texts)
     what = max(len(text) for _, text in texts)
     rows = []
@@ -190,7 +190,7 @@ def _rows(core: Sequence[Operation], unplaced: Operation) -> list[str]:
     return rows
 
 
-def say(op: Operation) -> str:
+def describe_operation(op: Operation) -> str:
     """Return an operation and its answer in a few words."""
     value = spell(op.value)
     match op.op:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from zraft.client.aio.leases import WHY_LOST
 from zraft.client.aio.prefixes import AsyncWait, Blocked
 from zraft.client.aio.requests import AsyncRequests
-from zraft.client.aio.waiter import AsyncInLine
-from zraft.client.wait_queue import Place, line_prefix, this_process
+from zraft.client.aio.waiter import AsyncWaitQueueEntry
+from zraft.client.wait_queue import Place, recipe_prefix, this_process
 from zraft.errors import ControlError, LockLost, TimedOut
 from zraft.inputs.text import printable
 
@@ -20,7 +20,7 @@ class AsyncBarrier:
 
     def __init__(self, client: AsyncRequests, name: str) -> None:
         self.name = name
-        self._key = line_prefix("barrier", name) + b"held"
+        self._key = recipe_prefix("barrier", name) + b"held"
         self._client = client
 
     async def hold(self, *, timeout: float | None = None) -> None:
@@ -55,7 +55,7 @@ class AsyncBarrier:
         await wait.repeat(attempt)
 
 
-class AsyncDoubleBarrier(AsyncInLine):
+class AsyncDoubleBarrier(AsyncWaitQueueEntry):
     """A block that `size` clients enter together, and leave together. You can use it repeatedly.
 
         async with client.double_barrier("phase", 5):

@@ -25,7 +25,7 @@ from zraft import clock
 from zraft.client.aio.requests import AsyncRequests, Result
 from zraft.client.arguments import to_timeout_ms
 from zraft.client.deprecated import old_timeout
-from zraft.client.discovery import Found, find_nodes
+from zraft.client.discovery import DiscoveredCluster, find_nodes
 from zraft.client.keepalive import Job, Work
 from zraft.client.outcomes import watch_closed
 from zraft.client.pending import Finished
@@ -34,7 +34,7 @@ from zraft.client.sessions import ClientSession
 from zraft.client.sockets import FRAMES_PER_TURN, Connection, Process, Sockets
 from zraft.errors import ControlError, LockLost
 from zraft.protocol.client import Consistency, Flag
-from zraft.protocol.request_ids import UNNAMED, Name
+from zraft.protocol.request_ids import NO_WRITE_ID, WriteId
 
 
 class AsyncClient(AsyncRequests):
@@ -54,7 +54,7 @@ class AsyncClient(AsyncRequests):
         endpoints: str | Sequence[str] | None = None,
         timeout: float = 5.0,
         environ: Mapping[str, str] | None = None,
-        found: Found | None = None,
+        found: DiscoveredCluster | None = None,
         timeout_s: float | None = None,
     ) -> None:
         super().__init__()
@@ -117,7 +117,7 @@ class AsyncClient(AsyncRequests):
                 job.cancel()
 
     @property
-    def _found(self) -> Found:
+    def _found(self) -> DiscoveredCluster:
         """The nodes as this client knows them, to make another client of the same cluster."""
         return self._sockets.discovery.found
 
@@ -140,7 +140,7 @@ class AsyncClient(AsyncRequests):
         wait_ms: int = 0,
         idempotent: bool = False,
         session: ClientSession | None = None,
-        name: Name = UNNAMED,
+        name: WriteId = NO_WRITE_ID,
         timeout_s: float | None = None,
     ) -> CallResult:
         """Send a request, wait until it ends, and return the state machine's answer.

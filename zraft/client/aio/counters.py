@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from zraft.client.aio.requests import AsyncRequests
-from zraft.client.wait_queue import line_prefix
+from zraft.client.wait_queue import recipe_prefix
 
 
 class AsyncCounter:
@@ -14,7 +14,7 @@ class AsyncCounter:
     """
 
     def __init__(self, client: AsyncRequests, name: str) -> None:
-        self.key = line_prefix("counter", name) + b"value"
+        self.key = recipe_prefix("counter", name) + b"value"
         self._client = client
 
     async def add(self, by: int = 1, *, timeout: float | None = None) -> int:

@@ -9,13 +9,13 @@ from __future__ import annotations
 
 from zraft.client.aio.leases import WHY_LOST
 from zraft.client.aio.prefixes import AsyncWait
-from zraft.client.aio.waiter import AsyncInLine
+from zraft.client.aio.waiter import AsyncWaitQueueEntry
 from zraft.client.wait_queue import Place
 from zraft.errors import LockBusy, LockLost
 from zraft.inputs.text import printable
 
 
-class AsyncLock(AsyncInLine):
+class AsyncLock(AsyncWaitQueueEntry):
     """A lock that one client of the cluster holds at a time.
 
         async with client.lock("build", ttl=10) as lock:

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 
 from zraft.client.aio.prefixes import AsyncWait
-from zraft.client.aio.waiter import AsyncInLine
+from zraft.client.aio.waiter import AsyncWaitQueueEntry
 from zraft.client.wait_queue import Place
 
 
-class AsyncParty(AsyncInLine):
+class AsyncParty(AsyncWaitQueueEntry):
     """A group of clients. A client is a member during its `with` block; any client can list them.
 
         async with client.party("workers", "10.0.0.1:80") as party:

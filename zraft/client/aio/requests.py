@@ -21,7 +21,7 @@ from zraft.client.sessions import ClientSession
 from zraft.errors import ProtocolError, RequestError
 from zraft.machine.session_ops import SessionOp, encode_op
 from zraft.protocol.client import Answer, Consistency, Flag
-from zraft.protocol.request_ids import UNNAMED, Name, parse_name
+from zraft.protocol.request_ids import NO_WRITE_ID, WriteId, parse_write_id
 
 if TYPE_CHECKING:
     from zraft.client.aio.barriers import AsyncBarrier, AsyncDoubleBarrier
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from zraft.client.aio.shared_locks import AsyncReadWriteLock, AsyncSemaphore
     from zraft.client.cache import Cache
     from zraft.client.core import ClientCore
-    from zraft.client.discovery import Found
+    from zraft.client.discovery import DiscoveredCluster
     from zraft.client.keepalive import Job, Work
     from zraft.machine.objects.classes import AsyncProxy, Object
 
@@ -65,7 +65,7 @@ class AsyncRequests(ABC):
 
     @property
     @abstractmethod
-    def _found(self) -> Found:
+    def _found(self) -> DiscoveredCluster:
         """The nodes as this client knows them, to make another client of the same cluster."""
 
     @property
@@ -106,7 +106,7 @@ class AsyncRequests(ABC):
         wait_ms: int = 0,
         idempotent: bool = False,
         session: ClientSession | None = None,
-        name: Name = UNNAMED,
+        name: WriteId = NO_WRITE_ID,
         timeout_s: float | None = None,
     ) -> CallResult:
         """Send a request, wait until it ends, and return the state machine's answer.
@@ -245,7 +245,7 @@ class AsyncRequests(ABC):
         Send the same write: if it was applied, you get the original result, whatever you send now.
         ControlError if this is not the request id of a write in a session.
         """
-        return AsyncRepeat(self, name=parse_name(request_id))
+        return AsyncRepeat(self, name=parse_write_id(request_id))
 
     def lease(self, ttl: float) -> AsyncLease:
         """Return a lease of `ttl` seconds that is renewed until its `with` block ends."""
@@ -461,7 +461,7 @@ class AsyncRequests(ABC):
             Consistency.WRITE,
             flags=Flag.SESSION,
             timeout=timeout,
-            name=parse_name(request_id),
+            name=parse_write_id(request_id),
         )
         return resolve_result(answer)
 
@@ -480,7 +480,7 @@ class AsyncRepeat:
         client: AsyncRequests,
         *,
         session: ClientSession | None = None,
-        name: Name = UNNAMED,
+        name: WriteId = NO_WRITE_ID,
         idempotent: bool = False,
     ) -> None:
         self.kv = AsyncKvClient(self)
@@ -550,7 +550,7 @@ class AsyncRepeat:
             wait_ms=wait_ms,
             idempotent=self._idempotent,
             session=self._session if is_write else None,
-            name=self._name if is_write else UNNAMED,
+            name=self._name if is_write else NO_WRITE_ID,
         )
 
     def subscribe(

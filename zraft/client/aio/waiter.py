@@ -18,12 +18,12 @@ from zraft.client.aio.leases import WHY_LOST, AsyncKeyLease
 from zraft.client.aio.prefixes import AsyncWait, Blocked, read_all
 from zraft.client.aio.requests import AsyncRequests
 from zraft.client.transactions import NO_TOKEN
-from zraft.client.wait_queue import Place, encoded, in_order, line_prefix, this_process
+from zraft.client.wait_queue import Place, encoded, in_order, recipe_prefix, this_process
 from zraft.errors import ControlError, InvalidCommand, LockLost, NotHeld, TimedOut, ZraftError
 from zraft.inputs.text import printable
 
 
-class AsyncInLine(ABC):
+class AsyncWaitQueueEntry(ABC):
     """One client's entry in a wait queue, held from its turn to the end of its `with` block."""
 
     kind: ClassVar[str]
@@ -60,7 +60,7 @@ class AsyncInLine(ABC):
         self.on_wait: Callable[[ZraftError], object] | None = None
         """Called when the reason for waiting changes, with the error that giving up would raise."""
         self._client = client
-        self._prefix = line_prefix(self.kind, name)
+        self._prefix = recipe_prefix(self.kind, name)
         self._title = f'the {self.kind} "{printable(name)}"'
         self._timeout = timeout
         self._keep_waiting = keep_waiting

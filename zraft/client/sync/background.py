@@ -26,7 +26,7 @@ from contextlib import suppress
 from functools import partial
 
 from zraft.client.aio.client import AsyncClient
-from zraft.client.discovery import Found
+from zraft.client.discovery import DiscoveredCluster
 from zraft.client.keepalive import Job, Work
 from zraft.client.threads import Process, original, start_thread
 from zraft.errors import ControlError
@@ -35,7 +35,7 @@ from zraft.errors import ControlError
 class Background:
     """Runs work in a thread, with a client that nothing else uses."""
 
-    def __init__(self, found: Found, timeout: float) -> None:
+    def __init__(self, found: DiscoveredCluster, timeout: float) -> None:
         """Start the thread; ControlError if that is impossible."""
         self._worker = worker = _Worker(AsyncClient(timeout=timeout, found=found))
         try:

@@ -6,8 +6,8 @@ from __future__ import annotations
 from zraft.client.sync.leases import WHY_LOST
 from zraft.client.sync.prefixes import Wait, Blocked
 from zraft.client.sync.requests import Requests
-from zraft.client.sync.waiter import InLine
-from zraft.client.wait_queue import Place, line_prefix, this_process
+from zraft.client.sync.waiter import WaitQueueEntry
+from zraft.client.wait_queue import Place, recipe_prefix, this_process
 from zraft.errors import ControlError, LockLost, TimedOut
 from zraft.inputs.text import printable
 
@@ -21,7 +21,7 @@ class Barrier:
 
     def __init__(self, client: Requests, name: str) -> None:
         self.name = name
-        self._key = line_prefix("barrier", name) + b"held"
+        self._key = recipe_prefix("barrier", name) + b"held"
         self._client = client
 
     def hold(self, *, timeout: float | None = None) -> None:
@@ -56,7 +56,7 @@ class Barrier:
         wait.repeat(attempt)
 
 
-class DoubleBarrier(InLine):
+class DoubleBarrier(WaitQueueEntry):
     """A block that `size` clients enter together, and leave together. You can use it repeatedly.
 
         with client.double_barrier("phase", 5):

@@ -19,7 +19,7 @@ from zraft.protocol.client import Consistency, Flag
 from zraft.client.arguments import to_timeout_ms
 from zraft.client.core import NEVER_MS
 from zraft.client.deprecated import old_timeout
-from zraft.client.discovery import Found, find_nodes
+from zraft.client.discovery import DiscoveredCluster, find_nodes
 from zraft.client.outcomes import watch_closed
 from zraft.client.pending import Finished
 from zraft.client.polling import Poller
@@ -29,7 +29,7 @@ from zraft.client.sockets import FRAMES_PER_TURN, Connection, Process, Sockets
 from zraft.client.sync.requests import Requests, Result
 from zraft.client.threads import Event, make_event, original
 from zraft.errors import ControlError
-from zraft.protocol.request_ids import UNNAMED, Name
+from zraft.protocol.request_ids import NO_WRITE_ID, WriteId
 
 if TYPE_CHECKING:
     from zraft.client.keepalive import Job, Work
@@ -67,7 +67,7 @@ class Client(Requests):
         endpoints: str | Sequence[str] | None = None,
         timeout: float = 5.0,
         environ: Mapping[str, str] | None = None,
-        found: Found | None = None,
+        found: DiscoveredCluster | None = None,
         timeout_s: float | None = None,
     ) -> None:
         super().__init__()
@@ -123,7 +123,7 @@ class Client(Requests):
         self._collect()
 
     @property
-    def _found(self) -> Found:
+    def _found(self) -> DiscoveredCluster:
         """The nodes as this client knows them, to make another client of the same cluster."""
         return self._sockets.discovery.found
 
@@ -141,7 +141,7 @@ class Client(Requests):
         wait_ms: int = 0,
         idempotent: bool = False,
         session: ClientSession | None = None,
-        name: Name = UNNAMED,
+        name: WriteId = NO_WRITE_ID,
         timeout_s: float | None = None,
     ) -> CallResult:
         """Send a request, wait until it ends, and return the state machine's answer.
@@ -219,7 +219,7 @@ class Client(Requests):
         wait_ms: int = 0,
         idempotent: bool = False,
         session: ClientSession | None = None,
-        name: Name = UNNAMED,
+        name: WriteId = NO_WRITE_ID,
         timeout_s: float | None = None,
     ) -> int:
         """Queue a request and return its id. `wait` sends it and returns its outcome.

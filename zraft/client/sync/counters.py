@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from zraft.client.sync.requests import Requests
-from zraft.client.wait_queue import line_prefix
+from zraft.client.wait_queue import recipe_prefix
 
 
 class Counter:
@@ -15,7 +15,7 @@ class Counter:
     """
 
     def __init__(self, client: Requests, name: str) -> None:
-        self.key = line_prefix("counter", name) + b"value"
+        self.key = recipe_prefix("counter", name) + b"value"
         self._client = client
 
     def add(self, by: int = 1, *, timeout: float | None = None) -> int:

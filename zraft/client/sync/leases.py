@@ -11,7 +11,7 @@ from types import TracebackType
 from zraft import clock
 from zraft.client.sync.requests import Requests
 from zraft.client.arguments import to_ttl_ms
-from zraft.client.keepalive import OUTAGES, POLL_S, Hold, Job
+from zraft.client.keepalive import OUTAGES, POLL_S, HeldLease, Job
 from zraft.errors import ControlError, LockLost, NotHeld, RequestError
 
 END_TIMEOUT_S = 1.0
@@ -42,7 +42,7 @@ class Lease:
         self._client = client
         self._ttl = ttl
         self._lost = client.make_event()
-        self._hold: Hold | None = None
+        self._hold: HeldLease | None = None
         self._renewal: Job | None = None
         self._guard: Job | None = None
 
@@ -101,20 +101,20 @@ class Lease:
     ) -> None:
         self.end()
 
-    def _grant(self, timeout: float | None, *, reserve: bool) -> Hold:
+    def _grant(self, timeout: float | None, *, reserve: bool) -> HeldLease:
         ttl_ms, sent_ms = to_ttl_ms(self._ttl), clock.now_ms()
         kv = self._client.idempotent().kv
         self.id = (kv.grant(self._ttl, reserve=reserve, timeout=timeout)).lease
         if self._lost.is_set():  # by an earlier block, whose workers must still find it set
             self._lost = self._client.make_event()
-        return self._start(Hold(self.id, ttl_ms, sent_ms, self._lost))
+        return self._start(HeldLease(self.id, ttl_ms, sent_ms, self._lost))
 
-    def _start(self, hold: Hold) -> Hold:
+    def _start(self, hold: HeldLease) -> HeldLease:
         self._hold = hold  # first: if the renewal cannot start, the lease is still to be revoked
         self._renewal = self._client.run_in_background(hold.renew)
         return hold
 
-    def _stop(self, hold: Hold) -> None:
+    def _stop(self, hold: HeldLease) -> None:
         hold.give_back()
         for job in (self._renewal, self._guard):
             if job is not None:
@@ -187,7 +187,7 @@ class KeyLease(Lease):
     def take_back(self, ends_ms: int) -> None:
         """Resume the renewals. `ends_ms` is the expiry that the other process reached."""
         ttl_ms = to_ttl_ms(self._ttl)
-        self._start(Hold(self.id, ttl_ms, ends_ms - ttl_ms, self._lost))
+        self._start(HeldLease(self.id, ttl_ms, ends_ms - ttl_ms, self._lost))
         self.guard(*self._guarded)
 
     def abandon(self, *, is_cut_off: bool) -> None:

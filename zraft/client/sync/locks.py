@@ -10,13 +10,13 @@ from __future__ import annotations
 
 from zraft.client.sync.leases import WHY_LOST
 from zraft.client.sync.prefixes import Wait
-from zraft.client.sync.waiter import InLine
+from zraft.client.sync.waiter import WaitQueueEntry
 from zraft.client.wait_queue import Place
 from zraft.errors import LockBusy, LockLost
 from zraft.inputs.text import printable
 
 
-class Lock(InLine):
+class Lock(WaitQueueEntry):
     """A lock that one client of the cluster holds at a time.
 
         with client.lock("build", ttl=10) as lock:

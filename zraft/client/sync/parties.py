@@ -6,11 +6,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from zraft.client.sync.prefixes import Wait
-from zraft.client.sync.waiter import InLine
+from zraft.client.sync.waiter import WaitQueueEntry
 from zraft.client.wait_queue import Place
 
 
-class Party(InLine):
+class Party(WaitQueueEntry):
     """A group of clients. A client is a member during its `with` block; any client can list them.
 
         with client.party("workers", "10.0.0.1:80") as party:

@@ -28,7 +28,7 @@ from zraft.client.sync.prefixes import Wait, Blocked, read_all
 from zraft.client.sync.requests import Requests
 from zraft.client.keepalive import OUTAGES
 from zraft.client.transactions import Branch
-from zraft.client.wait_queue import encoded, line_prefix, this_process
+from zraft.client.wait_queue import encoded, recipe_prefix, this_process
 from zraft.errors import ControlError, DecodeError, InvalidCommand, LockLost, TimedOut
 from zraft.inputs.text import printable
 from zraft.machine.kv.commands import Set
@@ -36,7 +36,7 @@ from zraft.machine.kv.results import KeyValue
 
 MAX_PRIORITY = (1 << 31) - 1
 CANDIDATES = 8  # how many jobs a worker tries to claim before it reads the queue again
-ATTEMPTS_IN_PLACE = 3  # then a job goes behind the others
+ATTEMPTS_BEFORE_DEMOTION = 3  # then a job goes behind the others
 
 _UNDECODABLE = (msgspec.DecodeError, ValueError, TypeError, OverflowError, RecursionError)
 
@@ -105,7 +105,7 @@ class Queue:
     def __init__(self, client: Requests, name: str) -> None:
         self.name = name
         self._client = client
-        self._prefix = line_prefix("queue", name)
+        self._prefix = recipe_prefix("queue", name)
         self._jobs = self._prefix + b"job/"
         self._claims = self._prefix + b"claim/"
 
@@ -256,7 +256,7 @@ def _encoded(value: object) -> bytes:
 
 
 def _keeps_failing(job: KeyValue) -> bool:
-    return job.version > ATTEMPTS_IN_PLACE  # the put is the first version
+    return job.version > ATTEMPTS_BEFORE_DEMOTION  # the put is the first version
 
 
 def _in_claim_order(visible: list[KeyValue]) -> list[KeyValue]:

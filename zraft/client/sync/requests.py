@@ -22,7 +22,7 @@ from zraft.client.sessions import ClientSession
 from zraft.errors import ProtocolError, RequestError
 from zraft.machine.session_ops import SessionOp, encode_op
 from zraft.protocol.client import Answer, Consistency, Flag
-from zraft.protocol.request_ids import UNNAMED, Name, parse_name
+from zraft.protocol.request_ids import NO_WRITE_ID, WriteId, parse_write_id
 
 if TYPE_CHECKING:
     from zraft.client.sync.barriers import Barrier, DoubleBarrier
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from zraft.client.sync.shared_locks import ReadWriteLock, Semaphore
     from zraft.client.cache import Cache
     from zraft.client.core import ClientCore
-    from zraft.client.discovery import Found
+    from zraft.client.discovery import DiscoveredCluster
     from zraft.client.keepalive import Job, Work
     from zraft.machine.objects.classes import Proxy, Object
 
@@ -66,7 +66,7 @@ class Requests(ABC):
 
     @property
     @abstractmethod
-    def _found(self) -> Found:
+    def _found(self) -> DiscoveredCluster:
         """The nodes as this client knows them, to make another client of the same cluster."""
 
     @property
@@ -107,7 +107,7 @@ class Requests(ABC):
         wait_ms: int = 0,
         idempotent: bool = False,
         session: ClientSession | None = None,
-        name: Name = UNNAMED,
+        name: WriteId = NO_WRITE_ID,
         timeout_s: float | None = None,
     ) -> CallResult:
         """Send a request, wait until it ends, and return the state machine's answer.
@@ -246,7 +246,7 @@ class Requests(ABC):
         Send the same write: if it was applied, you get the original result, whatever you send now.
         ControlError if this is not the request id of a write in a session.
         """
-        return Repeat(self, name=parse_name(request_id))
+        return Repeat(self, name=parse_write_id(request_id))
 
     def lease(self, ttl: float) -> Lease:
         """Return a lease of `ttl` seconds that is renewed until its `with` block ends."""
@@ -462,7 +462,7 @@ class Requests(ABC):
             Consistency.WRITE,
             flags=Flag.SESSION,
             timeout=timeout,
-            name=parse_name(request_id),
+            name=parse_write_id(request_id),
         )
         return resolve_result(answer)
 
@@ -481,7 +481,7 @@ class Repeat:
         client: Requests,
         *,
         session: ClientSession | None = None,
-        name: Name = UNNAMED,
+        name: WriteId = NO_WRITE_ID,
         idempotent: bool = False,
     ) -> None:
         self.kv = KvClient(self)
@@ -551,7 +551,7 @@ class Repeat:
             wait_ms=wait_ms,
             idempotent=self._idempotent,
             session=self._session if is_write else None,
-            name=self._name if is_write else UNNAMED,
+            name=self._name if is_write else NO_WRITE_ID,
         )
 
     def subscribe(

@@ -84,7 +84,7 @@ def _head_of(fields: dict[str, Any]) -> Head:
     return Head(event, level, kind, fields.get("heartbeat") is True)
 
 
-class Walk:
+class BackwardScan:
     """The first pass: yields the blocks of all streams, back in time."""
 
     def __init__(self, streams: Iterable[Stream]) -> None:

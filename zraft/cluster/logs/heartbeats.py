@@ -9,7 +9,7 @@ from zraft.cluster.logs.merge import Line, Link, received_link, sent_link
 REMEMBERED_ANSWERS = 10_000
 
 
-class Heartbeats:
+class HeartbeatClassifier:
     """Recognizes the log lines of heartbeats and of their responses.
 
     A response's line does not name its request. We assume it answers the last AppendEntries that

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from zraft.cluster.view import ClusterView
 
 WAIT_MS = 2_000  # for an answer, before a host counts as silent
-AT_ONCE = 16  # the most requests per `read_new`, if every reply is full
+MAX_REQUESTS_PER_READ = 16  # the most requests per `read_new`, if every reply is full
 
 
 class FilesOfHost(Protocol):
@@ -100,7 +100,7 @@ class RemoteLogs:
     def read_new(self) -> list[Line]:
         """Return the lines completed since the last call, as far as the host has sent them."""
         lines: list[Line] = []
-        for _ in range(AT_ONCE):
+        for _ in range(MAX_REQUESTS_PER_READ):
             if not self._waits:
                 self._begin([self._next_piece(cursor) for cursor in self._cursors.values()])
             reply = self._take(0)
@@ -203,13 +203,13 @@ class RemoteLogs:
             self._silent = silent
             self._on_silence(self._host.name, silent)
 
-    def _compare_clocks(self, reply: FilesReply, heard_ns: int) -> None:
+    def _compare_clocks(self, reply: FilesReply, received_ns: int) -> None:
         """Estimate the host's clock offsets from the reply with the shortest round trip."""
-        round_trip_ns = heard_ns - self._asked_ns
+        round_trip_ns = received_ns - self._asked_ns
         if self._round_trip_ns is not None and round_trip_ns > self._round_trip_ns:
             return
         self._round_trip_ns = round_trip_ns
-        there_ns = heard_ns - round_trip_ns // 2  # local time at which it read its clocks
+        there_ns = received_ns - round_trip_ns // 2  # local time at which it read its clocks
         wall_ns = clock.wall_time_ns() - round_trip_ns // 2
         self._clock = HostClock(
             boot=stamp(reply.boot_ns - BOOT_SLACK_NS),

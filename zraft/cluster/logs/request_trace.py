@@ -46,7 +46,7 @@ Kind = Literal[
 OF_NODES = frozenset({"leads", "ended", "paused"})
 
 
-class Step(msgspec.Struct, kw_only=True, omit_defaults=True):
+class RequestStep(msgspec.Struct, kw_only=True, omit_defaults=True):
     """Something that happened to a request, or to a node meanwhile."""
 
     t_ms: float  # since the first step
@@ -58,7 +58,9 @@ class Step(msgspec.Struct, kw_only=True, omit_defaults=True):
     code: str = ""  # how it ended, if this is an answer
 
 
-def journey(lines: Iterable[Line], request: str, own: Sequence[Line] | None = None) -> list[Step]:
+def request_steps(
+    lines: Iterable[Line], request: str, own: Sequence[Line] | None = None
+) -> list[RequestStep]:
     """Return what happened to a request, in the order of `lines`; nothing if none has its id.
 
     Given `own`, the lines that have its id, `lines` are not held in memory.
@@ -96,13 +98,13 @@ class _Path:
     """Collects steps; their times are those of the lines."""
 
     def __init__(self, request: str, own: Sequence[Line]) -> None:
-        self.steps: list[Step] = []
+        self.steps: list[RequestStep] = []
         self._request = request
         self._forwards = [line for line in own if line.fields.get("place") == "forwarded"]
         proposed = [line.fields for line in own if line.fields.get("place") == "proposed"]
         self._entries = {(fields["index"], fields["term"]) for fields in proposed}
         self._holders: dict[tuple[str, int], int] = {}  # (node, index) → term of the entry there
-        self._sent: dict[tuple[str, Kind, int, int], Step] = {}
+        self._sent: dict[tuple[str, Kind, int, int], RequestStep] = {}
         self._forwarders: dict[str, str] = {}  # receiving node → forwarding node
         self._readers: set[str] = set()
 
@@ -128,8 +130,8 @@ class _Path:
                 for index, term in self._entries:
                     self._on_entry(line, fields, index, term)
 
-    def _add(self, line: Line, kind: Kind, *, node: str = "", **more: Any) -> Step:
-        step = Step(t_ms=line.mono_ns / 1e6, node=node or line.node, step=kind, **more)
+    def _add(self, line: Line, kind: Kind, *, node: str = "", **more: Any) -> RequestStep:
+        step = RequestStep(t_ms=line.mono_ns / 1e6, node=node or line.node, step=kind, **more)
         self.steps.append(step)
         return step
 

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import NamedTuple
 
-from zraft.cluster.logs.blocks import Block, Head, Selection, Walk
+from zraft.cluster.logs.blocks import BackwardScan, Block, Head, Selection
 from zraft.cluster.logs.files import our_clock, stamp
 from zraft.cluster.logs.merge import Line, When
 from zraft.cluster.logs.streams import Span, Stream
@@ -101,7 +101,7 @@ def search(
         heartbeats: whether heartbeats and their responses count.
         trace_limit_bytes: how much to read of all traces together. Other logs have no limit.
     """
-    walk, chooser = Walk(streams), _Chooser(filters, heartbeats)
+    walk, chooser = BackwardScan(streams), _Chooser(filters, heartbeats)
     wants_traces = filters.wants_traces()
     found, trace_bytes = 0, 0
     beyond: list[When] = []  # wanted lines; other streams may still have newer ones

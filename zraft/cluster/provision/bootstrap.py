@@ -19,8 +19,8 @@ from zraft import clock
 from zraft._version import __version__
 from zraft.cluster.provision.credentials import JoinCode
 from zraft.cluster.provision.hosts_file import HostEntry, HostsFile, supervisors_of
-from zraft.cluster.provision.join import Joining, JoinSpec
-from zraft.cluster.provision.join_listener import LOOK_MS, Doorstep
+from zraft.cluster.provision.join import JoinOperation, JoinSpec
+from zraft.cluster.provision.join_listener import POLL_MS, JoinListener
 from zraft.cluster.provision.keyring import MAX_LABEL, change_keys, known_keys
 from zraft.cluster.supervisors.record import find_supervisor
 from zraft.cluster.view import ClusterView
@@ -29,17 +29,17 @@ from zraft.inputs.text import quoted
 from zraft.protocol.node import ChangeKeys, NewKey
 from zraft.protocol.supervisor import Hello, HelloReply, SupervisorReply
 from zraft.storage.files import PRIVATE_DIRECTORY, DiskStep
-from zraft.topology.hostnames import is_number
+from zraft.topology.hostnames import is_ip_address
 from zraft.topology.keys import Role, write_key_pair
 from zraft.topology.paths import cluster_dir
-from zraft.topology.resolver import Lookups, look_up
+from zraft.topology.resolver import ThreadedResolver, look_up
 from zraft.transport.control import ControlSockets
 
 ASK_MS = 3_000
 ASK_EVERY_MS = 1_000
 
 
-class StandingBy:
+class JoinWaiter:
     """Waits until a host of the hosts file has a cluster, then joins it."""
 
     def __init__(
@@ -62,10 +62,10 @@ class StandingBy:
 
     def wait(self) -> None:
         """Return when there is a cluster on this host."""
-        take_key(self._directory, self._me)
+        install_host_key(self._directory, self._me)
         while not (self._directory / "cluster.toml").exists():
             if self._has_supervisor():  # `cluster up` is in progress
-                clock.pause(LOOK_MS)
+                clock.pause(POLL_MS)
                 continue
             try:
                 host = self._find_cluster()
@@ -83,15 +83,15 @@ class StandingBy:
 
         That supervisor needs our port immediately, so this must not block on a host or on DNS.
         """
-        ips = {host.address: [host.address] for host in self._others if is_number(host.address)}
+        ips = {host.address: [host.address] for host in self._others if is_ip_address(host.address)}
         names = {host.address for host in self._others} - ips.keys()
-        lookups = Lookups()
+        lookups = ThreadedResolver()
         lookups.begin(names)
         callers = {host.key_pair.public for host in self._others}
-        with Doorstep(self._address, self._me.port, self._me.key_pair, callers) as listener:
+        with JoinListener(self._address, self._me.port, self._me.key_pair, callers) as listener:
             ask_ms = 0
             while not self._has_supervisor():
-                listener.serve(LOOK_MS)
+                listener.serve(POLL_MS)
                 if clock.now_ms() < ask_ms:
                     continue
                 ask_ms = clock.now_ms() + ASK_EVERY_MS
@@ -111,11 +111,11 @@ class StandingBy:
         code = JoinCode(host.address, host.port, host.key_pair.public, self._me.key_pair.secret)
         spec = JoinSpec(self._name, code, host=self._address, port=self._me.port)
         self._report(f"joining the cluster on {host.name}")
-        result = Joining(spec, self._environ, lambda _event: None).run()
+        result = JoinOperation(spec, self._environ, lambda _event: None).run()
         self._report(f"{result.node} joined and votes")
 
 
-def take_key(directory: Path, me: HostEntry) -> None:
+def install_host_key(directory: Path, me: HostEntry) -> None:
     """Install this host's key from the hosts file, unless it already has a cluster."""
     with DiskStep("write", directory):
         directory.mkdir(mode=PRIVATE_DIRECTORY, parents=True, exist_ok=True)
@@ -128,7 +128,7 @@ def has_cluster(reply: SupervisorReply) -> bool:
     return not (isinstance(reply, HelloReply) and not reply.directory)
 
 
-def may_give_birth(
+def may_bootstrap(
     hosts: HostsFile, me: HostEntry, environ_name: str, absent: Sequence[str] = ()
 ) -> bool:
     """Ask every other host; return whether none has a cluster.
@@ -170,7 +170,7 @@ def may_give_birth(
     return True
 
 
-def let_in(cluster: ClusterView, hosts: HostsFile, timeout_ms: int) -> None:
+def authorize_hosts(cluster: ClusterView, hosts: HostsFile, timeout_ms: int) -> None:
     """Authorize each host of the file to join with its own key. Idempotent; raises as `add_key`."""
     known = known_keys(cluster, timeout_ms)
     have = {member.key for member in known.members} | {key.key for key in known.keys}

@@ -17,7 +17,7 @@ from pathlib import Path
 STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
 
 
-def is_first_process() -> bool:
+def is_pid_1() -> bool:
     """Return whether this is PID 1: when it ends, the kernel kills all other processes."""
     return os.getpid() == 1
 
@@ -45,7 +45,7 @@ def _is_zraft_container() -> bool:
     return any(word.rpartition(b"/")[2] in {b"zraft", b"zraft_supervisor"} for word in words)
 
 
-def close_to_group(directory: Path) -> None:
+def remove_group_access(directory: Path) -> None:
     """Remove the group permissions that the kubelet added to a directory directly in a volume.
 
     The kubelet repeats its change whenever it mounts a volume whose root does not match. Files that

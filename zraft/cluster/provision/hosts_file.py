@@ -20,7 +20,7 @@ from zraft.errors import ConfigError, ControlError
 from zraft.inputs.files import Source, name_of, read_text
 from zraft.inputs.text import printable
 from zraft.topology.addresses import FIRST_PORT, host_and_port, tcp_endpoint
-from zraft.topology.hostnames import is_name
+from zraft.topology.hostnames import is_hostname
 from zraft.topology.keys import KEY_BYTES, KeyPair, new_key_pair, pair_of
 from zraft.topology.paths import toml_pairs
 
@@ -69,7 +69,7 @@ class HostsFile(msgspec.Struct, frozen=True):
             for host in hosts:
                 if host.address == wanted:
                     return host
-        named = [host for host in hosts if is_name(host.address)]
+        named = [host for host in hosts if is_hostname(host.address)]
         found = [host for host in named if address.startswith(f"{host.address}.")] or [
             host for host in named if host.address.partition(".")[0] == own.partition(".")[0]
         ]

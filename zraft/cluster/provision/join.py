@@ -18,12 +18,12 @@ from typing import NamedTuple
 import msgspec
 
 from zraft import clock
-from zraft.cluster.conditions import Statuses, unmet, who_leads
+from zraft.cluster.conditions import Statuses, leader_status, unmet
 from zraft.cluster.control import Cluster
 from zraft.cluster.leadership import NOT_LEADER
 from zraft.cluster.provision.credentials import JoinCode
-from zraft.cluster.provision.join_listener import Doorstep
-from zraft.cluster.provision.keyring import let_in
+from zraft.cluster.provision.join_listener import JoinListener
+from zraft.cluster.provision.keyring import authorize_key
 from zraft.cluster.provision.ports import address_towards, free_block
 from zraft.cluster.view import ClusterView, NotYet
 from zraft.errors import ControlError, NotRunning, SupervisorError, Unavailable
@@ -41,7 +41,7 @@ from zraft.protocol.supervisor import AskToJoin, JoinOffer, SupervisorReply
 from zraft.storage.directory import new_id
 from zraft.storage.files import OS_FILES, PRIVATE_DIRECTORY, DiskStep, replace_file
 from zraft.topology.addresses import KNOWN_FILE, Known, NodeAddress, read_known
-from zraft.topology.hostnames import is_name, keep_numbers
+from zraft.topology.hostnames import is_hostname, update_cached_ips
 from zraft.topology.keys import KEY_FILE, KeyPair, Role, new_key_pair, read_key_pair, write_key_pair
 from zraft.topology.paths import (
     FORMAT,
@@ -58,7 +58,7 @@ from zraft.transport.deadlines import Deadline
 
 JOINING_FILE = "joining.json"
 ASK_MS = 5_000
-AGAIN_MS = 100  # the interval between retries while the leader cannot accept the join
+RETRY_MS = 100  # the interval between retries while the leader cannot accept the join
 INVITATION_MS = 3_600_000
 INVITATION = "invitation"
 """The label of invitations among the keys."""
@@ -112,7 +112,7 @@ def invite(cluster: ClusterView, *, for_ms: int, uses: int, timeout_ms: int) -> 
     """Authorize a new key with the role `join`, and return its code. Raises as `add_key`."""
     keys = new_key_pair()
     new = NewKey(key=keys.public.hex(), role=Role.JOIN, label=INVITATION, for_ms=for_ms, uses=uses)
-    known = let_in(cluster, keys, new, timeout_ms)
+    known = authorize_key(cluster, keys, new, timeout_ms)
     file = cluster.file
     if file.members:
         return JoinCode(file.host, file.base_port, bytes.fromhex(file.key), keys.secret)
@@ -121,7 +121,7 @@ def invite(cluster: ClusterView, *, for_ms: int, uses: int, timeout_ms: int) -> 
     return JoinCode(address.host, address.first_port, bytes.fromhex(member.key), keys.secret)
 
 
-class Joining:
+class JoinOperation:
     """One execution of `join`."""
 
     def __init__(
@@ -212,7 +212,7 @@ class Joining:
         port = self._spec.port or free_block(listen or host, slots=1)
         address = NodeAddress(host, port, 0)
         ip = self._resolve(host)
-        with Doorstep(host, port, keys, [self._spec.code.key], listen) as listener:
+        with JoinListener(host, port, keys, [self._spec.code.key], listen) as listener:
             if not listener.reaches_itself(ip, ASK_MS):
                 raise SupervisorError(
                     f"cannot reach this process at {host}; nothing was changed",
@@ -293,7 +293,7 @@ class Joining:
             intent = msgspec.json.decode(path.read_bytes(), type=_Intent)
         return read_key_pair(directory), intent.member_id
 
-    def _ask_to_join(self, listener: Doorstep, address: str, keys: KeyPair) -> JoinOffer:
+    def _ask_to_join(self, listener: JoinListener, address: str, keys: KeyPair) -> JoinOffer:
         code = self._spec.code
         request = AskToJoin(address=address, key=keys.public.hex())
         endpoint = code._replace(host=self._resolve(code.host)).endpoint
@@ -313,7 +313,7 @@ class Joining:
         assert isinstance(reply, JoinOffer), f"no offer: {reply}"
         return reply
 
-    def _join(self, listener: Doorstep, known: Known, request: Join) -> str:
+    def _join(self, listener: JoinListener, known: Known, request: Join) -> str:
         """Send `Join` to every member until the leader accepts it; return our node's name."""
         names = {endpoint: name for name, endpoint in self._control_endpoints(known).items()}
         why = "no member answered"
@@ -329,7 +329,7 @@ class Joining:
                     if not reply.passes:
                         raise error_of(reply)
                     why = reply.message
-            clock.pause(AGAIN_MS)
+            clock.pause(RETRY_MS)
         raise Unavailable(
             f"no leader accepted this host within {self._spec.timeout_ms} ms",
             why=why,
@@ -358,7 +358,7 @@ class Joining:
         )
         with DiskStep("write", directory):
             replace_file(OS_FILES, directory / KNOWN_FILE, msgspec.json.encode(offer.known))
-            keep_numbers(directory, {n: [at] for n, at in self._ips.items() if is_name(n)})
+            update_cached_ips(directory, {n: [at] for n, at in self._ips.items() if is_hostname(n)})
             text = render_cluster_file(file).encode()
             replace_file(OS_FILES, directory / "cluster.toml", text)
             (directory / JOINING_FILE).unlink(missing_ok=True)
@@ -378,7 +378,7 @@ class Joining:
 
         def votes(statuses: Statuses) -> NodeStatus | NotYet:
             nonlocal goal, caught_up_ms
-            leader = who_leads(statuses)
+            leader = leader_status(statuses)
             if leader is None:
                 return NotYet(unmet("leader", statuses))
             goal = goal or leader.last_index

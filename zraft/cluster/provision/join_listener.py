@@ -28,12 +28,12 @@ from zraft.system.interrupts import interrupt_later
 from zraft.topology.addresses import tcp_endpoint
 from zraft.topology.keys import KeyPair, Role
 from zraft.transport.bind import make_router
-from zraft.transport.gate import Gate
+from zraft.transport.gate import ZapHandler
 from zraft.transport.listeners import Listeners, current_budget
 from zraft.transport.tcp import connect
 
 MAX_FRAME_BYTES = 64 << 10
-LOOK_MS = 100
+POLL_MS = 100
 _encoder = msgspec.json.Encoder()
 
 
@@ -53,7 +53,7 @@ class _Callers:
         return b""
 
 
-class Doorstep:
+class JoinListener:
     """Answers `Hello` for a joining host, and sends its requests. Use it as a context manager."""
 
     def __init__(
@@ -79,7 +79,7 @@ class Doorstep:
         )  # the version fields received; the self-check sends a nonce
         with interrupt_later():
             self._context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
-        self._gate = Gate(self._context, _Callers({keys.public, *callers}), lambda _why: None)
+        self._gate = ZapHandler(self._context, _Callers({keys.public, *callers}), lambda _why: None)
         self._poller = zmq.Poller()
         self._listeners = Listeners(current_budget(), self._poller, no_report, make_socket_dir)
         try:
@@ -132,7 +132,7 @@ class Doorstep:
                 dealer.send(_encoder.encode(requests[endpoint]), zmq.NOBLOCK)
             deadline_ms = clock.now_ms() + timeout_ms
             while waiting and not give_up() and (left_ms := deadline_ms - clock.now_ms()) > 0:
-                self.serve(min(left_ms, LOOK_MS), [*waiting])
+                self.serve(min(left_ms, POLL_MS), [*waiting])
                 for dealer in [*waiting]:
                     with contextlib.suppress(zmq.Again):
                         answers[waiting[dealer]] = dealer.recv(zmq.NOBLOCK)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from zraft.cluster.conditions import Statuses, unmet, who_leads
+from zraft.cluster.conditions import Statuses, leader_status, unmet
 from zraft.cluster.leadership import NOT_LEADER
 from zraft.cluster.provision.credentials import AccessFile
 from zraft.cluster.provision.pasted import QUOTES, unquoted
@@ -54,7 +54,9 @@ def add_key(cluster: ClusterView, label: str, role: Role, timeout_ms: int) -> Ac
             try_=(f"zraft key revoke {label}    then add it again", "zraft key list"),
         )
     keys = new_key_pair()
-    known = let_in(cluster, keys, NewKey(key=keys.public.hex(), role=role, label=label), timeout_ms)
+    known = authorize_key(
+        cluster, keys, NewKey(key=keys.public.hex(), role=role, label=label), timeout_ms
+    )
     return AccessFile(
         cluster=cluster.name,
         cluster_id=known.cluster_id,
@@ -66,7 +68,7 @@ def add_key(cluster: ClusterView, label: str, role: Role, timeout_ms: int) -> Ac
     )
 
 
-def let_in(cluster: ClusterView, keys: KeyPair, new: NewKey, timeout_ms: int) -> Known:
+def authorize_key(cluster: ClusterView, keys: KeyPair, new: NewKey, timeout_ms: int) -> Known:
     """Add a key to the log; return the table of members and keys once it is applied."""
     public = keys.public.hex()
     return change_keys(
@@ -134,7 +136,7 @@ def change_keys(
 
     def done(statuses: Statuses) -> Known | NotYet:
         nonlocal sent, index
-        leader = who_leads(statuses)
+        leader = leader_status(statuses)
         if leader is None:
             return NotYet(unmet("leader", statuses))
         if request is not None and sent != (leader.name, leader.term):

@@ -13,7 +13,7 @@ from collections.abc import Iterable
 from zraft.cluster.view import ClusterView
 from zraft.protocol.node import Locate, Whoami
 from zraft.topology.addresses import NodeAddress
-from zraft.topology.hostnames import is_name, keep_numbers
+from zraft.topology.hostnames import is_hostname, update_cached_ips
 from zraft.topology.resolver import FIRST_MS, look_up
 from zraft.transport.control import ControlSockets
 
@@ -42,8 +42,8 @@ def find_members(cluster: ClusterView, places: Iterable[str]) -> dict[str, str]:
     local = [member.name for member in cluster.file.members]
     for name, address in found.items():
         host = others[name].host
-        if is_name(host):  # the log keeps the name
-            keep_numbers(cluster.directory, {host: [NodeAddress.parse(address).host]})
+        if is_hostname(host):  # the log keeps the name
+            update_cached_ips(cluster.directory, {host: [NodeAddress.parse(address).host]})
         else:
             cluster.ask_all(local, Locate(name=name, address=address), timeout_ms=ASK_MS)
     return found

@@ -18,7 +18,7 @@ from zraft.topology.addresses import (
     NodeAddress,
     host_and_port,
 )
-from zraft.topology.hostnames import is_name, is_number
+from zraft.topology.hostnames import is_hostname, is_ip_address
 from zraft.topology.paths import LOOPBACK, loopback_of
 from zraft.topology.resolver import FIRST_MS, look_up
 
@@ -69,7 +69,7 @@ def split_host(text: str, highest_port: int = LAST_FIRST_PORT) -> tuple[str, int
         given, _, port = text.partition(":")
     host = _canonical_ip(given)
     if host is None:
-        if not is_name(given.removesuffix(".")):
+        if not is_hostname(given.removesuffix(".")):
             raise ValueError(
                 f'"{printable(given)}" is neither an IP address nor the name of a host'
             )
@@ -118,7 +118,7 @@ def parse_host(text: str, flag: str, *, ours: bool = True) -> tuple[str, int]:
             why=f"the other machines connect to it; {HOST_FORMS}",
             try_=f"{flag} {_example()}    an address of this machine",
         ) from None
-    if ours and is_number(host) and not _is_ours(host):
+    if ours and is_ip_address(host) and not _is_ours(host):
         raise _not_ours(flag, host)
     return host, port
 
@@ -130,7 +130,7 @@ def check_own_name(host: str, *, ours: bool) -> None:
         ControlError: with `ours`, it resolves to another machine (exit 2).
         Unavailable: it does not resolve (exit 6).
     """
-    if not is_name(host):
+    if not is_hostname(host):
         return
     ips = look_up([host], FIRST_MS)[host]
     if not ips:
@@ -179,7 +179,7 @@ def parse_http(text: str | None) -> str | None:
     name = name.removesuffix(".")
     if name.lower() == "localhost":  # it may resolve to ::1 first; clients try both
         text = f"{LOOPBACK}:{port}"
-    elif is_name(name):
+    elif is_hostname(name):
         number = next(filter(_is_ours, look_up([name], FIRST_MS)[name]), None)
         if number is None:
             raise _not_ours("--http", name)
@@ -252,7 +252,7 @@ def can_bind(port: int, host: str = LOOPBACK) -> bool:
 
 def _bind_errno(host: str, port: int) -> int:
     """Try to bind (for a hostname, on all addresses); return the errno, or 0 on success."""
-    host = "" if is_name(host) else host
+    host = "" if is_hostname(host) else host
     with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:

@@ -19,12 +19,12 @@ from pathlib import Path
 import msgspec
 
 from zraft import clock
-from zraft.cluster.conditions import majority, unmet, who_leads
+from zraft.cluster.conditions import leader_status, majority, unmet
 from zraft.cluster.control import Cluster
 from zraft.cluster.leadership import NOT_LEADER
 from zraft.cluster.provision.keyring import change_keys
 from zraft.cluster.up import UpSpec
-from zraft.cluster.view import LOOK_MS
+from zraft.cluster.view import POLL_MS
 from zraft.errors import ControlError, Unavailable
 from zraft.protocol.node import (
     ChangeHostKey,
@@ -41,7 +41,7 @@ from zraft.topology.paths import read_cluster_file, render_cluster_file
 from zraft.transport.control import ControlSockets, error_of
 from zraft.transport.deadlines import Deadline
 
-ASIDE = "rekey"
+STAGING_DIRECTORY = "rekey"
 OLD_FILE = "old"
 ASK_MS = 500
 
@@ -64,7 +64,7 @@ def rekey(
             why="it has no node of this cluster, or the cluster does not use tcp",
             try_="on a host of the cluster: zraft key revoke LABEL, then zraft key add LABEL",
         )
-    aside = cluster.directory / ASIDE
+    aside = cluster.directory / STAGING_DIRECTORY
     keys = _next_keys(aside, cluster.file.key)
     if cluster.file.key != keys.public.hex():
         if cluster.file.elsewhere:
@@ -132,7 +132,7 @@ class _Announcement:
                         ),
                     )
                 why = self._advance()
-                clock.pause(LOOK_MS)
+                clock.pause(POLL_MS)
 
     def _is_known(self, sockets: ControlSockets) -> bool:
         answers = sockets.ask_nodes(self._others, GetKnown(), ASK_MS).values()
@@ -147,7 +147,7 @@ class _Announcement:
             statuses = self._cluster.statuses()
         except ControlError:  # some nodes refuse the old key, so they have the new one
             return "the change is not committed yet"
-        leader = who_leads(statuses)
+        leader = leader_status(statuses)
         return unmet("leader", statuses) if leader is None else self._ask(leader)
 
     def _has_new_key(self, known: Known) -> bool:

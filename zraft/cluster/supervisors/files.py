@@ -6,7 +6,7 @@ from zraft.cluster.supervisors.remote import Host
 from zraft.errors import Unavailable
 from zraft.protocol.node import ControlFailure
 from zraft.protocol.supervisor import FilesReply, ReadFiles, SupervisorReply
-from zraft.transport.control import ControlSockets, Question, error_of
+from zraft.transport.control import ControlSockets, PendingRequests, error_of
 
 
 class HostFiles:
@@ -17,7 +17,7 @@ class HostFiles:
         self.nodes = host.nodes
         self._sockets = sockets
         self._host = host
-        self._pending: Question[SupervisorReply] | None = None
+        self._pending: PendingRequests[SupervisorReply] | None = None
 
     def ask(self, request: ReadFiles, timeout_ms: int) -> FilesReply:
         """Send a request and wait for the reply. Raises Unavailable on timeout."""

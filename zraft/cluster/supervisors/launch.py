@@ -30,7 +30,7 @@ from zraft.errors import EXIT_LOCKED, SupervisorError
 from zraft.protocol.node import ControlFailure
 from zraft.protocol.supervisor import SUPERVISOR_CONTROL_VERSION, Hello, HelloReply, Retire
 from zraft.system.procfs import open_pidfd
-from zraft.transport.control import ControlSockets, Running, SupervisorGone, error_of
+from zraft.transport.control import ControlSockets, RunningSupervisor, SupervisorGone, error_of
 
 START_TIMEOUT_MS = 10_000
 HELLO_TIMEOUT_MS = 1_000
@@ -38,7 +38,7 @@ _POLL_MS = 20
 _started: list[subprocess.Popen[bytes]] = []  # supervisors to reap when they have ended
 
 
-class Wish(NamedTuple):
+class LaunchOptions(NamedTuple):
     """The options for starting a supervisor if none is running."""
 
     link: Path  # STATE/<name>
@@ -47,10 +47,10 @@ class Wish(NamedTuple):
     owned: bool = False  # it ends with this process, and its nodes with it
 
 
-class Found(NamedTuple):
+class SupervisorHandle(NamedTuple):
     """A responsive supervisor. `popen` is set if this call started it."""
 
-    running: Running
+    running: RunningSupervisor
     hello: HelloReply | None
     popen: subprocess.Popen[bytes] | None = None
 
@@ -62,7 +62,7 @@ class _ReadyLine(msgspec.Struct, frozen=True):
     error: ControlFailure | None = None
 
 
-def greet(sockets: ControlSockets, directory: Path) -> Found | None:
+def greet(sockets: ControlSockets, directory: Path) -> SupervisorHandle | None:
     """Return the supervisor of a cluster's directory if it answers. Starts nothing.
 
     One that has answered on these sockets, and still holds the lock, is not asked again.
@@ -70,7 +70,7 @@ def greet(sockets: ControlSockets, directory: Path) -> Found | None:
     holder = find_supervisor(directory)
     if holder is None or not holder.endpoint:
         return None
-    running = Running(holder.pid, holder.endpoint)
+    running = RunningSupervisor(holder.pid, holder.endpoint)
     if running not in sockets.greeted:
         with contextlib.suppress(SupervisorGone):
             hello = Hello(__version__)
@@ -78,10 +78,12 @@ def greet(sockets: ControlSockets, directory: Path) -> Found | None:
             if isinstance(reply, HelloReply) and reply.pid == holder.pid:
                 sockets.greeted[running] = reply
     hello_reply = sockets.greeted.get(running)
-    return None if hello_reply is None else Found(running, hello_reply)
+    return None if hello_reply is None else SupervisorHandle(running, hello_reply)
 
 
-def ensure_supervisor(sockets: ControlSockets, options: Wish, environ: Mapping[str, str]) -> Found:
+def ensure_supervisor(
+    sockets: ControlSockets, options: LaunchOptions, environ: Mapping[str, str]
+) -> SupervisorHandle:
     """Return a responsive supervisor, starting or replacing one if necessary.
 
     Raises:
@@ -129,7 +131,7 @@ def become_supervisor(
     Raises:
         SupervisorError: the other supervisor does not retire (exit 75).
     """
-    make_room(link, clock.now_ms() + START_TIMEOUT_MS)
+    retire_supervisor(link, clock.now_ms() + START_TIMEOUT_MS)
     argv = [
         sys.executable,
         "-P",
@@ -146,7 +148,7 @@ def become_supervisor(
     os.execve(argv[0], argv, child_environment(environ))
 
 
-def make_room(link: Path, deadline_ms: int) -> None:
+def retire_supervisor(link: Path, deadline_ms: int) -> None:
     """Make the cluster's supervisor retire, if there is one. Its nodes keep running.
 
     Raises:
@@ -158,7 +160,7 @@ def make_room(link: Path, deadline_ms: int) -> None:
             if (found := greet(sockets, directory)) is not None:
                 _retire(sockets, found, deadline_ms)
             elif clock.now_ms() >= deadline_ms:
-                raise _does_not_answer(Wish(link), holder.pid)
+                raise _does_not_answer(LaunchOptions(link), holder.pid)
             else:
                 clock.pause(_POLL_MS)  # it is still starting
 
@@ -183,7 +185,9 @@ def reap() -> None:
     _started[:] = [popen for popen in _started if popen.poll() is None]
 
 
-def _start(options: Wish, environ: Mapping[str, str], deadline_ms: int) -> Found | None:
+def _start(
+    options: LaunchOptions, environ: Mapping[str, str], deadline_ms: int
+) -> SupervisorHandle | None:
     """Start a supervisor; None when another one was faster."""
     ready_read, ready_write = os.pipe2(os.O_CLOEXEC)
     with _error_file() as err, open(ready_read, "rb", buffering=0) as ready:
@@ -204,7 +208,7 @@ def _start(options: Wish, environ: Mapping[str, str], deadline_ms: int) -> Found
             )
         message = _decode(line)
         if message is not None and message.endpoint:
-            return Found(Running(message.pid, message.endpoint), None, popen)
+            return SupervisorHandle(RunningSupervisor(message.pid, message.endpoint), None, popen)
         status = popen.wait()
         if message is not None and message.busy is not None:
             return None
@@ -227,7 +231,7 @@ def _error_file() -> IO[bytes]:
 
 
 def _spawn(
-    options: Wish, environ: Mapping[str, str], ready_write: int, err: int
+    options: LaunchOptions, environ: Mapping[str, str], ready_write: int, err: int
 ) -> subprocess.Popen[bytes]:
     argv = [sys.executable, "-P", "-m", "zraft_supervisor", "--dir", str(options.link.absolute())]
     if options.data is not None:
@@ -275,7 +279,7 @@ def _decode(line: bytes) -> _ReadyLine | None:
         return None
 
 
-def _is_older(found: Found) -> bool:
+def _is_older(found: SupervisorHandle) -> bool:
     hello = found.hello
     return (
         hello is not None
@@ -288,7 +292,7 @@ def _version_tuple(version: str = __version__) -> tuple[int, ...]:
     return tuple(int(part) for part in version.split(".") if part.isdigit())
 
 
-def _retire(sockets: ControlSockets, found: Found, deadline_ms: int) -> None:
+def _retire(sockets: ControlSockets, found: SupervisorHandle, deadline_ms: int) -> None:
     """Ask a supervisor to retire, retrying while it is busy, and wait for it to exit."""
     with contextlib.suppress(SupervisorGone):
         while True:
@@ -308,7 +312,7 @@ def _retire(sockets: ControlSockets, found: Found, deadline_ms: int) -> None:
         )
 
 
-def _check_version(found: Found) -> None:
+def _check_version(found: SupervisorHandle) -> None:
     hello = found.hello
     if hello is not None and hello.control_version != SUPERVISOR_CONTROL_VERSION:
         raise SupervisorError(
@@ -319,7 +323,7 @@ def _check_version(found: Found) -> None:
         )
 
 
-def _does_not_answer(options: Wish, pid: int) -> SupervisorError:
+def _does_not_answer(options: LaunchOptions, pid: int) -> SupervisorError:
     return SupervisorError(
         f'the supervisor of cluster "{options.link.name}" (pid {pid}) does not answer',
         why=f"it holds its lock and has not answered for {START_TIMEOUT_MS // 1000} s",

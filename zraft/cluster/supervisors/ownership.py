@@ -35,7 +35,7 @@ class Owner(NamedTuple):
     stopped: bool = False
 
 
-NOBODY = Owner("nobody")
+NO_OWNER = Owner("nobody")
 
 
 class NodeFile(msgspec.Struct, frozen=True):
@@ -82,10 +82,10 @@ def find_owner(directory: Path, *, program: str = NODE_PROGRAM) -> Owner:
     """Return the holder of a member directory's lock, without taking the lock."""
     pid = lock_holder(directory / LOCK_FILE)
     if pid is None:
-        return NOBODY
+        return NO_OWNER
     stat = procfs.read_stat(pid)
     if stat is None or stat.ended:  # it exited just now, releasing its locks
-        return NOBODY
+        return NO_OWNER
     node = _read_json(directory / "node.json", NodeFile)
     if (
         node is not None

@@ -29,8 +29,8 @@ from zraft.protocol.supervisor import (
     SupervisorRequest,
 )
 from zraft.topology.paths import ClusterFile
-from zraft.transport.control import ControlSockets, Question
-from zraft.transport.tcp import leads_nowhere
+from zraft.transport.control import ControlSockets, PendingRequests
+from zraft.transport.tcp import is_unresolved
 
 GREETING_MS = 1_000
 TABLE_MS = 1_000
@@ -40,7 +40,7 @@ SILENT = Unavailable.code
 UNKNOWN = OutcomeUnknown.code
 """The failure code for a host that was sent the request and did not reply."""
 
-NOWHERE = "cannot resolve"
+UNRESOLVED = "cannot resolve"
 
 
 class Host(NamedTuple):
@@ -69,8 +69,8 @@ def host_of(cluster: ClusterFile, name: str) -> Host | None:
 def silent_row(host: Host, name: str) -> NodeRow:
     """Return the row of a node whose supervisor does not answer."""
     message = f"the supervisor of {host.name} does not answer"
-    if leads_nowhere(host.supervisor):
-        message = f"{NOWHERE} {host.name}"
+    if is_unresolved(host.supervisor):
+        message = f"{UNRESOLVED} {host.name}"
     return NodeRow(
         name=name,
         desired="up",  # an assumption: the record is on that host
@@ -79,12 +79,12 @@ def silent_row(host: Host, name: str) -> NodeRow:
     )
 
 
-class Asked:
+class HostRequests:
     """Requests in flight to the supervisors of several hosts."""
 
     def __init__(
         self,
-        pending: Question[SupervisorReply],
+        pending: PendingRequests[SupervisorReply],
         ahead_ns: Mapping[Host, int],
         failures: Mapping[Host, ControlFailure],
     ) -> None:
@@ -105,7 +105,7 @@ class Asked:
         return found
 
 
-def ask_hosts(sockets: ControlSockets, requests: Mapping[Host, SupervisorRequest]) -> Asked:
+def ask_hosts(sockets: ControlSockets, requests: Mapping[Host, SupervisorRequest]) -> HostRequests:
     """Send requests to remote supervisors concurrently, without waiting for the replies.
 
     A host that does not answer `Hello` within a second is sent no request.
@@ -120,9 +120,9 @@ def ask_hosts(sockets: ControlSockets, requests: Mapping[Host, SupervisorRequest
         if failure is not None:
             failures[host] = failure
         elif isinstance(reply, HelloReply):
-            ahead_ns[host] = greeting.heard_ns[host.supervisor] - reply.mono_ns
+            ahead_ns[host] = greeting.received_ns[host.supervisor] - reply.mono_ns
     pending = sockets.ask_supervisors({host.supervisor: requests[host] for host in ahead_ns})
-    return Asked(pending, ahead_ns, failures)
+    return HostRequests(pending, ahead_ns, failures)
 
 
 def _in_our_time(reply: SupervisorReply, ahead_ns: int) -> SupervisorReply:
@@ -148,8 +148,8 @@ def _not_greeted(host: Host, reply: SupervisorReply | None) -> ControlFailure | 
         return ControlFailure(
             SILENT,
             f"the supervisor of {host.name} does not answer; nothing was done there",
-            why=f"{NOWHERE} its name"
-            if leads_nowhere(host.supervisor)
+            why=f"{UNRESOLVED} its name"
+            if is_unresolved(host.supervisor)
             else "the host is down or cut off, or no supervisor runs on it",
             try_=[f"on {host.name}: zraft cluster up", "zraft cluster status"],
             exit_code=Unavailable.exit_code,

@@ -49,7 +49,7 @@ class Bounds(NamedTuple):
     max_bytes: int = 2 << 30
 
 
-class Chapter:
+class Block:
     """A block of consecutive changes, and their revisions."""
 
     __slots__ = ("before", "began_ms", "changes", "hashes", "revisions", "size_bytes")
@@ -88,7 +88,7 @@ class History:
         """Start an empty history at a revision."""
         self.compacted = revision
         """The oldest revision that can be read."""
-        self.blocks: list[Chapter] = []
+        self.blocks: list[Block] = []
         self.dropped: deque[list[Change]] = deque()
         """Compacted changes whose tombstones `Keyspace.clean` still has to remove."""
         self._firsts: list[int] = []  # of each block, its first revision
@@ -122,9 +122,9 @@ class History:
 
     # Blocks
 
-    def begin(self, first: int, log_time_ms: int) -> Chapter:
+    def begin(self, first: int, log_time_ms: int) -> Block:
         """Begin a block with the changes from revision `first` on."""
-        block = Chapter(log_time_ms)
+        block = Block(log_time_ms)
         self.blocks.append(block)
         self._firsts.append(first)
         self.open = block
@@ -221,7 +221,7 @@ class History:
         """Cut the oldest block to start at `first`, with or without the items that it replaced."""
         old = self.blocks[0]
         begin = bisect_left(old.revisions, first)
-        rest = Chapter(old.began_ms)
+        rest = Block(old.began_ms)
         for (key, item), changed in zip(old.changes[begin:], old.revisions[begin:], strict=True):
             rest.add(key, item if keeps_replaced or changed > first else None, changed)
         if old.before is not None:
@@ -234,11 +234,11 @@ class History:
 
 
 def _change_bytes(key: bytes, old: Item | None) -> int:
-    """Return what `Chapter.add` counts for a change."""
+    """Return what `Block.add` counts for a change."""
     return len(key) + (0 if old is None else len(old[0])) + CHANGE_BYTES
 
 
-class Moment:
+class RevisionView:
     """Reads keys at a retained revision. Do not change the store while you use it."""
 
     def __init__(self, history: History, revision: int) -> None:

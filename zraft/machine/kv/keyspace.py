@@ -19,15 +19,22 @@ from zlib import crc32
 
 from zraft.errors import DecodeError
 from zraft.machine.base import Steps
-from zraft.machine.kv.history import MOD, History, Item, Moment
+from zraft.machine.kv.history import MOD, History, Item, RevisionView
 from zraft.machine.kv.key_order import KeyOrder
 from zraft.machine.kv.leases import LEASE_BYTES, LeaseKind, Leases
-from zraft.machine.kv.snapshot import FrozenView, Header, Pace, Row, pack_history, pack_leases
+from zraft.machine.kv.snapshot import (
+    FrozenView,
+    Header,
+    Row,
+    StepCounter,
+    pack_history,
+    pack_leases,
+)
 from zraft.machine.table import Table
 
 KEY_BYTES = 450  # roughly what a key costs beside itself and its value
-CLEANED_AT_ONCE = 500  # changes, with each command
-FREED_AT_ONCE_BYTES = 1 << 20  # a smaller store is freed in one step
+CLEANED_PER_COMMAND = 500  # changes, with each command
+MIN_PIECEWISE_BYTES = 1 << 20  # a smaller store is freed in one step
 
 _MASK = (1 << 64) - 1
 _ODD = 0x9E3779B97F4A7C15  # 2^64 / golden ratio: spreads small numbers over 64 bits
@@ -43,7 +50,7 @@ def item_hash(key: bytes, value: bytes, mod_revision: int, lease: int = 0) -> in
     return (high << 32 | crc32(value, high)) ^ ((mod_revision + (lease << 20)) * _ODD & _MASK)
 
 
-class Keys:
+class Keyspace:
     """The keys of the store. Each write also updates the history, the leases and open snapshots."""
 
     def __init__(self) -> None:
@@ -79,9 +86,9 @@ class Keys:
         return self.size_bytes + history_bytes + self.leases.count * LEASE_BYTES
 
     @classmethod
-    def restored(cls, rows: Iterable[Row]) -> Steps[Keys]:
+    def restored(cls, rows: Iterable[Row]) -> Steps[Keyspace]:
         """Return the keys of a snapshot, which come in order."""
-        found, pace = cls(), Pace()
+        found, pace = cls(), StepCounter()
         for key, value, create, mod, version, lease in rows:
             hashed = item_hash(key, value, mod, lease)
             found.items[key] = (value, create, mod, version, lease, hashed)
@@ -101,7 +108,7 @@ class Keys:
         The tombstones are rebuilt from the history.
         """
         self.history, self.leases = history, leases
-        pace = Pace()
+        pace = StepCounter()
         while self.leased:
             key, lease_id = self.leased.popleft()
             if lease_id not in leases:
@@ -120,7 +127,7 @@ class Keys:
 
     def pieces(self) -> list[object]:
         """Return containers that hold nearly all the memory, and are each quick to free."""
-        if max(self.size_bytes, self.total_bytes) < FREED_AT_ONCE_BYTES:
+        if max(self.size_bytes, self.total_bytes) < MIN_PIECEWISE_BYTES:
             return []
         pieces: list[object] = [*self.leases.pieces()]
         for whole in (self.items, self.order, self._gone, self._gone_order):
@@ -251,7 +258,7 @@ class Keys:
     def clean(self, history: History) -> None:
         """Remove a few tombstones that no retained revision needs."""
         changes = history.dropped[0]
-        until = self._cleaned + CLEANED_AT_ONCE
+        until = self._cleaned + CLEANED_PER_COMMAND
         for key, _ in changes[self._cleaned : until] if self._gone_order else ():
             tombstone = self._gone.get(key)
             if tombstone is not None and tombstone[MOD] <= history.compacted:
@@ -276,7 +283,9 @@ class Keys:
             return int(start in self.items)
         return self.order.count(start, end)
 
-    def range_at(self, start: bytes, end: bytes | None, view: Moment) -> Iterator[Past]:
+    def range_at(
+        self, start: bytes, end: bytes | None, view: RevisionView
+    ) -> Iterator[HistoricItem]:
         """Yield each key that may have existed at a revision, with its item at that revision."""
         if end is None:
             keys = iter((start,))
@@ -290,7 +299,7 @@ class Keys:
         return self.items.get(key) or self._gone.get(key)
 
 
-Past = tuple[bytes, Item | None]
+HistoricItem = tuple[bytes, Item | None]
 """A key and its item at an earlier revision; None if it did not exist."""
 
 

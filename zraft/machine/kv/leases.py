@@ -196,7 +196,7 @@ class Leases:
 
     # For the leader, whose log time is ahead of the last entry's
 
-    def next_end_ms(self) -> int:
+    def next_expiry_ms(self) -> int:
         """Return the log time at which the next lease expires."""
         first = self._deadlines.first()
         return NEVER_MS if first is None else int(_DEADLINE.unpack(first)[0])

@@ -21,7 +21,7 @@ from zraft.machine.base import CommandError
 from zraft.machine.kv import refusals
 from zraft.machine.kv.commands import Delete, Grant, Incr, Put, Set, Step
 from zraft.machine.kv.history import History
-from zraft.machine.kv.keyspace import KEY_BYTES, Keys
+from zraft.machine.kv.keyspace import KEY_BYTES, Keyspace
 from zraft.machine.kv.leases import LEASE_BYTES, LeaseKind
 
 MAX_RESERVED_LEASES = 4096
@@ -32,12 +32,12 @@ Write = Step | Grant | Incr
 """A part of a command that may change the size of the store."""
 
 
-def lease_bytes(keys: Keys) -> int:
+def lease_bytes(keys: Keyspace) -> int:
     """Return the bytes that the leases count against the quota."""
     return (keys.leases.count - keys.leases.counts[LeaseKind.UNKNOWN]) * LEASE_BYTES
 
 
-def make_room(keys: Keys, history: History, writes: Sequence[Write]) -> None:
+def make_room(keys: Keyspace, history: History, writes: Sequence[Write]) -> None:
     """Compact the history as far as a command needs it.
 
     Raises:
@@ -55,7 +55,7 @@ def make_room(keys: Keys, history: History, writes: Sequence[Write]) -> None:
         history.trim(room_bytes * 7 // 8)  # more than needed: a trim copies up to a block
 
 
-def _outside_reserve(keys: Keys, writes: Sequence[Write]) -> list[Write]:
+def _outside_reserve(keys: Keyspace, writes: Sequence[Write]) -> list[Write]:
     """Return the writes that the reserve does not cover."""
     rest: list[Write] = []
     used: dict[int, int] = {}  # bytes, by reserved lease
@@ -74,18 +74,18 @@ def _outside_reserve(keys: Keys, writes: Sequence[Write]) -> list[Write]:
     return rest
 
 
-def _is_reserved(keys: Keys, lease_id: int) -> bool:
+def _is_reserved(keys: Keyspace, lease_id: int) -> bool:
     lease = keys.leases.get(lease_id)
     return lease is not None and lease.kind is LeaseKind.RESERVED
 
 
-def _leased_bytes(keys: Keys, lease_id: int) -> int:
+def _leased_bytes(keys: Keyspace, lease_id: int) -> int:
     """Return the size of a lease's keys, but stop counting beyond its part of the reserve."""
     first = islice(keys.leases[lease_id].keys, MAX_RESERVED_BYTES // KEY_BYTES + 1)
     return sum(_key_bytes(keys, key) for key in first)
 
 
-def _growth(keys: Keys, write: Write) -> int:
+def _growth(keys: Keyspace, write: Write) -> int:
     """Return how many bytes a write adds to keys and leases. Deletes add none."""
     match write:
         case Put(key, value):
@@ -102,12 +102,12 @@ def _growth(keys: Keys, write: Write) -> int:
             return 0
 
 
-def _key_bytes(keys: Keys, key: bytes) -> int:
+def _key_bytes(keys: Keyspace, key: bytes) -> int:
     item = keys.items.get(key)
     return 0 if item is None else len(key) + len(item[0]) + KEY_BYTES
 
 
-def _has_own_lease(keys: Keys, key: bytes) -> bool:
+def _has_own_lease(keys: Keyspace, key: bytes) -> bool:
     """Return whether a key has a per-key lease, which is removed when the key leaves it."""
     item = keys.items.get(key)
     lease = None if item is None else keys.leases.get(item[4])

@@ -40,7 +40,7 @@ FORMAT = 3
 WITHOUT_KINDS = 2  # the format of level 4
 WITHOUT_HISTORY = 1  # the format below level 4
 CHUNK_BYTES = 64 << 10
-KEYS_AT_ONCE = 128  # examined in one step; at most 65,535 (see `_pack_rows`)
+KEYS_PER_STEP = 128  # examined in one step; at most 65,535 (see `_pack_rows`)
 
 Row = tuple[bytes, bytes, int, int, int, int]
 """A key and its item, without the hash."""
@@ -127,7 +127,7 @@ class FrozenView:
                 if missing_bytes <= 0:
                     break
         else:
-            self._has_keys = len(keys) == KEYS_AT_ONCE
+            self._has_keys = len(keys) == KEYS_PER_STEP
         self._buffer += _pack_rows(rows)
         for key in kept:
             if key <= self._written:
@@ -136,7 +136,7 @@ class FrozenView:
 
     def _fill_others(self) -> None:
         """Pack the history and the leases: enough for a chunk, or one step's worth."""
-        for _ in range(KEYS_AT_ONCE):
+        for _ in range(KEYS_PER_STEP):
             part = next(self._others, None)
             if part is None:
                 self._done = True
@@ -148,14 +148,14 @@ class FrozenView:
     def _next_keys(self) -> tuple[list[bytes], dict[bytes, Item | None]]:
         """Return the next keys in order, and their saved items.
 
-        There are fewer than `KEYS_AT_ONCE` only if no more are left.
+        There are fewer than `KEYS_PER_STEP` only if no more are left.
         """
         after = self._written + b"\0"
-        keys = list(islice(self._keys.range(after, b""), KEYS_AT_ONCE))
-        changed = list(islice(self._kept_keys.range(after, b""), KEYS_AT_ONCE))
+        keys = list(islice(self._keys.range(after, b""), KEYS_PER_STEP))
+        changed = list(islice(self._kept_keys.range(after, b""), KEYS_PER_STEP))
         if not changed:
             return keys, {}
-        keys = sorted({*keys, *changed})[:KEYS_AT_ONCE]
+        keys = sorted({*keys, *changed})[:KEYS_PER_STEP]
         last = keys[-1]
         return keys, {key: self._kept[key] for key in changed if key <= last}
 
@@ -190,8 +190,8 @@ def pack_leases(leases: Leases) -> Iterator[bytes]:
     return map(_packer.pack, chain([(leases.count,)], leases.freeze()))
 
 
-class Pace:
-    """Divides a restore into steps: of `KEYS_AT_ONCE` items, or fewer if they are large."""
+class StepCounter:
+    """Divides a restore into steps: of `KEYS_PER_STEP` items, or fewer if they are large."""
 
     def __init__(self) -> None:
         self._items = self._size_bytes = 0
@@ -200,13 +200,13 @@ class Pace:
         """Count an item; return whether it is the last one of its step."""
         self._items += 1
         self._size_bytes += size_bytes
-        if self._items < KEYS_AT_ONCE and self._size_bytes < CHUNK_BYTES:
+        if self._items < KEYS_PER_STEP and self._size_bytes < CHUNK_BYTES:
             return False
         self._items = self._size_bytes = 0
         return True
 
 
-class SnapshotReader:
+class SnapshotDecoder:
     """Reads a snapshot sequentially, in bounded memory.
 
     Each method raises DecodeError for malformed bytes.
@@ -240,7 +240,7 @@ class SnapshotReader:
     def history(self, hash_of: Callable[[bytes, bytes, int, int], int]) -> Steps[History]:
         """Return the history, which comes after the items; `hash_of`: see `keyspace.item_hash`."""
         compacted, blocks, *bounds = self._numbers(6)
-        history, pace = None, Pace()
+        history, pace = None, StepCounter()
         for _ in range(blocks):
             first, began_ms, changes = self._numbers(3)
             if history is None:
@@ -268,7 +268,7 @@ class SnapshotReader:
 
     def leases(self) -> Steps[Leases]:
         """Return the leases, which come last, without their keys."""
-        leases, pace = Leases(), Pace()
+        leases, pace = Leases(), StepCounter()
         for _ in range(self._numbers(1)[0]):
             lease_id, ttl_ms, ends_ms, kind = self._numbers(3, optional=1)
             if kind >= len(LeaseKind):

@@ -19,7 +19,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 
 from zraft.errors import DecodeError
-from zraft.machine.base import CommandError, Ctx, Steps, at_once
+from zraft.machine.base import CommandError, Ctx, Steps, run_steps
 from zraft.machine.kv import commands as kv_codec
 from zraft.machine.kv import quota, refusals
 from zraft.machine.kv import watch as kv_watch
@@ -27,7 +27,7 @@ from zraft.machine.kv.commands import (
     ITEM_OVERHEAD_BYTES,
     MAX_PAGE_BYTES,
     MAX_PAGE_ITEMS,
-    MAX_PAST_KEYS,
+    MAX_SCANNED_KEYS,
     RENEW_ONE,
     Advance,
     Cas,
@@ -58,14 +58,20 @@ from zraft.machine.kv.commands import (
     encode_renew,
     is_number,
 )
-from zraft.machine.kv.history import Bounds, History, Moment
-from zraft.machine.kv.keyspace import Keys, item_hash
+from zraft.machine.kv.history import Bounds, History, RevisionView
+from zraft.machine.kv.keyspace import Keyspace, item_hash
 from zraft.machine.kv.leases import Lease, LeaseKind
 from zraft.machine.kv.results import encode_result
-from zraft.machine.kv.snapshot import FORMAT, WITHOUT_HISTORY, WITHOUT_KINDS, Header, SnapshotReader
+from zraft.machine.kv.snapshot import (
+    FORMAT,
+    WITHOUT_HISTORY,
+    WITHOUT_KINDS,
+    Header,
+    SnapshotDecoder,
+)
 from zraft.machine.kv.txn import (
     Fields,
-    Run,
+    TxnRunner,
     check_compares,
     check_set,
     check_steps,
@@ -79,7 +85,7 @@ from zraft.machine.kv.txn import (
 from zraft.machine.levels import LEAP, WITH_HISTORY, WITH_KEY_TTL, leap
 from zraft.protocol.entries import pack
 
-MAX_PAST_STEPS = 4_000  # history lookups for one page of an earlier revision
+MAX_UNDO_STEPS = 4_000  # history lookups for one page of an earlier revision
 MAX_EXPIRED = 250  # leases that one entry expires
 MAX_EXPIRED_KEYS = 1_000  # keys that one entry deletes for expired or revoked leases
 JUST_RESTORED = 100_000  # revisions that clients may take before the leader's Advance is applied
@@ -95,7 +101,7 @@ class KV:
     __module__ = "zraft.machine.kv"  # the name that cluster files and backups hold
 
     def __init__(self) -> None:
-        self._keys = Keys()
+        self._keys = Keyspace()
         self._revision = 1
         self._level = 1
 
@@ -185,7 +191,7 @@ class KV:
         history, leases = self._keys.history, self._keys.leases
         if history is not None and history.bounds != bounds:
             return encode_bounds(bounds)
-        if leases.next_end_ms() <= log_time_ms:
+        if leases.next_expiry_ms() <= log_time_ms:
             return encode_expire(leases.expired(log_time_ms, MAX_EXPIRED))
         return None
 
@@ -197,7 +203,7 @@ class KV:
 
     def next_expiry_ms(self) -> int:
         """Return the log time at which the next lease expires."""
-        return self._keys.leases.next_end_ms()
+        return self._keys.leases.next_expiry_ms()
 
     def is_renewal(self, command: bytes) -> bool:
         """Return whether a command renews one lease. A malformed one must fail on its own."""
@@ -222,7 +228,7 @@ class KV:
         if isinstance(query, ListLeases):
             return self._list_leases(query.after, ctx)
         if isinstance(query, Watch):
-            return self._encoded(kv_watch.news(self._keys, query, self._revision))
+            return self._encoded(kv_watch.changes_after(self._keys, query, self._revision))
         if isinstance(query, LevelQuery):
             return encode_result((self._revision, self._level))
         if revision not in {0, self._revision}:
@@ -242,12 +248,12 @@ class KV:
 
     def restore(self, chunks: Iterable[bytes]) -> None:
         """Replace the state by a snapshot's. After a DecodeError the old state is unchanged."""
-        at_once(self.restore_in_steps(chunks))
+        run_steps(self.restore_in_steps(chunks))
 
     def restore_in_steps(self, chunks: Iterable[bytes]) -> Steps[list[object]]:
         """Restore a few keys at a time; see `RestoresInSteps`."""
-        reader = SnapshotReader(chunks)
-        keys = yield from Keys.restored(reader.items())
+        reader = SnapshotDecoder(chunks)
+        keys = yield from Keyspace.restored(reader.items())
         if reader.header.format > WITHOUT_HISTORY:
             history = yield from reader.history(item_hash)
             leases = yield from reader.leases()
@@ -280,21 +286,21 @@ class KV:
         """Return the next page of changes, or None if there are none."""
         if watch.after >= self._revision:
             return None
-        found = kv_watch.news(self._keys, watch, self._revision)
+        found = kv_watch.changes_after(self._keys, watch, self._revision)
         is_complete = (
             found.through == self._revision and not watch.extra
         )  # else report even an empty rest
         return None if is_complete and not found.events else self._encoded(found)
 
-    def no_news(self) -> bytes:
+    def no_changes(self) -> bytes:
         """Return an empty page of changes that reaches the current revision."""
-        return self._encoded(kv_watch.News([], self._revision))
+        return self._encoded(kv_watch.ChangePage([], self._revision))
 
     def changed_keys(self, after: int) -> Iterator[bytes] | None:
         """Return the keys that changed after a revision."""
         return kv_watch.changed_keys(self._keys.history, after)
 
-    def _encoded(self, changes: kv_watch.News) -> bytes:
+    def _encoded(self, changes: kv_watch.ChangePage) -> bytes:
         fields = self._revision, changes.events, changes.through, changes.extra
         return encode_result((*fields, changes.previous) if changes.previous else fields)
 
@@ -344,7 +350,7 @@ class KV:
                 if any(isinstance(step, Put | Set) for step in steps_of(path)):
                     self._make_room(*steps_of(path))
                 check_steps(keys, path)
-                run = Run(keys, following, self._level)
+                run = TxnRunner(keys, following, self._level)
                 responses = run.run(path)
                 self._revision += run.changed
                 answer = path.succeeded, responses
@@ -468,19 +474,19 @@ class KV:
             raise CommandError(refusals.future_revision(revision, self._revision))
         if revision < history.compacted:
             raise CommandError(refusals.compacted(history.compacted))
-        view = Moment(history, revision)
+        view = RevisionView(history, revision)
         if isinstance(query, Get):
             item = view.item(query.key, self._keys.latest(query.key))
             return encode_result((self._revision, item and (query.key, *item[:5])))
         return encode_result((self._revision, *self._page_at(query, view)))
 
-    def _page_at(self, query: Range, view: Moment) -> tuple[list[Fields], int, bool, bytes]:
+    def _page_at(self, query: Range, view: RevisionView) -> tuple[list[Fields], int, bool, bytes]:
         """Return (items, count, more, rest) of a range. The page ends early to bound the work."""
         items: list[Fields] = []
         count = used_bytes = 0
         most = min(query.limit or MAX_PAGE_ITEMS, MAX_PAGE_ITEMS)
         for number, (key, item) in enumerate(self._keys.range_at(query.start, query.end, view)):
-            is_long = number >= MAX_PAST_KEYS or (number > 0 and view.steps >= MAX_PAST_STEPS)
+            is_long = number >= MAX_SCANNED_KEYS or (number > 0 and view.steps >= MAX_UNDO_STEPS)
             if is_long or len(items) >= most or used_bytes >= MAX_PAGE_BYTES:
                 return items, count, True, key
             if item is None:

@@ -44,7 +44,7 @@ from zraft.machine.kv.commands import (
     Txn,
 )
 from zraft.machine.kv.history import Item
-from zraft.machine.kv.keyspace import Keys
+from zraft.machine.kv.keyspace import Keyspace
 from zraft.machine.levels import WITH_HISTORY
 
 ALL_KEYS = 1 << 62
@@ -67,22 +67,22 @@ Fields = tuple[object, ...]
 """A result, or a part of one, as it is encoded."""
 
 
-class Path(NamedTuple):
+class Plan(NamedTuple):
     """The chosen branch of a transaction, with nested transactions resolved."""
 
     succeeded: bool
-    steps: list[Step | Path]
+    steps: list[Step | Plan]
 
 
-def choose(keys: Keys, txn: Txn) -> Path:
+def choose(keys: Keyspace, txn: Txn) -> Plan:
     """Evaluate the compares, and return the branches to run."""
     succeeded = all(_holds(keys, compare) for compare in txn.compares)
     branch = txn.then if succeeded else txn.otherwise
     steps = [choose(keys, part) if isinstance(part, Txn) else part for part in branch]
-    return Path(succeeded, steps)
+    return Plan(succeeded, steps)
 
 
-def check_compares(keys: Keys, txn: Txn) -> None:
+def check_compares(keys: Keyspace, txn: Txn) -> None:
     """Refuse compares of too many keys."""
     found = sum(keys.count(part.key, part.end) for part in _compares(txn) if part.end is not None)
     if found > MAX_COMPARED_KEYS:
@@ -96,7 +96,7 @@ def _compares(txn: Txn) -> Iterator[Compare]:
             yield from _compares(part)
 
 
-def _holds(keys: Keys, compare: Compare) -> bool:
+def _holds(keys: Keyspace, compare: Compare) -> bool:
     if compare.end is None:
         return _is_true(compare, keys.items.get(compare.key))
     found = [_is_true(compare, keys.items[key]) for key in keys.range(compare.key, compare.end)]
@@ -110,16 +110,16 @@ def _is_true(compare: Compare, item: Item | None) -> bool:
     return _RELATIONS[compare.relation](found, compare.operand)  # decoding paired the types
 
 
-def steps_of(path: Path) -> Iterator[Step]:
+def steps_of(path: Plan) -> Iterator[Step]:
     """Yield the operations to run, in order."""
     for step in path.steps:
-        if isinstance(step, Path):
+        if isinstance(step, Plan):
             yield from steps_of(step)
         else:
             yield step
 
 
-def check_steps(keys: Keys, path: Path) -> None:
+def check_steps(keys: Keyspace, path: Plan) -> None:
     """Refuse invalid operations and oversized results before anything changes."""
     steps = [*steps_of(path)]
     puts = {part.key: len(part.value or b"") for part in steps if isinstance(part, Put | Set)}
@@ -134,7 +134,7 @@ def check_steps(keys: Keys, path: Path) -> None:
         raise CommandError(refusals.gets_too_large(MAX_GETS_BYTES))
 
 
-def check_set(keys: Keys, part: Set) -> None:
+def check_set(keys: Keyspace, part: Set) -> None:
     """Refuse a put that keeps part of a missing key, or that names a missing lease."""
     if (part.value is None or part.lease is None) and part.key not in keys.items:
         raise CommandError(refusals.KEY_NOT_FOUND)
@@ -147,7 +147,7 @@ def no_lease() -> CommandError:
     return CommandError(refusals.LEASE_NOT_FOUND)
 
 
-def do_set(keys: Keys, part: Set, revision: int) -> Fields | None:
+def do_set(keys: Keyspace, part: Set, revision: int) -> Fields | None:
     """Set a key; return the replaced item if the put requests it."""
     old = keys.items.get(part.key)
     previous = item_of(keys, part.key) if part.previous else None
@@ -157,16 +157,16 @@ def do_set(keys: Keys, part: Set, revision: int) -> Fields | None:
     return previous
 
 
-def item_of(keys: Keys, key: bytes) -> Fields | None:
+def item_of(keys: Keyspace, key: bytes) -> Fields | None:
     """Return a key's item in the form of a result, or None."""
     item = keys.items.get(key)
     return None if item is None else (key, *item[:5])
 
 
-class Run:
+class TxnRunner:
     """Runs the operations of one transaction, at one revision and within its limits."""
 
-    def __init__(self, keys: Keys, revision: int, level: int) -> None:
+    def __init__(self, keys: Keyspace, revision: int, level: int) -> None:
         self.changed = False
         self._keys = keys
         self._revision = revision
@@ -175,10 +175,10 @@ class Run:
         self._left_keys = ALL_KEYS if level < WITH_HISTORY else MAX_DELETED_KEYS
         self._left_items = ALL_KEYS if level < WITH_HISTORY else MAX_TXN_ITEMS
 
-    def run(self, path: Path) -> list[Fields]:
+    def run(self, path: Plan) -> list[Fields]:
         """Do the steps in order; return their responses."""
         return [
-            (TXN, step.succeeded, self.run(step)) if isinstance(step, Path) else self._do(step)
+            (TXN, step.succeeded, self.run(step)) if isinstance(step, Plan) else self._do(step)
             for step in path.steps
         ]
 
@@ -223,7 +223,9 @@ class Run:
         return found
 
 
-def page(keys: Keys, query: Range, left_bytes: int) -> tuple[tuple[list[Fields], int, bool], int]:
+def page(
+    keys: Keyspace, query: Range, left_bytes: int
+) -> tuple[tuple[list[Fields], int, bool], int]:
     """Return (items, count, more) of a range, and how many bytes the items take.
 
     As long as any bytes are left, a page has at least one item, so that a reader makes progress.

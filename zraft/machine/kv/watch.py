@@ -23,12 +23,12 @@ from zraft.machine.kv.commands import (
     ITEM_OVERHEAD_BYTES,
     MAX_PAGE_BYTES,
     MAX_PAGE_ITEMS,
-    MAX_PAST_KEYS,
+    MAX_SCANNED_KEYS,
     Watch,
     in_range,
 )
-from zraft.machine.kv.history import VERSION, Chapter, History, Item, Moment
-from zraft.machine.kv.keyspace import Keys
+from zraft.machine.kv.history import VERSION, Block, History, Item, RevisionView
+from zraft.machine.kv.keyspace import Keyspace
 
 Event = tuple[bytes, bytes, int, int, int, int]
 """An item in the form of a result; with version 0, the key was deleted at `mod_revision`."""
@@ -38,7 +38,7 @@ class NoHistory(CommandError):
     """This replica is below level 4, and has no history. Another replica may have one."""
 
 
-class News(NamedTuple):
+class ChangePage(NamedTuple):
     """The changes up to revision `through`, and the first `extra` changes of the next one."""
 
     events: list[Event]
@@ -49,7 +49,7 @@ class News(NamedTuple):
 
 
 @runtime_checkable
-class Watched(Protocol):
+class Watchable(Protocol):
     """A state machine that reports its changes, so that a node can serve watches."""
 
     @property
@@ -65,7 +65,7 @@ class Watched(Protocol):
         """Return the next page of changes, or None; CommandError if they are compacted."""
         ...
 
-    def no_news(self) -> bytes:
+    def no_changes(self) -> bytes:
         """Return an empty page of changes that reaches the current revision."""
         ...
 
@@ -74,7 +74,7 @@ class Watched(Protocol):
         ...
 
 
-def news(keys: Keys, watch: Watch, revision: int) -> News:
+def changes_after(keys: Keyspace, watch: Watch, revision: int) -> ChangePage:
     """Return the next page of a range's changes; `revision` is the store's current one.
 
     A page comes from one block of the history. Blocks without a matching change are skipped.
@@ -86,7 +86,7 @@ def news(keys: Keys, watch: Watch, revision: int) -> News:
     if history is None:
         raise NoHistory(refusals.NO_HISTORY)
     if watch.after == 0 or watch.after >= revision:
-        return News([], revision)
+        return ChangePage([], revision)
     first = watch.after + 1
     if first < history.first(0):
         raise CommandError(refusals.compacted(history.first(0)))
@@ -96,7 +96,7 @@ def news(keys: Keys, watch: Watch, revision: int) -> News:
         block, is_last = history.blocks[position], position == len(history.blocks) - 1
         found = _matching(block, watch, begin)
         seen += len(block.changes) - begin
-        if found or is_last or seen >= MAX_PAST_KEYS:
+        if found or is_last or seen >= MAX_SCANNED_KEYS:
             break
         position, begin = position + 1, 0
     stop = len(block.changes)
@@ -111,8 +111,8 @@ def news(keys: Keys, watch: Watch, revision: int) -> News:
     if stop < len(block.changes):
         following = block.revisions[stop]
         extra = stop - bisect_left(block.revisions, following)
-        return News(events, following - 1, extra, previous)
-    return News(events, revision if is_last else history.first(position + 1) - 1, 0, previous)
+        return ChangePage(events, following - 1, extra, previous)
+    return ChangePage(events, revision if is_last else history.first(position + 1) - 1, 0, previous)
 
 
 def _replaced(key: bytes, old: Item | None) -> Event | None:
@@ -149,7 +149,7 @@ def following(watch: Watch, answer: bytes) -> Watch:
     return Watch(watch.start, watch.end, end.through, end.extra, watch.previous)
 
 
-def _matching(block: Chapter, watch: Watch, begin: int) -> list[int]:
+def _matching(block: Block, watch: Watch, begin: int) -> list[int]:
     """Return the positions of the first matching changes: at most a page of them, plus one."""
     changes, (start, end, *_) = block.changes, watch
     positions = range(begin, len(changes))
@@ -158,7 +158,7 @@ def _matching(block: Chapter, watch: Watch, begin: int) -> list[int]:
 
 
 def _events(
-    keys: Keys, history: History, block: Chapter, positions: list[int], stop: int
+    keys: Keyspace, history: History, block: Block, positions: list[int], stop: int
 ) -> list[Event]:
     """Return the events of the changes at some positions, which are all before `stop`."""
     if not positions:
@@ -166,7 +166,7 @@ def _events(
     # A key changes once in a revision, so the rest of the first one holds none of these keys.
     later = max(stop, bisect_right(block.revisions, block.revisions[positions[0]]))
     became: dict[bytes, Item | None] = dict(reversed(block.changes[later:]))
-    end = Moment(history, block.revisions[-1])
+    end = RevisionView(history, block.revisions[-1])
     events: list[Event] = []
     for position in reversed(positions):
         key, old = block.changes[position]
@@ -189,7 +189,7 @@ def changed_keys(history: History | None, after: int) -> Iterator[bytes] | None:
     return _keys_from(history.blocks[position:], begin)
 
 
-def _keys_from(blocks: list[Chapter], begin: int) -> Iterator[bytes]:
+def _keys_from(blocks: list[Block], begin: int) -> Iterator[bytes]:
     for block in blocks:
         for key, _ in islice(block.changes, begin, None):
             yield key

@@ -127,7 +127,7 @@ def describe_call(body: bytes) -> str | None:
     return f"{name}({', '.join(shown)})" if all(map(str.isidentifier, [name, *given])) else None
 
 
-def is_accident(error: Exception) -> bool:
+def is_unintended(error: Exception) -> bool:
     """Return whether an exception came from anywhere but a `raise` in the user's code."""
     trace = error.__traceback__
     if trace is None:  # a member of a group, which the user's code constructed
@@ -151,7 +151,7 @@ def _describe(error: Exception, is_replicated: bool, is_exact: bool, depth: int)
     """From level 5 on, the arguments of a group are its message and its described members."""
     classes = type(error).__mro__
     names = [kind.__name__ for kind in classes[: classes.index(Exception)]]
-    if is_replicated and is_accident(error) and type(error) is not KeyError:  # it holds the key
+    if is_replicated and is_unintended(error) and type(error) is not KeyError:  # it holds the key
         return names, [], {}
     arguments: list[Any] = [*map(_data, error.args)]
     attributes = {name: value for name, value in vars(error).items() if name[:1] != "_"}

@@ -25,7 +25,7 @@ from typing import (
 from zraft.errors import ConfigError
 from zraft.machine.base import Ctx
 from zraft.machine.objects.exact import ExactCodec
-from zraft.machine.objects.exact_views import Refusal
+from zraft.machine.objects.exact_views import CallAborted
 from zraft.machine.objects.fields import VIEWS, declared_in_class
 from zraft.machine.objects.values import Codec
 
@@ -202,7 +202,9 @@ class Override(Method[..., Any]):
     def bind(self, instance: Replicated, ctx: Ctx) -> Callable[..., Any]:
         """Return the attribute; Refusal if it does not fit."""
         if not self.fits:
-            raise Refusal("is overridden without its decorator, by something with other arguments")
+            raise CallAborted(
+                "is overridden without its decorator, by something with other arguments"
+            )
         member = self._member
         bound = member.__get__(instance, type(instance)) if hasattr(member, "__get__") else member
         return cast(Callable[..., Any], bound)

@@ -6,12 +6,12 @@ from collections.abc import ItemsView, Iterable, Iterator, KeysView, ValuesView
 from typing import Any, Self
 
 from zraft.machine.objects.exact import ExactSet
-from zraft.machine.objects.keys import Keys
+from zraft.machine.objects.keys import KeyFinder
 from zraft.machine.objects.values import MISFITS
 from zraft.machine.objects.views import DictView, Draft, ListView, SetView, View
 
 
-class Refusal(BaseException):
+class CallAborted(BaseException):
     """Aborts a call that did something that cannot be stored; the text is the reason.
 
     The plain object would have raised nothing, so the method's own handlers must not see this.
@@ -21,7 +21,7 @@ class Refusal(BaseException):
 class _Keyed(View):
     """The base class of the dict view and the set view."""
 
-    def __init__(self, draft: Draft, keys: Keys, field_name: str) -> None:
+    def __init__(self, draft: Draft, keys: KeyFinder, field_name: str) -> None:
         super().__init__(draft, keys)
         self._finder = keys
         self._field_name = field_name
@@ -49,8 +49,8 @@ class _Keyed(View):
             raise self._refusal() from misfit
         return row
 
-    def _refusal(self) -> Refusal:
-        return Refusal(f"put a key of the wrong type into {self._field_name}")
+    def _refusal(self) -> CallAborted:
+        return CallAborted(f"put a key of the wrong type into {self._field_name}")
 
 
 class _Keys(KeysView[Any]):

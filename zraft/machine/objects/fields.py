@@ -16,8 +16,13 @@ from msgspec.inspect import type_info
 
 from zraft.errors import ConfigError
 from zraft.machine.objects.exact import ExactCodec
-from zraft.machine.objects.exact_views import ExactDictView, ExactListView, ExactSetView, Refusal
-from zraft.machine.objects.keys import Keys
+from zraft.machine.objects.exact_views import (
+    CallAborted,
+    ExactDictView,
+    ExactListView,
+    ExactSetView,
+)
+from zraft.machine.objects.keys import KeyFinder
 from zraft.machine.objects.rows import Rows
 from zraft.machine.objects.sameness import type_of
 from zraft.machine.objects.values import MISFITS, SCALARS, Codec
@@ -78,7 +83,7 @@ class ExactField(Field):
     def __init__(self, legacy: Field, value: object) -> None:
         """Take a field that the earlier levels accept, and its initial value."""
         self.name, self.info, self.kind = legacy.name, legacy.info, legacy.kind
-        self._keys, self._values = Keys(ExactCodec(legacy._keys)), ExactCodec(legacy._values)
+        self._keys, self._values = KeyFinder(ExactCodec(legacy._keys)), ExactCodec(legacy._values)
         self._view = {
             dict: partial(ExactDictView, field_name=self.name),
             set: partial(ExactSetView, field_name=self.name),
@@ -88,7 +93,7 @@ class ExactField(Field):
         """Why the initial value would not come back as it is. `initial` is then converted."""
         try:
             _, self.initial = self.changes(Rows(), value)
-        except (*MISFITS, Refusal) as misfit:
+        except (*MISFITS, CallAborted) as misfit:
             self.initial, self.misfit = legacy.initial, misfit.__cause__ or misfit
 
     def prepare(self, rows: Rows) -> None:

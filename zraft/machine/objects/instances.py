@@ -8,7 +8,7 @@ from copy import deepcopy
 from typing import Any, get_type_hints
 
 from zraft.machine.objects.classes import Replicated
-from zraft.machine.objects.exact_views import Refusal
+from zraft.machine.objects.exact_views import CallAborted
 from zraft.machine.objects.values import MISFITS, to_bytes
 
 MAX_WATCHED_BYTES = 1024
@@ -58,7 +58,7 @@ def exact_lazy_class(kind: type, fields: Collection[str], load: Load) -> type:
 
     def refuse_to_delete(instance: object, name: str) -> None:
         if name in fields:
-            raise Refusal(f"deleted the field {name}")
+            raise CallAborted(f"deleted the field {name}")
         kind.__delattr__(instance, name)  # type: ignore[arg-type, call-arg]  # unbound
 
     def copy_of(name: str) -> object:

@@ -36,7 +36,7 @@ _ONE_SPELLING = (
 )
 
 
-class Keys:
+class KeyFinder:
     """Finds and names the rows of one key type."""
 
     def __init__(self, codec: ExactCodec) -> None:

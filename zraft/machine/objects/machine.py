@@ -28,7 +28,7 @@ import msgspec
 
 from zraft.errors import ConfigError, DecodeError, LevelError, VersionError
 from zraft.machine.apply import UNDONE, OnError
-from zraft.machine.base import CommandError, Ctx, Steps, at_once
+from zraft.machine.base import CommandError, Ctx, Steps, run_steps
 from zraft.machine.levels import FIRST, WITH_STRICT_OBJECTS, ClassVersion
 from zraft.machine.limits import QueryTimeout
 from zraft.machine.objects import calls
@@ -40,7 +40,7 @@ from zraft.machine.objects.classes import (
     methods_of,
     newest_version,
 )
-from zraft.machine.objects.exact_views import Refusal
+from zraft.machine.objects.exact_views import CallAborted
 from zraft.machine.objects.fields import ExactField, Field, fields_of, new_rows, write
 from zraft.machine.objects.initial import checksum, record_initial
 from zraft.machine.objects.instances import (
@@ -160,7 +160,7 @@ class ObjectMachine:
             raise CommandError("not a call that fits the replicated class") from None
         try:
             return self._run(CallState(ctx, version, is_exact), method, arguments, result_codec)
-        except Refusal as refusal:
+        except CallAborted as refusal:
             defect = CommandError(f"{UNDONE}{method.name} {refusal}")
             defect.__cause__ = refusal.__cause__
             self._report(ctx, defect.with_traceback(refusal.__traceback__))
@@ -174,13 +174,13 @@ class ObjectMachine:
         instance._zraft_call = state
         try:
             value = method.bind(instance, state.ctx)(**arguments)
-        except (Refusal, QueryTimeout):
+        except (CallAborted, QueryTimeout):
             raise
         except BaseException as error:  # it is the result of the call
             if method.writes and self._stops_node(error):
                 raise
             if not isinstance(error, Exception):  # raising it would end the caller's program
-                raise Refusal(f"raised {type(error).__name__}") from error
+                raise CallAborted(f"raised {type(error).__name__}") from error
             return self._raised(state.ctx, method, error)
         returned = self._returned(result, value)
         for field, rows, changed in self._changes(method, instance):
@@ -205,17 +205,19 @@ class ObjectMachine:
         except Exception as misfit:
             if not self._is_misfit(misfit):
                 raise
-            raise Refusal("returned a value of the wrong type") from misfit
+            raise CallAborted("returned a value of the wrong type") from misfit
         if len(result) > MAX_RESULT_BYTES:
-            raise Refusal(f"returned more than {MAX_RESULT_BYTES} bytes")
+            raise CallAborted(f"returned more than {MAX_RESULT_BYTES} bytes")
         return result
 
     def _raised(self, ctx: Ctx, method: AnyMethod, error: Exception) -> bytes:
-        if calls.is_accident(error):
+        if calls.is_unintended(error):
             self._report(ctx, error)
         result = calls.encode_error(error, is_replicated=method.writes, is_exact=self._is_exact)
         if self._is_exact and len(result) > MAX_RESULT_BYTES:
-            raise Refusal(f"raised {type(error).__name__} with more than {MAX_RESULT_BYTES} bytes")
+            raise CallAborted(
+                f"raised {type(error).__name__} with more than {MAX_RESULT_BYTES} bytes"
+            )
         return result
 
     def report_to(self, on_error: OnError | None) -> None:
@@ -240,7 +242,7 @@ class ObjectMachine:
     def _load(self, name: str) -> object:
         if name not in self._changed and name in self._recorded and self._recorded[name].is_refused:
             misfit = self._exact_fields[name].misfit
-            raise Refusal(f"read {name}, whose initial value has the wrong type") from misfit
+            raise CallAborted(f"read {name}, whose initial value has the wrong type") from misfit
         return self._fields[name].load(self._rows(name))
 
     def _changes(self, method: AnyMethod, instance: object) -> list[tuple[str, Rows, Changes]]:
@@ -251,17 +253,17 @@ class ObjectMachine:
                 is_shared = self._is_exact and name in self._shared
                 if is_shared and is_same(value, getattr(self.kind, name)):
                     continue
-                raise Refusal(f"set {name}, which is not a declared field")
+                raise CallAborted(f"set {name}, which is not a declared field")
             before = self._rows(name)
             try:
                 rows, changes = self._fields[name].changes(before, value)
             except Exception as misfit:
                 if not self._is_misfit(misfit):
                     raise
-                raise Refusal(f"put a value of the wrong type into {name}") from misfit
+                raise CallAborted(f"put a value of the wrong type into {name}") from misfit
             if changes or rows is not before:
                 if not method.writes:
-                    raise Refusal(f"is a query, but changed {name}")
+                    raise CallAborted(f"is a query, but changed {name}")
                 found.append((name, rows, changes))
         return found
 
@@ -348,7 +350,7 @@ class ObjectMachine:
 
     def restore(self, chunks: Iterable[bytes]) -> None:
         """Replace the state by a snapshot's. After an error the old state is unchanged."""
-        at_once(self.restore_in_steps(chunks))
+        run_steps(self.restore_in_steps(chunks))
 
     def restore_in_steps(self, chunks: Iterable[bytes]) -> Steps[list[object]]:
         """See `RestoresInSteps`."""

@@ -22,9 +22,9 @@ from zraft.core.transfer import TransferRefusal
 from zraft.errors import ControlError, NotLeader, ZraftError
 from zraft.events.writer import TraceMode
 from zraft.node.admin.faults import LinkFaults
-from zraft.node.admin.join import OWNER, Asker, Joining
-from zraft.node.admin.keys import KeyVerbs
-from zraft.node.admin.members import MemberVerbs
+from zraft.node.admin.join import OWNER, ControlCaller, JoinHandler
+from zraft.node.admin.keys import KeyHandler
+from zraft.node.admin.members import MemberHandler
 from zraft.node.server.server import Server
 from zraft.protocol.node import (
     Accepted,
@@ -59,10 +59,10 @@ from zraft.protocol.node import (
 from zraft.topology.addresses import Known, NodeAddress
 from zraft.topology.keys import Role
 from zraft.transport.bind import make_router
-from zraft.transport.gate import Trust
+from zraft.transport.gate import Credentials
 from zraft.transport.listeners import Listeners
 from zraft.transport.poller import Polled, Poller
-from zraft.transport.reports import Garbage
+from zraft.transport.reports import InvalidFrameCounter
 from zraft.transport.tcp import is_tcp, receive
 
 MAX_REQUESTS = 16  # per turn
@@ -77,9 +77,9 @@ class AdminHandlers(NamedTuple):
 
     status: Callable[[int], NodeStatus]
     """Builds the reply to `GetStatus`, given the loop's time."""
-    members: MemberVerbs
-    keys: KeyVerbs
-    join: Joining
+    members: MemberHandler
+    keys: KeyHandler
+    join: JoinHandler
     known: Callable[[], Known]
     move: Callable[[MemberId, str], bool] | None
     """Records a member's address and returns whether it changed; None with ipc."""
@@ -99,9 +99,9 @@ class Control:
         server: Server,
         faults: LinkFaults,
         member_id: Callable[[str], MemberId],
-        garbage: Garbage,
+        garbage: InvalidFrameCounter,
         watch: Callable[[TraceMode, int], None],
-        trust: Trust | None = None,
+        trust: Credentials | None = None,
     ) -> None:
         """Create the dispatcher; `bind` opens its sockets.
 
@@ -180,10 +180,10 @@ class Control:
                     raise
                 self._garbage.count("ctl", "unanswered")
 
-    def _caller(self, key: bytes) -> Asker:
+    def _caller(self, key: bytes) -> ControlCaller:
         """Return the caller with this key and its current role."""
         assert self._trust is not None, "the socket has keys"
-        return Asker(key, self._trust.access.role_of(key))
+        return ControlCaller(key, self._trust.access.role_of(key))
 
     def _check_role(self, request: NodeRequest, role: Role | None) -> None:
         """Raise ControlError unless this role is allowed to send the request."""
@@ -202,7 +202,7 @@ class Control:
             try_="on a host of the cluster: zraft key add NAME --role admin",
         )
 
-    def answer(self, body: bytes, now_ms: int, caller: Asker = OWNER) -> NodeReply:
+    def answer(self, body: bytes, now_ms: int, caller: ControlCaller = OWNER) -> NodeReply:
         """Return the reply to one request, even a malformed one."""
         try:
             request = self._decoder.decode(body)
@@ -216,7 +216,7 @@ class Control:
         except ZraftError as error:
             return _failure(error)
 
-    def _dispatch(self, request: NodeRequest, now_ms: int, caller: Asker) -> NodeReply:
+    def _dispatch(self, request: NodeRequest, now_ms: int, caller: ControlCaller) -> NodeReply:
         match request:
             case Whoami():
                 return self._whoami

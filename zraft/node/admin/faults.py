@@ -24,7 +24,7 @@ from zraft.core.model import MemberId
 from zraft.errors import ControlError
 from zraft.faults import crashpoints
 from zraft.faults.kinds import KINDS, check
-from zraft.faults.links import Cut, Fault, Links
+from zraft.faults.links import Cut, LinkFault, LinkFaultSet
 from zraft.protocol.node import CUTS, FaultRule
 
 ARM_AFTER_MS = 25
@@ -36,7 +36,7 @@ class LinkFaults:
 
     def __init__(
         self,
-        links: Links,
+        links: LinkFaultSet,
         emit: Callable[..., None],
         *,
         me: str,
@@ -49,7 +49,7 @@ class LinkFaults:
         self._me = me
         self._names = names
         self._allowed = allowed == "allowed"
-        self._held: dict[str, tuple[FaultRule, Fault]] = {}
+        self._held: dict[str, tuple[FaultRule, LinkFault]] = {}
         self._to_arm: tuple[str, int] | None = None  # a crash point, and when
 
     def isolate(self, peers: Sequence[MemberId], until_ms: int | None) -> None:
@@ -90,7 +90,7 @@ class LinkFaults:
             self._put(rule)
         return {fault_id: fault.hits for fault_id, (_, fault) in self._held.items()}
 
-    def rule_of(self, fault: Fault) -> FaultRule | None:
+    def rule_of(self, fault: LinkFault) -> FaultRule | None:
         """Return the supervisor's description of a fault, or None if it is not the supervisor's."""
         held = self._held.get(fault.fault_id)
         return held[0] if held is not None and held[1] is fault else None
@@ -127,7 +127,7 @@ class LinkFaults:
             self._held[rule.id] = (rule, self._links.add(fault))
             self._emit("fault.injected", **fault.facts(self._name))
 
-    def _make(self, rule: FaultRule, until_ms: int | None) -> Fault | None:
+    def _make(self, rule: FaultRule, until_ms: int | None) -> LinkFault | None:
         """Return this node's part of a fault, or None if it has none."""
         to = self._ids(to for from_, to in rule.links if from_ == self._me)
         from_ = self._ids(from_ for from_, to in rule.links if to == self._me)

@@ -18,8 +18,8 @@ import msgspec
 from zraft.core.model import ChangeKind, MemberChange, MemberId, MemberInfo
 from zraft.core.raft import Raft
 from zraft.errors import ControlError, MembershipRefused
-from zraft.node.admin.keys import KeyVerbs, key_in
-from zraft.node.admin.members import MemberVerbs, id_in
+from zraft.node.admin.keys import KeyHandler, parse_key_hex
+from zraft.node.admin.members import MemberHandler, parse_member_id
 from zraft.protocol.node import Accepted, ChangeHostKey, Join, JoinReply
 from zraft.topology.addresses import NodeAddress
 from zraft.topology.keys import Role
@@ -29,25 +29,25 @@ LOST_MS = 10_000
 """How long a member must be silent before an invitation may replace it; a restart is faster."""
 
 
-class Asker(NamedTuple):
+class ControlCaller(NamedTuple):
     """The sender of a control request: its key and role. The local owner, on ipc, has no key."""
 
     key: bytes = b""
     role: Role | None = Role.HOST  # None: the key was revoked
 
 
-OWNER = Asker()
+OWNER = ControlCaller()
 
 
-class Joining:
+class JoinHandler:
     """Handles `Join` and `ChangeHostKey`. Called between turns, when no Ready is outstanding."""
 
-    def __init__(self, raft: Raft, members: MemberVerbs, keys: KeyVerbs) -> None:
+    def __init__(self, raft: Raft, members: MemberHandler, keys: KeyHandler) -> None:
         self._raft = raft
         self._members = members
         self._keys = keys
 
-    def join(self, request: Join, caller: Asker, now_ms: int) -> JoinReply:
+    def join(self, request: Join, caller: ControlCaller, now_ms: int) -> JoinReply:
         """Add the node as a learner that is promoted once it has caught up.
 
         It is idempotent: the reply is the same once the newest configuration has the member id.
@@ -58,10 +58,10 @@ class Joining:
             MembershipRefused: the change is refused; `passes` is set if a retry may succeed.
         """
         member = MemberInfo(
-            id_in(request.member_id),
+            parse_member_id(request.member_id),
             check_node_name(request.name) if request.name else "",
             str(NodeAddress.parse(request.address)),
-            key_in(request.key),
+            parse_key_hex(request.key),
         )
         self._keys.check_ready()
         known = {info.member_id: info for info in self._raft.configuration.members}
@@ -85,7 +85,9 @@ class Joining:
         self._members.begin(steps, now_ms)
         return self._reply(name)
 
-    def change_host_key(self, request: ChangeHostKey, caller: Asker, now_ms: int) -> Accepted:
+    def change_host_key(
+        self, request: ChangeHostKey, caller: ControlCaller, now_ms: int
+    ) -> Accepted:
         """Give the members of a host another key.
 
         Raises:
@@ -93,7 +95,7 @@ class Joining:
             NotLeader: another node leads.
             MembershipRefused: the change is refused; `passes` is set if a retry may succeed.
         """
-        old, new = key_in(request.old), key_in(request.new)
+        old, new = parse_key_hex(request.old), parse_key_hex(request.new)
         self._keys.check_ready()
         configuration = self._raft.configuration
         theirs = [info for info in configuration.members if info.key == old]
@@ -119,7 +121,7 @@ class Joining:
     def _reply(self, name: str) -> JoinReply:
         return JoinReply(name, self._raft.configuration.index, self._raft.term)
 
-    def _replaced(self, name: str, caller: Asker, now_ms: int) -> MemberId | None:
+    def _replaced(self, name: str, caller: ControlCaller, now_ms: int) -> MemberId | None:
         """Return the member to replace. An invitation cannot replace a responsive member."""
         if not name:
             return None

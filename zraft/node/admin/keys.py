@@ -28,7 +28,7 @@ Followers have no other source of log time, and a new leader resumes from the la
 """
 
 
-class KeyVerbs:
+class KeyHandler:
     """Handles `ChangeKeys` and counts invitations. Called when no Ready is outstanding."""
 
     def __init__(self, raft: Raft, replica: Replica, host_of: Callable[[bytes], str]) -> None:
@@ -48,11 +48,13 @@ class KeyVerbs:
             MembershipRefused: temporarily refused; retry.
         """
         changes: list[KeyChange] = [
-            AddKey(key_in(new.key), new.role.encode(), new.label.encode(), new.for_ms, new.uses)
+            AddKey(
+                parse_key_hex(new.key), new.role.encode(), new.label.encode(), new.for_ms, new.uses
+            )
             for new in request.add
         ]
         for text in request.revoke:
-            key = key_in(text)
+            key = parse_key_hex(text)
             if host := self._host_of(key):
                 raise ControlError(
                     f"{text[:8]}… is the key of {host}'s host",
@@ -79,7 +81,9 @@ class KeyVerbs:
         grant = self._replica.keys.find(invitation)
         if grant is not None and grant.uses and host_key not in grant.used_by:
             self._last = self._propose([use], now_ms)
-            raise not_now("the invitation is being counted", "its use must be committed first")
+            raise temporary_refusal(
+                "the invitation is being counted", "its use must be committed first"
+            )
         self._check(use, now_ms)
 
     def check_ready(self) -> None:
@@ -97,15 +101,19 @@ class KeyVerbs:
                 try_="zraft cluster status",
             )
         if not raft.takes_proposals or replica.applied.term != raft.term:
-            raise not_now("the leader is changing", "the next leader will accept the change")
+            raise temporary_refusal(
+                "the leader is changing", "the next leader will accept the change"
+            )
         check_level(replica)
         if self._last.term == raft.term and self._last.index > replica.applied.index:
-            raise not_now("another change of the keys is in progress", "there is one at a time")
+            raise temporary_refusal(
+                "another change of the keys is in progress", "there is one at a time"
+            )
 
     def on_turn(self, now_ms: int) -> None:
         """Advance log time with an empty entry every `TICK_MS` while a key has an expiry."""
         keys, raft = self._replica.keys, self._raft
-        if not keys.has_ends or not raft.takes_proposals or not raft.can_serve_reads:
+        if not keys.has_expiries or not raft.takes_proposals or not raft.can_serve_reads:
             return
         log_time_ms = raft.log_time_ms(now_ms)
         if log_time_ms - max(self._replica.applied.log_time_ms, self._ticked_ms) >= TICK_MS:
@@ -138,13 +146,13 @@ class KeyVerbs:
 def check_level(replica: Replica) -> None:
     """Raise MembershipRefused if the cluster's level does not support addresses and keys yet."""
     if replica.level.number < WITH_KEYS:
-        raise not_now(
+        raise temporary_refusal(
             f"the cluster runs at level {replica.level.number}, keys need level {WITH_KEYS}",
             "it rises once every member answers and runs zraft 0.3.0 or newer",
         )
 
 
-def key_in(text: str) -> bytes:
+def parse_key_hex(text: str) -> bytes:
     """Parse a public key from hex digits; ControlError if it is malformed."""
     try:
         key = bytes.fromhex(text)
@@ -155,7 +163,7 @@ def key_in(text: str) -> bytes:
     return key
 
 
-def not_now(what: str, why: str) -> MembershipRefused:
+def temporary_refusal(what: str, why: str) -> MembershipRefused:
     """Return a refusal that is temporary, so that the caller retries."""
     error = MembershipRefused(what, why=why, try_="try again in a moment")
     error.passes = True

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import assert_never
 
-from zraft.core.configuration import ChangeRefused, Refusal
+from zraft.core.configuration import ChangeRefusal, ChangeRefused
 from zraft.core.model import NOBODY, ChangeKind, EntryId, MemberChange, MemberId, MemberInfo
 from zraft.core.raft import Raft
 from zraft.errors import ControlError, MembershipRefused, NotLeader
 from zraft.machine.replica import Replica
-from zraft.node.admin.keys import check_level, key_in
+from zraft.node.admin.keys import check_level, parse_key_hex
 from zraft.node.discovery.address_book import AddressBook
 from zraft.protocol.node import Accepted, ChangeMembers, ChangeSpec
 from zraft.topology.addresses import NodeAddress
@@ -22,12 +22,17 @@ KINDS = {
     "demote": ChangeKind.DEMOTE,
     "remove": ChangeKind.REMOVE,
 }
-_TEMPORARY = (Refusal.NO_OWN_COMMIT, Refusal.TRANSFER, Refusal.IN_FLIGHT, Refusal.NOT_CAUGHT_UP)
+_TEMPORARY = (
+    ChangeRefusal.NO_OWN_COMMIT,
+    ChangeRefusal.TRANSFER,
+    ChangeRefusal.IN_FLIGHT,
+    ChangeRefusal.NOT_CAUGHT_UP,
+)
 _ADDING = (ChangeKind.ADD, ChangeKind.ADD_LEARNER)
 _STATUS = "zraft cluster status"
 
 
-class MemberVerbs:
+class MemberHandler:
     """Handles `ChangeMembers`. Called between turns, when no Ready is outstanding."""
 
     def __init__(self, raft: Raft, replica: Replica, book: AddressBook) -> None:
@@ -43,7 +48,7 @@ class MemberVerbs:
             NotLeader: another node leads.
             MembershipRefused: refused, temporarily or permanently; nothing changed.
         """
-        self._book.look_again(now_ms)
+        self._book.reload_cluster_file(now_ms)
         begun = self.begin([self._to_change(spec) for spec in request.changes], now_ms)
         done = ", ".join(f"{spec.kind} {spec.name}" for spec in request.changes)
         return Accepted(index=begun.index, term=begun.term, message=f"{done}: begun")
@@ -59,13 +64,13 @@ class MemberVerbs:
 
     def _to_change(self, spec: ChangeSpec) -> MemberChange:
         kind = KINDS[spec.kind]
-        member = id_in(spec.member_id) if spec.member_id else self._book.id_of(spec.name)
+        member = parse_member_id(spec.member_id) if spec.member_id else self._book.id_of(spec.name)
         if member is None:
             raise ControlError(f'no node "{spec.name}"', try_="zraft node list")
         if kind not in _ADDING:
             return MemberChange(kind, MemberInfo(member, ""))
         address = str(NodeAddress.parse(spec.address)) if spec.address else ""
-        key = key_in(spec.key) if spec.key else b""
+        key = parse_key_hex(spec.key) if spec.key else b""
         if bool(address) != bool(key):
             raise ControlError(
                 f"{spec.name} has an address or a key, but not both",
@@ -76,14 +81,14 @@ class MemberVerbs:
     def _to_error(self, refused: ChangeRefused) -> ControlError | MembershipRefused:
         who = "" if refused.member == NOBODY else self._book.name_of(refused.member)
         what, why, try_ = _describe(refused.reason, who)
-        if refused.reason is Refusal.NOT_LEADER:
+        if refused.reason is ChangeRefusal.NOT_LEADER:
             return NotLeader(what, why=why, try_=try_)
         error = MembershipRefused(what, why=why, try_=try_)
         error.passes = refused.reason in _TEMPORARY
         return error
 
 
-def id_in(text: str) -> MemberId:
+def parse_member_id(text: str) -> MemberId:
     """Parse a member id from 16 hex digits; ControlError if it is malformed."""
     try:
         member = int(text, 16)
@@ -94,44 +99,44 @@ def id_in(text: str) -> MemberId:
     return member
 
 
-def _describe(reason: Refusal, who: str) -> tuple[str, str, str]:
+def _describe(reason: ChangeRefusal, who: str) -> tuple[str, str, str]:
     """Return the `what`, `why` and `try_` of the error for a refusal."""
     later = "wait until it is committed, then try again"
     match reason:
-        case Refusal.NOT_LEADER:
+        case ChangeRefusal.NOT_LEADER:
             return "this node does not lead", "only a leader changes the membership", _STATUS
-        case Refusal.TRANSFER:
+        case ChangeRefusal.TRANSFER:
             return "leadership is being transferred", "ask the next leader", "try again"
-        case Refusal.NO_OWN_COMMIT:
+        case ChangeRefusal.NO_OWN_COMMIT:
             why = "this leader has not committed an entry of its own term yet (Raft §6)"
             return "too early for a change of membership", why, "try again in a moment"
-        case Refusal.IN_FLIGHT:
+        case ChangeRefusal.IN_FLIGHT:
             why = "a cluster makes one change of membership at a time (Raft §6)"
             return "another change is in progress", why, later
-        case Refusal.NOTHING:
+        case ChangeRefusal.NOTHING:
             return "an empty change", "it has no steps", "name a node"
-        case Refusal.TWICE:
+        case ChangeRefusal.TWICE:
             return (
                 f"{who} is in two steps of one change",
                 "use one step each",
                 "make two separate changes",
             )
-        case Refusal.UNKNOWN_MEMBER:
+        case ChangeRefusal.UNKNOWN_MEMBER:
             return f"{who} is not a member", "the newest configuration lacks it", _STATUS
-        case Refusal.ALREADY_SO:
+        case ChangeRefusal.ALREADY_SO:
             return f"{who} is that already", "the change would change nothing", _STATUS
-        case Refusal.NAME_TAKEN:
+        case ChangeRefusal.NAME_TAKEN:
             return f"another member has the name of {who}", "names are unique", "use another"
-        case Refusal.NO_VOTER_LEFT:
+        case ChangeRefusal.NO_VOTER_LEFT:
             return "no voter would be left", "a cluster needs one", "zraft cluster down"
-        case Refusal.NOT_CAUGHT_UP:
+        case ChangeRefusal.NOT_CAUGHT_UP:
             why = "it lacks the newest entries, and a slow voter costs availability"
             return (
                 f"{who} has not caught up",
                 why,
                 "wait, or add it so that it is promoted automatically",
             )
-        case Refusal.TOO_MANY:
+        case ChangeRefusal.TOO_MANY:
             return "too many members", "a configuration has a limit", "remove some first"
         case _:
             assert_never(reason)

@@ -17,7 +17,7 @@ from zraft import clock
 from zraft.core.model import NOBODY, MemberId, Role
 from zraft.core.raft import Raft
 from zraft.core.state import FAR_MS
-from zraft.faults.links import Fault
+from zraft.faults.links import LinkFault
 from zraft.machine.kv.store import KV
 from zraft.node.server.server import Server
 from zraft.protocol.client import STALENESS_UNKNOWN_MS
@@ -26,7 +26,7 @@ from zraft.storage.base import StorageStats
 from zraft.transport.peers import PeerSockets
 
 
-class Counted(Protocol):
+class CounterSource(Protocol):
     """An object with counters, under dotted names that no other object uses."""
 
     def counters(self) -> Mapping[str, int]: ...
@@ -40,10 +40,10 @@ class StatusSources:
     server: Server
     store: KV | None  # None for another machine
     peers: PeerSockets
-    faults: Callable[[], list[Fault]]
-    rule_of: Callable[[Fault], FaultRule | None]
+    faults: Callable[[], list[LinkFault]]
+    rule_of: Callable[[LinkFault], FaultRule | None]
     storage_stats: Callable[[], StorageStats]
-    counters: Sequence[Counted]
+    counters: Sequence[CounterSource]
     dropped_lines: Callable[[], int]
     name_of: Callable[[MemberId], str]
     started_ms: int
@@ -174,7 +174,7 @@ def _peer_status(sources: StatusSources, peer: MemberId, now_ms: int) -> PeerSta
     )
 
 
-def _fault_status(sources: StatusSources, fault: Fault, now_ms: int) -> FaultStatus:
+def _fault_status(sources: StatusSources, fault: LinkFault, now_ms: int) -> FaultStatus:
     return FaultStatus(
         kind=fault.kind,
         peers=sorted(sources.name_of(peer) for peer in fault.peers),

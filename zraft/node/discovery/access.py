@@ -13,7 +13,7 @@ from collections.abc import Callable
 
 from zraft.core.model import MemberId
 from zraft.machine.replica import Replica
-from zraft.node.discovery.member_table import Whereabouts
+from zraft.node.discovery.member_table import MemberTable
 from zraft.topology.addresses import Known, KnownKey
 from zraft.topology.keys import Role
 
@@ -23,11 +23,11 @@ def ignore(_key: bytes) -> None:
 
 
 class NodeAccess:
-    """A node's implementation of `Access`. It calls `on_stranger` for a key without a role."""
+    """A node's implementation of `Access`. It calls `on_unknown_peer` for a key without a role."""
 
-    def __init__(self, host_key: bytes, where: Whereabouts, known: Known | None) -> None:
+    def __init__(self, host_key: bytes, where: MemberTable, known: Known | None) -> None:
         """`host_key`: this host's public key, which the local command line uses as well."""
-        self.on_stranger: Callable[[bytes], None] = ignore
+        self.on_unknown_peer: Callable[[bytes], None] = ignore
         self._host_key = host_key
         self._where = where
         self._known = known
@@ -49,7 +49,7 @@ class NodeAccess:
             return None
         role = self._role_of(key)
         if role is None:
-            self.on_stranger(key)
+            self.on_unknown_peer(key)
         return role
 
     def _role_of(self, key: bytes) -> Role | None:

@@ -25,24 +25,24 @@ from zraft.core.membership import committed_configuration, is_member
 from zraft.core.model import Configuration, MemberId, MemberInfo
 from zraft.core.raft import Raft
 from zraft.errors import ControlError, NotRunning, StorageError
-from zraft.node.discovery.gossip import Moves
-from zraft.node.discovery.member_table import Whereabouts
+from zraft.node.discovery.gossip import Gossip
+from zraft.node.discovery.member_table import MemberTable
 from zraft.protocol.wire import Here
 from zraft.topology.addresses import EndpointKind, Known, NodeAddress
-from zraft.topology.hostnames import is_name
+from zraft.topology.hostnames import is_hostname
 from zraft.topology.paths import ClusterFile, read_cluster_file
 from zraft.transport.bulk import BulkSockets
 from zraft.transport.peers import PeerSockets
 
-LOOK_MS = 200
+RELOAD_MS = 200
 """The minimum interval between reloads of the cluster file caused by unknown members."""
-NUMBERS_MS = 500
+RESOLVE_MS = 500
 """How often to reload the IP addresses of other hosts' names."""
 LINGER_ELECTIONS = 4
 """For how many election timeouts the lane to a removed member stays open, to inform it."""
 
 
-def members_here(cluster: ClusterFile) -> list[MemberInfo]:
+def local_members(cluster: ClusterFile) -> list[MemberInfo]:
     """Return the nodes of this host, with their addresses and its key if they have some."""
     has_addresses, key = cluster.transport == "tcp", bytes.fromhex(cluster.key)
     return [
@@ -83,8 +83,8 @@ class AddressBook:
         """
         self.cluster = cluster
         self.names = names
-        self.where = Whereabouts(members_here(cluster), known)
-        self.moves: Moves | None = None
+        self.where = MemberTable(local_members(cluster), known)
+        self.moves: Gossip | None = None
         """Exchanges addresses and member lists with peers; None with ipc."""
         self._directory = directory
         self._read_numbers = read_numbers
@@ -121,7 +121,7 @@ class AddressBook:
                 address = NodeAddress.parse(info.address).at(self._ips)
             except ControlError:  # none is known yet, or `known.json` was damaged
                 return None
-            return None if is_name(address.host) else address.endpoint(kind, info.key.hex())
+            return None if is_hostname(address.host) else address.endpoint(kind, info.key.hex())
         name = self.names.get(member)
         return self.cluster.endpoint(name, kind) if name in self.cluster.names else None
 
@@ -136,9 +136,9 @@ class AddressBook:
                 return member
         return self.cluster.member_id(name) if name in self.cluster.names else None
 
-    def look_again(self, now_ms: int) -> None:
+    def reload_cluster_file(self, now_ms: int) -> None:
         """Reload the cluster file, at most every 200 ms; ignore it if it is unreadable."""
-        if self._reloaded_ms is not None and now_ms - self._reloaded_ms < LOOK_MS:
+        if self._reloaded_ms is not None and now_ms - self._reloaded_ms < RELOAD_MS:
             return
         self._reloaded_ms = now_ms
         try:
@@ -146,7 +146,7 @@ class AddressBook:
         except (NotRunning, StorageError):
             return
         self.cluster = cluster
-        self.where.settle(members_here(cluster))
+        self.where.settle(local_members(cluster))
         for record in cluster.members:
             self.names[int(record.member_id, 16)] = record.name
 
@@ -162,7 +162,7 @@ class AddressBook:
             self._learn_names(configuration, now_ms)
             self._prune_ms = now_ms + self._linger_ms
         if now_ms >= self._resolve_ms:
-            self._resolve_ms = now_ms + NUMBERS_MS
+            self._resolve_ms = now_ms + RESOLVE_MS
             self._reload_ips()
         if self.where.members is not self._reached:
             self._reach(self.where.members)
@@ -197,7 +197,7 @@ class AddressBook:
         known = self.cluster.names
         if any(self.names.get(member) not in known for member in configuration.everybody):
             self._reloaded_ms = None  # a real change, not an unknown member's message
-            self.look_again(now_ms)
+            self.reload_cluster_file(now_ms)
 
     def _connect(self, member: MemberId) -> None:
         if self._lanes.has_peer(member):
@@ -228,7 +228,7 @@ class AddressBook:
             if not self._lanes.has_peer(member):
                 self._connect(member)
                 self._prune_ms = now_ms + self._linger_ms
-            if self._lanes.rejections.tell_removed(member, index, now_ms):
+            if self._lanes.rejections.reject_removed(member, index, now_ms):
                 self._to_notify.remove(member)
                 del self.where.former[member]
 
@@ -237,15 +237,15 @@ class AddressBook:
     def on_unknown(self, member: MemberId, now_ms: int) -> None:
         """Look up a member that sent a frame of this cluster but has no lane."""
         if member not in self.names:
-            self.look_again(now_ms)
+            self.reload_cluster_file(now_ms)
         self._connect(member)
         if self.moves is not None:
-            self.moves.on_stranger()
+            self.moves.on_unknown_peer()
 
-    def on_stranger(self, key: bytes) -> None:
+    def on_unknown_peer(self, key: bytes) -> None:
         """Handle a connection whose key has no role: a removed member, or one not yet known."""
         if self.moves is not None:
-            self.moves.on_stranger()
+            self.moves.on_unknown_peer()
         former = {member for member, info in self.where.former.items() if info.key == key}
         if self._raft.configuration.index <= self._raft.commit_index:
             self._to_notify |= former
@@ -268,7 +268,7 @@ class AddressBook:
         if is_member(configuration, member) or configuration.is_joint:
             return
         if 0 < configuration.index <= self._raft.commit_index:
-            self._lanes.rejections.tell_removed(member, configuration.index, now_ms)
+            self._lanes.rejections.reject_removed(member, configuration.index, now_ms)
 
     def on_told_removed(self, index: int, now_ms: int) -> None:
         """Handle a notice that the committed configuration at `index` removed this node."""

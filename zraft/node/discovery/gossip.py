@@ -14,7 +14,7 @@ from zraft.core.raft import Raft
 from zraft.errors import ControlError, DecodeError
 from zraft.machine.levels import WITH_KEYS
 from zraft.machine.replica import Replica
-from zraft.node.discovery.member_table import Whereabouts
+from zraft.node.discovery.member_table import MemberTable
 from zraft.protocol.entries import decode_configuration, encode_configuration
 from zraft.protocol.wire import Here
 from zraft.topology.addresses import NodeAddress
@@ -27,17 +27,17 @@ CORRECT_MS = 100
 """The minimum interval between attempts to update addresses; one change runs at a time."""
 
 
-class Tell(Protocol):
+class SendHere(Protocol):
     """Sends a `Here`. Returns False if the connection is not ready yet, so the caller retries."""
 
     def __call__(self, here: Here, now_ms: int, /) -> bool: ...
 
 
-class Moves:
+class Gossip:
     """Exchanges `Here` messages and updates the member table, which `AddressBook` follows."""
 
     def __init__(
-        self, raft: Raft, replica: Replica, where: Whereabouts, *, address: str, tell: Tell
+        self, raft: Raft, replica: Replica, where: MemberTable, *, address: str, tell: SendHere
     ) -> None:
         """`address` is this node's own."""
         self._raft = raft
@@ -56,7 +56,7 @@ class Moves:
         if not self._send_here(peer, now_ms):
             self._to_greet.add(peer)
 
-    def on_stranger(self) -> None:
+    def on_unknown_peer(self) -> None:
         """Record contact from an unknown peer: this node's member list may be out of date."""
         self._may_be_outdated = True
 

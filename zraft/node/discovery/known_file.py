@@ -15,7 +15,7 @@ import msgspec
 from zraft.core.model import MemberId, MemberInfo
 from zraft.machine.replica import Replica
 from zraft.node.discovery.access import NodeAccess
-from zraft.node.discovery.member_table import Whereabouts
+from zraft.node.discovery.member_table import MemberTable
 from zraft.topology.addresses import KNOWN_FILE, Known, read_known
 
 
@@ -27,7 +27,7 @@ class KnownFile:
         directory: Path,
         cluster_id: str,
         *,
-        where: Whereabouts,
+        where: MemberTable,
         replica: Replica,
         access: NodeAccess | None,
     ) -> None:

@@ -53,7 +53,7 @@ class _Move(NamedTuple):
     before: str
 
 
-class Whereabouts:
+class MemberTable:
     """The newest known name, address and host key of every possible member."""
 
     def __init__(self, local: Sequence[MemberInfo], known: Known | None = None) -> None:

@@ -27,7 +27,7 @@ _FORBIDDEN = int(Flag.FORBIDDEN)
 _WRITE, _LEASE, _STALE = int(Consistency.WRITE), int(Consistency.LEASE), int(Consistency.STALE)
 
 
-class Refusal(NamedTuple):
+class AdmissionRefusal(NamedTuple):
     """Why a request is not admitted. The request had no effect."""
 
     code: Code
@@ -63,7 +63,7 @@ class Admission:
 
     def refusal(
         self, request: Request, *, uncommitted_bytes: int, waited_ms: int
-    ) -> Refusal | None:
+    ) -> AdmissionRefusal | None:
         """Return why a request is refused, or None to admit it.
 
         Args:
@@ -72,23 +72,23 @@ class Admission:
         """
         limits = self._limits
         if request.flags & _FORBIDDEN:
-            return Refusal(Code.UNSUPPORTED, ONLY_READS)
+            return AdmissionRefusal(Code.UNSUPPORTED, ONLY_READS)
         if len(request.body) > limits.max_request_bytes:
             why = f"a request has at most {limits.max_request_bytes} bytes"
-            return Refusal(Code.TOO_LARGE, why)
+            return AdmissionRefusal(Code.TOO_LARGE, why)
         if request.session or request.flags & _SESSION:
             why = _session_error(request)
             if why:
-                return Refusal(Code.INVALID, why)
+                return AdmissionRefusal(Code.INVALID, why)
         if request.consistency == _STALE and not request.max_staleness_ms:
             return None
         if request.consistency > _STALE:
             why = f"this node does not know the consistency {request.consistency}"
-            return Refusal(Code.UNSUPPORTED, why)
+            return AdmissionRefusal(Code.UNSUPPORTED, why)
         if request.consistency == _LEASE and not limits.lease_reads:
-            return Refusal(Code.UNSUPPORTED, LEASES_OFF)
+            return AdmissionRefusal(Code.UNSUPPORTED, LEASES_OFF)
         if self.stopping:
-            return Refusal(Code.NOT_LEADER, "the node is stopping")
+            return AdmissionRefusal(Code.NOT_LEADER, "the node is stopping")
         full = ""
         if self.waiting >= limits.max_waiting_requests:
             full = f"{self.waiting} requests wait"
@@ -99,7 +99,9 @@ class Admission:
             if of_session >= limits.max_session_requests:
                 full = f"{of_session} requests of this session wait"
         if full:
-            return Refusal(Code.BUSY, full, min(MAX_DELAY_MS, max(MIN_DELAY_MS, waited_ms)))
+            return AdmissionRefusal(
+                Code.BUSY, full, min(MAX_DELAY_MS, max(MIN_DELAY_MS, waited_ms))
+            )
         return None
 
 

@@ -39,7 +39,7 @@ from zraft.core.model import NOBODY, Configuration, MemberId, Reason, quorum_siz
 from zraft.core.raft import Raft
 from zraft.core.state import FAR_MS
 from zraft.errors import DivergedError
-from zraft.events.spec import Report
+from zraft.events.spec import EventReporter
 from zraft.machine.digests import DigestHistory
 from zraft.transport.base import Peers
 
@@ -49,7 +49,7 @@ PAGE_WAIT_MS = 500  # for the page that a diverged leader requested
 MAX_OPEN = 8  # checkpoints that a leader compares at the same time; it drops older ones
 
 
-class View(NamedTuple):
+class CoreView(NamedTuple):
     """The core's term, leader and configuration at the end of a turn."""
 
     term: int
@@ -66,11 +66,16 @@ class _PageRequest(NamedTuple):
     until_ms: int
 
 
-class DigestWatch:
+class DigestChecker:
     """Reports this node's digests and, while it is the leader, compares those of all members."""
 
     def __init__(
-        self, me: MemberId, history: DigestHistory, report: Report, *, interval: int = INTERVAL
+        self,
+        me: MemberId,
+        history: DigestHistory,
+        report: EventReporter,
+        *,
+        interval: int = INTERVAL,
     ) -> None:
         """`history` is that of this node's replica."""
         self.interval = interval
@@ -137,7 +142,7 @@ class DigestWatch:
             return self._page_request.until_ms
         return min(self._since_ms.values()) + WAIT_MS if self._since_ms else FAR_MS
 
-    def flush(self, view: View, *, now_ms: int) -> list[StateDigest]:
+    def flush(self, view: CoreView, *, now_ms: int) -> list[StateDigest]:
         """Return what to send; compare the digests, if this node leads.
 
         Raises:
@@ -172,7 +177,7 @@ class DigestWatch:
         outgoing, self._outgoing = self._outgoing, []
         return outgoing
 
-    def _tell(self, view: View) -> None:
+    def _tell(self, view: CoreView) -> None:
         digest = self._history.at(self._latest)
         if digest is not None:
             self._outgoing.append(
@@ -188,7 +193,7 @@ class DigestWatch:
                 )
             )
 
-    def _compare(self, index: int, view: View, now_ms: int) -> None:
+    def _compare(self, index: int, view: CoreView, now_ms: int) -> None:
         """Compare the digests at a checkpoint, which stays open until it is decided."""
         mine = self._history.at(index)
         if mine is None:
@@ -220,7 +225,7 @@ class DigestWatch:
         index: int,
         right: Sequence[MemberId],
         groups: dict[int, list[MemberId]],
-        view: View,
+        view: CoreView,
         now_ms: int,
     ) -> None:
         digest = next(value for value, group in groups.items() if group is right)
@@ -266,7 +271,7 @@ def _is_majority(members: Collection[MemberId], configuration: Configuration) ->
 
 
 def compare_states(
-    watch: DigestWatch, raft: Raft, peers: Peers, *, applied_index: int, now_ms: int
+    watch: DigestChecker, raft: Raft, peers: Peers, *, applied_index: int, now_ms: int
 ) -> None:
     """Exchange and compare digests at the end of a turn. A diverged leader steps down.
 
@@ -276,7 +281,7 @@ def compare_states(
     st = raft.state
     if applied_index < watch.next_index and watch.idle_for == (st.leader_id, st.term):
         return  # as in most turns
-    view = View(st.term, st.leader_id, st.configurations.newest)
+    view = CoreView(st.term, st.leader_id, st.configurations.newest)
     messages = watch.flush(view, now_ms=now_ms)
     if messages:
         peers.send(messages)

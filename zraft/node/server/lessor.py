@@ -27,7 +27,7 @@ from zraft.machine.kv.commands import encode_advance
 from zraft.machine.kv.history import Bounds
 from zraft.machine.kv.leases import NEVER_MS, LeaseStore
 from zraft.machine.replica import Replica
-from zraft.node.server.tickets import DONE, Place, Ticket
+from zraft.node.server.tickets import DONE, Ticket, TicketState
 from zraft.protocol.client import Flag, Request
 
 TICK_MS = 1000
@@ -40,7 +40,7 @@ MAX_GATHERED = 4_000  # renewals per entry
 _NOT_A_COMMAND = int(Flag.BARRIER | Flag.SESSION)  # an int: each operation on a Flag allocates
 
 
-class Upkeep:
+class Lessor:
     """Proposes lease expiries and other maintenance entries while this node is the leader."""
 
     def __init__(
@@ -143,7 +143,7 @@ class RenewalBatcher:
         others: list[Ticket] = []
         for ticket in writes:
             if _is_renewal(ticket.request, machine):
-                ticket.place, ticket.key = Place.PARKED, 0
+                ticket.place, ticket.key = TicketState.PARKED, 0
                 self._held.append(ticket)
             else:
                 others.append(ticket)

@@ -23,7 +23,7 @@ from zraft.core.messages import AppendEntriesResponse
 from zraft.core.model import Command, EntryType, MemberId
 from zraft.core.raft import Raft
 from zraft.core.state import Leadership
-from zraft.events.spec import Report
+from zraft.events.spec import EventReporter
 from zraft.machine.levels import (
     WITH_GUARDED_COMMANDS,
     WITH_STRICT_OBJECTS,
@@ -38,10 +38,10 @@ from zraft.machine.replica import Replica
 _LEVEL, _VERSION = attrgetter("level"), attrgetter("class_version")
 
 
-class Levels:
+class LevelUpgrader:
     """Tracks the members' supported levels and class versions, and proposes LEVEL entries."""
 
-    def __init__(self, raft: Raft, replica: Replica, report: Report) -> None:
+    def __init__(self, raft: Raft, replica: Replica, report: EventReporter) -> None:
         """Announce the class version, if any. Peers' levels are learned from their responses."""
         self.settled = False
         """Whether the highest level and class version that this node supports are in force."""

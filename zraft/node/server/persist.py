@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from zraft.core.ready import Ready
-from zraft.events.spec import Report
+from zraft.events.spec import EventReporter
 from zraft.node.server.ports import Limits
 from zraft.storage.base import Storage
 
@@ -15,7 +15,7 @@ def persist(
     storage: Storage,
     clock_ns: Callable[[], int],
     limits: Limits,
-    emit: Report,
+    emit: EventReporter,
 ) -> None:
     """Make `ready` durable. No response may be sent before this returns.
 

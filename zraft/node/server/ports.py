@@ -9,7 +9,7 @@ from typing import NamedTuple, Protocol
 
 from zraft.core.model import MemberId
 from zraft.machine.kv.history import Bounds
-from zraft.machine.session_ops import Terms
+from zraft.machine.session_ops import SessionLimits
 from zraft.protocol.client import Reply, Request
 
 
@@ -87,7 +87,7 @@ class Limits(NamedTuple):
     apply_slice_ms: int = 5
     sync_slow_ms: int = 50
     digest_interval: int = 1024
-    session_terms: Terms = Terms()
+    session_terms: SessionLimits = SessionLimits()
     store_bounds: Bounds = Bounds()
     lease_reads: bool = False
     snapshots: SnapshotLimits = SnapshotLimits()

@@ -15,11 +15,11 @@ from itertools import pairwise
 from typing import NamedTuple
 
 from zraft.core.model import Command, EntryType
-from zraft.machine.session_ops import SessionOp, Terms, decode_op, encode_open
+from zraft.machine.session_ops import SessionLimits, SessionOp, decode_op, encode_open
 from zraft.node.server.tickets import PROPOSED, Ticket
 from zraft.protocol.client import Flag, Request
 
-Name = tuple[int, int]
+SessionSequence = tuple[int, int]
 """A write's request id: its session and sequence number."""
 
 _BARRIER = int(Flag.BARRIER)  # plain numbers: every operation on a flag creates an object
@@ -28,13 +28,13 @@ _COMMAND = EntryType.COMMAND
 _new = tuple.__new__  # skips a NamedTuple's constructor, which is written in Python
 
 
-class Run(NamedTuple):
+class ProposalBatch(NamedTuple):
     """One proposal: entries up to `last_index`, their size and request ids, and its start time."""
 
     last_index: int
     taken_ms: int
     size_bytes: int
-    request_ids: list[Name]
+    request_ids: list[SessionSequence]
 
 
 class Proposals:
@@ -42,8 +42,8 @@ class Proposals:
 
     def __init__(self) -> None:
         self._tickets: dict[int, Ticket] = {}  # the first ticket that waits for each entry
-        self._names: dict[Name, int] = {}
-        self._runs: deque[Run] = deque()
+        self._names: dict[SessionSequence, int] = {}
+        self._runs: deque[ProposalBatch] = deque()
         self._term = 0
         self.uncommitted_bytes = 0
 
@@ -83,7 +83,7 @@ class Proposals:
     def add(self, first_index: int, tickets: list[Ticket]) -> list[Ticket]:
         """Store the tickets of entries from `first_index` on; return the ones they replace."""
         replaced: list[Ticket] = []
-        request_ids: list[Name] = []
+        request_ids: list[SessionSequence] = []
         size_bytes = 0
         for index, ticket in enumerate(tickets, first_index):
             older = self._tickets.pop(index, None)
@@ -99,7 +99,9 @@ class Proposals:
                 request_ids.append(request_id)
         self.uncommitted_bytes += size_bytes
         self._runs.append(
-            Run(first_index + len(tickets) - 1, tickets[0].taken_ms, size_bytes, request_ids)
+            ProposalBatch(
+                first_index + len(tickets) - 1, tickets[0].taken_ms, size_bytes, request_ids
+            )
         )
         return replaced
 
@@ -143,7 +145,7 @@ class Proposals:
             first = first.following
 
 
-def command_of(request: Request, terms: Terms) -> Command:
+def command_of(request: Request, terms: SessionLimits) -> Command:
     """Return a write as the log stores it. Opening a session records the leader's `terms`."""
     flags, body = request.flags, request.body
     if not flags & (_BARRIER | _SESSION):

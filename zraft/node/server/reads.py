@@ -27,7 +27,7 @@ from zraft.core.quorum import reached_by_quorum
 from zraft.core.raft import Raft
 from zraft.core.ready import Ready
 from zraft.core.state import Leadership
-from zraft.node.server.tickets import Place, Ticket
+from zraft.node.server.tickets import Ticket, TicketState
 from zraft.protocol.client import STALENESS_UNKNOWN_MS, Consistency, Request
 
 _LINEARIZABLE = int(Consistency.LINEARIZABLE)  # plain numbers: enum members are slower
@@ -35,7 +35,7 @@ _WRITE, _LEASE, _STALE = int(Consistency.WRITE), int(Consistency.LEASE), int(Con
 
 
 @dataclass(slots=True)
-class Asked:
+class ReadBatch:
     """Reads that share one read index request, and when the first of them arrived."""
 
     asked_ms: int
@@ -43,20 +43,20 @@ class Asked:
     index: int = 0  # once it is confirmed
 
 
-Told: TypeAlias = tuple[int, int, int]
+LeaderCommit: TypeAlias = tuple[int, int, int]
 """A commit index, with the time and term in which a leader sent it."""
 
 
-class Reading:
+class ReadQueue:
     """Pending reads, grouped by read index request. `RequestRouter` owns their tickets."""
 
     def __init__(self, raft: Raft) -> None:
         self._raft = raft
-        self._unconfirmed: dict[int, Asked] = {}
-        self._confirmed: list[Asked] = []
+        self._unconfirmed: dict[int, ReadBatch] = {}
+        self._confirmed: list[ReadBatch] = []
         self._proven_ms: int | None = None
         self._heard_ms: int | None = None
-        self._leader_commit: Told | None = None  # waiting to be applied
+        self._leader_commit: LeaderCommit | None = None  # waiting to be applied
 
     def take(self, tickets: list[Ticket], now_ms: int) -> list[Ticket]:
         """Start the reads that this node serves and return the other tickets. Needs a leader.
@@ -72,7 +72,7 @@ class Reading:
                 others.append(ticket)
             else:
                 reads.append(ticket)
-                ticket.place = Place.READING
+                ticket.place = TicketState.READING
         if reads:
             self._begin(reads, now_ms)
         return others
@@ -82,18 +82,18 @@ class Reading:
         by_lease = [t for t in tickets if t.request.consistency != _LINEARIZABLE]
         lease_index = self._raft.lease_read(now_ms=now_ms) if by_lease else None
         if lease_index is not None:
-            self._confirmed.append(Asked(now_ms, by_lease, lease_index))
+            self._confirmed.append(ReadBatch(now_ms, by_lease, lease_index))
             tickets = [t for t in tickets if t.request.consistency == _LINEARIZABLE]
         if tickets:
             read_id = self._raft.read(now_ms=now_ms)
             assert read_id is not None, "without a leader requests are parked"
-            self._unconfirmed.setdefault(read_id, Asked(now_ms, [])).tickets.extend(tickets)
+            self._unconfirmed.setdefault(read_id, ReadBatch(now_ms, [])).tickets.extend(tickets)
 
     def confirm(self, now_ms: int) -> None:
         """Request a read index without a waiting read, only to advance `proven_ms`."""
         read_id = self._raft.read(now_ms=now_ms)
         if read_id is not None:
-            self._unconfirmed.setdefault(read_id, Asked(now_ms, []))
+            self._unconfirmed.setdefault(read_id, ReadBatch(now_ms, []))
 
     def on_ready(self, ready: Ready) -> None:
         """Record the read indices that were confirmed."""
@@ -109,7 +109,7 @@ class Reading:
         for read_id in ready.aborted_reads:
             asked = self._unconfirmed.pop(read_id, None)
             if asked is not None:
-                again += [t for t in asked.tickets if t.place is Place.READING]
+                again += [t for t in asked.tickets if t.place is TicketState.READING]
         return again
 
     def due(self, applied_index: int) -> list[Ticket]:
@@ -122,7 +122,7 @@ class Reading:
         self._confirmed = [asked for asked in self._confirmed if asked.index > applied_index]
         newest_ms = max(asked.asked_ms for asked in due)
         self._proven_ms = max(newest_ms, self._proven_ms or 0)
-        return [t for asked in due for t in asked.tickets if t.place is Place.READING]
+        return [t for asked in due for t in asked.tickets if t.place is TicketState.READING]
 
     def waiting(self) -> Iterator[Ticket]:
         """Yield every read that waits here."""

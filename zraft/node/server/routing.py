@@ -24,18 +24,18 @@ from zraft.core.model import NOBODY, MemberId
 from zraft.core.raft import Raft
 from zraft.core.ready import Ready
 from zraft.core.state import FAR_MS
-from zraft.events.spec import Report
+from zraft.events.spec import EventReporter
 from zraft.machine.base import CommandError
 from zraft.machine.replica import Outcome, Replica
 from zraft.node.server.admission import MAX_DELAY_MS, Admission
 from zraft.node.server.lessor import RenewalBatcher
-from zraft.node.server.levels import Levels
+from zraft.node.server.levels import LevelUpgrader
 from zraft.node.server.ports import ForwardPort, Limits, ReplyPort
 from zraft.node.server.proposals import Proposals, chain_of, command_of
-from zraft.node.server.reads import Reading
-from zraft.node.server.tickets import DONE, PROPOSED, WATCHING, Deadlines, Place, Ticket
+from zraft.node.server.reads import ReadQueue
+from zraft.node.server.tickets import DONE, PROPOSED, WATCHING, Deadlines, Ticket, TicketState
 from zraft.node.server.tracing import RequestTrace
-from zraft.node.server.watches import Watching
+from zraft.node.server.watches import WatchRegistry
 from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
 
 ROUTE_RETRY_MS = 5
@@ -49,7 +49,7 @@ _STALE = int(Consistency.STALE)
 _new = tuple.__new__  # skips a NamedTuple's constructor, which is written in Python
 
 
-class Routing:
+class RequestRouter:
     """Owns the tickets of all pending requests: routes them, times them out, and replies."""
 
     def __init__(
@@ -57,15 +57,15 @@ class Routing:
         *,
         raft: Raft,
         replica: Replica,
-        levels: Levels,
+        levels: LevelUpgrader,
         renewals: RenewalBatcher,
         replies: ReplyPort,
         forwards: ForwardPort,
-        report: Report,
+        report: EventReporter,
         limits: Limits,
     ) -> None:
-        self.reading = Reading(raft)
-        self.watching = Watching(replica.machine, limits.park_ms)
+        self.reading = ReadQueue(raft)
+        self.watching = WatchRegistry(replica.machine, limits.park_ms)
         self.trace: RequestTrace | None = None
         self._raft = raft
         self._me = raft.state.me
@@ -187,7 +187,7 @@ class Routing:
                 continue
             if reply.code == Code.NOT_LEADER and self._raft.leader_id != leader:
                 del self._forwarded[ticket.key]
-                ticket.place = Place.PARKED
+                ticket.place = TicketState.PARKED
                 again.append(ticket)
                 continue
             self._finish(ticket)
@@ -206,7 +206,7 @@ class Routing:
                 self._refuse(ticket, Code.UNKNOWN, "the connection to the leader was lost")
             else:
                 del self._forwarded[ticket.key]
-                ticket.place = Place.PARKED
+                ticket.place = TicketState.PARKED
                 again.append(ticket)
         self._park(again, now_ms)
 
@@ -304,7 +304,7 @@ class Routing:
             return
         self._next_key += len(once)
         for forward_id, ticket in enumerate(once, first_id):
-            ticket.place, ticket.key, ticket.leader = Place.FORWARDED, forward_id, leader
+            ticket.place, ticket.key, ticket.leader = TicketState.FORWARDED, forward_id, leader
             self._forwarded[forward_id] = ticket
 
     def _park(self, tickets: list[Ticket], now_ms: int) -> None:
@@ -320,7 +320,7 @@ class Routing:
             elif len(self._parked) >= self._limits.max_parked_requests:
                 self._refuse(ticket, Code.BUSY, f"{len(self._parked)} requests wait for a leader")
             else:
-                ticket.place, ticket.key = Place.PARKED, self._next_key
+                ticket.place, ticket.key = TicketState.PARKED, self._next_key
                 ticket.parked_ms = ticket.parked_ms or now_ms
                 self._parked[ticket.key] = ticket
                 self._next_key += 1
@@ -342,7 +342,7 @@ class Routing:
         tickets, self._parked = list(self._parked.values()), {}
         self._route(tickets, now_ms)
         if self.trace is not None:
-            self.trace.taken([t for t in tickets if t.place is not Place.PARKED])
+            self.trace.taken([t for t in tickets if t.place is not TicketState.PARKED])
 
     # Results from the core and the state machine
 
@@ -423,9 +423,9 @@ class Routing:
             self._admission.leave(ticket.request)
         if ticket.place is PROPOSED:
             self._proposals.remove(ticket)
-        elif ticket.place is Place.FORWARDED:
+        elif ticket.place is TicketState.FORWARDED:
             del self._forwarded[ticket.key]
-        elif ticket.place is Place.PARKED:
+        elif ticket.place is TicketState.PARKED:
             self._parked.pop(ticket.key, None)
         ticket.place = DONE
         self._deadlines.remove(ticket)
@@ -439,8 +439,8 @@ class Routing:
     def _expire(self, ticket: Ticket, why: str) -> None:
         """Fail a request that will get no result: UNKNOWN if it may be applied, or UNAVAILABLE."""
         is_write = ticket.request.consistency == Consistency.WRITE
-        handed_on = ticket.place in (PROPOSED, Place.FORWARDED)
-        if ticket.place is Place.PARKED:
+        handed_on = ticket.place in (PROPOSED, TicketState.FORWARDED)
+        if ticket.place is TicketState.PARKED:
             why = f"{why}: no leader was reached"
         self._refuse(ticket, Code.UNKNOWN if is_write and handed_on else Code.UNAVAILABLE, why)
 

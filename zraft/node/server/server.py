@@ -20,18 +20,18 @@ from zraft.core.model import NOBODY, MemberId, Reason
 from zraft.core.notices import Notice
 from zraft.core.raft import Raft
 from zraft.core.transfer import TransferRefusal
-from zraft.events.spec import Report
+from zraft.events.spec import EventReporter
 from zraft.faults import crashpoints
 from zraft.machine.apply import describe_error
 from zraft.machine.base import Ctx, StateMachine
-from zraft.machine.replica import Applying, Replica
-from zraft.node.server.digests import DigestWatch, compare_states
-from zraft.node.server.lessor import RenewalBatcher, Upkeep
-from zraft.node.server.levels import Levels
+from zraft.machine.replica import ApplyBatch, Replica
+from zraft.node.server.digests import DigestChecker, compare_states
+from zraft.node.server.lessor import Lessor, RenewalBatcher
+from zraft.node.server.levels import LevelUpgrader
 from zraft.node.server.persist import persist
 from zraft.node.server.ports import ForwardPort, Limits, ReplyPort
-from zraft.node.server.routing import Routing
-from zraft.node.server.snapshots import Snapshots
+from zraft.node.server.routing import RequestRouter
+from zraft.node.server.snapshots import Snapshotter
 from zraft.protocol.client import Reply, Request
 from zraft.storage.base import Storage
 from zraft.storage.snapshots.store import SnapshotStore
@@ -55,7 +55,7 @@ class Server:
         machine: StateMachine,
         replies: ReplyPort,
         forwards: ForwardPort,
-        report: Report,
+        report: EventReporter,
         on_notice: Callable[[Notice], None],
         clock_ns: Callable[[], int],
         wall_time_ns: Callable[[], int],
@@ -74,15 +74,15 @@ class Server:
         self._on_notice = on_notice
         self._clock_ns = clock_ns
         self._limits = limits
-        self._applying: Applying | None = None
+        self._applying: ApplyBatch | None = None
         self._commit_notifications: list[Message] = []
-        self.digests = DigestWatch(
+        self.digests = DigestChecker(
             raft.state.me, self.replica.history, report, interval=limits.digest_interval
         )
-        self.levels = Levels(raft, self.replica, report)
-        self.lessor = Upkeep(raft, self.replica, limits.store_bounds, wall_time_ns)
+        self.levels = LevelUpgrader(raft, self.replica, report)
+        self.lessor = Lessor(raft, self.replica, limits.store_bounds, wall_time_ns)
         self._renewals = RenewalBatcher(self.replica)
-        self.snapshots = Snapshots(
+        self.snapshots = Snapshotter(
             raft=raft,
             replica=self.replica,
             storage=storage,
@@ -93,7 +93,7 @@ class Server:
             clock_ns=clock_ns,
             limits=limits.snapshots,
         )
-        self.routing = Routing(
+        self.routing = RequestRouter(
             raft=raft,
             replica=self.replica,
             levels=self.levels,
@@ -238,7 +238,7 @@ class Server:
                 self.routing.on_restored(ready.restore.index)
             if ready.committed is not None:
                 assert self._applying is None
-                self._applying = Applying(ready.committed)
+                self._applying = ApplyBatch(ready.committed)
             if self._applying is not None:
                 self._apply(self._applying, slice_ends_ns)
             self.snapshots.on_ready(ready, now_ms)
@@ -264,7 +264,7 @@ class Server:
             messages, self._commit_notifications = self._commit_notifications, []
             self.peers.send(messages)
 
-    def _apply(self, applying: Applying, slice_ends_ns: int) -> None:
+    def _apply(self, applying: ApplyBatch, slice_ends_ns: int) -> None:
         """Apply committed entries until the time slice is used up; reply to their requests."""
         entries, position = applying.entries, applying.position
         payloads, count = entries.payloads, len(entries.payloads)

@@ -26,7 +26,7 @@ from zraft.core.model import MemberId, SnapshotMeta
 from zraft.core.raft import Raft
 from zraft.core.state import FAR_MS
 from zraft.errors import DecodeError, StorageError, VersionError
-from zraft.events.spec import Report
+from zraft.events.spec import EventReporter
 from zraft.faults import crashpoints
 from zraft.node.server.ports import SnapshotLimits
 from zraft.storage.snapshots.reader import SnapshotReader
@@ -40,7 +40,7 @@ REPEATED = 2
 """How many responses with the same position show that a chunk was lost or overtaken. A single one
 may be the response to a chunk that arrived twice. Waiting for the retry time would delay each loss.
 """
-PATIENCE = 5
+MAX_TIMEOUTS = 5
 """A transfer fails after this many response timeouts without progress."""
 
 
@@ -73,11 +73,16 @@ class SnapshotTransfer:
         self.sent = offset
 
 
-class Sending:
+class SnapshotSender:
     """The leader's snapshot transfers, with a window each and a shared rate limit."""
 
     def __init__(
-        self, raft: Raft, store: SnapshotStore, bulk: Bulk, report: Report, limits: SnapshotLimits
+        self,
+        raft: Raft,
+        store: SnapshotStore,
+        bulk: Bulk,
+        report: EventReporter,
+        limits: SnapshotLimits,
     ) -> None:
         self._raft = raft
         self._store = store
@@ -176,7 +181,7 @@ class Sending:
             peer, wanted = transfer.peer, self._raft.wants_snapshot(transfer.peer)
             if not wanted:
                 self._end(transfer, now_ms)
-            elif now_ms - transfer.progress_ms >= PATIENCE * self._timeout_ms:
+            elif now_ms - transfer.progress_ms >= MAX_TIMEOUTS * self._timeout_ms:
                 self._end(transfer, now_ms)
                 self._raft.on_snapshot_failed(peer, now_ms=now_ms)
             else:
@@ -265,14 +270,14 @@ class Sending:
         self._transfers.clear()
 
 
-class Receiving:
+class SnapshotReceiver:
     """Stores the chunks of the snapshot that the leader is sending to this node."""
 
     def __init__(
         self,
         me: MemberId,
         store: SnapshotStore,
-        report: Report,
+        report: EventReporter,
         answer: Callable[[InstallSnapshotResponse], None],
     ) -> None:
         self._me = me

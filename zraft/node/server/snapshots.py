@@ -26,13 +26,13 @@ from zraft.core.raft import Raft
 from zraft.core.ready import Ready
 from zraft.core.state import FAR_MS
 from zraft.errors import CorruptLogError, DecodeError, MachineError, StorageError
-from zraft.events.histogram import Lengths
-from zraft.events.spec import Report
+from zraft.events.histogram import DurationHistogram
+from zraft.events.spec import EventReporter
 from zraft.faults import crashpoints
-from zraft.machine.base import Ctx, Steps, at_once
+from zraft.machine.base import Ctx, Steps, run_steps
 from zraft.machine.replica import Replica, Section
 from zraft.node.server.ports import SnapshotLimits
-from zraft.node.server.snapshot_transfers import Receiving, Sending
+from zraft.node.server.snapshot_transfers import SnapshotReceiver, SnapshotSender
 from zraft.storage.base import Storage
 from zraft.storage.snapshots.store import SnapshotStore, SnapshotWriter
 from zraft.transport.base import Bulk, Peers
@@ -49,7 +49,7 @@ keys on two cores).
 
 
 @dataclass(slots=True)
-class Taking:
+class PendingSnapshot:
     """A snapshot that is being written."""
 
     meta: SnapshotMeta
@@ -63,7 +63,7 @@ class Taking:
     longest_ns: int = 0
 
 
-class Snapshots:
+class Snapshotter:
     """Takes and restores a node's snapshots in time slices. `Server` calls `work` every turn."""
 
     def __init__(
@@ -75,7 +75,7 @@ class Snapshots:
         store: SnapshotStore,
         peers: Peers,
         bulk: Bulk,
-        report: Report,
+        report: EventReporter,
         clock_ns: Callable[[], int],
         limits: SnapshotLimits,
     ) -> None:
@@ -93,7 +93,7 @@ class Snapshots:
         self._report = report
         self._clock_ns = clock_ns
         self._limits = limits
-        self._taking: Taking | None = None
+        self._taking: PendingSnapshot | None = None
         self._restoring: Steps[None] | None = None
         self._due_ms = FAR_MS
         self._log_bytes = 0  # applied since the last snapshot was started or restored
@@ -101,15 +101,15 @@ class Snapshots:
         self._trims = False
         self.taken = 0
         self.longest_slice_us = 0
-        self._slices = Lengths("snapshot.slices")
+        self._slices = DurationHistogram("snapshot.slices")
         self.failure = ""
         """Why the last attempt failed; empty if it succeeded."""
-        self.sending = Sending(raft, store, bulk, report, limits)
-        self._receiving = Receiving(
+        self.sending = SnapshotSender(raft, store, bulk, report, limits)
+        self._receiving = SnapshotReceiver(
             raft.state.me, store, report, lambda answer: peers.send([answer])
         )
         if raft.snapshot is not None:
-            at_once(self._load(raft.snapshot))
+            run_steps(self._load(raft.snapshot))
         self._limit_bytes = self._next_limit()
 
     # State
@@ -192,7 +192,7 @@ class Snapshots:
         except (StorageError, MachineError) as error:
             self._fail(meta.index, error)
             return meta.index
-        self._taking = Taking(meta, sections, writer, started_ns)
+        self._taking = PendingSnapshot(meta, sections, writer, started_ns)
         self._log_bytes = 0
         self._due_ms = 0
         self._report("snapshot.begun", index=meta.index, snapshot_term=meta.term)
@@ -221,7 +221,7 @@ class Snapshots:
                 self._due_ms = FAR_MS
         self.sending.work(now_ms)
 
-    def _slice(self, taking: Taking, now_ms: int) -> None:
+    def _slice(self, taking: PendingSnapshot, now_ms: int) -> None:
         started_ns = self._clock_ns()
         try:
             if taking.published is not None:
@@ -247,7 +247,7 @@ class Snapshots:
         self.longest_slice_us = max(self.longest_slice_us, elapsed_ns // 1000)
         self._slices.add(elapsed_ns / 1e6)
 
-    def _write(self, taking: Taking, ends_ns: int) -> None:
+    def _write(self, taking: PendingSnapshot, ends_ns: int) -> None:
         write = taking.writer.write
         for section, chunk in taking.sections:
             write(section, chunk)
@@ -264,7 +264,7 @@ class Snapshots:
             self._report("snapshot.not_freed", reason=error.why or error.what)
             return True
 
-    def _publish(self, taking: Taking) -> None:
+    def _publish(self, taking: PendingSnapshot) -> None:
         crashpoints.reach("snapshot.before-finish")
         meta = taking.published = taking.writer.finish()
         crashpoints.reach("snapshot.file-durable")

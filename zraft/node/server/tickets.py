@@ -15,7 +15,7 @@ from enum import Enum
 from zraft.core.model import NOBODY, MemberId
 from zraft.core.state import FAR_MS
 from zraft.protocol.client import Flag, Request
-from zraft.protocol.request_ids import format_name, format_request_id
+from zraft.protocol.request_ids import format_request_id, format_write_id
 
 BUCKET_MS = 16
 """The width of the buckets in which deadlines are checked: a timeout may be this late."""
@@ -24,7 +24,7 @@ _FORWARDED = int(Flag.FORWARDED)  # plain numbers: every operation on a flag cre
 _SESSION = int(Flag.SESSION)
 
 
-class Place(Enum):
+class TicketState(Enum):
     """What a ticket is waiting for."""
 
     PARKED = "parked"
@@ -35,7 +35,7 @@ class Place(Enum):
     DONE = "done"
 
 
-PROPOSED, WATCHING, DONE = Place.PROPOSED, Place.WATCHING, Place.DONE
+PROPOSED, WATCHING, DONE = TicketState.PROPOSED, TicketState.WATCHING, TicketState.DONE
 """For code that runs for every write: finding a member through its class is slow."""
 
 
@@ -46,7 +46,7 @@ class Ticket:
     client: bytes
     request: Request
     deadline_ms: int
-    place: Place = Place.PARKED
+    place: TicketState = TicketState.PARKED
     key: int = 0  # in the table for its state: its entry's index, or a serial number
     term: int = 0  # of its entry, if proposed
     leader: MemberId = NOBODY  # the node that has it, if forwarded
@@ -64,7 +64,7 @@ class Ticket:
         """The request's id as its client shows it, here and at the leader."""
         request = self.request
         if request.session and not request.flags & _SESSION:
-            return format_name((request.session, request.sequence))
+            return format_write_id((request.session, request.sequence))
         forwarded = self.was_forwarded and not request.session
         return format_request_id(request.sequence if forwarded else request.request_id)
 
@@ -125,5 +125,5 @@ class Deadlines:
             due = self._buckets.pop(self.next_ms // BUCKET_MS, {})
             self.next_ms = min(self._buckets) * BUCKET_MS if self._buckets else FAR_MS
             for ticket in due:
-                if ticket.place is not Place.DONE:
+                if ticket.place is not TicketState.DONE:
                     yield ticket

@@ -11,9 +11,9 @@ from collections.abc import Callable, Iterable, Mapping
 from zraft.core.messages import AppendEntries, AppendEntriesResponse, Message, facts
 from zraft.core.model import MemberId
 from zraft.events.writer import Telemetry
-from zraft.node.server.tickets import DONE, Place, Ticket
+from zraft.node.server.tickets import DONE, Ticket, TicketState
 from zraft.protocol.client import Code
-from zraft.transport.reports import Direction, Frame
+from zraft.transport.reports import Direction, FrameInfo
 
 EVENTS: Mapping[Direction, str] = {
     "sent": "rpc.sent",
@@ -35,7 +35,7 @@ class PeerTrace:
         """Return whether a line about a frame would be written now."""
         return self._telemetry.takes(EVENTS[direction])
 
-    def __call__(self, direction: Direction, message: Message | None, frame: Frame) -> None:
+    def __call__(self, direction: Direction, message: Message | None, frame: FrameInfo) -> None:
         """Write one line about one frame."""
         told: dict[str, object] = {
             "peer": self._name_of(frame.peer),
@@ -96,16 +96,18 @@ class RequestTrace:
                 "request.taken",
                 request=ticket.shown_id,
                 place=place.value,
-                index=ticket.key if place is Place.PROPOSED else 0,
-                peer=self._name_of(ticket.leader) if place is Place.FORWARDED else "",
+                index=ticket.key if place is TicketState.PROPOSED else 0,
+                peer=self._name_of(ticket.leader) if place is TicketState.FORWARDED else "",
             )
 
     def _count_waiting(self, tickets: list[Ticket]) -> None:
         """Trace how many requests of a batch were parked, and how many were forwarded."""
         # Renewals that wait for a shared entry are parked too, but have no key.
-        if parked := sum(1 for ticket in tickets if ticket.place is Place.PARKED and ticket.key):
+        if parked := sum(
+            1 for ticket in tickets if ticket.place is TicketState.PARKED and ticket.key
+        ):
             self._telemetry.trace("request.parked", requests=parked)
-        leaders = [ticket.leader for ticket in tickets if ticket.place is Place.FORWARDED]
+        leaders = [ticket.leader for ticket in tickets if ticket.place is TicketState.FORWARDED]
         if leaders:  # a batch goes to one leader
             peer = self._name_of(leaders[0])
             self._telemetry.trace("request.forwarded", requests=len(leaders), peer=peer)

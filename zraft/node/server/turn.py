@@ -30,8 +30,8 @@ from zraft.transport.base import Bulk, Peers
 INBOX_FRAMES = 512  # from peers, per turn; then clients, timers and the disk get their turn
 BULK_FRAMES = 4  # chunks per turn, each up to 256 KiB that must be written
 MIN_STALL_MS = 20
-HAND_OVER_PATIENCE_MS = 1000
-STOP_PATIENCE_MS = 500
+HAND_OVER_TIMEOUT_MS = 1000
+DRAIN_TIMEOUT_MS = 500
 STOP_QUIET_MS = 20  # without a request before the sockets close: then none is in flight
 
 
@@ -63,7 +63,7 @@ class Turn:
         self._stall_ms = max(MIN_STALL_MS, heartbeat_ms // 2)
         self._stall_grace = stall_grace
         self._inbox_frames = inbox_frames
-        self._stop: OrderedStop | None = None
+        self._stop: GracefulStop | None = None
         self._ended_ms = 0  # when the last turn of a stop ended
 
     def notice_stall(self, late_ms: int) -> bool:
@@ -147,7 +147,7 @@ class Turn:
     def stop(self) -> None:
         """Start a graceful stop. A second call skips the remaining waits."""
         if self._stop is None:
-            self._stop = OrderedStop(self._server, self._now_ms())
+            self._stop = GracefulStop(self._server, self._now_ms())
         else:
             self._stop.hurry()
 
@@ -158,7 +158,7 @@ class Turn:
         self.has_stopped = True
 
 
-class OrderedStop:
+class GracefulStop:
     """A graceful stop in progress. Requests and messages are still handled, turn by turn.
 
     transfers    writes wait for the next leader                   a second at most
@@ -176,7 +176,7 @@ class OrderedStop:
         self._refuses = False
         self._hurries = False
         self._quiet_ms = 0  # when it will have been quiet for long enough
-        self._timeout_at_ms = now_ms + HAND_OVER_PATIENCE_MS
+        self._timeout_at_ms = now_ms + HAND_OVER_TIMEOUT_MS
         self.deadline_ms = self._timeout_at_ms
         """When to call `is_over` again, even if nothing arrives."""
         if server.transfer(now_ms=now_ms) is not None:
@@ -185,7 +185,7 @@ class OrderedStop:
     def _refuse_requests(self, now_ms: int) -> None:
         self._refuses = True
         self._server.prepare_stop()
-        self._timeout_at_ms = now_ms + STOP_PATIENCE_MS
+        self._timeout_at_ms = now_ms + DRAIN_TIMEOUT_MS
         self.on_requests(now_ms)
 
     def on_requests(self, now_ms: int) -> None:

@@ -28,7 +28,7 @@ from typing import NamedTuple
 from zraft.core.state import FAR_MS
 from zraft.machine.base import CommandError, StateMachine
 from zraft.machine.kv.commands import Watch, in_range, prefix_end
-from zraft.machine.kv.watch import NoHistory, Watched, following
+from zraft.machine.kv.watch import NoHistory, Watchable, following
 from zraft.node.server.tickets import Ticket
 from zraft.protocol.client import Code, Flag, Part
 from zraft.protocol.wire import encode_part
@@ -44,7 +44,7 @@ MAX_REVISIONS = 10_000  # since the last check; beyond this, evaluate every watc
 _SUBSCRIBE = int(Flag.SUBSCRIBE)  # every operation on a flag creates an object
 
 
-class Found(NamedTuple):
+class WatchReply(NamedTuple):
     """A reply to a watch."""
 
     ticket: Ticket
@@ -61,12 +61,12 @@ class _Sent:
     size_bytes: int = 0
 
 
-class Watching:
+class WatchRegistry:
     """Pending watches, indexed by key prefix. `RequestRouter` owns their tickets."""
 
     def __init__(self, machine: StateMachine, timeout_ms: int) -> None:
         """`timeout_ms`: how long watches survive without a confirmation; two election timeouts."""
-        self._machine = machine if isinstance(machine, Watched) else None
+        self._machine = machine if isinstance(machine, Watchable) else None
         self._timeout_ms = timeout_ms
         self._watches: dict[Ticket, Watch] = {}  # all watches, in order of arrival
         self._due: dict[Ticket, None] = {}  # to be evaluated
@@ -138,7 +138,7 @@ class Watching:
 
     # Replies
 
-    def answers(self, now_ms: int, proven_ms: int, clock_ns: Callable[[], int]) -> list[Found]:
+    def answers(self, now_ms: int, proven_ms: int, clock_ns: Callable[[], int]) -> list[WatchReply]:
         """Return the replies that are ready. The caller removes a watch with its last reply.
 
         Args:
@@ -157,20 +157,22 @@ class Watching:
         self.has_more = is_left or len(replies) >= MAX_ANSWERS
         return replies
 
-    def _without_events(self, machine: Watched, now_ms: int, proven_ms: int) -> Iterator[Found]:
+    def _without_events(
+        self, machine: Watchable, now_ms: int, proven_ms: int
+    ) -> Iterator[WatchReply]:
         """Yield the replies that end watches without events: at the deadline, or when cut off."""
         if now_ms < proven_ms + self._timeout_ms:
             for ticket in self._expired:
                 if ticket.taken_ms <= proven_ms and ticket not in self._due:
-                    yield self._answer(ticket, machine.no_news())
+                    yield self._answer(ticket, machine.no_changes())
             return
         for ticket in self._watches:
             if now_ms < ticket.taken_ms + self._timeout_ms:
                 break
             if ticket not in self._due:
-                yield Found(ticket, Code.UNAVAILABLE, b"this node reached no leader")
+                yield WatchReply(ticket, Code.UNAVAILABLE, b"this node reached no leader")
 
-    def _mark_changed(self, machine: Watched) -> None:
+    def _mark_changed(self, machine: Watchable) -> None:
         """Mark the watches whose keys have changed as due."""
         seen, self._seen = self._seen, machine.revision
         if seen == self._seen or not self._by_prefix:
@@ -196,9 +198,9 @@ class Watching:
             self._watches[ticket] = watch._replace(after=seen)
         self._due[ticket] = None
 
-    def _answer_due(self, machine: Watched, clock_ns: Callable[[], int]) -> list[Found]:
+    def _answer_due(self, machine: Watchable, clock_ns: Callable[[], int]) -> list[WatchReply]:
         """Evaluate due watches for one time slice. Identical watches share one evaluation."""
-        replies: list[Found] = []
+        replies: list[WatchReply] = []
         known: dict[Watch, tuple[Code, bytes | None, Watch]] = {}
         ends_ns, used_bytes = clock_ns() + SLICE_NS, 0
         for ticket in list(self._due):
@@ -212,7 +214,9 @@ class Watching:
                 del self._due[ticket]
                 self._index(ticket, watch)
                 continue
-            answer = self._answer(ticket, body) if code is Code.OK else Found(ticket, code, body)
+            answer = (
+                self._answer(ticket, body) if code is Code.OK else WatchReply(ticket, code, body)
+            )
             replies.append(answer)
             if not answer.is_last:
                 self._resume(ticket, rest)
@@ -221,16 +225,16 @@ class Watching:
                 break
         return replies
 
-    def _answer(self, ticket: Ticket, body: bytes) -> Found:
+    def _answer(self, ticket: Ticket, body: bytes) -> WatchReply:
         """Return the only reply to a watch, or the next reply to a subscription."""
         sent = self._subscriptions.get(ticket)
         if sent is None:
-            return Found(ticket, Code.OK, body)
+            return WatchReply(ticket, Code.OK, body)
         sent.parts += 1
         sent.size_bytes += len(body)
         is_spent = sent.parts >= MAX_PARTS or sent.size_bytes >= MAX_PARTS_BYTES
         is_last = is_spent or ticket in self._expired
-        return Found(ticket, Code.PART, encode_part(Part(sent.parts, is_last, body)), is_last)
+        return WatchReply(ticket, Code.PART, encode_part(Part(sent.parts, is_last, body)), is_last)
 
     def _resume(self, ticket: Ticket, rest: Watch) -> None:
         """Resume a subscription after the reply that it was just sent."""
@@ -242,7 +246,7 @@ class Watching:
             self._index(ticket, rest)
 
 
-def _evaluate(machine: Watched, watch: Watch) -> tuple[Code, bytes | None, Watch]:
+def _evaluate(machine: Watchable, watch: Watch) -> tuple[Code, bytes | None, Watch]:
     """Return a watch's reply, if there is one, and the watch that resumes after it."""
     try:
         body = machine.news(watch)

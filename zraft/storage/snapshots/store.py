@@ -23,7 +23,7 @@ from typing import NamedTuple, TypeAlias
 
 from zraft.core.model import EntryId, SnapshotMeta
 from zraft.errors import CorruptLogError, DecodeError, VersionError
-from zraft.events.spec import Report
+from zraft.events.spec import EventReporter
 from zraft.storage.base import Identity, no_report
 from zraft.storage.files import OS_FILES, SUFFIX_TEMPORARY, Files
 from zraft.storage.snapshots.files import GrowingFile, SnapshotDirectory
@@ -73,7 +73,7 @@ class SnapshotStore:
         identity: Identity,
         *,
         files: Files = OS_FILES,
-        report: Report = no_report,
+        report: EventReporter = no_report,
         on_checked: Callable[[], None] | None = None,
     ) -> None:
         """`load` calls `on_checked` after each chunk that it has verified."""
@@ -90,7 +90,7 @@ class SnapshotStore:
         self._writer: SnapshotWriter | None = None
         self._replaced: list[Path] = []  # set aside, to be freed
         self._readers: list[SnapshotReader] = []  # open ones, when last checked
-        self._incoming: Incoming | None = None
+        self._incoming: IncomingSnapshot | None = None
 
     # ------------------------------------------------------------------------------------- reading
 
@@ -174,7 +174,7 @@ class SnapshotStore:
             on_failure.pop_all()
         return self._writer
 
-    def receive(self, index: int, term: int, size_bytes: int, crc: int) -> Incoming:
+    def receive(self, index: int, term: int, size_bytes: int, crc: int) -> IncomingSnapshot:
         """Start a file that a peer sends, or resume the current one.
 
         It resumes if all four arguments are the same, whichever peer sends now. Otherwise it drops
@@ -190,7 +190,7 @@ class SnapshotStore:
                 return incoming
             incoming.abort()
         file = GrowingFile(self._directory, INCOMING_NAME)
-        self._incoming = Incoming(file, self.identity, key, self._publish)
+        self._incoming = IncomingSnapshot(file, self.identity, key, self._publish)
         return self._incoming
 
     def drop_incoming(self) -> None:
@@ -321,7 +321,7 @@ class SnapshotWriter:
         self._crc = zlib.crc32(data, self._crc)
 
 
-class Incoming:
+class IncomingSnapshot:
     """A snapshot that a peer sends; created by `SnapshotStore.receive`.
 
     It is checked as it arrives, so `finish` has nothing left to read.

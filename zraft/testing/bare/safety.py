@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
-from zraft.core.configuration import Configurations
+from zraft.core.configuration import ConfigurationHistory
 from zraft.core.log import RaftLog
 from zraft.core.model import Entries, EntryId, MemberId, Role
 from zraft.core.quorum import holds_quorum
@@ -105,7 +105,7 @@ class Safety:
             self.committed.append((term, raft.term))
 
 
-def check_held(index: int, holders: list[MemberId], configurations: Configurations) -> None:
+def check_held(index: int, holders: list[MemberId], configurations: ConfigurationHistory) -> None:
     """Assert that an entry that is committed now is on a quorum of the configuration in force.
 
     When the entry was committed, either the newest configuration at its index was in force, or the

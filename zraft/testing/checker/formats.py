@@ -36,7 +36,7 @@ _EVENTS = {
 
 
 @dataclass(slots=True)
-class History:
+class ParsedHistory:
     """A parsed history file: either single-key operations or store lines.
 
     `succeeded` counts what has an outcome to check. With Jepsen's formats, `model` and
@@ -55,7 +55,7 @@ class History:
 
 def read_any_history(
     source: Source, *, model: jepsen.Model | None = None, initial: tuple[Any, ...] | None = None
-) -> History:
+) -> ParsedHistory:
     """Read a file, a pipe or `-`, once.
 
     Args:
@@ -70,15 +70,17 @@ def read_any_history(
     lines = numbered_lines(source)
     head = _head(lines)
     if not head:
-        return History("zraft", 0, is_empty=True)
+        return ParsedHistory("zraft", 0, is_empty=True)
     try:
         kind = _format_of(head)
         if kind == "zraft":
             operations = [*decode_lines(chain(head, lines), decode_operation)]
-            return History(kind, sum(op.status == "ok" for op in operations), operations)
+            return ParsedHistory(kind, sum(op.status == "ok" for op in operations), operations)
         if kind == "zraft-store":
             found = [*decode_lines(chain(head, lines), store_history.decode_line)]
-            return History(kind, sum(map(store_history.has_outcome, found)), store_lines=found)
+            return ParsedHistory(
+                kind, sum(map(store_history.has_outcome, found)), store_lines=found
+            )
         model = model or (jepsen.PORCUPINE if kind == "jepsen-log" else jepsen.KNOSSOS)
         model = model._replace(initial=initial or model.initial)
         read = jepsen.convert(_EVENTS[kind](chain(head, lines)), model)
@@ -92,7 +94,7 @@ def read_any_history(
             )
     except LineError as error:
         raise error.in_file(name_of(source)) from None
-    return History(
+    return ParsedHistory(
         kind,
         read.succeeded,
         read.operations,

@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 
 from zraft.testing.checker.edn import spell
 from zraft.testing.checker.history import Kind, LineError, Operation, Status, Value
-from zraft.testing.checker.jepsen_events import Event, shown
+from zraft.testing.checker.jepsen_events import JepsenEvent, shown
 
 
 class Model(NamedTuple):
@@ -64,12 +64,12 @@ class _Call(NamedTuple):
     """An invocation and its completion, with their positions in the history."""
 
     invoked: int
-    invocation: Event
+    invocation: JepsenEvent
     completed: int = 0
-    completion: Event | None = None
+    completion: JepsenEvent | None = None
 
 
-def convert(events: Iterable[Event], model: Model) -> Converted:
+def convert(events: Iterable[JepsenEvent], model: Model) -> Converted:
     """Return the operations of a history.
 
     Raises:
@@ -109,7 +109,7 @@ class _Pairing:
     def __init__(self) -> None:
         self.events = 0
 
-    def calls(self, events: Iterable[Event]) -> Iterator[_Call]:
+    def calls(self, events: Iterable[JepsenEvent]) -> Iterator[_Call]:
         pending: dict[str | int, _Call] = {}
         invoked = 0
         for event in events:
@@ -138,23 +138,23 @@ class _Pairing:
         yield from pending.values()
 
 
-def _process(event: Event) -> str | int:
+def _process(event: JepsenEvent) -> str | int:
     return event.process if type(event.process) in {int, str} else spell(event.process)
 
 
-def _unpaired(event: Event, what: str, why: str) -> LineError:
+def _unpaired(event: JepsenEvent, what: str, why: str) -> LineError:
     return LineError(
         event.line, f"process {shown(event.process)} {what}", why, "check that no lines are missing"
     )
 
 
-def _check_function(event: Event) -> None:
+def _check_function(event: JepsenEvent) -> None:
     if event.f not in _FUNCTIONS:
         why = f"zraft has models for :{', :'.join(_FUNCTIONS)}"
         raise _no_model(event, f":f {shown(event.f)}", why)
 
 
-def _no_model(event: Event, what: str, why: str) -> LineError:
+def _no_model(event: JepsenEvent, what: str, why: str) -> LineError:
     return LineError(
         event.line,
         f"this Jepsen history has {what}, which zraft cannot check",
@@ -167,7 +167,7 @@ def _is_pair(value: Any) -> bool:
     return isinstance(value, tuple) and len(value) == 2
 
 
-def _is_independent(invocations: Sequence[Event]) -> bool:
+def _is_independent(invocations: Sequence[JepsenEvent]) -> bool:
     """Return whether values are [key value]. EDN does not tell these from other vectors."""
     return bool(invocations) and all(
         _is_pair(event.value)
@@ -233,7 +233,7 @@ def _operation(call: _Call, model: Model, is_independent: bool, missing: str | N
     )
 
 
-def _result(invocation: Event, completion: Event, is_independent: bool) -> Any:
+def _result(invocation: JepsenEvent, completion: JepsenEvent, is_independent: bool) -> Any:
     """Return the value of a successful completion."""
     result = completion.value
     is_write = invocation.f in {"write", "cas"}

@@ -27,7 +27,7 @@ _LOG_EVENT = re.compile(r"(?<!\S)([0-9]{1,18}|:nemesis)[ \t]++:(invoke|ok|fail|i
 _LOG_PREFIX = re.compile(r"jepsen\.(?:util|print|core)\b[ \t:-]*$")
 
 
-class Event(NamedTuple):
+class JepsenEvent(NamedTuple):
     """The invocation or the completion of an operation. `key` is None if it has no such field."""
 
     line: int
@@ -45,7 +45,7 @@ def shown(value: Any) -> str:
     return text if len(text) <= 60 else f"{text[:60]}…"
 
 
-def edn_events(lines: Lines) -> Iterator[Event]:
+def edn_events(lines: Lines) -> Iterator[JepsenEvent]:
     """Yield the events in maps, which follow each other or are in one vector or list."""
     try:
         for number, form in read_forms(lines, unwrap=True):
@@ -54,7 +54,7 @@ def edn_events(lines: Lines) -> Iterator[Event]:
         raise LineError(error.line, "this is not EDN", str(error)) from None
 
 
-def json_events(lines: Lines) -> Iterator[Event]:
+def json_events(lines: Lines) -> Iterator[JepsenEvent]:
     """Yield the events in lines of JSON."""
     for number, text in lines:
         try:
@@ -64,7 +64,7 @@ def json_events(lines: Lines) -> Iterator[Event]:
             raise LineError(number, "this is not an event in JSON", str(error)) from None
 
 
-def log_events(lines: Lines) -> Iterator[Event]:
+def log_events(lines: Lines) -> Iterator[JepsenEvent]:
     """Yield the events in jepsen.log or history.txt; a log has many other lines."""
     for number, text in lines:
         found = _LOG_EVENT.search(text)
@@ -75,7 +75,7 @@ def log_events(lines: Lines) -> Iterator[Event]:
             continue  # another logger quotes an operation
         process, kind, rest = found.groups()
         if process == ":nemesis":
-            yield Event(number, "nemesis", kind, None, None)
+            yield JepsenEvent(number, "nemesis", kind, None, None)
             continue
         # Anything after the value is an error message.
         columns = re.split(r"\t+", rest.strip(), maxsplit=2)
@@ -86,7 +86,7 @@ def log_events(lines: Lines) -> Iterator[Event]:
             why = str(error) or "a line has a process, a type, a function and a value"
             raise LineError(number, "this is not an operation of Jepsen", why) from None
         has_error = len(columns) > 2 or _has_more(forms)
-        yield Event(number, int(process), kind, f, value, has_error=has_error)
+        yield JepsenEvent(number, int(process), kind, f, value, has_error=has_error)
 
 
 def _has_more(forms: Iterator[Any]) -> bool:
@@ -96,7 +96,7 @@ def _has_more(forms: Iterator[Any]) -> bool:
         return True
 
 
-def _event(number: int, form: Any) -> Event:
+def _event(number: int, form: Any) -> JepsenEvent:
     if not isinstance(form, dict):
         why = f"it is {shown(form)}, and no map"
     elif missing := [name for name in ("process", "type", "f") if name not in form]:
@@ -106,7 +106,7 @@ def _event(number: int, form: Any) -> Event:
     else:
         process, kind, f = form["process"], form["type"], form["f"]
         has_error = form.get("error") is not None or "exception" in form
-        return Event(number, process, kind, f, form.get("value"), form.get("key"), has_error)
+        return JepsenEvent(number, process, kind, f, form.get("value"), form.get("key"), has_error)
     raise LineError(number, "this is not an operation of Jepsen", why, f"a map like {EXAMPLE}")
 
 

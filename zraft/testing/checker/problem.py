@@ -1,7 +1,7 @@
 """Prepares one key's history for the search: required and optional operations, with windows.
 
-`compile_key` turns operations into `Level`s: one for every operation that returned and must be
-placed, ordered by return time. It takes these steps, none of which changes the verdict:
+`compile_key` turns operations into `SearchLevel`s: one for every operation that returned and must
+be placed, ordered by return time. It takes these steps, none of which changes the verdict:
 
 1. Operations that failed did not happen. Gets with an unknown outcome say nothing.
 2. **Unique values narrow time windows.** Suppose that only one operation in the history can have
@@ -48,7 +48,7 @@ class Option(NamedTuple):
     limit: int
 
 
-class Level(NamedTuple):
+class SearchLevel(NamedTuple):
     """The operations that are pending when one operation, the level's own, returns.
 
     `bit` is its bit in the masks of this level. `wanted` is the value that it must find if it
@@ -75,7 +75,7 @@ class KeyProblem:
     """The search problem of one key. `guards` has a bit above each counter of unknown writes."""
 
     effects: Effects
-    levels: list[Level]
+    levels: list[SearchLevel]
     guards: int
     impossible: int | None  # an operation that read an unwritten value; no search
 
@@ -245,7 +245,7 @@ class _Pending:
                 self._writes.remove(entry)
             self._groups = None
 
-    def level(self, position: int) -> Level:
+    def level(self, position: int) -> SearchLevel:
         """Return the level of an operation that is about to return."""
         if self._groups is None:
             groups: dict[int, tuple[int, ...]] = {}
@@ -257,7 +257,7 @@ class _Pending:
         options, cas_options = self._options
         kind, value = fit_of(self._windows.operations[position])
         wanted = self._effects.number(value) if kind == "finds" else -1
-        return Level(
+        return SearchLevel(
             self._bits[position],
             wanted,
             self._groups,

@@ -16,11 +16,11 @@ from collections.abc import Iterator, Sequence
 from itertools import groupby, pairwise
 from operator import attrgetter
 
-from zraft.testing.checker.store_history import Delivered, Enqueued, Held, Locked
-from zraft.testing.checker.violation import Complaint
+from zraft.testing.checker.store_history import Delivered, Enqueued, Locked, Ownership
+from zraft.testing.checker.violation import StoreViolation
 
 
-def check_locks(holds: Sequence[Locked]) -> Iterator[Complaint]:
+def check_locks(holds: Sequence[Locked]) -> Iterator[StoreViolation]:
     """Yield the violations of lock guarantees."""
     yield from _check_exclusion(holds)
     for name, group in groupby(sorted(holds, key=attrgetter("name", "wrote")), attrgetter("name")):
@@ -28,10 +28,12 @@ def check_locks(holds: Sequence[Locked]) -> Iterator[Complaint]:
             if later.token < one.token:
                 why = f'{later.process} wrote with token {later.token} of "{name}"'
                 why += f" after {one.process} had written with {one.token}"
-                yield Complaint("fence", later.wrote, later.return_ns, why)
+                yield StoreViolation("fence", later.wrote, later.return_ns, why)
 
 
-def check_queue(puts: Sequence[Enqueued], deliveries: Sequence[Delivered]) -> Iterator[Complaint]:
+def check_queue(
+    puts: Sequence[Enqueued], deliveries: Sequence[Delivered]
+) -> Iterator[StoreViolation]:
     """Yield the violations of queue guarantees."""
     yield from _check_exclusion(deliveries)
     possible = {put.name for put in puts if put.status != "fail"}
@@ -39,10 +41,12 @@ def check_queue(puts: Sequence[Enqueued], deliveries: Sequence[Delivered]) -> It
     for one in sorted(deliveries, key=attrgetter("token")):
         got = f"{one.process} got job {one.name}"
         if one.name not in possible:
-            yield Complaint("invented", one.token, one.return_ns, f"{got}, which was never put")
+            yield StoreViolation(
+                "invented", one.token, one.return_ns, f"{got}, which was never put"
+            )
         if one.name in done:
             why = f"{got}, although {done[one.name].process} acknowledged it"
-            yield Complaint("redone", one.token, one.return_ns, why)
+            yield StoreViolation("redone", one.token, one.return_ns, why)
         if one.status == "ok":
             done[one.name] = one
     newest = {one.name: one for one in sorted(deliveries, key=attrgetter("token"))}
@@ -51,22 +55,22 @@ def check_queue(puts: Sequence[Enqueued], deliveries: Sequence[Delivered]) -> It
         exists = put.status == "ok" or last is not None
         if exists and put.name not in done and (last is None or last.status == "fail"):
             why = f"job {put.name} of {put.process} is gone, and was never acknowledged"
-            yield Complaint("lost", last.token if last else 0, put.invoke_ns, why)
+            yield StoreViolation("lost", last.token if last else 0, put.invoke_ns, why)
 
 
-def _check_exclusion(holds: Sequence[Held]) -> Iterator[Complaint]:
+def _check_exclusion(holds: Sequence[Ownership]) -> Iterator[StoreViolation]:
     """In the order of their tokens, each holder must end before the next one begins."""
     for name, group in groupby(sorted(holds, key=attrgetter("name", "token")), attrgetter("name")):
         in_order = [*group]
         for one, later in pairwise(in_order):
             if one.token == later.token:
                 why = f'{one.process} and {later.process} both got token {one.token} of "{name}"'
-                yield Complaint("token", later.token, later.return_ns, why)
+                yield StoreViolation("token", later.token, later.return_ns, why)
         # A client whose grant arrived after its lease could have expired never held it.
         for one, later in pairwise(hold for hold in in_order if hold.until_ns > hold.return_ns):
             if later.until_ns <= one.return_ns:
                 why = f'{one.process} held "{name}" after {later.process}, with a smaller token'
-                yield Complaint("token", one.token, one.return_ns, why)
+                yield StoreViolation("token", one.token, one.return_ns, why)
             elif later.return_ns < one.until_ns:
                 why = f'{one.process} and {later.process} held "{name}" at the same time'
-                yield Complaint("two holders", later.token, later.return_ns, why)
+                yield StoreViolation("two holders", later.token, later.return_ns, why)

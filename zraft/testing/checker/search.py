@@ -19,12 +19,12 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Literal
 
-from zraft.testing.checker.problem import KeyProblem, Level
+from zraft.testing.checker.problem import KeyProblem, SearchLevel
 from zraft.testing.checker.values import ABSENT
 
 Verdict = Literal["linearizable", "not-linearizable", "undecided"]
 
-LOOK_EVERY = 1024  # configurations between two checks of the clock
+CLOCK_CHECK_EVERY = 1024  # configurations between two checks of the clock
 STATE_BITS = 32
 STACK_FACTOR = 4  # the queue may be this many times as long as the memo
 
@@ -91,7 +91,7 @@ def search(
         furthest = max(furthest, depth)
         count += 1
         full = count >= max_configurations or len(stack) > STACK_FACTOR * max_configurations
-        if full or (not count % LOOK_EVERY and is_late()):
+        if full or (not count % CLOCK_CHECK_EVERY and is_late()):
             return SearchResult("undecided", count)
         _push_next(problem, level, (depth, mask, used, state), stack)
     states = tuple(sorted({key & ((1 << STATE_BITS) - 1) for key in seen[furthest]}))
@@ -105,7 +105,7 @@ def _is_dominated(used: int, before: list[int], guards: int) -> bool:
 
 
 def _push_next(
-    problem: KeyProblem, level: Level, at: Configuration, stack: list[Configuration]
+    problem: KeyProblem, level: SearchLevel, at: Configuration, stack: list[Configuration]
 ) -> None:
     """Add the possible next steps. The first to try is pushed last: what the level's own operation
     waits for, then writes by return time, then unknown ones.

@@ -35,20 +35,20 @@ from zraft.testing.checker.store_history import (
     Delete,
     Delivered,
     Enqueued,
-    Heard,
     Item,
     Lease,
     Line,
     Locked,
     Put,
     Txn,
+    WatchResponse,
 )
 from zraft.testing.checker.store_model import Items, changes_store, run, take
-from zraft.testing.checker.violation import Complaint, spell
+from zraft.testing.checker.violation import StoreViolation, spell
 from zraft.testing.checker.watches import check_watches
 
 NEVER_NS = 1 << 62
-MAX_COMPLAINTS = 20
+MAX_VIOLATIONS = 20
 EMPTY = 1  # the revision of an empty store
 ROUNDING_NS = 2_000_000  # nodes read their clocks in whole milliseconds
 
@@ -64,7 +64,7 @@ class StoreResult:
     transactions: int
     heard: int  # watch responses
     revisions: int
-    complaints: list[Complaint] = field(default_factory=list)
+    complaints: list[StoreViolation] = field(default_factory=list)
     unexplained: list[int] = field(default_factory=list)
     elapsed_ms: int = 0
     holds: int = 0  # of locks
@@ -100,7 +100,7 @@ def check_store(lines: Iterable[Line], *, clock_error: float = 0.0) -> StoreResu
         len(checker.txns),
         len(checker.heard),
         checker.last - EMPTY,
-        complaints[:MAX_COMPLAINTS],
+        complaints[:MAX_VIOLATIONS],
         checker.unexplained,
         clock.monotonic_ms() - began_ms,
         holds=len(holds),
@@ -108,7 +108,7 @@ def check_store(lines: Iterable[Line], *, clock_error: float = 0.0) -> StoreResu
     )
 
 
-def _is_certain(complaint: Complaint, unexplained: int) -> bool:
+def _is_certain(complaint: StoreViolation, unexplained: int) -> bool:
     """Return whether a violation holds regardless of the changes from `unexplained` on."""
     return complaint.revision < unexplained or complaint.rule in {"two writers", "real time"}
 
@@ -128,8 +128,8 @@ class _Checker:
 
     def __init__(self, lines: list[Line], clock_error: float) -> None:
         self.txns = [line for line in lines if isinstance(line, Txn)]
-        self.heard = [line for line in lines if isinstance(line, Heard)]
-        self.complaints: list[Complaint] = []
+        self.heard = [line for line in lines if isinstance(line, WatchResponse)]
+        self.complaints: list[StoreViolation] = []
         self.unexplained: list[int] = []
         self.changes: dict[int, Items] = {}
         """What each revision changed."""
@@ -169,7 +169,7 @@ class _Checker:
             self._report("two writers", txn.revision, txn.return_ns, why)
 
     def _report(self, rule: str, revision: int, at_ns: int | None, why: str) -> None:
-        self.complaints.append(Complaint(rule, revision, at_ns or 0, why))
+        self.complaints.append(StoreViolation(rule, revision, at_ns or 0, why))
 
     def _first_received_ns(self, revision: int) -> int:
         """Return when a watcher first received a revision."""

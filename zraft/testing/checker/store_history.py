@@ -108,7 +108,7 @@ class Txn(msgspec.Struct, frozen=True, kw_only=True, tag_field="op", tag="txn"):
     note: dict[str, Any] = {}
 
 
-class Heard(msgspec.Struct, frozen=True, kw_only=True, tag_field="op", tag="watch"):
+class WatchResponse(msgspec.Struct, frozen=True, kw_only=True, tag_field="op", tag="watch"):
     """One watch response: all events after the revision `after`, up to `through`."""
 
     process: str
@@ -134,7 +134,7 @@ class Lease(msgspec.Struct, frozen=True, kw_only=True, tag_field="op", tag="leas
     note: dict[str, Any] = {}
 
 
-class Held(msgspec.Struct, frozen=True, kw_only=True, tag_field="op"):
+class Ownership(msgspec.Struct, frozen=True, kw_only=True, tag_field="op"):
     """Exclusive ownership of a lock or a job, from `return_ns` to `until_ns`."""
 
     process: str
@@ -146,13 +146,13 @@ class Held(msgspec.Struct, frozen=True, kw_only=True, tag_field="op"):
     status: Status
 
 
-class Locked(Held, frozen=True, kw_only=True, tag="lock"):
+class Locked(Ownership, frozen=True, kw_only=True, tag="lock"):
     """One acquisition of a lock. `wrote`: the revision of its fenced write; 0 if unknown."""
 
     wrote: Number = 0
 
 
-class Delivered(Held, frozen=True, kw_only=True, tag="delivery"):
+class Delivered(Ownership, frozen=True, kw_only=True, tag="delivery"):
     """One delivery of a job to a worker."""
 
 
@@ -165,7 +165,7 @@ class Enqueued(msgspec.Struct, frozen=True, kw_only=True, tag_field="op", tag="e
     status: Status
 
 
-Line = Txn | Heard | Lease | Locked | Delivered | Enqueued
+Line = Txn | WatchResponse | Lease | Locked | Delivered | Enqueued
 OPS = {kind.__struct_config__.tag for kind in get_args(Line)}
 
 _decoder = msgspec.json.Decoder(Line)
@@ -174,9 +174,9 @@ _encoder = msgspec.json.Encoder()
 
 def find_fault(line: Line) -> str | None:
     """Return the rule of the format that a line breaks, or None."""
-    if isinstance(line, Held | Enqueued):
+    if isinstance(line, Ownership | Enqueued):
         return None
-    if isinstance(line, Heard):
+    if isinstance(line, WatchResponse):
         return None if line.after <= line.through else '"through" is before "after"'
     if (line.return_ns is None) != (line.status == "unknown"):
         return 'only an unknown outcome has no "return"'
@@ -196,9 +196,9 @@ def find_fault(line: Line) -> str | None:
 
 def has_outcome(line: Line) -> bool:
     """Return whether a line has a result that can be checked."""
-    if isinstance(line, Heard):
+    if isinstance(line, WatchResponse):
         return bool(line.events)
-    return isinstance(line, Held) or (isinstance(line, Txn) and line.status == "ok")
+    return isinstance(line, Ownership) or (isinstance(line, Txn) and line.status == "ok")
 
 
 def decode_line(data: bytes) -> Line:

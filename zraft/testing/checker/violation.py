@@ -9,7 +9,7 @@ from zraft.testing.checker.store_history import Answer, Item
 MAX_ITEMS = 3
 
 
-class Complaint(NamedTuple):
+class StoreViolation(NamedTuple):
     """One violation: the rule, the revision, when it became visible, and a description."""
 
     rule: str

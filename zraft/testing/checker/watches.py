@@ -16,14 +16,14 @@ from collections.abc import Mapping, Sequence
 from itertools import groupby, pairwise
 from operator import attrgetter
 
-from zraft.testing.checker.store_history import Heard, Item
-from zraft.testing.checker.violation import Complaint, spell
+from zraft.testing.checker.store_history import Item, WatchResponse
+from zraft.testing.checker.violation import StoreViolation, spell
 
 Changes = Mapping[int, Mapping[str, Item]]
 """What each revision changed, by key; revisions increase."""
 
 
-def check_watches(heard: Sequence[Heard], changes: Changes) -> list[Complaint]:
+def check_watches(heard: Sequence[WatchResponse], changes: Changes) -> list[StoreViolation]:
     """Compare watch responses with the actual changes."""
     known: dict[str, _ExpectedEvents] = {}
     complaints = []
@@ -62,16 +62,16 @@ class _ExpectedEvents:
         return self._items[begin:end]
 
 
-def _check_continues(one: Heard, following: Heard) -> Complaint | None:
+def _check_continues(one: WatchResponse, following: WatchResponse) -> StoreViolation | None:
     """Check that a response continues where the previous one ended."""
     if following.after == one.through:
         return None
     rule = "missed" if following.after > one.through else "doubled"
     why = f"{one.process} received up to {one.through}, then resumed after {following.after}"
-    return Complaint(rule, following.after, following.return_ns, why)
+    return StoreViolation(rule, following.after, following.return_ns, why)
 
 
-def _check_events(answer: Heard, expected: list[Item]) -> Complaint | None:
+def _check_events(answer: WatchResponse, expected: list[Item]) -> StoreViolation | None:
     if answer.events == expected:
         return None
     at_ns = answer.return_ns
@@ -87,17 +87,23 @@ def _check_events(answer: Heard, expected: list[Item]) -> Complaint | None:
     if missing:
         revision = missing[0].modified
         rule = "torn" if any(event.modified == revision for event in events) else "missed"
-        return Complaint(rule, revision, at_ns, f"{span}, but not {spell(missing)}")
+        return StoreViolation(rule, revision, at_ns, f"{span}, but not {spell(missing)}")
     if extra:
         is_early = not answer.after < extra[0].modified <= answer.through
         rule = "order" if is_early else "wrong"
-        return Complaint(rule, extra[0].modified, at_ns, f"{span}, with the extra {spell(extra)}")
+        return StoreViolation(
+            rule, extra[0].modified, at_ns, f"{span}, with the extra {spell(extra)}"
+        )
     if len(received) < len(events):
         again = next(one for one, following in pairwise(events) if one == following)
-        return Complaint("doubled", again.modified, at_ns, f"{span}, with {spell([again])} twice")
+        return StoreViolation(
+            "doubled", again.modified, at_ns, f"{span}, with {spell([again])} twice"
+        )
     if events == expected:
         later = next(one for one, following in pairwise(revisions) if one > following)
-        return Complaint("order", later, at_ns, f"{span}, with {later} before an earlier revision")
+        return StoreViolation(
+            "order", later, at_ns, f"{span}, with {later} before an earlier revision"
+        )
     wrong = next(event_id for event_id in real if received[event_id] != real[event_id])
     why = f"{span}, with {spell([received[wrong]])}; it was {spell([real[wrong]])}"
-    return Complaint("wrong", wrong[0], at_ns, why)
+    return StoreViolation("wrong", wrong[0], at_ns, why)

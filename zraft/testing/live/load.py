@@ -40,7 +40,7 @@ from zraft.machine.kv.results import (
 from zraft.protocol.client import Consistency, Reply
 from zraft.testing.checker.history import HistoryWriter, Kind, Operation, Status, Value
 
-TELL_EVERY_MS = 200
+REPORT_EVERY_MS = 200
 STDIN = 0
 STDOUT = 1
 
@@ -84,7 +84,7 @@ class Counts(msgspec.Struct, kw_only=True):
 
 
 @dataclass(slots=True)
-class Caller:
+class LoadClient:
     """One client: one operation at a time."""
 
     number: int
@@ -100,10 +100,10 @@ class Caller:
 
 
 @dataclass(slots=True)
-class Call:
+class PendingOperation:
     """An operation in progress."""
 
-    caller: Caller
+    caller: LoadClient
     op: Kind
     key: str
     expected: str | None
@@ -111,7 +111,7 @@ class Call:
     invoke_ns: int
 
 
-class Load:
+class RegisterLoad:
     """All clients of one process."""
 
     def __init__(self, spec: LoadSpec, client: Client, history: HistoryWriter) -> None:
@@ -120,10 +120,10 @@ class Load:
         self._client = client
         self._history = history
         self._seen: dict[str, str | None] = {}  # the last value seen for each key
-        self._in_flight: dict[int, Call] = {}
+        self._in_flight: dict[int, PendingOperation] = {}
         now_ms = clock.now_ms()
         self._callers = [
-            Caller(number, random.Random(f"{spec.seed}/{number}"), now_ms)
+            LoadClient(number, random.Random(f"{spec.seed}/{number}"), now_ms)
             for number in spec.clients
         ]
         self._idle = list(self._callers)
@@ -138,7 +138,7 @@ class Load:
             now_ms = clock.now_ms()
             if now_ms >= report_ms:
                 self._report()
-                report_ms = now_ms + TELL_EVERY_MS
+                report_ms = now_ms + REPORT_EVERY_MS
             if not stopping:
                 self._begin_due(now_ms)
             wait_ms = self._wait_ms(now_ms, report_ms)
@@ -164,7 +164,7 @@ class Load:
             caller.due_ms = now_ms + self._spec.interval_ms
             self._begin(caller)
 
-    def _begin(self, caller: Caller) -> None:
+    def _begin(self, caller: LoadClient) -> None:
         rng = caller.rng
         kinds, weights = zip(*MIX, strict=True)
         kind: Kind = rng.choices(kinds, weights)[0]
@@ -177,7 +177,7 @@ class Load:
             value = f"{caller.number}.{caller.written}"
         if kind == "cas":
             expected = self._seen.get(key)
-        call = Call(caller, kind, key, expected, value, clock.monotonic_ns())
+        call = PendingOperation(caller, kind, key, expected, value, clock.monotonic_ns())
         request_id = self._client.submit(
             _encode(call),
             Consistency.LINEARIZABLE if kind == "get" else Consistency.WRITE,
@@ -220,7 +220,7 @@ class Load:
         node = "" if member is None else member.name
         return {"node": node, "index": reply.index, "term": reply.term}
 
-    def _learn(self, call: Call, output: Value | None) -> None:
+    def _learn(self, call: PendingOperation, output: Value | None) -> None:
         """Remember a key's value, so that a later cas can succeed."""
         if call.key == COUNTER:
             return
@@ -233,7 +233,7 @@ class Load:
             self._seen[call.key] = call.value
 
 
-def _encode(call: Call) -> bytes:
+def _encode(call: PendingOperation) -> bytes:
     key = call.key.encode()
     match call.op:
         case "get":
@@ -251,7 +251,7 @@ def _encode(call: Call) -> bytes:
             return encode_cas(key, expected, call.value.encode())
 
 
-def _decode(call: Call, body: bytes) -> Value | None:
+def _decode(call: PendingOperation, body: bytes) -> Value | None:
     """Return the answer that the client got."""
     match call.op:
         case "get":
@@ -273,7 +273,7 @@ def main() -> None:
     """Run the `LoadSpec` given on the command line."""
     spec = msgspec.json.decode(sys.argv[1], type=LoadSpec)
     with Client(spec.cluster) as client, HistoryWriter(Path(spec.path)) as history:
-        Load(spec, client, history).run()
+        RegisterLoad(spec, client, history).run()
 
 
 if __name__ == "__main__":

@@ -16,8 +16,8 @@ from zraft.cluster.faults import FaultView
 from zraft.errors import ControlError, NotFound
 from zraft.protocol.node import FaultKind
 from zraft.protocol.supervisor import Action
-from zraft.testing.live.operations import Membership, Snapshot, Transfer
-from zraft.testing.live.target import Field, Strike
+from zraft.testing.live.operations import MembershipNemesis, SnapshotNemesis, TransferNemesis
+from zraft.testing.live.target import InjectedFault, TargetCluster
 
 GRACE_MS = 3_000  # a fault heals itself this long after it should have been undone
 OWNER = "check"
@@ -27,11 +27,11 @@ MAX_LINKS = 4
 class Nemesis(Protocol):
     """One kind of fault."""
 
-    def strike(self, target: Field) -> Strike | None:
+    def strike(self, target: TargetCluster) -> InjectedFault | None:
         """Inject a fault and describe it; return None if there was no target."""
         ...
 
-    def undo(self, target: Field, strike: Strike) -> None:
+    def undo(self, target: TargetCluster, strike: InjectedFault) -> None:
         """Revert a fault whose time is up, and record how often it had an effect."""
         ...
 
@@ -43,7 +43,7 @@ class _Signal:
         self._action = action
         self._most_ms = most_ms
 
-    def strike(self, target: Field) -> Strike | None:
+    def strike(self, target: TargetCluster) -> InjectedFault | None:
         """Kill or pause one node."""
         name = target.victim()
         if name is None:
@@ -52,7 +52,7 @@ class _Signal:
         (result,) = target.cluster.act(self._action, [name], for_ms=for_ms)
         if result.failure is not None or not result.changed:
             return None
-        return Strike(
+        return InjectedFault(
             kind=self._action,
             nodes=[name],
             what=f"{self._action} {name} for {for_ms}ms",
@@ -60,11 +60,11 @@ class _Signal:
             until_ms=clock.now_ms() + for_ms,
         )
 
-    def undo(self, target: Field, strike: Strike) -> None:
+    def undo(self, target: TargetCluster, strike: InjectedFault) -> None:
         """Do nothing: the supervisor restarts or resumes the node."""
 
 
-Maker = Callable[[Field, int], FaultView]
+Maker = Callable[[TargetCluster, int], FaultView]
 """Injects a link fault with a duration in ms, and returns it."""
 
 
@@ -76,7 +76,7 @@ class _Links:
         self._most_ms = most_ms
         self._ids: dict[int, str] = {}  # fault ids, by start time
 
-    def strike(self, target: Field) -> Strike | None:
+    def strike(self, target: TargetCluster) -> InjectedFault | None:
         """Inject the fault on all running nodes."""
         for_ms = target.rng.randint(300, self._most_ms)
         began_ns = clock.monotonic_ns()
@@ -86,7 +86,7 @@ class _Links:
         sides = " | ".join(",".join(group) for group in fault.groups)
         where = sides or ",".join(f"{one}:{other}" for one, other in fault.links[:MAX_LINKS])
         more = "" if sides or len(fault.links) <= MAX_LINKS else ",…"
-        return Strike(
+        return InjectedFault(
             kind=fault.kind,
             nodes=nodes,
             what=f"{fault.kind} {where}{more} for {for_ms}ms",
@@ -95,14 +95,14 @@ class _Links:
             hits=0,
         )
 
-    def undo(self, target: Field, strike: Strike) -> None:
+    def undo(self, target: TargetCluster, strike: InjectedFault) -> None:
         """Heal the fault, and record how many messages it affected."""
         with contextlib.suppress(NotFound):  # it took longer than the grace, and healed by itself
             healed = target.cluster.faults.heal(self._ids.pop(strike.began_ns))
             strike.hits = sum(fault.hits for fault in healed)
 
 
-def _minority(target: Field) -> list[str]:
+def _minority(target: TargetCluster) -> list[str]:
     """Return a random minority of the nodes, often with the leader in it."""
     names = list(target.names)
     size = target.rng.randint(1, max(1, (len(names) - 1) // 2))
@@ -113,11 +113,11 @@ def _minority(target: Field) -> list[str]:
     return sorted(names[:size])
 
 
-def _partition(target: Field, for_ms: int) -> FaultView:
+def _partition(target: TargetCluster, for_ms: int) -> FaultView:
     return target.cluster.faults.partition([_minority(target)], for_ms=for_ms, owner=OWNER)
 
 
-def _one_way(target: Field, for_ms: int) -> FaultView:
+def _one_way(target: TargetCluster, for_ms: int) -> FaultView:
     """Cut either the incoming or the outgoing links of a minority."""
     minority = _minority(target)
     rest = [name for name in target.names if name not in minority]
@@ -125,7 +125,7 @@ def _one_way(target: Field, for_ms: int) -> FaultView:
     return target.cluster.faults.one_way(*pair, for_ms=for_ms, owner=OWNER)
 
 
-def _links_of(target: Field) -> list[tuple[str, str]]:
+def _links_of(target: TargetCluster) -> list[tuple[str, str]]:
     minority = _minority(target)
     return [link for link in target.cluster.faults.all_links() if set(link) & set(minority)]
 
@@ -133,7 +133,7 @@ def _links_of(target: Field) -> list[tuple[str, str]]:
 def _some_messages(kind: FaultKind, *rates: float) -> Maker:
     """Return a `Maker` for faults that affect a share of the messages on some links."""
 
-    def make(target: Field, for_ms: int) -> FaultView:
+    def make(target: TargetCluster, for_ms: int) -> FaultView:
         links, rate = _links_of(target), target.rng.choice(rates)
         delay_ms = target.rng.choice((5, 50, 200)) if kind == "delay" else 0
         return target.cluster.faults.put(
@@ -160,12 +160,12 @@ NEMESES: dict[str, Callable[[], Nemesis]] = {
     "duplicate": lambda: _Links(_some_messages("duplicate", 0.3), 2_500),
     "reorder": lambda: _Links(_some_messages("reorder", 0.3), 2_500),
     "corrupt": lambda: _Links(_some_messages("corrupt", 0.1), 2_500),
-    "membership": Membership,
-    "transfer": Transfer,
-    "snapshot": Snapshot,
+    "membership": MembershipNemesis,
+    "transfer": TransferNemesis,
+    "snapshot": SnapshotNemesis,
 }
 
-PILING = frozenset({"kill", "pause"})
+OVERLAPPING = frozenset({"kill", "pause"})
 """The fault kinds that may overlap with themselves."""
 
 

@@ -12,19 +12,19 @@ from zraft import clock
 from zraft.cluster.conditions import leadership
 from zraft.errors import ZraftError
 from zraft.protocol.node import Accepted, TakeSnapshot
-from zraft.testing.live.target import ASK_MS, Field, Strike
+from zraft.testing.live.target import ASK_MS, InjectedFault, TargetCluster
 
 CHANGE_MS = 4_000
 LASTS_MS = (500, 2_500)
 
 
-class Membership:
+class MembershipNemesis:
     """Demotes a voter for a while, or adds a node and removes it again."""
 
     def __init__(self) -> None:
         self._added: dict[int, str] = {}  # added nodes, by start time
 
-    def strike(self, target: Field) -> Strike | None:
+    def strike(self, target: TargetCluster) -> InjectedFault | None:
         """Start one change through the log; return None if it was refused or took too long."""
         for_ms, began_ns = target.rng.randint(*LASTS_MS), clock.monotonic_ns()
         adds = target.rng.random() < 0.5
@@ -32,7 +32,9 @@ class Membership:
             left = [name for name in target.cluster.reload().names if name not in target.names]
             if left:  # an addition that was interrupted, or a removal that was not possible
                 target.cluster.remove_node(left[0], purge=True, timeout_ms=CHANGE_MS)
-                return Strike("membership", left[:1], f"remove {left[0]}", began_ns, clock.now_ms())
+                return InjectedFault(
+                    "membership", left[:1], f"remove {left[0]}", began_ns, clock.now_ms()
+                )
             if adds:
                 added = target.cluster.add_node(wait=False, timeout_ms=CHANGE_MS)
                 self._added[began_ns] = name = added.name
@@ -43,9 +45,9 @@ class Membership:
                 what = f"demote {name} for {for_ms}ms"
         except ZraftError:
             return None
-        return Strike("membership", [name], what, began_ns, clock.now_ms() + for_ms)
+        return InjectedFault("membership", [name], what, began_ns, clock.now_ms() + for_ms)
 
-    def undo(self, target: Field, strike: Strike) -> None:
+    def undo(self, target: TargetCluster, strike: InjectedFault) -> None:
         """Revert the change. A failure is ignored, because the cluster works either way."""
         name = self._added.pop(strike.began_ns, None)
         with contextlib.suppress(ZraftError):
@@ -55,10 +57,10 @@ class Membership:
                 target.cluster.promote(strike.nodes[0], wait=False, timeout_ms=CHANGE_MS)
 
 
-class Transfer:
+class TransferNemesis:
     """Transfers leadership to another voter."""
 
-    def strike(self, target: Field) -> Strike | None:
+    def strike(self, target: TargetCluster) -> InjectedFault | None:
         """Transfer leadership; return None if there is no leader or the transfer was aborted."""
         began_ns = clock.monotonic_ns()
         try:
@@ -67,16 +69,16 @@ class Transfer:
             return None
         what = f"leadership to {change.leader}"
         nodes = [] if change.leader is None else [change.leader]
-        return Strike("transfer", nodes, what, began_ns, clock.now_ms())
+        return InjectedFault("transfer", nodes, what, began_ns, clock.now_ms())
 
-    def undo(self, target: Field, strike: Strike) -> None:
+    def undo(self, target: TargetCluster, strike: InjectedFault) -> None:
         """Do nothing: a transfer needs no undo."""
 
 
-class Snapshot:
+class SnapshotNemesis:
     """Requests a snapshot from a node, half of the time from the leader."""
 
-    def strike(self, target: Field) -> Strike | None:
+    def strike(self, target: TargetCluster) -> InjectedFault | None:
         """Request a snapshot; return None if the node is unreachable or has no new entries."""
         began_ns = clock.monotonic_ns()
         seen = leadership(target.cluster.statuses(timeout_ms=ASK_MS))
@@ -90,7 +92,7 @@ class Snapshot:
         if not isinstance(reply, Accepted):
             return None
         what = f"snapshot of {name} at {reply.index}"
-        return Strike("snapshot", [name], what, began_ns, clock.now_ms())
+        return InjectedFault("snapshot", [name], what, began_ns, clock.now_ms())
 
-    def undo(self, target: Field, strike: Strike) -> None:
+    def undo(self, target: TargetCluster, strike: InjectedFault) -> None:
         """Do nothing: a snapshot needs no undo."""

@@ -22,7 +22,7 @@ from zraft.errors import LockLost, RequestError, TimedOut
 from zraft.testing.checker.history import Status
 from zraft.testing.checker.store import ROUNDING_NS
 from zraft.testing.checker.store_history import Delivered, Enqueued, Line, Locked
-from zraft.testing.rng import Draws
+from zraft.testing.rng import RandomStream
 
 QUEUE = "jobs"
 LOCKS = ("a", "b", "c", "d")
@@ -49,7 +49,7 @@ class PausingClient(AsyncClient):
             await asyncio.sleep(left_ms / 1000)
         return await super().call(*arguments, **options)
 
-    async def hold(self, draws: Draws, left: Callable[[], float]) -> int:
+    async def hold(self, draws: RandomStream, left: Callable[[], float]) -> int:
         """Hold a lease for a random time; return until when the client could rely on it."""
         trusted_ns = clock.monotonic_ns() + round(left() * 1e9) - ROUNDING_NS
         takes_ms = draws.below(WORK_MS)
@@ -67,10 +67,10 @@ class _User:
         self._process = f"c{number}"
         self._client = client
         self._record = record
-        self._draws = Draws(seed, f"user {number}")
+        self._draws = RandomStream(seed, f"user {number}")
 
 
-class Holder(_User):
+class LockUser(_User):
     """Takes one of a few locks, and writes with its token."""
 
     async def work(self, stop: asyncio.Event) -> None:
@@ -102,7 +102,7 @@ class Holder(_User):
             self._record(held)
 
 
-class Worker(_User):
+class QueueUser(_User):
     """Enqueues jobs and consumes them, slightly faster, so that the queue stays short."""
 
     async def work(self, stop: asyncio.Event) -> None:

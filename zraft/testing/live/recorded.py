@@ -41,7 +41,7 @@ from zraft.testing.checker.history import Kind, Operation, Value
 _MAX_DIGITS = 100  # more than `incr` supports; `int` refuses thousands
 
 
-class Asked(NamedTuple):
+class Invocation(NamedTuple):
     """A recorded invocation that has no result yet."""
 
     process: str
@@ -68,7 +68,7 @@ class Recording:
 
     def begin(
         self, process: str, body: bytes, consistency: Consistency, flags: Flag
-    ) -> Asked | None:
+    ) -> Invocation | None:
         """Record an invocation; None unless it concerns the current value of a single key."""
         if flags != Flag.NONE or consistency is Consistency.STALE:
             return None
@@ -79,7 +79,7 @@ class Recording:
         if asked is None:
             return None
         op, key, expected, value = asked
-        return Asked(process, op, str(_decoded(key)), expected, value, clock.monotonic_ns())
+        return Invocation(process, op, str(_decoded(key)), expected, value, clock.monotonic_ns())
 
     def _read(self, body: bytes) -> tuple[Kind, bytes, Value | None, Value | None] | None:
         match decode_query(body):
@@ -107,7 +107,7 @@ class Recording:
                 self.unjudged.add(type(command).__name__.lower())
                 return None
 
-    def end(self, asked: Asked | None, outcome: CallResult | RequestError | None) -> None:
+    def end(self, asked: Invocation | None, outcome: CallResult | RequestError | None) -> None:
         """Record a result or an error. None means an interrupted call with an unknown outcome."""
         if asked is None:
             return
@@ -124,7 +124,7 @@ class Recording:
         else:
             self._add(asked, status="unknown")
 
-    def _add(self, asked: Asked, **how: Any) -> None:
+    def _add(self, asked: Invocation, **how: Any) -> None:
         self.operations.append(Operation(**asked._asdict(), **how))
 
 
@@ -136,7 +136,7 @@ def _decoded(data: bytes) -> Value:
     return int(text) if is_digits and str(int(text)) == text else text
 
 
-def _output(asked: Asked, body: bytes) -> Value | bool | None:
+def _output(asked: Invocation, body: bytes) -> Value | bool | None:
     match asked.op:
         case "get":
             item = decode_get_result(body).item

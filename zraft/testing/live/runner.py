@@ -34,9 +34,9 @@ from zraft.errors import RequestError, Unavailable
 from zraft.testing.checker.linearizability import CheckResult
 from zraft.testing.live.drivers import Drivers
 from zraft.testing.live.load import Counts, LoadSpec
-from zraft.testing.live.nemesis import NEMESES, PILING, Nemesis
+from zraft.testing.live.nemesis import NEMESES, OVERLAPPING, Nemesis
 from zraft.testing.live.resources import Resources, grown
-from zraft.testing.live.target import Field, Strike
+from zraft.testing.live.target import InjectedFault, TargetCluster
 from zraft.testing.live.workloads import WORKLOADS, Verdict
 
 NAME = "check"
@@ -45,8 +45,8 @@ PROCESSES = 2
 MAX_KEYS = 1_000
 OPERATION_MS = 800
 SETTLE_MS = 1_000  # of traffic after everything was healed
-WHOLE_MS = 30_000
-TELL_EVERY_MS = 2_000
+RECOVERY_MS = 30_000
+REPORT_EVERY_MS = 2_000
 STEP_MS = (100, 900)  # between two faults
 ENOUGH_EVERY_MS = 6_000  # at least one fault per this time, shared among the kinds
 CRASHED = " crashed: "
@@ -66,7 +66,7 @@ class RunSpec(msgspec.Struct, frozen=True, kw_only=True):
 
 
 @dataclass(slots=True)
-class Progress:
+class RunProgress:
     """A progress report: the latest event, or None for a periodic count."""
 
     at_ms: int
@@ -91,7 +91,7 @@ def run_check(
     spec: RunSpec,
     directory: Path,
     environ: Mapping[str, str],
-    tell: Callable[[Progress], None],
+    tell: Callable[[RunProgress], None],
 ) -> RunResult:
     """Do a whole run and save it in `directory`, which must exist and be empty.
 
@@ -185,7 +185,7 @@ class _Run:
         directory: Path,
         cluster: Cluster,
         variables: dict[str, str],
-        tell: Callable[[Progress], None],
+        tell: Callable[[RunProgress], None],
     ) -> None:
         self.counts = Counts()
         self.faults: Counter[str] = Counter()
@@ -197,17 +197,17 @@ class _Run:
         self._variables = variables
         self._report = tell
         self._workload = WORKLOADS[spec.workload]
-        self._target = Field(cluster, random.Random(spec.seed))
+        self._target = TargetCluster(cluster, random.Random(spec.seed))
         self._nemeses: dict[str, Nemesis] = {kind: NEMESES[kind]() for kind in spec.nemeses}
-        self._active: list[Strike] = []
+        self._active: list[InjectedFault] = []
         self._began_ms = clock.now_ms()
         self._reported_ms = 0
         self._ok_after_heal = 0
         self._resources: dict[str, Resources] = {}
 
-    def progress(self, what: str | None) -> Progress:
+    def progress(self, what: str | None) -> RunProgress:
         """Return a progress report with the current counts."""
-        return Progress(clock.now_ms() - self._began_ms, what, self.counts)
+        return RunProgress(clock.now_ms() - self._began_ms, what, self.counts)
 
     def work(self) -> None:
         """Run the load and the faults, heal the cluster, and do the final reads."""
@@ -270,7 +270,7 @@ class _Run:
             kinds = [kind for kind in self._nemeses if not self._is_active(kind)]
             if kinds:
                 self._inject(rng.choice(kinds))
-            elif now_ms >= self._reported_ms + TELL_EVERY_MS:
+            elif now_ms >= self._reported_ms + REPORT_EVERY_MS:
                 self._reported_ms = now_ms
                 self._report(self.progress(None))
             self._note_term()
@@ -278,7 +278,7 @@ class _Run:
 
     def _is_active(self, kind: str) -> bool:
         """Return whether a kind must wait. Link faults do; kills and pauses may overlap."""
-        return kind not in PILING and any(strike.kind == kind for strike in self._active)
+        return kind not in OVERLAPPING and any(strike.kind == kind for strike in self._active)
 
     def _inject(self, kind: str) -> None:
         strike = self._nemeses[kind].strike(self._target)
@@ -302,18 +302,18 @@ class _Run:
 
     def _heal(self, drivers: Drivers) -> None:
         """End all faults; return when every node runs and there is a leader."""
-        end_ms = clock.now_ms() + WHOLE_MS
+        end_ms = clock.now_ms() + RECOVERY_MS
         while self._active:
             self._undo_due(clock.now_ms())
             drivers.watch(50)
         while broken := [n for n, row in self._cluster.table().items() if row.state != "running"]:
             if clock.now_ms() >= end_ms:
                 raise Unavailable(
-                    f"{', '.join(broken)} did not come back in {WHOLE_MS // 1000} s",
+                    f"{', '.join(broken)} did not come back in {RECOVERY_MS // 1000} s",
                     try_=f"look into {self._directory / 'logs'}",
                 )
             drivers.watch(100)
-        self._cluster.wait_for(["leader"], timeout_ms=WHOLE_MS)
+        self._cluster.wait_for(["leader"], timeout_ms=RECOVERY_MS)
         self._note_term()
         self.counts = drivers.counts
         self._report(self.progress("everything healed"))

@@ -32,11 +32,18 @@ import zraft
 from zraft import clock
 from zraft.errors import Compacted, InvalidCommand, RequestError
 from zraft.machine.kv.results import ChangesResult
-from zraft.testing.checker.store_history import Heard, Lease, Line, encode_line
-from zraft.testing.kv_workload import PREFIX, StoreUser, encode, item_of, with_answer
-from zraft.testing.live.load import CHANCE_OWN_NODE, STDIN, STDOUT, TELL_EVERY_MS, Counts, LoadSpec
-from zraft.testing.live.recipe_load import Holder, PausingClient, Worker, outcome_of
-from zraft.testing.rng import Draws
+from zraft.testing.checker.store_history import Lease, Line, WatchResponse, encode_line
+from zraft.testing.kv_workload import PREFIX, TxnGenerator, encode, item_of, with_answer
+from zraft.testing.live.load import (
+    CHANCE_OWN_NODE,
+    REPORT_EVERY_MS,
+    STDIN,
+    STDOUT,
+    Counts,
+    LoadSpec,
+)
+from zraft.testing.live.recipe_load import LockUser, PausingClient, QueueUser, outcome_of
+from zraft.testing.rng import RandomStream
 
 TTL_MS = (300, 1500)
 CHANCE_LEASE = 0.02  # per request, that a writer without a lease takes one
@@ -44,10 +51,10 @@ CHANCE_RENEW = 0.05
 COMPACT_EVERY_MS = 4_000
 CHANCE_LEAVE = 0.02  # per response, that a watcher disconnects
 AWAY_MS = 500
-PATIENCE_S = 1.0  # the timeout of a watcher that uses a single node
+SINGLE_NODE_TIMEOUT_S = 1.0  # the timeout of a watcher that uses a single node
 
 
-class Recorder:
+class StoreHistoryWriter:
     """Writes the history file and counts outcomes."""
 
     def __init__(self, file: BinaryIO) -> None:
@@ -61,7 +68,7 @@ class Recorder:
     def write(self, line: Line) -> None:
         """Add a line."""
         self._file.write(encode_line(line) + b"\n")
-        if not isinstance(line, Heard):
+        if not isinstance(line, WatchResponse):
             setattr(self.counts, line.status, getattr(self.counts, line.status) + 1)
 
     def tell(self) -> None:
@@ -71,19 +78,19 @@ class Recorder:
             os.write(STDOUT, msgspec.json.encode(self.counts) + b"\n")
 
 
-class Writer:
+class TxnClient:
     """A client with one request at a time. It takes a new name after an unknown outcome."""
 
     def __init__(
-        self, spec: LoadSpec, number: int, client: zraft.AsyncClient, recorder: Recorder
+        self, spec: LoadSpec, number: int, client: zraft.AsyncClient, recorder: StoreHistoryWriter
     ) -> None:
         self._spec = spec
         self._number = number
         self._kv = client.kv
         self._client = client
         self._recorder = recorder
-        self._draws = Draws(spec.seed, f"writer {number}")
-        self._user = StoreUser(self._draws, number, spec.keys)
+        self._draws = RandomStream(spec.seed, f"writer {number}")
+        self._user = TxnGenerator(self._draws, number, spec.keys)
         self._incarnation = 0
         self._ttl_ms = 0
         self._compact_at = 1  # the revision to compact next
@@ -156,17 +163,17 @@ class Writer:
         )
 
 
-class Watcher:
+class WatchClient:
     """A client that watches a prefix. After a `Compacted` error it restarts under a new name."""
 
     def __init__(
-        self, spec: LoadSpec, number: int, client: zraft.AsyncClient, recorder: Recorder
+        self, spec: LoadSpec, number: int, client: zraft.AsyncClient, recorder: StoreHistoryWriter
     ) -> None:
         self._spec = spec
         self._number = number
         self._kv = client.kv
         self._recorder = recorder
-        self._draws = Draws(spec.seed, f"watcher {number}")
+        self._draws = RandomStream(spec.seed, f"watcher {number}")
         self._incarnation = 0
         self._prefix = PREFIX + (
             str(self._draws.below(spec.keys)) if self._draws.chance(0.5) else ""
@@ -185,7 +192,7 @@ class Watcher:
                 self._prefix,
                 from_revision=None if self._through is None else self._through + 1,
                 at=draws.pick(self._spec.nodes) if alone else None,
-                timeout=PATIENCE_S if alone else None,
+                timeout=SINGLE_NODE_TIMEOUT_S if alone else None,
             )
             try:
                 await self._listen(changes, last)
@@ -204,7 +211,7 @@ class Watcher:
         while True:
             response = await anext(changes)
             self._recorder.write(
-                Heard(
+                WatchResponse(
                     process=f"w{self._number}.{self._incarnation}",
                     prefix=self._prefix,
                     after=response.through if self._through is None else self._through,
@@ -229,7 +236,7 @@ class Watcher:
                 return
 
 
-async def run(spec: LoadSpec, recorder: Recorder) -> None:
+async def run(spec: LoadSpec, recorder: StoreHistoryWriter) -> None:
     """Run all clients until stdin closes and the watchers have caught up."""
     loop = asyncio.get_running_loop()
     stop, last = asyncio.Event(), loop.create_future()
@@ -243,15 +250,15 @@ async def run(spec: LoadSpec, recorder: Recorder) -> None:
 
         reporting = tasks.create_task(_report_periodically(recorder))
         watching = [
-            tasks.create_task(Watcher(spec, number, await client(), recorder).work(last))
+            tasks.create_task(WatchClient(spec, number, await client(), recorder).work(last))
             for number in spec.watchers
         ]
         writing = [
-            tasks.create_task(Writer(spec, number, await client(), recorder).work(stop))
+            tasks.create_task(TxnClient(spec, number, await client(), recorder).work(stop))
             for number in spec.clients
         ]
         for number in (*spec.holders, *spec.workers):
-            kind = Holder if number in spec.holders else Worker
+            kind = LockUser if number in spec.holders else QueueUser
             user = kind(spec.seed, number, await client(), recorder.write)
             writing.append(tasks.create_task(user.work(stop)))
         await stop.wait()
@@ -263,17 +270,17 @@ async def run(spec: LoadSpec, recorder: Recorder) -> None:
     recorder.tell()
 
 
-async def _report_periodically(recorder: Recorder) -> None:
+async def _report_periodically(recorder: StoreHistoryWriter) -> None:
     while True:
         recorder.tell()
-        await asyncio.sleep(TELL_EVERY_MS / 1000)
+        await asyncio.sleep(REPORT_EVERY_MS / 1000)
 
 
 def main() -> None:
     """Run the `LoadSpec` given on the command line."""
     spec = msgspec.json.decode(sys.argv[1], type=LoadSpec)
     with Path(spec.path).open("wb") as file:
-        asyncio.run(run(spec, Recorder(file)))
+        asyncio.run(run(spec, StoreHistoryWriter(file)))
 
 
 if __name__ == "__main__":

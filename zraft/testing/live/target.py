@@ -12,7 +12,7 @@ ASK_MS = 300
 
 
 @dataclass(slots=True)
-class Strike:
+class InjectedFault:
     """A fault in force. `hits` is how often it had an effect, or None if that cannot be counted."""
 
     kind: str
@@ -23,7 +23,7 @@ class Strike:
     hits: int | None = None
 
 
-class Field:
+class TargetCluster:
     """The cluster, its node names and the run's random generator; chooses the victims of faults."""
 
     def __init__(self, cluster: Cluster, rng: random.Random) -> None:

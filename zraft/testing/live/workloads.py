@@ -16,9 +16,9 @@ from zraft.testing.checker.linearizability import CheckResult, check_history
 from zraft.testing.checker.store import StoreResult, check_store
 from zraft.testing.checker.store_history import (
     Delivered,
-    Heard,
     Scan,
     Txn,
+    WatchResponse,
     encode_line,
     read_store_history,
 )
@@ -26,7 +26,7 @@ from zraft.testing.kv_workload import PREFIX, encode, item_of, with_answer
 from zraft.testing.live import load, store_load
 from zraft.testing.live.recipe_load import QUEUE
 
-JUDGE_MS = 300_000
+CHECK_TIMEOUT_MS = 300_000
 CLAIMS_END_S = 10.0
 
 Verdict = CheckResult | StoreResult
@@ -101,7 +101,7 @@ def _last_of_store(client: Client, nodes: Sequence[str], _: int) -> Iterator[byt
                 through = error.oldest - 1
                 continue
             yield encode_line(
-                Heard(
+                WatchResponse(
                     process=f"last of {node}",
                     prefix=PREFIX,
                     after=through,
@@ -135,7 +135,7 @@ def _last_of_queue(client: Client, *_: object) -> Iterator[bytes]:
 
 
 def _check_registers(path: Path) -> CheckResult:
-    return check_history(read_history(path), timeout_ms=JUDGE_MS)
+    return check_history(read_history(path), timeout_ms=CHECK_TIMEOUT_MS)
 
 
 def _check_store(path: Path) -> StoreResult:

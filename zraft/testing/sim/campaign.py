@@ -80,7 +80,7 @@ class Totals:
         return lines
 
 
-class Worker:
+class CampaignWorker:
     """One process of a campaign, and the seed that it is running."""
 
     def __init__(self, time_s: float, bug: str | None = None) -> None:
@@ -140,7 +140,7 @@ class Worker:
         self.process.stdout.close()
 
 
-class Progress:
+class CampaignProgress:
     """The file that makes a campaign resumable."""
 
     def __init__(self, path: Path | None, time_s: float) -> None:
@@ -190,7 +190,7 @@ def run_campaign(
     *,
     time_s: float,
     jobs: int,
-    progress: Progress,
+    progress: CampaignProgress,
     tell: bool = False,
 ) -> Totals:
     """Run the seeds that are not in `progress` yet; return the totals of the campaign.
@@ -199,7 +199,7 @@ def run_campaign(
         ChildProcessError: a process ended, or hangs.
     """
     waiting = deque(seed for seed in seeds if seed not in progress.done)
-    workers = [Worker(time_s) for _ in range(min(jobs, len(waiting)))]
+    workers = [CampaignWorker(time_s) for _ in range(min(jobs, len(waiting)))]
     try:
         poll = select.poll()
         for worker in workers:
@@ -231,7 +231,7 @@ def parse_seeds(text: str) -> range:
     return range(int(first), int(end) if dots else int(first) + 1)
 
 
-def _on_dask(scheduler: str, seeds: range, time_s: float, progress: Progress) -> Totals:
+def _on_dask(scheduler: str, seeds: range, time_s: float, progress: CampaignProgress) -> Totals:
     try:
         from zraft.testing.sim.on_dask import run_campaign_on_dask
     except ModuleNotFoundError as error:
@@ -253,7 +253,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument("--progress", type=Path, help="file to resume from, made if missing")
     given = parser.parse_args(arguments)
     try:
-        progress = Progress(given.progress, given.time)
+        progress = CampaignProgress(given.progress, given.time)
         if given.dask is None:
             totals = run_campaign(
                 given.seeds, time_s=given.time, jobs=given.jobs, progress=progress, tell=True

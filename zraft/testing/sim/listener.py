@@ -11,7 +11,7 @@ from zraft.core.notices import Notice
 if TYPE_CHECKING:
     from zraft.testing.sim.world import World
 
-Life = Literal["started", "stopped", "killed", "paused", "resumed"]
+ProcessEvent = Literal["started", "stopped", "killed", "paused", "resumed"]
 
 
 class Listener:
@@ -20,7 +20,7 @@ class Listener:
     def on_world(self, world: World) -> None:
         """Called once the world is built, before anything happens."""
 
-    def on_life(self, member_id: MemberId, what: Life) -> None:
+    def on_life(self, member_id: MemberId, what: ProcessEvent) -> None:
         """Called when a process starts, ends, is paused or is resumed."""
 
     def on_notice(self, member_id: MemberId, notice: Notice) -> None:

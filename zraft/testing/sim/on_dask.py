@@ -16,7 +16,7 @@ import msgspec.json
 from distributed import Client, as_completed
 
 from zraft.errors import ConfigError
-from zraft.testing.sim.campaign import SEED_TIMEOUT_MS, Progress, Totals
+from zraft.testing.sim.campaign import SEED_TIMEOUT_MS, CampaignProgress, Totals
 from zraft.testing.sim.worker import program
 
 CONNECT_TIMEOUT_S = 5
@@ -38,7 +38,7 @@ same Python version, so a worker that lacks them can report the error.
 
 
 def run_campaign_on_dask(
-    scheduler: str, seeds: Iterable[int], *, time_s: float, progress: Progress
+    scheduler: str, seeds: Iterable[int], *, time_s: float, progress: CampaignProgress
 ) -> Totals:
     """Run the seeds that are not in `progress` yet; return the totals of the campaign.
 

@@ -14,7 +14,7 @@ from zraft.machine.kv.history import Bounds
 from zraft.machine.levels import NEWEST, WITH_KEYS
 from zraft.node.server.ports import Limits, SnapshotLimits
 from zraft.node.setup import STEADY_MS
-from zraft.testing.rng import Draws
+from zraft.testing.rng import RandomStream
 
 FAULTS = (
     "kill",
@@ -116,7 +116,7 @@ class Plan:
 
 def draw_plan(seed: int, *, nodes: int | None = None) -> Plan:
     """Draw the plan of `seed`; `nodes` overrides the number of members."""
-    draws = Draws(seed, "plan")
+    draws = RandomStream(seed, "plan")
     drawn_nodes = draws.weighted(((3, 46.0), (5, 38.0), (1, 4.0), (2, 4.0), (4, 4.0), (7, 4.0)))
     count = drawn_nodes if nodes is None else nodes
     settings = _draw_settings(draws)
@@ -170,23 +170,23 @@ def draw_plan(seed: int, *, nodes: int | None = None) -> Plan:
     plan = _draw_snapshots(plan, draws)
     every = draws.pick((1024, 64, 16))
     plan = replace(plan, limits=plan.limits._replace(digest_interval=every))
-    revisions = Draws(seed, "plan of the past").pick((16, 200, 1_000_000))
+    revisions = RandomStream(seed, "plan of the past").pick((16, 200, 1_000_000))
     plan = replace(plan, limits=plan.limits._replace(store_bounds=Bounds(revisions)))
-    plan = _draw_wipes(plan, Draws(seed, "plan of wipes"))
-    plan = _draw_endings(plan, Draws(seed, "plan of endings"))
-    plan = replace(plan, watchers=Draws(seed, "plan of the store").pick((0, 0, 2, 3)))
-    plan = replace(plan, turn_us=Draws(seed, "plan of turns").pick((100, 300, 1000, 2000)))
-    old_level = Draws(seed, "plan of versions").pick(range(WITH_KEYS, NEWEST.number))
+    plan = _draw_wipes(plan, RandomStream(seed, "plan of wipes"))
+    plan = _draw_endings(plan, RandomStream(seed, "plan of endings"))
+    plan = replace(plan, watchers=RandomStream(seed, "plan of the store").pick((0, 0, 2, 3)))
+    plan = replace(plan, turn_us=RandomStream(seed, "plan of turns").pick((100, 300, 1000, 2000)))
+    old_level = RandomStream(seed, "plan of versions").pick(range(WITH_KEYS, NEWEST.number))
     plan = replace(plan, old_level=old_level)
-    upgrade_us = Draws(seed, "plan of upgrades").pick((0, 300_000, 1_000_000, 3_000_000))
-    plan = _draw_hosts(replace(plan, upgrade_us=upgrade_us), Draws(seed, "plan of hosts"))
+    upgrade_us = RandomStream(seed, "plan of upgrades").pick((0, 300_000, 1_000_000, 3_000_000))
+    plan = _draw_hosts(replace(plan, upgrade_us=upgrade_us), RandomStream(seed, "plan of hosts"))
     # Locks need level 4, and their leases are too short for distant hosts.
     if plan.watchers and not plan.upgrade_us and not plan.hosts:
-        plan = replace(plan, lockers=Draws(seed, "plan of locks").pick((3, 0, 3)))
+        plan = replace(plan, lockers=RandomStream(seed, "plan of locks").pick((3, 0, 3)))
     return plan
 
 
-def _draw_sessions(plan: Plan, draws: Draws) -> Plan:
+def _draw_sessions(plan: Plan, draws: RandomStream) -> Plan:
     """Draw which clients use sessions; some sessions end between two attempts."""
     terms = plan.limits.session_terms._replace(ttl_ms=draws.pick((400, 2000, 1_800_000)))
     return replace(
@@ -196,7 +196,7 @@ def _draw_sessions(plan: Plan, draws: Draws) -> Plan:
     )
 
 
-def _draw_endings(plan: Plan, draws: Draws) -> Plan:
+def _draw_endings(plan: Plan, draws: RandomStream) -> Plan:
     """Draw how often clients resolve unknown outcomes and close their sessions."""
     resolves, closes = draws.pick((0.0, 0.5, 1.0, 1.0)), draws.pick((0.0, 0.0, 0.01, 0.1))
     if not plan.sessions:
@@ -204,7 +204,7 @@ def _draw_endings(plan: Plan, draws: Draws) -> Plan:
     return replace(plan, resolves=resolves, closes=closes)
 
 
-def _draw_reads(plan: Plan, draws: Draws) -> Plan:
+def _draw_reads(plan: Plan, draws: RandomStream) -> Plan:
     """Draw the consistency levels of reads.
 
     Leases rely on clocks and, if configured, on peer-down hints. So `Nemesis` makes no clock jumps
@@ -225,7 +225,7 @@ def _draw_reads(plan: Plan, draws: Draws) -> Plan:
     )
 
 
-def _draw_members(plan: Plan, draws: Draws) -> Plan:
+def _draw_members(plan: Plan, draws: RandomStream) -> Plan:
     """Draw which nodes may join, and how often the membership changes."""
     spares, gap_us = draws.between(1, 2), draws.pick((200_000, 500_000, 1_500_000))
     if not draws.chance(0.4) or not 3 <= plan.nodes <= 5:
@@ -235,7 +235,7 @@ def _draw_members(plan: Plan, draws: Draws) -> Plan:
     return replace(plan, spares=spares, change_gap_us=gap_us, drifts_ppm=(*plan.drifts_ppm, *more))
 
 
-def _draw_wipes(plan: Plan, draws: Draws) -> Plan:
+def _draw_wipes(plan: Plan, draws: RandomStream) -> Plan:
     """Draw whether members lose their disks, if operators can replace them.
 
     This uses its own random stream, so that it does not affect the rest of the plan.
@@ -246,7 +246,7 @@ def _draw_wipes(plan: Plan, draws: Draws) -> Plan:
     return replace(plan, faults=(*plan.faults, ("wipe", weight)))
 
 
-def _draw_hosts(plan: Plan, draws: Draws) -> Plan:
+def _draw_hosts(plan: Plan, draws: RandomStream) -> Plan:
     """Draw which nodes share a host, and how far the hosts are from each other.
 
     Over TCP a refused connection does not prove that a process is dead, so `hint_ends_promise` is
@@ -291,7 +291,7 @@ def _with_stale_members(plan: Plan) -> Plan:
     return replace(plan, faults=(*others, ("sleep", 6.0)), fault_gap_us=1_000_000, fault_us=300_000)
 
 
-def _draw_snapshots(plan: Plan, draws: Draws) -> Plan:
+def _draw_snapshots(plan: Plan, draws: RandomStream) -> Plan:
     """Draw when snapshots are taken, how much log is kept, and how they are sent.
 
     Usually a few dozen entries cause one, little log is kept, and the chunks are small.
@@ -318,7 +318,7 @@ def _draw_snapshots(plan: Plan, draws: Draws) -> Plan:
     )
 
 
-def _draw_settings(draws: Draws) -> Settings:
+def _draw_settings(draws: RandomStream) -> Settings:
     low_ms, high_ms, beat_ms = draws.weighted(
         (
             ((150, 300, 50), 70.0),
@@ -342,7 +342,7 @@ def _draw_settings(draws: Draws) -> Settings:
     )
 
 
-def _draw_faults(draws: Draws) -> tuple[tuple[str, float], ...]:
+def _draw_faults(draws: RandomStream) -> tuple[tuple[str, float], ...]:
     chosen = [(kind, 0.2 + draws.random()) for kind in FAULTS if draws.chance(0.5)]
     while len(chosen) < 3:
         chosen = [(kind, 0.2 + draws.random()) for kind in FAULTS if draws.chance(0.5)]

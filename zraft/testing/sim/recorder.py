@@ -15,7 +15,7 @@ from zraft.core.notices import EntriesAppended, Notice
 from zraft.events.catalog import EVENTS
 from zraft.events.writer import with_names
 from zraft.node.admin.status import timer_ms
-from zraft.testing.sim.listener import Life, Listener
+from zraft.testing.sim.listener import Listener, ProcessEvent
 
 if TYPE_CHECKING:
     from zraft.testing.sim.world import World
@@ -50,7 +50,7 @@ class Recorder(Listener):
         """Attach to a world."""
         self._world = world
 
-    def on_life(self, member_id: MemberId, what: Life) -> None:
+    def on_life(self, member_id: MemberId, what: ProcessEvent) -> None:
         """Log a process event as the supervisor would; a node logs its own start."""
         if what == "started":
             self._log(member_id, "node.ready", elapsed_ms=0)

@@ -25,8 +25,8 @@ from zraft.errors import ConfigError, ZraftError
 from zraft.machine.kv.commands import encode_put
 from zraft.machine.levels import WITH_HISTORY, WITH_KEY_TTL
 from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
-from zraft.testing.rng import Draws
-from zraft.testing.sim.checks.linearizability import judge, judge_store
+from zraft.testing.rng import RandomStream
+from zraft.testing.sim.checks.linearizability import check_linearizable, check_store_history
 from zraft.testing.sim.checks.store import StoreChecks
 from zraft.testing.sim.env.node import SimNode
 from zraft.testing.sim.faults.operators import is_settled
@@ -35,7 +35,7 @@ from zraft.testing.sim.plan import Plan, draw_plan
 from zraft.testing.sim.trace import STEPS_KEPT, Violation
 from zraft.testing.sim.world import World
 
-BREAKS = (AssertionError, ArithmeticError, LookupError, TypeError, ValueError, AttributeError)
+BUG_ERRORS = (AssertionError, ArithmeticError, LookupError, TypeError, ValueError, AttributeError)
 """The exceptions that indicate a bug in production code; `Violation` is an AssertionError."""
 
 LEADER_TIMEOUTS = 10
@@ -43,7 +43,7 @@ REST_TIMEOUTS = 20
 PROBE_DEADLINE_MS = 5000
 SLACK = 1.15  # clocks drift
 
-FINDS_US = 3_000_000
+DISCOVERY_US = 3_000_000
 """How long a node needs to find its peers at new addresses; it retries once a second."""
 WATCHERS_US = 15_000_000
 """How long a watcher may need to fail over from several unresponsive nodes in turn."""
@@ -118,7 +118,7 @@ class Simulation:
             self._phases()
         except ConfigError:  # the user's machine cannot be simulated; not a violation
             raise
-        except (*BREAKS, RecursionError, ZraftError) as error:
+        except (*BUG_ERRORS, RecursionError, ZraftError) as error:
             outcome.violations.append(f"{outcome.phase}: {type(error).__name__}: {error}")
             if not isinstance(error, Violation):
                 frames = _frames(error)
@@ -161,13 +161,13 @@ class Simulation:
         world.history.finish()
         if self.plan.machine:
             return
-        outcome.undecided_keys = len(judge(world.history.operations))
+        outcome.undecided_keys = len(check_linearizable(world.history.operations))
         if world.store_client is not None and world.history.witness is not None:
             has_jumps = any(kind == "clock-jump" for kind, _ in self.plan.faults)
             lines = world.store_client.lines + world.history.witness.lines()
             if world.lock_client is not None:
                 lines += world.lock_client.holds
-            judge_store(lines, times_leases=not has_jumps)
+            check_store_history(lines, times_leases=not has_jumps)
         outcome.phase = "store"
         self._check_store(healed)
 
@@ -204,7 +204,7 @@ class Simulation:
             node.resume()
         return healed
 
-    def _leave_broken(self, node: SimNode, draws: Draws) -> None:
+    def _leave_broken(self, node: SimNode, draws: RandomStream) -> None:
         """Leave a member broken: down, paused, isolated, or cut off in one direction."""
         settings = self.plan.settings
         choices = ["down", "hung", "cut off", "mute"]
@@ -278,7 +278,7 @@ class Simulation:
         """
         plan, now_us = self.plan, self._scheduler.now_us
         turn_us = plan.turn_us + plan.sync_us
-        finds_us = FINDS_US if plan.hosts else 0
+        finds_us = DISCOVERY_US if plan.hosts else 0
         return finds_us + max(
             max(0, node.busy_us - now_us) + len(node.peers.inbox) // plan.inbox_frames * turn_us
             for node in healed

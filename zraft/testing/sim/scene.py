@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from zraft.core.model import Configuration, MemberId
-from zraft.testing.rng import Draws
-from zraft.testing.sim.env.scheduler import Agenda
-from zraft.testing.sim.env.topology import Places
+from zraft.testing.rng import RandomStream
+from zraft.testing.sim.env.scheduler import Scheduler
+from zraft.testing.sim.env.topology import Topology
 from zraft.testing.sim.listener import Listener
 from zraft.testing.sim.marks import Marks
 from zraft.testing.sim.plan import Plan
@@ -36,15 +36,15 @@ class Scene:
         self.listener = listener
         self.ids: tuple[MemberId, ...] = tuple(range(1, plan.nodes + plan.spares + 1))
         self.base = Configuration(self.ids[: plan.nodes])
-        self.topology = Places(self.ids, plan.hosts)
-        self.scheduler = Agenda()
+        self.topology = Topology(self.ids, plan.hosts)
+        self.scheduler = Scheduler()
         self.trace = Trace(steps)
         self.marks = Marks()
         self.reach = self.marks.reach
 
-    def draws(self, stream: str) -> Draws:
+    def draws(self, stream: str) -> RandomStream:
         """Return the named random stream of this run's seed."""
-        return Draws(self.plan.seed, stream)
+        return RandomStream(self.plan.seed, stream)
 
     def note(self, text: str) -> None:
         """Add a step to the trace, as an interaction file shows it."""

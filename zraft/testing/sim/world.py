@@ -11,25 +11,25 @@ from collections.abc import Callable
 from zraft.core.model import MemberId
 from zraft.node.server.ports import ForwardBatch
 from zraft.protocol.client import Reply, Request
-from zraft.testing.sim.checks.committed_log import Canon
-from zraft.testing.sim.checks.history import History
+from zraft.testing.sim.checks.committed_log import CommittedLog
+from zraft.testing.sim.checks.history import HistoryChecks
 from zraft.testing.sim.checks.invariants import Invariants
 from zraft.testing.sim.checks.members import MemberChecks
 from zraft.testing.sim.checks.reads import ReadChecks
-from zraft.testing.sim.checks.user_machine import OwnHistory
+from zraft.testing.sim.checks.user_machine import UserMachineChecks
 from zraft.testing.sim.clients.kv import SimClient
 from zraft.testing.sim.clients.lock import LockClient
 from zraft.testing.sim.clients.shell import ClientShell
 from zraft.testing.sim.clients.store import StoreClient
-from zraft.testing.sim.clients.user_machine import OwnClient
-from zraft.testing.sim.env.discovery import Finding
+from zraft.testing.sim.clients.user_machine import UserMachineClient
+from zraft.testing.sim.env.discovery import SimDiscovery
 from zraft.testing.sim.env.network import Network
 from zraft.testing.sim.env.node import SimNode
 from zraft.testing.sim.env.nodes import Nodes
 from zraft.testing.sim.faults.hosts import Hosts
-from zraft.testing.sim.faults.nemesis import Nemesis
+from zraft.testing.sim.faults.nemesis import SimNemesis
 from zraft.testing.sim.faults.operators import Operators
-from zraft.testing.sim.faults.stale_members import Sleepers
+from zraft.testing.sim.faults.stale_members import StaleMembers
 from zraft.testing.sim.faults.wipes import Wipes
 from zraft.testing.sim.listener import Listener
 from zraft.testing.sim.plan import Plan
@@ -46,12 +46,14 @@ class World:
         scene = self.scene = Scene(plan, steps=steps, listener=listener)
         self.scheduler = scene.scheduler
         self._rng = scene.draws("world")
-        committed_log = self.committed_log = Canon()
+        committed_log = self.committed_log = CommittedLog()
         nodes = self.nodes = Nodes()
         members = self.members = MemberChecks(scene, committed_log, nodes)
         wipes = self.wipes = Wipes(scene, committed_log, nodes, members)
         reads = ReadChecks(scene, committed_log, nodes)
-        history = self.history = (OwnHistory if plan.machine else History)(scene, reads)
+        history = self.history = (UserMachineChecks if plan.machine else HistoryChecks)(
+            scene, reads
+        )
         checks = Invariants(
             scene, committed_log, nodes, members=members, wipes=wipes, reads=reads, history=history
         )
@@ -65,23 +67,23 @@ class World:
                 checks=checks,
                 outside=self,
             )
-        discovery = Finding(scene, nodes, network)
+        discovery = SimDiscovery(scene, nodes, network)
         if scene.topology.hosts:
             for node in nodes.values():
                 node.discovery = discovery
         self.hosts = Hosts(scene, nodes, network, discovery, self._on_boot)
-        stale_members = self.stale_members = Sleepers(
+        stale_members = self.stale_members = StaleMembers(
             scene, nodes, members, discovery, self._restart
         )
         self.operators = Operators(scene, nodes, network, members, wipes, stale_members, discovery)
         network.on_candidate = self.operators.on_vote_request
-        self.nemesis = Nemesis(scene, nodes, network, members, wipes, self.hosts, stale_members)
+        self.nemesis = SimNemesis(scene, nodes, network, members, wipes, self.hosts, stale_members)
         self.clients: list[ClientShell] = [
             SimClient(scene, nodes, committed_log, history, number)
             for number in range(1, plan.clients + 1)
         ]
-        if isinstance(history, OwnHistory):
-            self.clients = [OwnClient(scene, nodes, history)]
+        if isinstance(history, UserMachineChecks):
+            self.clients = [UserMachineClient(scene, nodes, history)]
         self.store_client: StoreClient | None = None
         if plan.watchers:
             self.store_client = StoreClient(scene, nodes, plan.clients + 1)

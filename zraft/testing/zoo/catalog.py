@@ -41,14 +41,14 @@ from zraft.core.raft import Raft
 from zraft.core.ready import ReadState
 from zraft.core.state import Leadership, RaftState
 from zraft.machine.kv import quota, store, txn
-from zraft.machine.kv.keyspace import Keys
+from zraft.machine.kv.keyspace import Keyspace
 from zraft.machine.kv.leases import Leases
 from zraft.machine.kv.store import KV
 from zraft.machine.replica import Replica
-from zraft.machine.sessions import Sessions
-from zraft.node.discovery.gossip import Moves
-from zraft.node.server.digests import DigestWatch
-from zraft.node.server.lessor import Upkeep
+from zraft.machine.sessions import SessionTable
+from zraft.node.discovery.gossip import Gossip
+from zraft.node.server.digests import DigestChecker
+from zraft.node.server.lessor import Lessor
 from zraft.node.server.server import Server
 from zraft.protocol.wire import Here
 from zraft.testing.bare.core_disk import Disk
@@ -56,13 +56,13 @@ from zraft.testing.sim.env import node as sim_node
 from zraft.testing.zoo import store_bugs
 from zraft.testing.zoo.node_bugs import (
     apply_by_the_clock,
-    begin_anew,
     begin_by_the_clock,
+    begin_without_dedup,
     flush_by_the_clock,
     keep_the_last,
     lose_and_forget,
     open_or_make,
-    tell_newest,
+    report_newest_digest,
 )
 
 
@@ -288,7 +288,7 @@ def _mark_steady(self: Progress, now_ms: int, gap_ms: int) -> None:
         self.catch_up.steady_since_ms = 0
 
 
-def _ignore_here(self: Moves, here: Here, now_ms: int) -> None:
+def _ignore_here(self: Gossip, here: Here, now_ms: int) -> None:
     pass
 
 
@@ -314,7 +314,7 @@ ZOO = {
     "digests-of-different-indices": Bug(
         "digests from different log indices are compared",
         "hash checks of live systems, which alarm about replicas that are merely behind",
-        (Patch(DigestWatch, "_tell", tell_newest),),
+        (Patch(DigestChecker, "_tell", report_newest_digest),),
     ),
     "double-vote-after-restart": Bug(
         "a node forgets after a restart for whom it voted in the term",
@@ -398,7 +398,7 @@ ZOO = {
     "nobody-hears-of-moves": Bug(
         "address announcements are ignored, so moved and stale members stay unreachable",
         "consul #1580, rqlite #695: no leader ever again after all addresses had changed",
-        (Patch(Moves, "on_here", _ignore_here),),
+        (Patch(Gossip, "on_here", _ignore_here),),
     ),
     "joint-by-one-majority": Bug(
         "in a joint configuration the majority of the new voters is enough",
@@ -434,19 +434,19 @@ ZOO = {
     "repeats-known-at-the-door-only": Bug(
         "duplicates are detected when a request arrives, but not when its entry is applied",
         "thesis §6.3 read without its last step",
-        (Patch(Sessions, "begin", begin_anew),),
+        (Patch(SessionTable, "begin", begin_without_dedup),),
     ),
     "only-the-last-result-kept": Bug(
         "a session keeps only its newest result, although several writes are in flight",
         "thesis §6.3 for clients with one request at a time, used for others",
-        (Patch(Sessions, "keep", keep_the_last),),
+        (Patch(SessionTable, "keep", keep_the_last),),
     ),
     "session-expires-by-local-clock": Bug(
         "each node decides by its own clock whether a session has expired",
         "databend #7325, copycat #40: expiry by the time of the replica, not of the entry",
         (
             Patch(Server, "flush", flush_by_the_clock),
-            Patch(Sessions, "begin", begin_by_the_clock),
+            Patch(SessionTable, "begin", begin_by_the_clock),
         ),
     ),
     "answered-at-own-sync": Bug(
@@ -457,7 +457,7 @@ ZOO = {
     "idle-leader-keeps-news": Bug(
         "followers learn of a commit only with the next entry or heartbeat",
         "hashicorp/raft: up to twice CommitTimeout later",
-        (Patch(replication, "_send_news", _skip_commit_notification),),
+        (Patch(replication, "_send_commit", _skip_commit_notification),),
     ),
     "duplicate-reply-counted-twice": Bug(
         "a vote that arrives twice counts twice",
@@ -472,17 +472,17 @@ ZOO = {
     "watch-repeats-a-revision": Bug(
         "a watcher receives the revision at which it resumes a second time",
         "etcd #17247 also doubled events",
-        (Patch(KV, "news", store_bugs.news_with_the_last),),
+        (Patch(KV, "news", store_bugs.repeat_last_revision),),
     ),
     "compaction-not-told": Bug(
         "a watch from a compacted revision silently skips the compacted events",
         "etcd #18089 and #19179 also lost events to compaction",
-        (Patch(KV, "news", store_bugs.news_of_what_is_left),),
+        (Patch(KV, "news", store_bugs.skip_compacted),),
     ),
     "one-event-for-each-revision": Bug(
         "a watcher receives only one of the changes of a transaction",
         "a revision taken for the id of an event",
-        (Patch(KV, "news", store_bugs.news_one_for_each_revision),),
+        (Patch(KV, "news", store_bugs.one_event_per_revision),),
     ),
     "lease-ends-at-election": Bug(
         "leases expire early under a new leader whose clock is ahead",
@@ -497,20 +497,20 @@ ZOO = {
     "expiry-waits-for-a-lost-entry": Bug(
         "a node that leads again waits for an index of its old term, and expires no lease",
         "zraft 0.4.3; etcd #9935 also kept the keys of expired leases",
-        (Patch(Upkeep, "_awaits_own_entry", store_bugs.await_index_of_any_term),),
+        (Patch(Lessor, "_awaits_own_entry", store_bugs.await_index_of_any_term),),
     ),
     "only-leaders-free-leases": Bug(
         "followers keep a timer for every lease that has ended",
         "zraft 0.4.3",
         (
             Patch(Leases, "add", store_bugs.add_with_timer),
-            Patch(Leases, "next_end_ms", store_bugs.pop_timers_when_asked),
+            Patch(Leases, "next_expiry_ms", store_bugs.pop_timers_when_asked),
         ),
     ),
     "ttl-leaves-its-lease": Bug(
         "each put with a ttl leaves the key's former lease behind, until leases fill the store",
         "zraft 0.4.3",
-        (Patch(Keys, "end_vacated", store_bugs.keep_vacated),),
+        (Patch(Keyspace, "end_vacated", store_bugs.keep_vacated),),
     ),
     "history-fills-the-store": Bug(
         "a store without keys refuses writes, because its history takes all the room",
@@ -533,7 +533,7 @@ ZOO = {
     "token-goes-back": Bug(
         "tokens count the waiters, so a later holder can get a smaller one",
         "a counter that ends with the lock's keys",
-        (Patch(wait_queue, "in_order", store_bugs.with_tokens_of_the_line),),
+        (Patch(wait_queue, "in_order", store_bugs.tokens_from_queue_length),),
     ),
 }
 

@@ -8,10 +8,16 @@ from __future__ import annotations
 from itertools import count
 
 from zraft.core.messages import DigestPurpose, StateDigest
-from zraft.events.spec import Report
+from zraft.events.spec import EventReporter
 from zraft.machine.replica import Outcome, Replica
-from zraft.machine.sessions import EXPIRED, RESULT_OVERHEAD_BYTES, Kept, Session, Sessions
-from zraft.node.server.digests import DigestWatch, View
+from zraft.machine.sessions import (
+    EXPIRED,
+    RESULT_OVERHEAD_BYTES,
+    Session,
+    SessionTable,
+    StoredResult,
+)
+from zraft.node.server.digests import CoreView, DigestChecker
 from zraft.node.server.server import Server
 from zraft.storage.snapshots.store import SnapshotStore
 from zraft.testing.bare.core_disk import Disk
@@ -30,7 +36,7 @@ def lose_and_forget(self: Disk) -> None:
     self.lost = False
 
 
-def open_or_make(node: SimNode, report: Report) -> tuple[SimStorage, SnapshotStore]:
+def open_or_make(node: SimNode, report: EventReporter) -> tuple[SimStorage, SnapshotStore]:
     """Create a new log if there is none, instead of refusing to start."""
     directory = log_directory(node.member_id)
     if directory.name not in node.disk.listdir(directory.parent):
@@ -40,20 +46,20 @@ def open_or_make(node: SimNode, report: Report) -> tuple[SimStorage, SnapshotSto
 
 # Sessions
 
-_begin = Sessions.begin
-_keep = Sessions.keep
+_begin = SessionTable.begin
+_keep = SessionTable.keep
 
 
-def begin_anew(
-    self: Sessions, session_id: int, sequence: int, ack_below: int, log_time_ms: int
-) -> Session | Kept:
+def begin_without_dedup(
+    self: SessionTable, session_id: int, sequence: int, ack_below: int, log_time_ms: int
+) -> Session | StoredResult:
     """Execute a command without checking whether it was executed before."""
     found = _begin(self, session_id, sequence, ack_below, log_time_ms)
     session = self._table.get(session_id)
     return session if session is not None and sequence in session.results else found
 
 
-def keep_the_last(self: Sessions, session: Session, sequence: int, kept: Kept) -> None:
+def keep_the_last(self: SessionTable, session: Session, sequence: int, kept: StoredResult) -> None:
     """Keep one result, as if a client had one write under way at a time."""
     for older, result in session.results.items():
         self.kept_bytes -= len(result.result) + RESULT_OVERHEAD_BYTES
@@ -74,8 +80,8 @@ def flush_by_the_clock(self: Server, *, now_ms: int) -> bool:
 
 
 def begin_by_the_clock(
-    self: Sessions, session_id: int, sequence: int, ack_below: int, log_time_ms: int
-) -> Session | Kept:
+    self: SessionTable, session_id: int, sequence: int, ack_below: int, log_time_ms: int
+) -> Session | StoredResult:
     """Expire a session by the node's local clock instead of log time."""
     session, now_ms = self._table.get(session_id), _here["now_ms"]
     if session is not None:
@@ -99,7 +105,7 @@ def apply_by_the_clock(self: Replica, index: int, payload: bytes) -> Outcome:
     return _apply(self, index, payload)
 
 
-def tell_newest(self: DigestWatch, view: View) -> None:
+def report_newest_digest(self: DigestChecker, view: CoreView) -> None:
     """Report the newest digest under the index of the last checkpoint."""
     digest = self._history.at(self._history.last_index)
     if digest is not None:

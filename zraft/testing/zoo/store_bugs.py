@@ -17,13 +17,13 @@ from zraft.machine.base import CommandError
 from zraft.machine.kv import watch as kv_watch
 from zraft.machine.kv.commands import Set, Watch
 from zraft.machine.kv.history import History
-from zraft.machine.kv.keyspace import Keys
+from zraft.machine.kv.keyspace import Keyspace
 from zraft.machine.kv.leases import LeaseKind, Leases
 from zraft.machine.kv.quota import Write
 from zraft.machine.kv.results import FULL, KeyValue
 from zraft.machine.kv.store import KV
-from zraft.machine.kv.txn import Fields, Path, check_set, do_set
-from zraft.node.server.lessor import Upkeep
+from zraft.machine.kv.txn import Fields, Plan, check_set, do_set
+from zraft.node.server.lessor import Lessor
 
 # Watches
 
@@ -36,26 +36,28 @@ def watch_from_now(self: KV, query: bytes) -> Watch:
     return watch._replace(after=max(watch.after, self.revision))
 
 
-def news_with_the_last(self: KV, watch: Watch) -> bytes | None:
+def repeat_last_revision(self: KV, watch: Watch) -> bytes | None:
     """Deliver the watcher's last revision again."""
     if _news(self, watch) is None:
         return None
     earlier = watch._replace(after=max(_oldest(self), watch.after - 1))
-    last, found = (kv_watch.news(self._keys, one, self.revision) for one in (earlier, watch))
+    last, found = (
+        kv_watch.changes_after(self._keys, one, self.revision) for one in (earlier, watch)
+    )
     again = [event for event in last.events if event[3] == watch.after]
     return self._encoded(found._replace(events=again + found.events))
 
 
-def news_of_what_is_left(self: KV, watch: Watch) -> bytes | None:
+def skip_compacted(self: KV, watch: Watch) -> bytes | None:
     """Resume at the oldest retained revision without reporting the compaction."""
     return _news(self, watch._replace(after=max(_oldest(self), watch.after)))
 
 
-def news_one_for_each_revision(self: KV, watch: Watch) -> bytes | None:
+def one_event_per_revision(self: KV, watch: Watch) -> bytes | None:
     """Drop events whose revision was seen already, as if they were duplicates."""
     if _news(self, watch) is None:
         return None
-    found = kv_watch.news(self._keys, watch, self.revision)
+    found = kv_watch.changes_after(self._keys, watch, self.revision)
     by_revision = {event[3]: event for event in found.events}
     return self._encoded(found._replace(events=[*by_revision.values()]))
 
@@ -78,12 +80,12 @@ def renew_nothing(self: Leases, lease_ids: Iterable[int], log_time_ms: int) -> l
     return [lease_id for lease_id in lease_ids if lease_id not in self]
 
 
-def await_index_of_any_term(self: Upkeep) -> bool:
+def await_index_of_any_term(self: Lessor) -> bool:
     """Wait for the index of the last expiry, although another leader may have cut it off."""
     return self._proposed.index > self._replica.applied.index
 
 
-_add_lease, _next_end_ms = Leases.add, Leases.next_end_ms
+_add_lease, _next_end_ms = Leases.add, Leases.next_expiry_ms
 
 
 def add_with_timer(self: Leases, lease_id: int, ttl_ms: int, ends_ms: int, kind: LeaseKind) -> None:
@@ -100,7 +102,7 @@ def pop_timers_when_asked(self: Leases) -> int:
     return _next_end_ms(self)
 
 
-def keep_vacated(self: Keys) -> None:
+def keep_vacated(self: Keyspace) -> None:
     """Leave the lease of a ttl behind when its key is put again."""
     self.vacated.clear()
 
@@ -108,7 +110,7 @@ def keep_vacated(self: Keys) -> None:
 # The quota
 
 
-def refuse_before_trimming(keys: Keys, history: History, writes: Sequence[Write]) -> None:
+def refuse_before_trimming(keys: Keyspace, history: History, writes: Sequence[Write]) -> None:
     """Count the history against the quota, and never compact it for a write."""
     raise CommandError(FULL)
 
@@ -116,11 +118,11 @@ def refuse_before_trimming(keys: Keys, history: History, writes: Sequence[Write]
 # Transactions
 
 
-def check_nothing(keys: Keys, path: Path) -> None:
+def check_nothing(keys: Keyspace, path: Plan) -> None:
     """Skip the up-front validation of a transaction."""
 
 
-def check_and_set(keys: Keys, part: Set, revision: int) -> Fields | None:
+def check_and_set(keys: Keyspace, part: Set, revision: int) -> Fields | None:
     """Validate a put only when it executes, after the earlier steps have been applied."""
     check_set(keys, part)
     return do_set(keys, part, revision)
@@ -134,7 +136,7 @@ def in_order_of_names(items: Iterable[KeyValue]) -> list[Place]:
     return sorted(in_order(items))
 
 
-def with_tokens_of_the_line(items: Iterable[KeyValue]) -> list[Place]:
+def tokens_from_queue_length(items: Iterable[KeyValue]) -> list[Place]:
     """Derive tokens from the wait queue's length, so that they decrease when it shrinks."""
     waiters = in_order(items)
     return [waiter._replace(token=len(waiters) + at) for at, waiter in enumerate(waiters)]

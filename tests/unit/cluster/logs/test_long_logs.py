@@ -15,7 +15,7 @@ from zraft.cluster.logs import blocks as logblocks
 from zraft.cluster.logs import files as logfiles
 from zraft.cluster.logs import streams as logstreams
 from zraft.cluster.logs.files import LogFiles
-from zraft.cluster.logs.heartbeats import Heartbeats
+from zraft.cluster.logs.heartbeats import HeartbeatClassifier
 from zraft.cluster.logs.merge import Merger
 from zraft.cluster.logs.remote import RemoteLogs
 from zraft.cluster.logs.search import Filters, search
@@ -86,7 +86,7 @@ def test_a_search_finds_what_reading_everything_finds(cluster, capsys, monkeypat
                 rng.choice(["n1", "n2"]), "election.won", "log.jsonl", term=rng.randrange(3)
             )
     traffic.save()
-    merger, beats = Merger(), Heartbeats()
+    merger, beats = Merger(), HeartbeatClassifier()
     with closing(LogFiles(cluster, None)) as files:
         merger.add(files.tails(1 << 30)[0])
     everything = [(line.fields, beats.is_one(line)) for line in merger.drain()]
@@ -169,7 +169,7 @@ def test_an_old_request_is_found_and_its_later_fate(cluster, capsys):
 
 @pytest.mark.parametrize(("most", "more"), [(1000, False), (50, True)])
 def test_an_export_says_what_it_left_out(cluster, capsys, monkeypatch, most, more):
-    monkeypatch.setattr(recordings, "MOST_EVENTS", most)
+    monkeypatch.setattr(recordings, "MAX_EVENTS", most)
     monkeypatch.setattr(recordings, "IDLE_BYTES", 20_000)
     traffic = Traffic(cluster)
     traffic.say("n1", "election.won", "log.jsonl")

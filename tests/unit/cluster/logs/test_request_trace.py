@@ -7,12 +7,12 @@ from typing import Any
 
 import pytest
 
-from zraft.cli.commands.trace import picture
+from zraft.cli.commands.trace import timeline
 from zraft.cluster.logs.merge import Line
-from zraft.cluster.logs.request_trace import journey
+from zraft.cluster.logs.request_trace import request_steps
 from zraft.errors import OutcomeUnknown
 from zraft.lab.core_world import CoreWorld
-from zraft.lab.world import Bad, Setup
+from zraft.lab.world import LabFault, Setup
 
 
 def lines_of(events: Sequence[dict[str, Any]]) -> list[Line]:
@@ -30,7 +30,7 @@ def drawn(events: Sequence[dict[str, Any]]) -> str:
     return "".join(
         f"\n{line}"
         for number, request in enumerate(requests, 1)
-        for line in picture(f"{number}", journey(lines, request), lambda text, style: text)
+        for line in timeline(f"{number}", request_steps(lines, request), lambda text, style: text)
     )
 
 
@@ -90,7 +90,7 @@ def test_a_write_that_is_thrown_away() -> None:
     world = elected()
     sides = ("n1", "n2"), ("n3", "n4", "n5")
     links = {(a, b) for side in (sides, sides[::-1]) for a in side[0] for b in side[1]}
-    world.break_links(Bad(kind="cut", links=frozenset(links)))
+    world.inject_fault(LabFault(kind="cut", links=frozenset(links)))
     with pytest.raises(OutcomeUnknown):
         world.put("color", "green", at="n1", timeout_ms=100)
     world.campaign("n3")

@@ -4,7 +4,7 @@ import stat
 
 import pytest
 
-from zraft.cluster.provision.container import close_to_group, is_own_volume
+from zraft.cluster.provision.container import is_own_volume, remove_group_access
 
 
 @pytest.mark.parametrize(
@@ -26,6 +26,6 @@ def test_only_on_a_volume_are_open_files_closed_again(tmp_path, volume_mode, key
         file.chmod(0o660)
     (cluster / "link").symlink_to(other)
     tmp_path.chmod(volume_mode)
-    close_to_group(cluster)
+    remove_group_access(cluster)
     assert stat.S_IMODE((cluster / "host.key").stat().st_mode) == key_mode
     assert stat.S_IMODE(other.stat().st_mode) == 0o660

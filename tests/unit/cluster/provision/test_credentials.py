@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from zraft import clock
-from zraft.cluster.contexts import is_context, is_old, learn, may_ask_supervisors, use_access
+from zraft.cluster.contexts import is_context, is_old, may_ask_supervisors, update_known, use_access
 from zraft.cluster.provision.credentials import (
     AccessFile,
     JoinCode,
@@ -129,9 +129,9 @@ def test_a_context_learns_from_the_node_that_knows_most(tmp_path: Path) -> None:
     directory = use_access("prod", ACCESS, {"ZRAFT_HOME": str(tmp_path)})
     assert not is_old(directory)
     news = [Known(cluster_id="00" * 8, index=i, members=MEMBERS[: i - 6]) for i in (8, 7)]
-    learn(directory, map(KnownReply, news))
-    learn(directory, [KnownReply(news[1])])
-    learn(directory, [])
+    update_known(directory, map(KnownReply, news))
+    update_known(directory, [KnownReply(news[1])])
+    update_known(directory, [])
     assert read_known(directory) == news[0]
     long_ago = clock.wall_time_ns() - 61_000_000_000
     os.utime(directory / "known.json", ns=(long_ago, long_ago))

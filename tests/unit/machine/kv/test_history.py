@@ -7,7 +7,7 @@ import pytest
 from tests.support.kv_store import Store
 from tests.support.server_bench import ServerBench
 from zraft import clock
-from zraft.client.outcomes import Case, refused
+from zraft.client.outcomes import RequestContext, refused
 from zraft.core.model import Command, EntryType, Settings
 from zraft.errors import Compacted
 from zraft.machine.base import CommandError, Ctx
@@ -258,6 +258,6 @@ def test_the_error_names_the_oldest_revision() -> None:
     """So that a program can go on from there."""
     text = f"{COMPACTED} 17".encode()
     reply = Reply(1, Code.INVALID, member_id=1, term=1, index=0, leader=1, body=text)
-    error = refused(Case(is_write=False, request_id="1", leader_hint=None), "n1", reply)
+    error = refused(RequestContext(is_write=False, request_id="1", leader_hint=None), "n1", reply)
     assert isinstance(error, Compacted)
     assert error.oldest == 17

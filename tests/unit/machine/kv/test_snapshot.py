@@ -8,7 +8,7 @@ import pytest
 from tests.support.kv_store import Store
 from zraft.errors import DecodeError, VersionError
 from zraft.machine.kv.commands import Range
-from zraft.machine.kv.snapshot import CHUNK_BYTES, KEYS_AT_ONCE, FrozenView
+from zraft.machine.kv.snapshot import CHUNK_BYTES, KEYS_PER_STEP, FrozenView
 from zraft.machine.kv.store import KV
 from zraft.machine.table import PARTS, Table
 
@@ -91,7 +91,7 @@ def test_a_step_of_a_snapshot_looks_at_a_bounded_number_of_keys(store: Store) ->
     store.put(b"z", b"2")
     digest = store.kv.digest()
     view = store.kv.snapshot()
-    new_keys = 5 * KEYS_AT_ONCE
+    new_keys = 5 * KEYS_PER_STEP
     for number in range(new_keys):
         store.put(b"m%05d" % number, b"new")
     chunks = [*view]

@@ -9,7 +9,7 @@ import pytest
 
 from zraft.errors import ControlError
 from zraft.faults import crashpoints
-from zraft.faults.links import Links
+from zraft.faults.links import LinkFaultSet
 from zraft.node.admin.faults import LinkFaults
 from zraft.protocol.node import FaultKind, FaultRule
 
@@ -23,7 +23,7 @@ class Bench:
 
     def __init__(self, allowed: Literal["allowed", "refused"] = "allowed") -> None:
         self.events: list[tuple[str, dict[str, Any]]] = []
-        self.links = Links(random.Random(1))
+        self.links = LinkFaultSet(random.Random(1))
         self.faults = LinkFaults(
             self.links,
             lambda event, **fields: self.events.append((event, fields)),

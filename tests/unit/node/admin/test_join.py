@@ -10,15 +10,15 @@ from tests.support.server_bench import ServerBench
 from zraft.core.model import ChangeKind, MemberChange, MemberId, MemberInfo, Settings
 from zraft.errors import ControlError, MembershipRefused, NotLeader
 from zraft.machine.levels import WITH_KEYS
-from zraft.node.admin.join import LOST_MS, OWNER, Asker, Joining, free_name
-from zraft.node.admin.keys import TICK_MS, KeyVerbs
-from zraft.node.admin.members import MemberVerbs
+from zraft.node.admin.join import LOST_MS, OWNER, ControlCaller, JoinHandler, free_name
+from zraft.node.admin.keys import TICK_MS, KeyHandler
+from zraft.node.admin.members import MemberHandler
 from zraft.node.discovery.address_book import AddressBook
 from zraft.protocol.node import ChangeHostKey, ChangeKeys, Join, JoinReply, NewKey
 from zraft.topology.keys import Role
 
 LAPTOP, INVITATION, HOST, OTHER = (letter * 64 for letter in "abcd")
-GUEST = Asker(bytes.fromhex(INVITATION), Role.JOIN)
+GUEST = ControlCaller(bytes.fromhex(INVITATION), Role.JOIN)
 
 
 class FakeBook:
@@ -35,14 +35,16 @@ class Bench(ServerBench):
     def __init__(self, nodes: int = 1, level: int = WITH_KEYS) -> None:
         super().__init__(nodes, settings=Settings(level=level))
         self.down |= {8, 9}  # whoever joins has no process here
-        self.keys: dict[MemberId, KeyVerbs] = {}
-        self.members: dict[MemberId, MemberVerbs] = {}
-        self.joining: dict[MemberId, Joining] = {}
+        self.keys: dict[MemberId, KeyHandler] = {}
+        self.members: dict[MemberId, MemberHandler] = {}
+        self.joining: dict[MemberId, JoinHandler] = {}
         for member, server in self.servers.items():
-            keys = KeyVerbs(server.raft, server.replica, lambda key: "n1" if key[0] == 0xEE else "")
-            members = MemberVerbs(server.raft, server.replica, cast("AddressBook", FakeBook()))
+            keys = KeyHandler(
+                server.raft, server.replica, lambda key: "n1" if key[0] == 0xEE else ""
+            )
+            members = MemberHandler(server.raft, server.replica, cast("AddressBook", FakeBook()))
             self.keys[member], self.members[member] = keys, members
-            self.joining[member] = Joining(server.raft, members, keys)
+            self.joining[member] = JoinHandler(server.raft, members, keys)
         self.run_for(1_000)
 
     def change(self, *add: NewKey, revoke: tuple[str, ...] = ()) -> None:
@@ -51,7 +53,7 @@ class Bench(ServerBench):
         self.keys[self.leader()].change(request, self.now_ms)
         self.run_for(100)
 
-    def join(self, member: int = 9, asker: Asker = GUEST, **fields: Any) -> JoinReply:
+    def join(self, member: int = 9, asker: ControlCaller = GUEST, **fields: Any) -> JoinReply:
         """Join; `passes` refusals are waited for, as a command would."""
         request = request_of(member, **fields)
         for _ in range(5):
@@ -207,14 +209,14 @@ def test_a_host_gets_another_key_and_only_it_may_ask() -> None:
     request = ChangeHostKey(old=HOST, new=OTHER)
     ask = bench.joining[1].change_host_key
     with pytest.raises(ControlError, match="only a host itself"):
-        ask(request, Asker(bytes.fromhex(LAPTOP), Role.HOST), bench.now_ms)
+        ask(request, ControlCaller(bytes.fromhex(LAPTOP), Role.HOST), bench.now_ms)
     with pytest.raises(ControlError, match="only a host itself"):  # or it became that host
-        ask(request, Asker(bytes.fromhex(OTHER), Role.ADMIN), bench.now_ms)
-    begun = ask(request, Asker(bytes.fromhex(HOST), Role.HOST), bench.now_ms)
+        ask(request, ControlCaller(bytes.fromhex(OTHER), Role.ADMIN), bench.now_ms)
+    begun = ask(request, ControlCaller(bytes.fromhex(HOST), Role.HOST), bench.now_ms)
     bench.run_for(100)
     (member,) = bench.servers[1].raft.configuration.members
     assert member.key == bytes.fromhex(OTHER)
-    again = ask(request, Asker(bytes.fromhex(OTHER), Role.HOST), bench.now_ms)
+    again = ask(request, ControlCaller(bytes.fromhex(OTHER), Role.HOST), bench.now_ms)
     assert again.index == begun.index
     with pytest.raises(ControlError, match="no member has this key"):
         ask(ChangeHostKey(old=LAPTOP, new=INVITATION), OWNER, bench.now_ms)

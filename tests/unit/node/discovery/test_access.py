@@ -11,7 +11,7 @@ from zraft.machine.kv.store import KV
 from zraft.machine.levels import encode_level
 from zraft.machine.replica import Replica
 from zraft.node.discovery.access import NodeAccess
-from zraft.node.discovery.member_table import Whereabouts
+from zraft.node.discovery.member_table import MemberTable
 from zraft.protocol.entries import EntryCodec
 from zraft.topology.addresses import Known, KnownKey
 from zraft.topology.keys import KEY_BYTES, Role
@@ -29,12 +29,12 @@ class Node:
     """A node with its access; `strangers` counts the calls."""
 
     def __init__(self, known: Known | None = None) -> None:
-        self.where = Whereabouts([MemberInfo(1, "n1", "10.0.0.1:21000/0", OWN)])
+        self.where = MemberTable([MemberInfo(1, "n1", "10.0.0.1:21000/0", OWN)])
         self.replica = Replica(KV())
         self.access = NodeAccess(OWN, self.where, known)
         self.access.attach(self.replica)
         self.strangers = 0
-        self.access.on_stranger = self._on_stranger
+        self.access.on_unknown_peer = self._on_stranger
         self._apply(Command(encode_level(3), EntryType.LEVEL))
 
     def _on_stranger(self, key: bytes) -> None:

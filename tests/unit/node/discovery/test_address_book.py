@@ -12,7 +12,7 @@ from tests.support.cluster_files import tcp_cluster_file
 from tests.support.server_bench import ServerBench
 from zraft.core.model import ChangeKind, Configuration, MemberChange, MemberId, MemberInfo
 from zraft.errors import ControlError
-from zraft.node.admin.members import MemberVerbs
+from zraft.node.admin.members import MemberHandler
 from zraft.node.discovery.address_book import AddressBook
 from zraft.protocol.node import ChangeMembers, ChangeSpec
 from zraft.transport.bulk import BulkSockets
@@ -29,7 +29,7 @@ class Lanes:
         self.peers: set[MemberId] = set()
         self.told: list[MemberId] = []
         self.connected = False
-        self.rejections = SimpleNamespace(tell_removed=self._tell_removed)
+        self.rejections = SimpleNamespace(reject_removed=self._tell_removed)
 
     def _tell_removed(self, peer: MemberId, _index: int, _now_ms: int) -> bool:
         if self.connected:
@@ -64,7 +64,7 @@ def test_a_member_that_is_let_in_again_does_not_hear_that_it_left(tmp_path: Path
     bench.run_for(1_000)
     change(ChangeKind.ADD_LEARNER)
     change(ChangeKind.REMOVE)
-    book.on_stranger(N9.key)
+    book.on_unknown_peer(N9.key)
     change(ChangeKind.ADD_LEARNER)
     lanes.connected = True
     book.on_turn(bench.now_ms)
@@ -81,4 +81,4 @@ def test_nobody_connects_to_a_member_without_a_key(tmp_path: Path) -> None:
     server = bench.servers[1]
     add = ChangeSpec(kind="add", name="n9", member_id="9", address=N9.address)
     with pytest.raises(ControlError, match="not both"):
-        MemberVerbs(server.raft, server.replica, book).change(ChangeMembers(changes=[add]), 0)
+        MemberHandler(server.raft, server.replica, book).change(ChangeMembers(changes=[add]), 0)

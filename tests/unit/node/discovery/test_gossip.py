@@ -8,8 +8,8 @@ from tests.support.server_bench import ServerBench
 from zraft.core.model import Configuration, MemberId, MemberInfo, Settings
 from zraft.errors import DecodeError
 from zraft.machine.levels import WITH_KEYS
-from zraft.node.discovery.gossip import ASK_MS, Moves
-from zraft.node.discovery.member_table import Whereabouts, to_known
+from zraft.node.discovery.gossip import ASK_MS, Gossip
+from zraft.node.discovery.member_table import MemberTable, to_known
 from zraft.protocol.wire import Here
 from zraft.topology.addresses import Known
 
@@ -29,12 +29,12 @@ class Bench(ServerBench):
         members = to_known(info(member) for member in self.ids)
         known = Known(cluster_id="", index=0, members=members)
         self.said: list[Here] = []
-        self.where = {me: Whereabouts([info(me)], known) for me in self.ids}
+        self.where = {me: MemberTable([info(me)], known) for me in self.ids}
         self.moves = {me: self._moves(me, info(me).address) for me in self.ids}
 
-    def _moves(self, me: MemberId, address: str) -> Moves:
+    def _moves(self, me: MemberId, address: str) -> Gossip:
         server = self.servers[me]
-        return Moves(
+        return Gossip(
             server.raft,
             server.replica,
             self.where[me],
@@ -124,7 +124,7 @@ def test_a_stranger_is_a_reason_to_ask_but_not_more_than_once_a_second() -> None
     bench.run_for(2_000)
     moves, now_ms = bench.moves[bench.leader()], bench.now_ms + ASK_MS
     for elapsed_ms in range(0, 2 * ASK_MS, 10):
-        moves.on_stranger()
+        moves.on_unknown_peer()
         moves.on_turn(now_ms + elapsed_ms)
     assert len(bench.said) == 2 * 2
 

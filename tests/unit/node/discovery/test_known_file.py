@@ -12,7 +12,7 @@ from zraft.machine.kv.store import KV
 from zraft.machine.replica import Replica
 from zraft.node.discovery.access import NodeAccess
 from zraft.node.discovery.known_file import KnownFile
-from zraft.node.discovery.member_table import Whereabouts
+from zraft.node.discovery.member_table import MemberTable
 from zraft.protocol.entries import EntryCodec
 from zraft.topology.addresses import Known, KnownKey, read_known
 
@@ -25,7 +25,7 @@ class Node:
     """A node of the host of n1, and what its log says."""
 
     def __init__(self, cluster: Path, name: str) -> None:
-        self.where = Whereabouts([N1])
+        self.where = MemberTable([N1])
         directory = cluster / name
         directory.mkdir()
         self.replica = replica = Replica(KV())

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from zraft.core.model import Configuration, MemberInfo
-from zraft.node.discovery.member_table import Whereabouts, from_known, to_known
+from zraft.node.discovery.member_table import MemberTable, from_known, to_known
 from zraft.topology.addresses import Known
 
 A, B, C, D = (bytes([letter]) * 32 for letter in b"abcd")
@@ -27,7 +27,7 @@ def base(*members: MemberInfo) -> Configuration:
 def test_at_the_birth_the_leader_puts_into_the_log_what_the_hosts_know() -> None:
     """This host's nodes from its cluster file, the others from `known.json`."""
     known = Known(cluster_id="", index=0, members=to_known([N1, N2]))
-    where = Whereabouts([N1], known)
+    where = MemberTable([N1], known)
     where.follow(base(N1, N2), base(N1, N2))
     assert where.members == {1: N1, 2: N2}
     assert where.corrections() == [N1, N2]
@@ -37,7 +37,7 @@ def test_at_the_birth_the_leader_puts_into_the_log_what_the_hosts_know() -> None
 
 def test_who_slept_through_joins_learns_the_newest_list_and_then_follows_its_log() -> None:
     """With a key that it knows now, the new leader can reach it."""
-    where = Whereabouts([N3])
+    where = MemberTable([N3])
     where.follow(listed(5, N1, N2, N3), listed(5, N1, N2, N3))
     assert not where.learn(listed(5, N1, N4))
     assert where.learn(listed(9, N2, N3, N4))
@@ -53,7 +53,7 @@ def test_who_slept_through_joins_learns_the_newest_list_and_then_follows_its_log
 
 def test_a_member_that_moved_is_right_until_the_log_says_something_new() -> None:
     """Its word replaces the address that the log had, and no later one."""
-    where = Whereabouts([N1])
+    where = MemberTable([N1])
     log = listed(5, N1, N2)
     where.follow(log, log)
     assert where.move(2, MOVED)
@@ -72,12 +72,12 @@ def test_a_member_that_moved_is_right_until_the_log_says_something_new() -> None
 
 def test_a_member_that_moved_is_found_after_a_restart() -> None:
     """The log may have a later entry that still has the address from before."""
-    where = Whereabouts([N1])
+    where = MemberTable([N1])
     log = listed(5, N1, N2)
     where.follow(log, log)
     where.move(2, MOVED)
     known = Known(cluster_id="", index=5, members=where.known_members())
-    where = Whereabouts([N1], known)
+    where = MemberTable([N1], known)
     moved = N2._replace(address=MOVED)
     assert where.members[2] == moved
     log = listed(7, N1, N2)
@@ -88,7 +88,7 @@ def test_a_member_that_moved_is_found_after_a_restart() -> None:
 
 def test_nobody_says_where_a_stranger_or_this_host_is() -> None:
     """A stranger is no member, and this host knows better."""
-    where = Whereabouts([N1])
+    where = MemberTable([N1])
     where.follow(listed(5, N1, N2), listed(5, N1, N2))
     assert not where.move(9, MOVED)
     assert not where.move(1, MOVED)
@@ -97,7 +97,7 @@ def test_nobody_says_where_a_stranger_or_this_host_is() -> None:
 def test_a_host_that_moved_while_it_was_down_corrects_the_log() -> None:
     """Its cluster file has the new address."""
     moved = N1._replace(address=MOVED)
-    where = Whereabouts([moved])
+    where = MemberTable([moved])
     where.follow(listed(5, N1, N2), listed(5, N1, N2))
     assert where.corrections() == [moved]
     where.settle([N1])
@@ -106,7 +106,7 @@ def test_a_host_that_moved_while_it_was_down_corrects_the_log() -> None:
 
 def test_a_name_is_for_the_log_to_say() -> None:
     """A host may have wanted another one, which was taken."""
-    where = Whereabouts([N1._replace(name="wanted")])
+    where = MemberTable([N1._replace(name="wanted")])
     assert where.members[1].name == "wanted"
     where.follow(listed(5, N1, N2), listed(5, N1, N2))
     assert where.members[1] == N1

@@ -15,7 +15,7 @@ from zraft.core.raft import Raft
 from zraft.core.state import FAR_MS
 from zraft.errors import DivergedError
 from zraft.machine.digests import KEPT, DigestHistory
-from zraft.node.server.digests import MAX_OPEN, PAGE_WAIT_MS, WAIT_MS, DigestWatch, compare_states
+from zraft.node.server.digests import MAX_OPEN, PAGE_WAIT_MS, WAIT_MS, DigestChecker, compare_states
 from zraft.transport.base import Peers
 
 INTERVAL = 8
@@ -33,7 +33,8 @@ class Bench:
         self.histories = {i: DigestHistory() for i in self.ids}
         self.events: list[tuple[str, dict[str, object]]] = []
         self.watches = {
-            i: DigestWatch(i, self.histories[i], self._report, interval=interval) for i in self.ids
+            i: DigestChecker(i, self.histories[i], self._report, interval=interval)
+            for i in self.ids
         }
         self.stopped: dict[int, DivergedError] = {}
         self.deaf: set[int] = set()

@@ -14,7 +14,7 @@ from zraft.core.raft import Raft
 from zraft.core.transfer import TransferRefusal
 from zraft.machine.kv.commands import encode_get, encode_put
 from zraft.node.server.ports import Limits
-from zraft.node.server.reads import Reading
+from zraft.node.server.reads import ReadQueue
 from zraft.protocol.client import STALENESS_UNKNOWN_MS, Code, Consistency, Flag, Reply
 
 WITH_LEASES = Limits(lease_reads=True)
@@ -169,7 +169,7 @@ def test_age_does_not_count_from_what_is_in_the_log_and_not_applied() -> None:
     """A state is as old as what it holds, however much waits to be applied."""
     log = SimpleNamespace(term=lambda index: 2)
     state = SimpleNamespace(told_commit=5, told_ms=100, term=2, leadership=None, log=log)
-    reading = Reading(cast("Raft", SimpleNamespace(state=state)))
+    reading = ReadQueue(cast("Raft", SimpleNamespace(state=state)))
     reading.update_staleness(4)
     assert reading.staleness_ms(150) == STALENESS_UNKNOWN_MS
     state.told_commit, state.told_ms = 9, 140

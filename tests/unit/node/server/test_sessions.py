@@ -10,8 +10,8 @@ from zraft.machine.kv.commands import encode_get, encode_put
 from zraft.machine.kv.store import KV
 from zraft.machine.session_ops import (
     Fate,
+    SessionLimits,
     SessionOp,
-    Terms,
     decode_opened,
     decode_resolution,
     encode_op,
@@ -68,9 +68,9 @@ class Bench:
 
 def test_a_session_is_opened_through_the_log_under_the_leaders_terms() -> None:
     """What a client or another node's configuration says about the ttl does not count."""
-    bench = Bench(Limits(session_terms=Terms(1234)))
+    bench = Bench(Limits(session_terms=SessionLimits(1234)))
     assert bench.ttl_ms == 1234
-    body = encode_open(Terms(9_999_999))
+    body = encode_open(SessionLimits(9_999_999))
     follower = bench.servers.follower()
     opened = bench.ask(follower, body, flags=Flag.SESSION)
     assert decode_opened(opened.body) == 1234
@@ -181,7 +181,7 @@ def test_names_of_a_lost_leadership_are_not_joined() -> None:
 
 def test_an_expired_session_is_refused_by_all_and_runs_nothing() -> None:
     """The log's time decides; the answer says so."""
-    bench = Bench(Limits(session_terms=Terms(500)))
+    bench = Bench(Limits(session_terms=SessionLimits(500)))
     bench.servers.run_for(700)
     reply = bench.ask(bench.leader, PUT, named=(bench.session, 1, 1))
     assert reply.code == Code.SESSION_EXPIRED

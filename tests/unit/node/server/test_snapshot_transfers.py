@@ -11,7 +11,7 @@ from zraft.core.messages import InstallSnapshot, InstallSnapshotResponse
 from zraft.core.model import Configuration, MemberId, SnapshotMeta
 from zraft.core.raft import Raft
 from zraft.node.server.ports import SnapshotLimits
-from zraft.node.server.snapshot_transfers import Sending
+from zraft.node.server.snapshot_transfers import SnapshotSender
 from zraft.storage.snapshots.store import SnapshotStore
 
 ELECTION_MS = 300
@@ -40,7 +40,7 @@ class World:
         self.lane: deque[InstallSnapshot] | None = None  # what waits for a slow follower
         self._answers: list[Callable[[], None]] = []
         around: Any = self
-        self.sending = Sending(
+        self.sending = SnapshotSender(
             cast("Raft", around),
             cast("SnapshotStore", around),
             around,

@@ -122,7 +122,7 @@ Restoring = tuple[ServerBench, MemberId, MemberId]
 @pytest.fixture
 def restoring(monkeypatch: pytest.MonkeyPatch) -> Restoring:
     """A cluster, its leader, and a follower that restores 1,000 keys, one in each turn."""
-    monkeypatch.setattr("zraft.machine.kv.snapshot.KEYS_AT_ONCE", 1)
+    monkeypatch.setattr("zraft.machine.kv.snapshot.KEYS_PER_STEP", 1)
     limits = Limits(snapshots=SnapshotLimits(min_log_bytes=1 << 30))
     bench = ServerBench(3, limits, settings=NO_MERCY)
     bench.run_for(1_000)

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from zraft.cluster.provision.hosts_file import HostsFile
 
 HOSTS_VARIABLE = "ZRAFT_HOSTS"
-LET_IN_TIMEOUT_MS = 30_000
+AUTHORIZE_TIMEOUT_MS = 30_000
 
 
 def hosts_path(run: Run, given: Path | None) -> Path | None:
@@ -23,7 +23,7 @@ def hosts_path(run: Run, given: Path | None) -> Path | None:
     return given or (Path(named) if named else None)
 
 
-def place_of_birth(
+def bootstrap_address(
     run: Run, hosts: HostsFile, address: str, absent: Sequence[str]
 ) -> tuple[str, int] | None:
     """Return the address and port to bootstrap on; None if another host has the cluster.
@@ -34,27 +34,27 @@ def place_of_birth(
         ControlError: only the file's first host may bootstrap (exit 2).
         Unavailable: a host that might have the cluster does not answer (exit 6).
     """
-    from zraft.cluster.provision.bootstrap import may_give_birth, take_key
+    from zraft.cluster.provision.bootstrap import install_host_key, may_bootstrap
 
     try:
         run.cluster_file()
     except NotRunning:
         me = hosts.find(address)
-        if not may_give_birth(hosts, me, run.cluster, absent):
+        if not may_bootstrap(hosts, me, run.cluster, absent):
             return None
-        take_key(run.directory, me)
+        install_host_key(run.directory, me)
         return address or me.address, me.port
     return address, 0
 
 
-def gather(run: Run, hosts: HostsFile, absent: Sequence[str]) -> list[str]:
+def wait_for_hosts(run: Run, hosts: HostsFile, absent: Sequence[str]) -> list[str]:
     """Authorize all hosts of the file and wait until they vote; return the lines to print."""
     from zraft.cluster.control import Cluster
-    from zraft.cluster.provision.bootstrap import let_in
+    from zraft.cluster.provision.bootstrap import authorize_hosts
 
     cluster = Cluster.open(run.cluster, run.environ)
-    timeout_ms = run.timeout_ms(LET_IN_TIMEOUT_MS)
-    let_in(cluster, hosts, timeout_ms)
+    timeout_ms = run.timeout_ms(AUTHORIZE_TIMEOUT_MS)
+    authorize_hosts(cluster, hosts, timeout_ms)
     count = len(hosts.without(absent))
     with run.out.working("waiting for the other hosts"):
         found = cluster.wait_for([f"voters={count}"], timeout_ms=timeout_ms)

@@ -116,7 +116,7 @@ def join(
     If it is interrupted, run the same command again to resume.
     """
     from zraft.cluster.provision.credentials import JoinCode
-    from zraft.cluster.provision.join import Joining, JoinSpec
+    from zraft.cluster.provision.join import JoinOperation, JoinSpec
 
     address, port, bound = parse_host_flags(host, listen)
     spec = JoinSpec(
@@ -130,7 +130,9 @@ def join(
     )
     try:
         with run.out.working("joining"):
-            result = Joining(spec, run.environ, lambda event: run.out.progress(event.text)).run()
+            result = JoinOperation(
+                spec, run.environ, lambda event: run.out.progress(event.text)
+            ).run()
     except KeyboardInterrupt:
         run.out.message("\nnot done yet; run the same command again to resume")
         raise

@@ -55,11 +55,13 @@ def restart(
 
 def _rolling(run: Run) -> int:
     from zraft.cluster.control import Cluster
-    from zraft.cluster.restarts import Rolling
+    from zraft.cluster.restarts import RollingRestart
 
     cluster = Cluster.open(run.cluster, run.environ)
     timeout_ms = run.timeout_ms(TIMEOUT_MS)
-    rolling = Rolling(cluster, cluster.act, timeout_ms, lambda event: _show_event(run, event))
+    rolling = RollingRestart(
+        cluster, cluster.act, timeout_ms, lambda event: _show_event(run, event)
+    )
     try:
         with run.out.working("restarting"):
             result = rolling.run()

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Annotated, Literal, NamedTuple
 import typer
 
 from zraft.cli.commands.cluster.group import UP_TIMEOUT_MS, Listen, app, parse_host_flags
-from zraft.cli.commands.cluster.hosts import gather, hosts_path, place_of_birth
+from zraft.cli.commands.cluster.hosts import bootstrap_address, hosts_path, wait_for_hosts
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import Run, command
 from zraft.cli.render.up import print_up, show_progress, up_document
@@ -180,7 +180,7 @@ def _up(run: Run, flags: UpFlags) -> int:
     path = hosts_path(run, flags.hosts)
     hosts = None if path is None else read_hosts_file(path)
     if hosts is not None:
-        bootstrap = place_of_birth(run, hosts, address, flags.absent)
+        bootstrap = bootstrap_address(run, hosts, address, flags.absent)
         if bootstrap is None:
             return _exists_elsewhere(run)
         address, port = bootstrap
@@ -188,7 +188,7 @@ def _up(run: Run, flags: UpFlags) -> int:
     invites = hosts is None and _became_joinable(run, address, previous_host)
     _report(run, flags, result, _first_invitation(run) if invites else "")
     if hosts is not None:
-        for line in gather(run, hosts, flags.absent):
+        for line in wait_for_hosts(run, hosts, flags.absent):
             run.out.message(line)
     return _wait_in_foreground(run, result)
 
@@ -231,9 +231,9 @@ def _http_address(run: Run, flags: UpFlags) -> str | None:
     http = parse_http(flags.http)
     if not flags.dashboard:
         return http
-    from zraft.cli.commands.dashboard import place_to_serve
+    from zraft.cli.commands.dashboard import dashboard_address
 
-    return place_to_serve(run, http)
+    return dashboard_address(run, http)
 
 
 def _make_spec(run: Run, flags: UpFlags, host: str, port: int, listen: str | None) -> UpSpec:

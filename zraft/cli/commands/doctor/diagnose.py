@@ -22,7 +22,7 @@ from zraft.errors import ControlError
 
 if TYPE_CHECKING:
     from zraft.cluster.environment import Check
-    from zraft.storage.survivors import Finding, Survivor
+    from zraft.storage.survivors import Survivor, SurvivorComparison
 
 app = typer.Typer(add_completion=False, rich_markup_mode=None)
 
@@ -206,7 +206,7 @@ def _member_directories(directories: Sequence[Path]) -> list[Path]:
     return found
 
 
-def finding_document(finding: Finding) -> dict[str, Any]:
+def finding_document(finding: SurvivorComparison) -> dict[str, Any]:
     """Return what is known about a lost cluster, for programs."""
     best, names = finding.best, _names(finding)
     return {
@@ -247,7 +247,7 @@ def _survivor_document(one: Survivor) -> dict[str, Any]:
     }
 
 
-def _names(finding: Finding) -> Mapping[int, str]:
+def _names(finding: SurvivorComparison) -> Mapping[int, str]:
     known = {member_id: name for name, member_id in finding.best.member.members}
     known |= {one.member.member_id: one.member.name for one in finding.survivors}
     known |= {member.member_id: member.name for member in finding.configuration.members}
@@ -261,7 +261,7 @@ def _last_written(one: Survivor) -> datetime:
     return datetime.fromtimestamp(max(times, default=0), UTC)
 
 
-def _print_finding(finding: Finding, out: Output) -> None:
+def _print_finding(finding: SurvivorComparison, out: Output) -> None:
     rows = []
     for one in finding.survivors:
         log = one.log
@@ -278,7 +278,7 @@ def _print_finding(finding: Finding, out: Output) -> None:
         out.line(f"{out.paint(*MARKS[mark])} {printable(text)}")
 
 
-def findings_in_words(finding: Finding) -> list[tuple[str, str]]:
+def findings_in_words(finding: SurvivorComparison) -> list[tuple[str, str]]:
     """Return what the comparison means, as lines with a verdict each."""
     best, names = finding.best, _names(finding)
     last = best.last_id.index

@@ -28,9 +28,9 @@ from zraft.core.model import EntryType
 from zraft.errors import Conflict, ControlError, LockedError, NotRunning
 from zraft.inputs.text import quoted
 from zraft.protocol.entries import decode_entry
-from zraft.storage.backups import Note
+from zraft.storage.backups import BackupOrigin
 from zraft.storage.directory import LOCK_FILE, lock_holder
-from zraft.storage.survivors import Finding, Survivor, compare
+from zraft.storage.survivors import Survivor, SurvivorComparison, compare
 from zraft.topology.paths import (
     ClusterFile,
     check_cluster_name,
@@ -112,7 +112,7 @@ def replay_cluster(run: Run, survivors: Sequence[Survivor], directories: Sequenc
 
 
 def _check_skipped(
-    run: Run, best: Survivor, note: Note, skip: Sequence[int], *, accept_loss: bool
+    run: Run, best: Survivor, note: BackupOrigin, skip: Sequence[int], *, accept_loss: bool
 ) -> None:
     """Refuse to keep a fatal entry, or to skip a harmless one, which would lose a write."""
     entries = best.log.entries
@@ -143,7 +143,9 @@ def _check_skipped(
         )
 
 
-def check_recoverable(finding: Finding, *, accept_loss: bool, skipping: bool = False) -> None:
+def check_recoverable(
+    finding: SurvivorComparison, *, accept_loss: bool, skipping: bool = False
+) -> None:
     """Refuse if recovery is not needed, not possible yet, or may lose writes without consent."""
     best = finding.best
     for one in finding.survivors:
@@ -169,10 +171,12 @@ def check_recoverable(finding: Finding, *, accept_loss: bool, skipping: bool = F
         )
 
 
-def _note(member: Member) -> Note:
+def _note(member: Member) -> BackupOrigin:
     """Return which state machine the lost cluster ran; without its cluster file, the built-in."""
     cluster = _cluster_file(member)
-    return Note(member.cluster, BUILT_IN_MACHINE, "") if cluster is None else note_of(cluster)
+    return (
+        BackupOrigin(member.cluster, BUILT_IN_MACHINE, "") if cluster is None else note_of(cluster)
+    )
 
 
 def _cluster_file(member: Member) -> ClusterFile | None:

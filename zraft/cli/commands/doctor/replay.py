@@ -28,7 +28,7 @@ from zraft.core.model import EntryType
 from zraft.errors import MachineError, ZraftError, say_last_words
 from zraft.inputs.text import printable, quoted
 from zraft.protocol.entries import decode_entry
-from zraft.storage.backups import Note
+from zraft.storage.backups import BackupOrigin
 from zraft.storage.directory import open_member
 from zraft.storage.survivors import Survivor
 from zraft.system.signals import end_with_parent
@@ -53,14 +53,14 @@ class _Job(msgspec.Struct):
     """The arguments of a replay child process."""
 
     directory: bytes
-    note: Note
+    note: BackupOrigin
     last_index: int
     skip: list[int]
     parent: int
     pipe: int
 
 
-def report_replay(run: Run, best: Survivor, note: Note, directories: Sequence[str]) -> int:
+def report_replay(run: Run, best: Survivor, note: BackupOrigin, directories: Sequence[str]) -> int:
     """Replay the best log, print what stops it, and return the exit code."""
     fatal = find_fatal_entries(run, best, note)
     skips = [f"--skip-entry {one.log_index}" for one in fatal]
@@ -89,7 +89,7 @@ def report_replay(run: Run, best: Survivor, note: Note, directories: Sequence[st
     return EXIT_CHECK_FAILED if fatal else EXIT_OK
 
 
-def find_fatal_entries(run: Run, best: Survivor, note: Note) -> list[FatalEntry]:
+def find_fatal_entries(run: Run, best: Survivor, note: BackupOrigin) -> list[FatalEntry]:
     """Return the commands that end the state machine's process, or outlast `--timeout`.
 
     Raises:
@@ -112,7 +112,9 @@ def find_fatal_entries(run: Run, best: Survivor, note: Note) -> list[FatalEntry]
         fatal.append(FatalEntry(index, describe_entry(payload, {}).text, effect))
 
 
-def _try_replay(best: Survivor, note: Note, skip: list[int], timeout_ms: int) -> tuple[int, str]:
+def _try_replay(
+    best: Survivor, note: BackupOrigin, skip: list[int], timeout_ms: int
+) -> tuple[int, str]:
     """Run one child; return the last index that it began, and what happened then."""
     reader, writer = os.pipe()
     directory = os.fsencode(best.member.directory.absolute())

@@ -7,12 +7,12 @@ from typing import Annotated
 import typer
 
 from zraft.cli.commands.kv.connect import connected, writing
-from zraft.cli.commands.kv.options import At, RequestId, more_verbs
+from zraft.cli.commands.kv.options import At, RequestId, verb_group
 from zraft.cli.commands.kv.values import served_fields
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import Run, command
 
-verbs = more_verbs()
+verbs = verb_group()
 
 
 @command(verbs, "kv compact", examples=["zraft kv compact 1042"])

@@ -32,16 +32,16 @@ from zraft.cli.commands.kv.options import (
     Prefix,
     ReadOptions,
     Revision,
-    more_verbs,
     read_options,
+    verb_group,
 )
 from zraft.cli.commands.kv.values import (
     command_line,
+    encode_text,
     excerpt,
     explain_no_match,
     format_lease,
     key_fields,
-    spell,
     to_bytes,
     write_bytes,
 )
@@ -63,7 +63,7 @@ MAX_KNOWN_LEASES = 10_000
 MAX_LEASE_CHANGES = 20
 """How often a key's lease may change during the lookup before its TTL counts as unknown."""
 
-verbs = more_verbs()
+verbs = verb_group()
 
 
 @command(
@@ -224,7 +224,7 @@ class Expiries:
 
 def _record(item: KeyValue, expiry: Expiry | None) -> dict[str, Any]:
     record = key_fields(item.key)
-    record["value"], encoding = spell(item.value, None)
+    record["value"], encoding = encode_text(item.value, None)
     if encoding != "utf8":
         record["encoding"] = encoding
     if expiry:

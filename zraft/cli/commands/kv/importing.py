@@ -18,7 +18,7 @@ import typer
 from zraft.cli.commands.kv.connect import call_each, connected, is_missing_lease, repeatable
 from zraft.cli.commands.kv.dumps import FORMATS, Dump, Record
 from zraft.cli.commands.kv.json_stream import JsonStream
-from zraft.cli.commands.kv.options import more_verbs, parse_ttl_ms
+from zraft.cli.commands.kv.options import parse_ttl_ms, verb_group
 from zraft.cli.commands.kv.values import command_line
 from zraft.cli.errors import EXIT_OK, SystemFailure, usage_error
 from zraft.cli.options import Run, command
@@ -44,7 +44,7 @@ if TYPE_CHECKING:
 MAX_FILE_BYTES = 16 << 30
 MAX_BATCH_BYTES = 256 << 10
 
-verbs = more_verbs()
+verbs = verb_group()
 
 
 @command(

@@ -147,6 +147,6 @@ class StoreGroup(ZraftGroup):
         return super().resolve_command(ctx, args)
 
 
-def more_verbs() -> typer.Typer:
+def verb_group() -> typer.Typer:
     """Return the Typer app for the verbs of a module in `StoreGroup.modules`."""
     return typer.Typer(add_completion=False, rich_markup_mode=None)

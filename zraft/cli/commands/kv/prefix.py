@@ -16,8 +16,8 @@ from zraft.cli.commands.kv.options import (
     Limit,
     Prefix,
     Revision,
-    more_verbs,
     read_options,
+    verb_group,
 )
 from zraft.cli.commands.kv.values import (
     check_encoding,
@@ -35,7 +35,7 @@ from zraft.cli.output import Output, plural, to_json
 from zraft.machine.kv.commands import DeleteRange, Txn, prefix_end
 from zraft.machine.kv.results import KeyValue
 
-verbs = more_verbs()
+verbs = verb_group()
 
 
 @command(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from zraft.cli.commands.kv.connect import connected
-from zraft.cli.commands.kv.options import At, Key, more_verbs
+from zraft.cli.commands.kv.options import At, Key, verb_group
 from zraft.cli.commands.kv.values import (
     excerpt,
     format_lease,
@@ -16,7 +16,7 @@ from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import Run, command
 from zraft.errors import NotFound
 
-verbs = more_verbs()
+verbs = verb_group()
 
 
 @command(

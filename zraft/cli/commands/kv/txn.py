@@ -8,7 +8,7 @@ from typing import Annotated, Any
 import typer
 
 from zraft.cli.commands.kv.connect import is_missing_lease, writing
-from zraft.cli.commands.kv.options import At, Encoding, RequestId, more_verbs
+from zraft.cli.commands.kv.options import At, Encoding, RequestId, verb_group
 from zraft.cli.commands.kv.txn_text import FORMATS, parse_txn
 from zraft.cli.commands.kv.values import (
     check_encoding,
@@ -28,7 +28,7 @@ from zraft.machine.kv.results import KeyValue, RangeResult, Response, TxnResult
 
 MAX_TEXT_BYTES = 8 << 20  # a request of 1 MiB with every byte as an escape, in UTF-16
 
-verbs = more_verbs()
+verbs = verb_group()
 
 
 @command(

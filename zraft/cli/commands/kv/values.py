@@ -92,7 +92,7 @@ def format_left(left_ms: int) -> str:
     return f"{left_ms // 1000}s" if left_ms < 60_000 else format_ms(left_ms)
 
 
-def spell(data: bytes, encoding: str | None) -> tuple[str, str]:
+def encode_text(data: bytes, encoding: str | None) -> tuple[str, str]:
     """Return a value as text and the name of the encoding: UTF-8 if it is that, else base64."""
     if encoding == "hex":
         return data.hex(), "hex"
@@ -107,7 +107,7 @@ def spell(data: bytes, encoding: str | None) -> tuple[str, str]:
 def shown(data: bytes, encoding: str | None = None) -> str:
     """Return a key or a value as one line of printable text."""
     if encoding in {"hex", "base64"}:
-        return spell(data, encoding)[0]
+        return encode_text(data, encoding)[0]
     return printable(data.decode(errors="backslashreplace"))
 
 
@@ -127,7 +127,7 @@ def explain_no_match(out: Output, prefix: str) -> None:
 def write_value(out: Output, data: bytes, encoding: str | None) -> None:
     """Write a value to stdout, and a newline unless the encoding is `raw`."""
     if encoding in {"hex", "base64"}:
-        out.line(spell(data, encoding)[0])
+        out.line(encode_text(data, encoding)[0])
         return
     if out.stdout.isatty() and encoding != "raw":
         # Another client wrote this value, so escape terminal control characters.
@@ -177,7 +177,7 @@ def served_fields(answer: Answer) -> dict[str, Any]:
 
 def key_fields(data: bytes) -> dict[str, Any]:
     """Return the JSON fields of a key; they name the encoding if it is not UTF-8."""
-    key, encoding = spell(data, None)
+    key, encoding = encode_text(data, None)
     return {"key": key} if encoding == "utf8" else {"key": key, "key_encoding": encoding}
 
 
@@ -185,7 +185,7 @@ def item_fields(item: KeyValue, encoding: str | None, keys_only: bool = False) -
     """Return the JSON fields of a key with its value, revisions and lease."""
     fields = key_fields(item.key)
     if not keys_only:
-        fields["value"], fields["encoding"] = spell(item.value, encoding)
+        fields["value"], fields["encoding"] = encode_text(item.value, encoding)
     fields |= {
         "rev": item.mod_revision,
         "create_rev": item.create_revision,

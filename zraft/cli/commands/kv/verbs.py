@@ -96,9 +96,9 @@ def _watching(run: Run, explain: bool) -> AbstractContextManager[None]:
     """With `--explain`, have the nodes log all messages for a moment."""
     if not explain:
         return nullcontext()
-    from zraft.cli.commands.trace import watching
+    from zraft.cli.commands.trace import full_tracing
 
-    return watching(run)
+    return full_tracing(run)
 
 
 def _explained(run: Run, explain: bool, answer: Answer) -> dict[str, Any]:

@@ -13,14 +13,14 @@ import typer
 
 from zraft.cli.commands.kv.connect import connected
 from zraft.cli.commands.kv.listing import Listing
-from zraft.cli.commands.kv.options import At, Encoding, Prefix, ReadOptions, more_verbs
+from zraft.cli.commands.kv.options import At, Encoding, Prefix, ReadOptions, verb_group
 from zraft.cli.commands.kv.values import (
     check_encoding,
     command_line,
+    encode_text,
     excerpt,
     key_fields,
     shown,
-    spell,
     to_bytes,
 )
 from zraft.cli.durations import format_ms
@@ -34,7 +34,7 @@ from zraft.machine.kv.results import Event
 if TYPE_CHECKING:
     from zraft.machine.kv.results import ChangesResult
 
-verbs = more_verbs()
+verbs = verb_group()
 
 
 @command(
@@ -187,7 +187,7 @@ class Watcher:
     def _document(self, event: Event, *, initial: bool = False) -> dict[str, Any]:
         document = {"schema": "zraft.kv.event/1", "type": event.type, **key_fields(event.key)}
         if event.type == "put":
-            document["value"], document["encoding"] = spell(event.value, self._encoding)
+            document["value"], document["encoding"] = encode_text(event.value, self._encoding)
             document |= {"create_rev": event.create_revision, "version": event.version}
         return {**document, "rev": event.revision, **({"initial": True} if initial else {})}
 

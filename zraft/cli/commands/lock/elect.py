@@ -44,7 +44,12 @@ def elect(
     machine's next election. Candidates and --follow wait through outages of the cluster.
     """
     from zraft.cli.commands.lock.child import find_program
-    from zraft.cli.commands.lock.runner import report_wait, run_while_held, say_who, waiting_client
+    from zraft.cli.commands.lock.runner import (
+        print_holder,
+        report_wait,
+        run_while_held,
+        waiting_client,
+    )
 
     ttl_s = parse_ttl_s(ttl)
     wait_ms = run.timeout_ms(-1)
@@ -58,7 +63,7 @@ def elect(
         election.on_wait = partial(report_wait, run, election)
         if not program:
             for leader in election.observe():
-                say_who(run, election, leader, "no leader")
+                print_holder(run, election, leader, "no leader")
                 run.out.stdout.flush()
                 if not follow:
                     break

@@ -68,7 +68,12 @@ def lock(
     7). $ZRAFT_LOCK_TOKEN holds the fencing token, which is larger than all earlier ones.
     """
     from zraft.cli.commands.lock.child import find_program
-    from zraft.cli.commands.lock.runner import report_wait, run_while_held, say_who, waiting_client
+    from zraft.cli.commands.lock.runner import (
+        print_holder,
+        report_wait,
+        run_while_held,
+        waiting_client,
+    )
 
     ttl_s = parse_ttl_s(ttl)
     wait_ms = 0 if no_wait else run.timeout_ms(-1)
@@ -80,7 +85,7 @@ def lock(
             name, ttl=ttl_s, timeout=timeout, owner=owner, keep_waiting=keep_waiting
         )
         if not program:
-            return say_who(run, wanted, wanted.holder(), "the lock is free")
+            return print_holder(run, wanted, wanted.holder(), "the lock is free")
         wanted.on_wait = partial(report_wait, run, wanted)
         with wanted:
             ended = run_while_held(run, program, wanted)

@@ -32,7 +32,7 @@ from zraft.system.procfs import open_pidfd, signal_pidfd
 START_TIMEOUT_S = 10
 
 
-class Order(msgspec.Struct):
+class RenewalRequest(msgspec.Struct):
     """The lease that the renewer keeps alive, and the processes that it kills if that fails."""
 
     cluster: str
@@ -42,10 +42,12 @@ class Order(msgspec.Struct):
     processes: list[int]
 
 
-def stand_in(cluster: str, lock: Lock, processes: Iterable[int], stop: Callable[[], None]) -> bool:
+def delegate_renewal(
+    cluster: str, lock: Lock, processes: Iterable[int], stop: Callable[[], None]
+) -> bool:
     """Call `stop` while another process renews the lock; return False if none could start."""
     lease = lock.lease
-    order = Order(cluster, lock.key, lease.id, to_ttl_ms(lock.ttl), sorted(processes))
+    order = RenewalRequest(cluster, lock.key, lease.id, to_ttl_ms(lock.ttl), sorted(processes))
     try:
         process = subprocess.Popen(
             [sys.executable, "-P", "-m", __name__],
@@ -84,7 +86,7 @@ def _is_readable(descriptor: int, within_s: float) -> bool:
     return bool(poll.poll(1000 * within_s))
 
 
-def _renew_until_eof(client: Client, order: Order, ends_ms: int) -> int:
+def _renew_until_eof(client: Client, order: RenewalRequest, ends_ms: int) -> int:
     """Renew until stdin is closed; return the lease's expiry, or 0 as soon as it is lost."""
     while (left_s := (ends_ms - clock.now_ms()) / 1000) > 0:
         if _is_readable(sys.stdin.fileno(), min(POLL_S, left_s / 3)):
@@ -102,7 +104,7 @@ def _renew_until_eof(client: Client, order: Order, ends_ms: int) -> int:
 def main() -> None:
     """Run the renewer process."""
     signal.pthread_sigmask(signal.SIG_SETMASK, [])
-    order = msgspec.json.decode(sys.stdin.readline(), type=Order)
+    order = msgspec.json.decode(sys.stdin.readline(), type=RenewalRequest)
     pidfds = []
     for pid in order.processes:
         with suppress(ProcessLookupError):

@@ -39,13 +39,13 @@ ENDING = frozenset({signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT
 SUSPENDING = frozenset({signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU})
 FOR_THE_GROUP = ENDING | SUSPENDING | {signal.SIGCONT, signal.SIGWINCH}
 """These go to all processes of the command; the others only to the one that zraft started."""
-TAKEN = signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}
+HANDLED_SIGNALS = signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}
 POLL_S = 0.1  # to notice a lost lock; also, timers stop while a machine is suspended
 
 _SI_KERNEL = 0x80  # in si_code: sent by the terminal or a timer, not by a process
 
 
-class Ended(NamedTuple):
+class ExitStatus(NamedTuple):
     """The exit status of a command. As in a shell, `code` is 128 + n for signal n."""
 
     code: int
@@ -89,14 +89,14 @@ def report_wait(run: Run, lock: Lock, reason: ZraftError) -> None:
         _print_message(run, f"waiting for {_title(lock)}, taken by {printable(reason.owner)}")
 
 
-def run_while_held(run: Run, program: Sequence[str], lock: Lock) -> Ended:
+def run_while_held(run: Run, program: Sequence[str], lock: Lock) -> ExitStatus:
     """Run a command, and stop it before the lock expires.
 
     Raises:
         LockLost: it had to be stopped.
     """
     variables = {b"ZRAFT_LOCK_TOKEN": b"%d" % lock.token, b"ZRAFT_LOCK_KEY": lock.key}
-    mask = signal.pthread_sigmask(signal.SIG_BLOCK, TAKEN)
+    mask = signal.pthread_sigmask(signal.SIG_BLOCK, HANDLED_SIGNALS)
     try:
         child = Child(program, variables, mask)
         try:
@@ -123,7 +123,7 @@ class _Supervision:
         self._suspend_with = 0  # the signal that asked for it
         self._grace_until_ms = 0
 
-    def wait(self) -> Ended:
+    def wait(self) -> ExitStatus:
         """Wait until the command has ended."""
         child = self._child
         while (code := child.poll()) is None:
@@ -133,12 +133,12 @@ class _Supervision:
                 continue
             # Not sigtimedwait: after SIGSTOP and SIGCONT, Python's may return an unset result.
             signal.setitimer(signal.ITIMER_REAL, min(POLL_S, max(0.005, wait_s)))
-            self._forward(signal.sigwaitinfo(TAKEN))
+            self._forward(signal.sigwaitinfo(HANDLED_SIGNALS))
         while late := signal.sigpending() & ENDING:  # Ctrl-C may have reached the command first
             self._forward(signal.sigwaitinfo(late))
         if not self._is_stopping and self._lock.left:
             by_ctrl_c = self._saw_ctrl_c and code == -signal.SIGINT
-            return Ended(code if code >= 0 else 128 - code, by_ctrl_c)
+            return ExitStatus(code if code >= 0 else 128 - code, by_ctrl_c)
         child.kill()  # what is left of its group
         self._lock.lost.set()  # some of the ttl may be left, but this turn is over
         lost = LockLost(
@@ -188,10 +188,10 @@ class _Supervision:
 
     def _suspend(self) -> None:
         """Stop as the command has, so that the shell notices, and continue both afterwards."""
-        from zraft.cli.commands.lock.renewer import stand_in
+        from zraft.cli.commands.lock.renewer import delegate_renewal
 
         stop, self._suspend_with = partial(_stop_self, self._suspend_with), 0
-        if not stand_in(self._run.cluster, self._lock, self._child.processes(), stop):
+        if not delegate_renewal(self._run.cluster, self._lock, self._child.processes(), stop):
             _print_message(
                 self._run, f"{_title(self._lock)} would be lost in a pause: the command continues"
             )
@@ -221,7 +221,7 @@ def _print_message(run: Run, text: str) -> None:
             run.out.message(text)
 
 
-def say_who(run: Run, lock: Lock, holder: Place | None, free: str) -> int:
+def print_holder(run: Run, lock: Lock, holder: Place | None, free: str) -> int:
     """Print the holder of a lock or the leader; print `free` if there is none."""
     fields: dict[str, Any] | None = None
     if holder is not None:

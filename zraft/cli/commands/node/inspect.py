@@ -33,7 +33,7 @@ from zraft.errors import EXIT_DATA, ControlError
 from zraft.inputs.text import quoted
 from zraft.protocol.node import GetStatus, NodeStatus
 from zraft.storage.directory import Member, open_member, read_incarnation
-from zraft.storage.inspection import Damage, LogFacts, inspect_log, newest_configuration
+from zraft.storage.inspection import LogDamage, LogSummary, inspect_log, newest_configuration
 
 if TYPE_CHECKING:
     from zraft.cluster.control import Cluster
@@ -43,7 +43,7 @@ ASK_MS = 500
 PARTS = ("meta", "wal", "snapshot")
 
 
-class Disk(NamedTuple):
+class MemberDirectoryView(NamedTuple):
     """The contents of a member's directory, and the process that uses it."""
 
     directory: Path
@@ -51,7 +51,7 @@ class Disk(NamedTuple):
     incarnation: int
     owner: Owner
     known_commit: int  # 0: unknown
-    log: LogFacts
+    log: LogSummary
     configuration: Configuration  # the newest one on the disk, committed or not
 
     @property
@@ -100,7 +100,7 @@ def _one_name(cluster: Cluster, target: str) -> str:
     return names[0]
 
 
-def read_disk(cluster: Cluster, name: str) -> Disk:
+def read_disk(cluster: Cluster, name: str) -> MemberDirectoryView:
     """Read a member's directory as of one moment.
 
     Raises:
@@ -123,7 +123,9 @@ def read_disk(cluster: Cluster, name: str) -> Disk:
     # The snapshot is read after the log: it covers any entry that was compacted meanwhile.
     configuration = newest_configuration(log, newest_snapshot(directory))
     incarnation = read_incarnation(directory)
-    return Disk(directory, member, incarnation, owner, known_commit, log, configuration)
+    return MemberDirectoryView(
+        directory, member, incarnation, owner, known_commit, log, configuration
+    )
 
 
 def _ask_commit(cluster: Cluster, name: str) -> int:
@@ -131,7 +133,7 @@ def _ask_commit(cluster: Cluster, name: str) -> int:
     return min(status.commit, status.persisted_index) if isinstance(status, NodeStatus) else 0
 
 
-def _head(disk: Disk, cluster: str, part: str) -> dict[str, Any]:
+def _head(disk: MemberDirectoryView, cluster: str, part: str) -> dict[str, Any]:
     log = disk.log
     return {
         "schema": "zraft.node.inspect/1",
@@ -150,7 +152,7 @@ def _head(disk: Disk, cluster: str, part: str) -> dict[str, Any]:
 # -------------------------------------------------------------------------------------------- meta
 
 
-def meta_document(disk: Disk, cluster: str) -> dict[str, Any]:
+def meta_document(disk: MemberDirectoryView, cluster: str) -> dict[str, Any]:
     """Return identity, hard state, configuration, the log's span, and what a start would do."""
     log, member = disk.log, disk.member
     entries, names = log.entries, disk.names
@@ -177,12 +179,12 @@ def meta_document(disk: Disk, cluster: str) -> dict[str, Any]:
     }
 
 
-def last_term(log: LogFacts) -> int:
+def last_term(log: LogSummary) -> int:
     """Return the term of the last entry, or of the last compacted one."""
     return log.entries.terms[-1] if log.entries.terms else log.compacted.term
 
 
-def recovery_document(disk: Disk) -> dict[str, Any]:
+def recovery_document(disk: MemberDirectoryView) -> dict[str, Any]:
     """Return the recovery action of the next start, with its exit code and a description."""
     log = disk.log
     if log.damage is not None:
@@ -196,11 +198,11 @@ def recovery_document(disk: Disk) -> dict[str, Any]:
     return {"action": "none", "exit": EXIT_OK, "says": "nothing to repair"}
 
 
-def _damage_text(damage: Damage) -> str:
+def _damage_text(damage: LogDamage) -> str:
     return f"{damage.what} ({damage.why})"
 
 
-def print_meta(document: Mapping[str, Any], disk: Disk, out: Output) -> None:
+def print_meta(document: Mapping[str, Any], disk: MemberDirectoryView, out: Output) -> None:
     """Write `meta` for people."""
     log, member = disk.log, disk.member
     entries = log.entries
@@ -234,7 +236,7 @@ def _process(owner: Owner) -> str:
     return f"pid {owner.pid}, {state if owner.kind == 'ours' else 'not ours'}"
 
 
-def _configuration_text(disk: Disk) -> str:
+def _configuration_text(disk: MemberDirectoryView) -> str:
     configuration = disk.configuration
     where = (
         f"index {configuration.index}" if configuration.index else "from the start of the cluster"
@@ -242,7 +244,7 @@ def _configuration_text(disk: Disk) -> str:
     return f"{describe_configuration(configuration, disk.names)} ({where})"
 
 
-def _committed_text(disk: Disk) -> str:
+def _committed_text(disk: MemberDirectoryView) -> str:
     if disk.known_commit:
         return f"up to index {disk.known_commit}, according to the running node"
     if disk.log.compacted.index:
@@ -253,7 +255,7 @@ def _committed_text(disk: Disk) -> str:
 # --------------------------------------------------------------------------------------------- wal
 
 
-def wal_document(disk: Disk, cluster: str, entries: Entries) -> dict[str, Any]:
+def wal_document(disk: MemberDirectoryView, cluster: str, entries: Entries) -> dict[str, Any]:
     """Return the given entries of the log, decoded, with their position and status."""
     log, names = disk.log, disk.names
     rows = []
@@ -291,14 +293,14 @@ def _each(entries: Entries) -> zip[tuple[int, int, bytes]]:
     return zip(indices, entries.terms, entries.payloads, strict=True)
 
 
-def entry_status(disk: Disk, index: int) -> str:
+def entry_status(disk: MemberDirectoryView, index: int) -> str:
     """Return `committed`, `uncommitted` (as far as the running node knows) or `durable`."""
     if index <= max(disk.known_commit, disk.log.compacted.index):
         return "committed"
     return "uncommitted" if disk.known_commit else "durable"
 
 
-def chosen_entries(log: LogFacts, last: int | None, index: str | None) -> Entries:
+def chosen_entries(log: LogSummary, last: int | None, index: str | None) -> Entries:
     """Return the entries that `--last N` or `--index A..B` name, as far as the log has them.
 
     Raises:
@@ -338,7 +340,7 @@ def parse_range(text: str) -> tuple[int, int]:
     return first, last
 
 
-def print_wal(document: Mapping[str, Any], disk: Disk, out: Output) -> None:
+def print_wal(document: Mapping[str, Any], disk: MemberDirectoryView, out: Output) -> None:
     """Write the table of entries, and after it what recovery would do, if anything."""
     columns = ["INDEX", "TERM", "TYPE", "BYTES", "CRC", "COMMAND", "STATUS"]
     if out.mode == "wide":

@@ -16,7 +16,7 @@ from zraft.cli.commands.node.membership import one
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import Run, command
 from zraft.cli.output import printable
-from zraft.cli.targets import Aim, ExpectTerm, Seed, Targets, aim
+from zraft.cli.targets import ExpectTerm, ResolvedTargets, Seed, Targets, resolve_targets
 from zraft.protocol.node import Campaign, StepDown
 
 if TYPE_CHECKING:
@@ -54,7 +54,7 @@ def transfer_leadership(
     This needs no election timeout: the leader brings the other node up to date, then tells it to
     start an election immediately (TimeoutNow).
     """
-    goal = aim(run, [to or "leader"], expect_term, seed)
+    goal = resolve_targets(run, [to or "leader"], expect_term, seed)
     name = one(goal) if to else ""
 
     def act() -> LeadershipChange:
@@ -79,7 +79,7 @@ def step_down(
 ) -> int:
     """Make the leader step down. The next leader may be any node, including this one."""
     return _force_election(
-        run, "step-down", StepDown(), aim(run, targets, expect_term, seed), wait=wait
+        run, "step-down", StepDown(), resolve_targets(run, targets, expect_term, seed), wait=wait
     )
 
 
@@ -96,12 +96,12 @@ def campaign(
     They may lose: nodes that hear from a leader refuse to vote (Raft thesis, section 4.2.3).
     """
     return _force_election(
-        run, "campaign", Campaign(), aim(run, targets, expect_term, seed), wait=wait
+        run, "campaign", Campaign(), resolve_targets(run, targets, expect_term, seed), wait=wait
     )
 
 
 def _force_election(
-    run: Run, action: str, request: StepDown | Campaign, goal: Aim, *, wait: bool
+    run: Run, action: str, request: StepDown | Campaign, goal: ResolvedTargets, *, wait: bool
 ) -> int:
     """Send one control request to each target; with `wait`, measure the effect of the last one."""
     messages: dict[str, str] = {}
@@ -141,7 +141,7 @@ def _force_election(
     return EXIT_OK
 
 
-def base_document(goal: Aim) -> dict[str, Any]:
+def base_document(goal: ResolvedTargets) -> dict[str, Any]:
     """Return the fields that every leadership change reports, without measurements."""
     return {
         "schema": "zraft.node.action/1",
@@ -156,7 +156,7 @@ def base_document(goal: Aim) -> dict[str, Any]:
 
 
 def measured_change(
-    run: Run, goal: Aim, act: Callable[[], LeadershipChange], *, wait: bool
+    run: Run, goal: ResolvedTargets, act: Callable[[], LeadershipChange], *, wait: bool
 ) -> tuple[LeadershipChange, dict[str, Any]]:
     """Run `act`; with `wait`, measure the time until a write is accepted in a later term."""
     from zraft.cluster.failover import WriteProbe

@@ -17,12 +17,12 @@ from zraft.cli.durations import format_ms, parse_duration_ms
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import Run, command, noun
 from zraft.cli.output import printable
-from zraft.cli.targets import Aim, ExpectTerm, Seed, Targets, aim
+from zraft.cli.targets import ExpectTerm, ResolvedTargets, Seed, Targets, resolve_targets
 from zraft.errors import Unavailable, ZraftError
 from zraft.transport.deadlines import IdleTimeout
 
 if TYPE_CHECKING:
-    from zraft.cluster.catchup import CaughtUp
+    from zraft.cluster.catchup import CatchUpResult
     from zraft.protocol.supervisor import Action, ActionResult, Progress
 
 app = noun(
@@ -115,7 +115,12 @@ def kill(
 ) -> int:
     """Kill nodes with SIGKILL. They stay down until you start them."""
     return _break(
-        run, "kill", aim(run, targets, expect_term, seed), wait, undo_after, signal=signal
+        run,
+        "kill",
+        resolve_targets(run, targets, expect_term, seed),
+        wait,
+        undo_after,
+        signal=signal,
     )
 
 
@@ -133,7 +138,7 @@ def stop(
     seed: Seed = None,
 ) -> int:
     """Stop nodes gracefully. A leader hands over first. Nodes stay down until you start them."""
-    return _break(run, "stop", aim(run, targets, expect_term, seed), wait, undo_after)
+    return _break(run, "stop", resolve_targets(run, targets, expect_term, seed), wait, undo_after)
 
 
 @command(app, "node pause", examples=["zraft node pause leader --for 3s", "zraft node pause n2"])
@@ -146,19 +151,19 @@ def pause(
     seed: Seed = None,
 ) -> int:
     """Pause nodes with SIGSTOP, as if their machines hung. Continue them with node resume."""
-    return _break(run, "pause", aim(run, targets, expect_term, seed), wait, undo_after)
+    return _break(run, "pause", resolve_targets(run, targets, expect_term, seed), wait, undo_after)
 
 
 def _break(
     run: Run,
     action: Action,
-    goal: Aim,
+    goal: ResolvedTargets,
     wait: bool,
     undo_after: str | None,
     signal: str | None = None,
 ) -> int:
     """Kill, stop or pause nodes; with `wait`, measure the time until a write is accepted."""
-    from zraft.cluster.failover import WriteProbe, measured
+    from zraft.cluster.failover import WriteProbe, failover_timings
 
     for_ms = None if undo_after is None else parse_duration_ms(undo_after, "--for")
     timeout_ms = run.timeout_ms(ACTION_TIMEOUT_MS)
@@ -170,7 +175,7 @@ def _break(
             accepted = probe.first_accepted(run.timeout_ms(FAILOVER_TIMEOUT_MS))
         started_ns = min((r.mono_ns for r in results if r.mono_ns is not None), default=None)
         if started_ns is not None and accepted is not None:
-            document = measured(started_ns, accepted, goal.cluster.statuses())
+            document = failover_timings(started_ns, accepted, goal.cluster.statuses())
             document["unavailable_at_most"] = action == "stop"  # probed only after the exit
     else:
         results = _do(run, goal, action, for_ms, signal, timeout_ms)
@@ -196,7 +201,12 @@ def _break(
 
 
 def _do(
-    run: Run, goal: Aim, action: Action, for_ms: int | None, signal: str | None, timeout_ms: int
+    run: Run,
+    goal: ResolvedTargets,
+    action: Action,
+    for_ms: int | None,
+    signal: str | None,
+    timeout_ms: int,
 ) -> list[ActionResult]:
     if not goal.names:
         return []
@@ -211,7 +221,7 @@ def _do(
 
 
 def action_document(
-    action: str, goal: Aim, results: Sequence[ActionResult], for_ms: int | None
+    action: str, goal: ResolvedTargets, results: Sequence[ActionResult], for_ms: int | None
 ) -> dict[str, Any]:
     """Return the document of an action on nodes, without measurements."""
     signals = {result.signal for result in results if result.signal is not None}
@@ -249,7 +259,7 @@ def _opposite(action: str) -> str:
 
 def action_lines(
     action: str,
-    goal: Aim,
+    goal: ResolvedTargets,
     results: Sequence[ActionResult],
     document: Mapping[str, Any],
     for_ms: int | None,
@@ -293,22 +303,22 @@ def failover_text(document: Mapping[str, Any]) -> str:
 @command(app, "node start", examples=["zraft node start n3", "zraft node start down"])
 def start(run: Run, targets: Targets, seed: Seed = None) -> int:
     """Start nodes that are down. Wait until they have caught up."""
-    return _repair(run, "start", aim(run, targets, None, seed))
+    return _repair(run, "start", resolve_targets(run, targets, None, seed))
 
 
 @command(app, "node restart", examples=["zraft node restart n3", "zraft node restart followers"])
 def restart(run: Run, targets: Targets, expect_term: ExpectTerm = None, seed: Seed = None) -> int:
     """Restart nodes gracefully. Wait until they have caught up."""
-    return _repair(run, "restart", aim(run, targets, expect_term, seed))
+    return _repair(run, "restart", resolve_targets(run, targets, expect_term, seed))
 
 
 @command(app, "node resume", examples=["zraft node resume n2", "zraft node resume all"])
 def resume(run: Run, targets: Targets, seed: Seed = None) -> int:
     """Resume paused nodes (SIGCONT)."""
-    return _repair(run, "resume", aim(run, targets, None, seed))
+    return _repair(run, "resume", resolve_targets(run, targets, None, seed))
 
 
-def _repair(run: Run, action: Action, goal: Aim) -> int:
+def _repair(run: Run, action: Action, goal: ResolvedTargets) -> int:
     from zraft.cluster.catchup import wait_caught_up, with_late_failures
 
     begun_ms = clock.monotonic_ms()
@@ -340,7 +350,7 @@ def _repair(run: Run, action: Action, goal: Aim) -> int:
     return EXIT_OK
 
 
-def caught_up_lines(caught: Sequence[CaughtUp]) -> list[str]:
+def caught_up_lines(caught: Sequence[CatchUpResult]) -> list[str]:
     """Return one sentence per node."""
     lines = []
     for one in caught:

@@ -17,7 +17,7 @@ from zraft.cli.durations import format_ms
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import Run, command
 from zraft.cli.output import join_and
-from zraft.cli.targets import Aim, ExpectTerm, aim
+from zraft.cli.targets import ExpectTerm, ResolvedTargets, resolve_targets
 from zraft.errors import ControlError
 from zraft.transport.deadlines import IdleTimeout
 
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from zraft.cluster.control import MemberEvent, MemberResult
 
 TIMEOUT_MS = IdleTimeout(120_000)
-TOLD_EVERY_MS = 1_000
+PRINT_EVERY_MS = 1_000
 
 Target = Annotated[
     str, typer.Argument(metavar="TARGET", help="One node, by name or role: n3 · leader · down …")
@@ -43,7 +43,7 @@ Force = Annotated[
 Yes = Annotated[bool, typer.Option("--yes", help="Do it without asking.")]
 
 
-def one(goal: Aim) -> str:
+def one(goal: ResolvedTargets) -> str:
     """Return the one node that a target matches; raise ControlError if it is not exactly one."""
     if len(goal.names) != 1:
         raise ControlError(
@@ -54,7 +54,7 @@ def one(goal: Aim) -> str:
     return goal.names[0]
 
 
-class Steps:
+class ProgressPrinter:
     """Shows the progress of a change: on the last line of a terminal, elsewhere once a second."""
 
     def __init__(self, run: Run) -> None:
@@ -69,7 +69,7 @@ class Steps:
             return
         now_ms = clock.monotonic_ms()
         lasting = event.kind in {"waiting", "catching-up"}
-        if lasting and now_ms - self._printed_ms < TOLD_EVERY_MS:
+        if lasting and now_ms - self._printed_ms < PRINT_EVERY_MS:
             return
         self._printed_ms = now_ms
         self._out.message(text)
@@ -205,7 +205,7 @@ def add(
                 learner=learner,
                 wait=wait,
                 timeout_ms=run.timeout_ms(TIMEOUT_MS),
-                progress=Steps(run),
+                progress=ProgressPrinter(run),
             )
     except KeyboardInterrupt:
         run.out.message(
@@ -235,7 +235,7 @@ def remove(
 
     Its directory is renamed, not deleted, unless you pass --purge.
     """
-    goal = aim(run, [target], expect_term, None)
+    goal = resolve_targets(run, [target], expect_term, None)
     name = one(goal)
     if purge and not yes:
         confirm(
@@ -252,7 +252,7 @@ def remove(
             purge=purge,
             force=force,
             timeout_ms=run.timeout_ms(TIMEOUT_MS),
-            progress=Steps(run),
+            progress=ProgressPrinter(run),
         )
     return _show(run, result, target)
 
@@ -271,7 +271,7 @@ def replace(
     caught up. So a lost vote record cannot cause a double vote. The old directory is renamed,
     never deleted.
     """
-    goal = aim(run, [target], None, None)
+    goal = resolve_targets(run, [target], None, None)
     name = one(goal)
     if force and not yes:
         _confirm_lost_quorum(run, goal, name, "replace")
@@ -281,7 +281,7 @@ def replace(
             force=force,
             wait=wait,
             timeout_ms=run.timeout_ms(TIMEOUT_MS),
-            progress=Steps(run),
+            progress=ProgressPrinter(run),
         )
     return _show(run, result, target)
 
@@ -289,7 +289,7 @@ def replace(
 @command(app, "node promote", examples=["zraft node promote n6"])
 def promote(run: Run, target: Target, wait: Waits = True, expect_term: ExpectTerm = None) -> int:
     """Make a learner a voter as soon as it has caught up."""
-    goal = aim(run, [target], expect_term, None)
+    goal = resolve_targets(run, [target], expect_term, None)
     name = one(goal)
     with run.out.working(f"promoting {name}"):
         result = goal.cluster.promote(name, wait=wait, timeout_ms=run.timeout_ms(TIMEOUT_MS))
@@ -305,7 +305,7 @@ def demote(
     expect_term: ExpectTerm = None,
 ) -> int:
     """Make a voter a learner. It still receives the log but no longer votes."""
-    goal = aim(run, [target], expect_term, None)
+    goal = resolve_targets(run, [target], expect_term, None)
     name = one(goal)
     if force and not yes:
         _confirm_lost_quorum(run, goal, name, "demote")
@@ -314,7 +314,7 @@ def demote(
     return _show(run, result, target)
 
 
-def _confirm_lost_quorum(run: Run, goal: Aim, name: str, verb: str) -> None:
+def _confirm_lost_quorum(run: Run, goal: ResolvedTargets, name: str, verb: str) -> None:
     """Make the user type the cluster's name if the other voters have no quorum."""
     from zraft.cluster.membership import would_lose_quorum
 

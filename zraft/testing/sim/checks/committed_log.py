@@ -8,7 +8,7 @@ from __future__ import annotations
 from hashlib import blake2b
 
 
-class Canon:
+class CommittedLog:
     """For each committed index: the entry's term, the term of its commit, and a prefix hash."""
 
     def __init__(self) -> None:

@@ -42,7 +42,7 @@ from zraft.machine.levels import decode_level
 from zraft.machine.session_ops import Fate, decode_resolution
 from zraft.protocol.client import Consistency, Reply
 from zraft.protocol.entries import Entry
-from zraft.protocol.request_ids import Name
+from zraft.protocol.request_ids import WriteId
 from zraft.testing.sim.checks.sessions import SessionModel
 from zraft.testing.sim.checks.store_witness import StoreWitness
 from zraft.testing.sim.trace import Violation
@@ -64,7 +64,7 @@ _UNIQUE = frozenset({"put", "cas", "incr"})
 
 
 @dataclass(slots=True, eq=False)
-class Operation:
+class SimOperation:
     """One client operation. `status`: open, ok, fail (certainly not applied), unknown."""
 
     process: str
@@ -97,15 +97,15 @@ def decode_output(kind: str, result: bytes) -> bool | bytes | None:
     return None
 
 
-class History:
+class HistoryChecks:
     """Records client operations and compares their results with a model of the committed log."""
 
     def __init__(self, scene: Scene, reads: ReadChecks) -> None:
         self._scheduler = scene.scheduler
         self._reach = scene.reach
         self._reads = reads
-        self.operations: list[Operation] = []
-        self._by_body: dict[bytes, Operation] = {}
+        self.operations: list[SimOperation] = []
+        self._by_body: dict[bytes, SimOperation] = {}
         self._sessions = SessionModel(scene.marks)
         self._changes: dict[bytes, tuple[list[int], list[bytes | None]]] = {}
         self._states: dict[int, int] = {}  # digests, by index
@@ -184,13 +184,13 @@ class History:
 
     # The clients
 
-    def invoke(self, operation: Operation) -> None:
+    def invoke(self, operation: SimOperation) -> None:
         """Record the invocation of an operation."""
         self.operations.append(operation)
         if operation.kind in _UNIQUE:
             self._by_body[operation.body] = operation
 
-    def on_ok(self, operation: Operation, reply: Reply) -> None:
+    def on_ok(self, operation: SimOperation, reply: Reply) -> None:
         """Check a successful operation against the log.
 
         Raises:
@@ -220,7 +220,7 @@ class History:
                 f"{self._results[index]!r}"
             )
 
-    def on_fail(self, operation: Operation) -> None:
+    def on_fail(self, operation: SimOperation) -> None:
         """Record a definite failure, and check that the operation is not in the log."""
         operation.status = "fail"
         if operation.bound_ms:
@@ -228,13 +228,13 @@ class History:
         if operation.committed_at:
             raise Violation(f"{operation.kind} {operation.value!r} failed, and is in the log")
 
-    def on_unknown(self, operation: Operation) -> None:
+    def on_unknown(self, operation: SimOperation) -> None:
         """Record that the outcome of an operation is unknown."""
         operation.status = "unknown"
         if operation.committed_at:
             self._reach("unknown_applied")
 
-    def on_resolved(self, operation: Operation, name: Name, reply: Reply) -> None:
+    def on_resolved(self, operation: SimOperation, name: WriteId, reply: Reply) -> None:
         """Check the final answer to a request that resolves a session write.
 
         From then on the write counts as acknowledged or as failed, and later entries must agree.
@@ -261,7 +261,7 @@ class History:
         elif operation.status == "unknown":
             raise Violation(f"{name} was forgotten before its client acknowledged it")
 
-    def on_found_applied(self, operation: Operation, reply: Reply) -> None:
+    def on_found_applied(self, operation: SimOperation, reply: Reply) -> None:
         """Record that a write with an unknown outcome was applied, with the result in `reply`."""
         output = decode_output(operation.kind, reply.body)
         if operation.status == "unknown":
@@ -271,7 +271,7 @@ class History:
         elif (operation.status, operation.index, operation.output) != ("ok", reply.index, output):
             raise Violation(f"done at {reply.index}, and gave {output!r}: {operation}")
 
-    def on_found_withdrawn(self, operation: Operation) -> None:
+    def on_found_withdrawn(self, operation: SimOperation) -> None:
         """Record that a write with an unknown outcome was not applied and never will be."""
         if operation.status == "ok":
             raise Violation(f"withdrawn, after it was done: {operation}")

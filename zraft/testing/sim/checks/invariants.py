@@ -41,12 +41,12 @@ from zraft.core.ready import Ready
 from zraft.core.state import RaftState
 from zraft.machine.levels import decode_level
 from zraft.protocol.entries import decode_entry
-from zraft.testing.sim.checks.committed_log import Canon, chained
-from zraft.testing.sim.checks.snapshots import SnapshotWatch
+from zraft.testing.sim.checks.committed_log import CommittedLog, chained
+from zraft.testing.sim.checks.snapshots import SnapshotChecks
 from zraft.testing.sim.trace import Violation
 
 if TYPE_CHECKING:
-    from zraft.testing.sim.checks.history import History
+    from zraft.testing.sim.checks.history import HistoryChecks
     from zraft.testing.sim.checks.members import MemberChecks
     from zraft.testing.sim.checks.reads import ReadChecks
     from zraft.testing.sim.env.node import SimNode
@@ -61,7 +61,7 @@ FULL_CHECK_ENTRIES = 600
 
 
 @dataclass(slots=True)
-class View:
+class ObservedNode:
     """The last observed state of one node's current process."""
 
     term: int = 0
@@ -78,7 +78,7 @@ class View:
 
 
 @dataclass(slots=True)
-class Memory:
+class MemberPromises:
     """The highest term and the votes that a member has sent, across all its incarnations."""
 
     term: int = 0
@@ -91,13 +91,13 @@ class Invariants:
     def __init__(
         self,
         scene: Scene,
-        committed_log: Canon,
+        committed_log: CommittedLog,
         nodes: Nodes,
         *,
         members: MemberChecks,
         wipes: Wipes,
         reads: ReadChecks,
-        history: History,
+        history: HistoryChecks,
     ) -> None:
         """Commits and notices are passed on to `members`, `wipes`, `reads` and `history`."""
         self._scheduler = scene.scheduler
@@ -109,11 +109,11 @@ class Invariants:
         self._wipes = wipes
         self._reads = reads
         self._history = history
-        self._views = {member_id: View() for member_id in scene.ids}
-        self._promises = {member_id: Memory() for member_id in scene.ids}
+        self._views = {member_id: ObservedNode() for member_id in scene.ids}
+        self._promises = {member_id: MemberPromises() for member_id in scene.ids}
         self._leaders: dict[int, MemberId] = {}
         self._entries: dict[tuple[int, int], tuple[int, bytes]] = {}
-        self.snapshots = SnapshotWatch(committed_log, scene.marks)
+        self.snapshots = SnapshotChecks(committed_log, scene.marks)
 
     # Process start
 
@@ -121,7 +121,7 @@ class Invariants:
         """Check that a restarted process recovered the term and vote that it had promised."""
         shadow, promised = node.shadow, self._promises[node.member_id]
         state = node.raft.state
-        view = self._views[node.member_id] = View(term=state.term, terms=list(shadow.terms))
+        view = self._views[node.member_id] = ObservedNode(term=state.term, terms=list(shadow.terms))
         if state.snapshot is not None:
             view.handed = view.applied = state.snapshot.index
             view.chain = self._committed_log.chains[view.handed]
@@ -174,7 +174,7 @@ class Invariants:
         self._reads.on_lease_read(node, index)
 
     def _check_entries(
-        self, node: SimNode, view: View, state: RaftState, ready: Ready, entries: Entries
+        self, node: SimNode, view: ObservedNode, state: RaftState, ready: Ready, entries: Entries
     ) -> None:
         first, terms, mine = entries.first_index, entries.terms, view.terms
         if first > len(mine) + 1:
@@ -198,7 +198,7 @@ class Invariants:
         if state.configuration.index >= first:
             self._members.on_appended(state.configurations.since(first - 1))
 
-    def _note_commit(self, node: SimNode, view: View, state: RaftState) -> None:
+    def _note_commit(self, node: SimNode, view: ObservedNode, state: RaftState) -> None:
         """Check that newly committed entries match the committed log, or extend it."""
         committed_log, log = self._committed_log.terms, state.log
         if log.last_index > len(view.terms):
@@ -206,7 +206,7 @@ class Invariants:
         for index in range(view.commit + 1, state.commit_index + 1):
             term = log.term(index)
             if index <= log.compacted.index and index <= len(committed_log):
-                continue  # in a snapshot: see `SnapshotWatch`
+                continue  # in a snapshot: see `SnapshotChecks`
             assert term is not None
             if index <= len(committed_log):
                 if committed_log[index - 1] != term:
@@ -245,7 +245,7 @@ class Invariants:
             if len(node.shadow.terms) >= index and node.shadow.terms[index - 1] == term
         ]
 
-    def _check_applied(self, node: SimNode, view: View, entries: Entries) -> None:
+    def _check_applied(self, node: SimNode, view: ObservedNode, entries: Entries) -> None:
         index = view.handed
         if entries.first_index != index + 1:
             raise Violation(f"{node.member_id} applies {entries.first_index} after {index}")
@@ -356,7 +356,7 @@ class Invariants:
             invariants.check_full(state)
         self._reads.on_turn(node)
 
-    def _check_machine(self, node: SimNode, view: View, applied: int) -> None:
+    def _check_machine(self, node: SimNode, view: ObservedNode, applied: int) -> None:
         server = node.server
         assert server is not None
         if applied < view.applied:
@@ -366,7 +366,7 @@ class Invariants:
         if server.digests.compared:
             self._reach("digests_compared")
 
-    def _check_leader(self, node: SimNode, view: View, state: RaftState) -> None:
+    def _check_leader(self, node: SimNode, view: ObservedNode, state: RaftState) -> None:
         if view.led_term != state.term:
             self._check_elected(node, state.term)
             self._members.check_elected(node, state)

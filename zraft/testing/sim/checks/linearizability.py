@@ -16,21 +16,21 @@ from zraft.testing.checker.history import Operation as Judged
 from zraft.testing.checker.linearizability import check_history
 from zraft.testing.checker.store import check_store
 from zraft.testing.checker.store_history import Lease, Line, Locked
-from zraft.testing.sim.checks.history import COUNTER, Operation
+from zraft.testing.sim.checks.history import COUNTER, SimOperation
 from zraft.testing.sim.trace import Violation
 
 MAX_CONFIGURATIONS = 200_000
 CLOCK_ERROR = 0.06  # clocks drift by up to 5 %
 
 
-def judge(operations: Sequence[Operation]) -> list[str]:
+def check_linearizable(operations: Sequence[SimOperation]) -> list[str]:
     """Check linearizability; return the keys on which the search gave up.
 
     Raises:
         Violation: no order of the operations explains what the clients saw.
     """
     checked = [
-        to_judged(operation)
+        to_history_operation(operation)
         for operation in operations
         if operation.status != "open" and operation.consistency != Consistency.STALE
     ]
@@ -44,7 +44,7 @@ def judge(operations: Sequence[Operation]) -> list[str]:
     return result.undecided
 
 
-def judge_store(lines: Sequence[Line], *, times_leases: bool) -> None:
+def check_store_history(lines: Sequence[Line], *, times_leases: bool) -> None:
     """Check the history of the store's clients, together with the events from the witness.
 
     Raises:
@@ -59,7 +59,7 @@ def judge_store(lines: Sequence[Line], *, times_leases: bool) -> None:
         raise Violation(f"the store: {'; '.join(texts) or f'unexplained {result.unexplained}'}")
 
 
-def to_judged(operation: Operation) -> Judged:
+def to_history_operation(operation: SimOperation) -> Judged:
     """Convert an operation to the checker's format, with simulated time in nanoseconds."""
     status: Status = "unknown"
     if operation.status in {"ok", "fail"}:

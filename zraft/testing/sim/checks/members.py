@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING
 
-from zraft.core.configuration import Configurations
+from zraft.core.configuration import ConfigurationHistory
 from zraft.core.model import (
     Configuration,
     EntryType,
@@ -36,7 +36,7 @@ from zraft.testing.sim.checks.reads import DRIFT, ROUNDING_US
 from zraft.testing.sim.trace import Violation
 
 if TYPE_CHECKING:
-    from zraft.testing.sim.checks.committed_log import Canon
+    from zraft.testing.sim.checks.committed_log import CommittedLog
     from zraft.testing.sim.env.node import SimNode
     from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.scene import Scene
@@ -47,7 +47,7 @@ _CONFIG = int(EntryType.CONFIG)  # plain numbers: enum members are slower
 class MemberChecks:
     """Tracks the configurations of one run and checks the membership invariants."""
 
-    def __init__(self, scene: Scene, committed_log: Canon, nodes: Nodes) -> None:
+    def __init__(self, scene: Scene, committed_log: CommittedLog, nodes: Nodes) -> None:
         self._reach = scene.reach
         self._committed_log = committed_log
         self._nodes = nodes
@@ -98,7 +98,7 @@ class MemberChecks:
         return old, new
 
     def check_held(
-        self, index: int, term: int, holders: Collection[MemberId], along: Configurations
+        self, index: int, term: int, holders: Collection[MemberId], along: ConfigurationHistory
     ) -> None:
         """Check that a committed entry is on a quorum; `along` are the node's configurations.
 

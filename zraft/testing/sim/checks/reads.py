@@ -24,8 +24,8 @@ from zraft.protocol.client import Consistency, Reply
 from zraft.testing.sim.trace import Violation
 
 if TYPE_CHECKING:
-    from zraft.testing.sim.checks.committed_log import Canon
-    from zraft.testing.sim.checks.history import Operation
+    from zraft.testing.sim.checks.committed_log import CommittedLog
+    from zraft.testing.sim.checks.history import SimOperation
     from zraft.testing.sim.env.node import SimNode
     from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.scene import Scene
@@ -37,7 +37,7 @@ ROUNDING_US = 2_000  # clocks are read in whole milliseconds
 class ReadChecks:
     """Checks leader leases, the freshness of reads, and the targets of leadership transfers."""
 
-    def __init__(self, scene: Scene, committed_log: Canon, nodes: Nodes) -> None:
+    def __init__(self, scene: Scene, committed_log: CommittedLog, nodes: Nodes) -> None:
         self._scheduler = scene.scheduler
         self._reach = scene.reach
         self._committed_log = committed_log
@@ -90,7 +90,7 @@ class ReadChecks:
 
     # Stale reads
 
-    def floor_of(self, operation: Operation, reply: Reply) -> int:
+    def floor_of(self, operation: SimOperation, reply: Reply) -> int:
         """Return the index that an answered read must see at least."""
         if operation.consistency != Consistency.STALE:
             if operation.consistency == Consistency.LINEARIZABLE and reply.member_id:

@@ -14,14 +14,14 @@ from typing import NamedTuple
 from zraft.core.model import EntryType
 from zraft.machine.session_ops import Fate, SessionOp, decode_op, decode_terms
 from zraft.protocol.entries import Entry
-from zraft.protocol.request_ids import Name
+from zraft.protocol.request_ids import WriteId
 from zraft.testing.sim.marks import Marks
 
 
-class Word(NamedTuple):
+class ExpectedResolution(NamedTuple):
     """The expected answer to a resolve request; `index` is where the write was executed."""
 
-    name: Name
+    name: WriteId
     fate: Fate
     index: int = 0  # type: ignore[assignment]  # a field, not tuple.index
 
@@ -36,15 +36,15 @@ class ModelSession:
     executed: dict[int, int] = field(default_factory=dict)  # log index by sequence number
     withdrawn: set[int] = field(default_factory=set)
 
-    def resolve(self, name: Name) -> Word:
+    def resolve(self, name: WriteId) -> ExpectedResolution:
         """Return the fate of a write, and withdraw it if it was not executed."""
         sequence = name[1]
         if sequence < self.ack_below:
-            return Word(name, Fate.FORGOTTEN)
+            return ExpectedResolution(name, Fate.FORGOTTEN)
         if sequence in self.executed:
-            return Word(name, Fate.APPLIED, self.executed[sequence])
+            return ExpectedResolution(name, Fate.APPLIED, self.executed[sequence])
         self.withdrawn.add(sequence)
-        return Word(name, Fate.WITHDRAWN)
+        return ExpectedResolution(name, Fate.WITHDRAWN)
 
 
 class SessionModel:
@@ -53,7 +53,7 @@ class SessionModel:
     def __init__(self, marks: Marks) -> None:
         self._marks = marks
         self._sessions: dict[int, ModelSession] = {}
-        self.resolutions: dict[int, Word] = {}
+        self.resolutions: dict[int, ExpectedResolution] = {}
         """The expected answer to each resolve entry, by its index."""
 
     def on_session_entry(self, index: int, entry: Entry) -> None:

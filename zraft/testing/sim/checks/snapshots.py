@@ -17,7 +17,7 @@ from zraft.testing.sim.trace import Violation
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from zraft.testing.sim.checks.committed_log import Canon
+    from zraft.testing.sim.checks.committed_log import CommittedLog
     from zraft.testing.sim.env.node import SimNode
     from zraft.testing.sim.marks import Marks
 
@@ -31,10 +31,10 @@ MARKS = {
 FAILURES = {"snapshot.failed", "snapshot.refused", "snapshot.damaged"}
 
 
-class SnapshotWatch:
+class SnapshotChecks:
     """Checks installed snapshots against the committed log, and failures against disk faults."""
 
-    def __init__(self, committed_log: Canon, marks: Marks) -> None:
+    def __init__(self, committed_log: CommittedLog, marks: Marks) -> None:
         self._terms = committed_log.terms
         self._reach = marks.reach
 

@@ -14,20 +14,20 @@ from zraft.machine.kv.results import decode_changes_result
 from zraft.machine.kv.store import KV
 from zraft.machine.levels import NEWEST
 from zraft.protocol.entries import Entry
-from zraft.testing.checker.store_history import Heard, Item
+from zraft.testing.checker.store_history import Item, WatchResponse
 from zraft.testing.kv_workload import PREFIX, item_of
-from zraft.testing.sim.env.scheduler import Agenda
+from zraft.testing.sim.env.scheduler import Scheduler
 
 
 class StoreWitness:
     """Applies committed commands to a private store and records the resulting watch events."""
 
-    def __init__(self, scheduler: Agenda) -> None:
+    def __init__(self, scheduler: Scheduler) -> None:
         self._scheduler = scheduler
         self._store = KV()
         self._store.level = NEWEST.number  # watches need level 4
         self._through = self._store.revision
-        self._lines: list[Heard] = []
+        self._lines: list[WatchResponse] = []
 
     def on_command(self, index: int, entry: Entry) -> None:
         """Run the next command."""
@@ -46,7 +46,7 @@ class StoreWitness:
         now_ns = self._scheduler.now_us * 1000
         revision = self._store.revision
         self._lines.append(
-            Heard(
+            WatchResponse(
                 process="log",
                 prefix=PREFIX,
                 after=self._through,
@@ -59,7 +59,7 @@ class StoreWitness:
         )
         self._through = revision
 
-    def lines(self) -> list[Heard]:
+    def lines(self) -> list[WatchResponse]:
         """Return the watch responses recorded so far."""
         self._record([])
         return self._lines

@@ -30,7 +30,7 @@ from zraft.machine.objects.calls import describe_call
 from zraft.machine.replica import Replica, Section
 from zraft.protocol.client import Reply
 from zraft.protocol.entries import Entry, decode_entry, pack
-from zraft.testing.sim.checks.history import History, Operation
+from zraft.testing.sim.checks.history import HistoryChecks, SimOperation
 from zraft.testing.sim.trace import Violation
 
 if TYPE_CHECKING:
@@ -41,8 +41,8 @@ RESTORE_EVERY = 7  # entries
 HASH_SEEDS = ("1", "2")
 
 
-class OwnHistory(History):
-    """A `History` for a user's machine: it compares replicas instead of using a model."""
+class UserMachineChecks(HistoryChecks):
+    """A `HistoryChecks` for a user's machine: it compares replicas instead of using a model."""
 
     def __init__(self, scene: Scene, reads: ReadChecks) -> None:
         super().__init__(scene, reads)
@@ -91,14 +91,14 @@ class OwnHistory(History):
                 " Does snapshot() freeze all of it, and restore() replace all of it?"
             )
 
-    def invoke(self, operation: Operation) -> None:
+    def invoke(self, operation: SimOperation) -> None:
         """Record an invocation. Run a query locally too, to detect its exceptions."""
         self.operations.append(operation)
         if operation.kind == "query":
             self._first.query(operation.body)
             self._check_errors(operation.body)
 
-    def on_ok(self, operation: Operation, reply: Reply) -> None:
+    def on_ok(self, operation: SimOperation, reply: Reply) -> None:
         """Record a success. Results are part of the digests, which `on_applied` compares."""
         operation.status, operation.index = "ok", reply.index
 

@@ -4,7 +4,7 @@ A client has a few processes, each of which runs one operation at a time with pa
 After an unknown outcome a process continues under a new name, as linearizability checkers require.
 Written values are unique. Some operations go only to a random node, because a client that always
 follows the leader would never see the replies of a deposed one. In some worlds clients write in
-sessions and retry lost writes with the same request id; see `SessionUse`.
+sessions and retry lost writes with the same request id; see `SessionOperations`.
 """
 
 from __future__ import annotations
@@ -29,13 +29,13 @@ from zraft.machine.kv.results import (
     decode_put_result,
 )
 from zraft.protocol.client import Consistency, Reply
-from zraft.testing.sim.checks.history import COUNTER, Operation, decode_output
-from zraft.testing.sim.clients.session_use import SessionUse
+from zraft.testing.sim.checks.history import COUNTER, SimOperation, decode_output
+from zraft.testing.sim.clients.session_use import SessionOperations
 from zraft.testing.sim.clients.shell import ClientShell
 
 if TYPE_CHECKING:
-    from zraft.testing.sim.checks.committed_log import Canon
-    from zraft.testing.sim.checks.history import History
+    from zraft.testing.sim.checks.committed_log import CommittedLog
+    from zraft.testing.sim.checks.history import HistoryChecks
     from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.scene import Scene
 
@@ -52,7 +52,12 @@ class SimClient(ClientShell):
     """Runs random gets, puts, compare-and-swaps, deletes and increments, and records them."""
 
     def __init__(
-        self, scene: Scene, nodes: Nodes, committed_log: Canon, history: History, number: int
+        self,
+        scene: Scene,
+        nodes: Nodes,
+        committed_log: CommittedLog,
+        history: HistoryChecks,
+        number: int,
     ) -> None:
         super().__init__(scene, nodes, number, scene.draws(f"client {number}"))
         self._trace = scene.trace
@@ -60,11 +65,11 @@ class SimClient(ClientShell):
         self._ids = scene.ids
         self._committed_log = committed_log
         self._history = history
-        self._open: dict[int, tuple[int, Operation]] = {}
+        self._open: dict[int, tuple[int, SimOperation]] = {}
         self._incarnations: dict[int, int] = {}
         self._seen: dict[bytes, bytes | None] = {}
         self._values = 0
-        self._sessions = SessionUse(scene, history, number, self._core, self._pump)
+        self._sessions = SessionOperations(scene, history, number, self._core, self._pump)
 
     @property
     def outstanding(self) -> int:
@@ -121,7 +126,7 @@ class SimClient(ClientShell):
         is_bounded = consistency == Consistency.STALE and draws.chance(plan.bounded)
         bound_ms = plan.bound_ms if is_bounded else 0
         now_us = self._scheduler.now_us
-        operation = Operation(
+        operation = SimOperation(
             f"p{process}.{self._incarnations[process]}",
             kind,
             key,
@@ -180,7 +185,7 @@ class SimClient(ClientShell):
         pause_us = 1 + self._draws.exponential(self._plan.think_us)
         self._scheduler.after(pause_us, self._step, process)
 
-    def _output(self, operation: Operation, body: bytes) -> object:
+    def _output(self, operation: SimOperation, body: bytes) -> object:
         key = operation.key
         if operation.kind == "incr":
             return decode_output(operation.kind, body)

@@ -30,12 +30,12 @@ if TYPE_CHECKING:
     from zraft.testing.sim.scene import Scene
 
 NAME = "door"
-PREFIX = wait_queue.line_prefix("lock", NAME)
-LINE = codec.encode_range(codec.Range(PREFIX, codec.prefix_end(PREFIX)))
+PREFIX = wait_queue.recipe_prefix("lock", NAME)
+LIST_WAITERS = codec.encode_range(codec.Range(PREFIX, codec.prefix_end(PREFIX)))
 TTL_MS = (200, 1_000)
 
 
-class Ask(NamedTuple):
+class LockRequest(NamedTuple):
     """A request of a process."""
 
     body: bytes
@@ -43,7 +43,7 @@ class Ask(NamedTuple):
     flags: Flag = Flag.NONE
 
 
-Process = Generator[Ask | None, bytes, None]
+Process = Generator[LockRequest | None, bytes, None]
 """Yields a request and gets its answer, or yields None to pause."""
 
 
@@ -98,10 +98,10 @@ class LockClient(ClientShell):
 
     def _take_turn(self, name: str, ttl_ms: int) -> Process:
         asked_ns = self._now_ns()
-        lease = results.decode_lease_result((yield Ask(codec.encode_grant(ttl_ms)))).lease
+        lease = results.decode_lease_result((yield LockRequest(codec.encode_grant(ttl_ms)))).lease
         yield None
         key = b"%s%016x" % (PREFIX, lease)
-        yield Ask(codec.encode_set(codec.Set(key, name.encode(), lease)))
+        yield LockRequest(codec.encode_set(codec.Set(key, name.encode(), lease)))
         token = yield from self._wait_in_queue(key)
         if not token:
             return
@@ -118,10 +118,12 @@ class LockClient(ClientShell):
         self.holds.append(hold)
         yield from self._hold(len(self.holds) - 1, key, lease, ttl_ms)
 
-    def _wait_in_queue(self, key: bytes) -> Generator[Ask, bytes, int]:
+    def _wait_in_queue(self, key: bytes) -> Generator[LockRequest, bytes, int]:
         """Return the fencing token once this key heads the wait queue, or 0 if it expired."""
         while True:
-            found = results.decode_range_result((yield Ask(LINE, Consistency.LINEARIZABLE)))
+            found = results.decode_range_result(
+                (yield LockRequest(LIST_WAITERS, Consistency.LINEARIZABLE))
+            )
             waiters = wait_queue.in_order(found.items)
             keys = [waiter.key for waiter in waiters]
             if key not in keys:
@@ -129,7 +131,7 @@ class LockClient(ClientShell):
             if key == keys[0]:
                 return waiters[0].token
             query = WatchPosition(keys[keys.index(key) - 1], found.revision + 1).question()
-            yield Ask(query, Consistency.LINEARIZABLE, Flag.WAIT)
+            yield LockRequest(query, Consistency.LINEARIZABLE, Flag.WAIT)
 
     def _hold(self, at: int, key: bytes, lease: int, ttl_ms: int) -> Process:
         holds = self.holds
@@ -138,7 +140,7 @@ class LockClient(ClientShell):
             codec.Target.CREATE_REVISION, codec.Relation.EQUAL, key, holds[at].token
         )
         write = codec.encode_txn(codec.Txn([mine], [codec.Put(b"room", key)], []))
-        written = results.decode_txn_result((yield Ask(write)))
+        written = results.decode_txn_result((yield LockRequest(write)))
         if not written.succeeded:
             self._reach("lock_holder_fenced")
             holds[at] = replace(holds[at], status="fail")
@@ -146,11 +148,13 @@ class LockClient(ClientShell):
         holds[at] = replace(holds[at], status="ok", wrote=written.revision)
         if self._draws.chance(0.5):
             sent_ns = self._now_ns()
-            if not results.decode_renew_result((yield Ask(codec.encode_renew([lease])))).over:
+            if not results.decode_renew_result(
+                (yield LockRequest(codec.encode_renew([lease])))
+            ).over:
                 holds[at] = replace(holds[at], until_ns=_ends_ns(sent_ns, ttl_ms))
         if self._draws.chance(0.7):
             holds[at] = replace(holds[at], until_ns=min(holds[at].until_ns, self._now_ns()))
-            yield Ask(codec.encode_revoke(lease))
+            yield LockRequest(codec.encode_revoke(lease))
 
     def _now_ns(self) -> int:
         return self._scheduler.now_us * 1000

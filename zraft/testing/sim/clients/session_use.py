@@ -2,9 +2,9 @@
 
 Some clients resolve a write whose outcome is unknown (`Client.resolve`), immediately or after a
 delay, while copies of the write may still be in flight. The answer is final, and the log must agree
-with it from then on (`History.on_resolved`). Some also resend the write with the same request id at
-the same time (`Client.repeat`). Whichever reaches the log first decides, and both replies must
-agree.
+with it from then on (`HistoryChecks.on_resolved`). Some also resend the write with the same request
+id at the same time (`Client.repeat`). Whichever reaches the log first decides, and both replies
+must agree.
 
 Some clients occasionally end their session and continue in a new one. As in production, a session
 with unfinished writes or unknown outcomes is not closed: it stays in the cluster until it expires,
@@ -22,35 +22,35 @@ from zraft.client.sessions import ClientSession
 from zraft.errors import OutcomeUnknown, SessionExpired, Withdrawn, ZraftError
 from zraft.machine.session_ops import SessionOp, encode_op
 from zraft.protocol.client import Consistency, Flag, Reply
-from zraft.protocol.request_ids import Name, parse_name
-from zraft.testing.sim.checks.history import Operation
+from zraft.protocol.request_ids import WriteId, parse_write_id
+from zraft.testing.sim.checks.history import SimOperation
 from zraft.testing.sim.trace import Violation
 
 if TYPE_CHECKING:
-    from zraft.testing.sim.checks.history import History
+    from zraft.testing.sim.checks.history import HistoryChecks
     from zraft.testing.sim.scene import Scene
 
-IMPATIENT = 0.3
+CHANCE_RESEND = 0.3
 
-MAX_ASKED = 8
+MAX_RESOLVE_RETRIES = 8
 """How often a client retries a resolve request that gets no answer."""
 
 
-class Question(NamedTuple):
+class ResolveRequest(NamedTuple):
     """A request to resolve a write; `asked` counts the earlier attempts."""
 
-    operation: Operation
-    name: Name
+    operation: SimOperation
+    name: WriteId
     asked: int = 0
 
 
-class SessionUse:
+class SessionOperations:
     """Resolves writes and closes sessions for one client. `session` is the current one, or None."""
 
     def __init__(
         self,
         scene: Scene,
-        history: History,
+        history: HistoryChecks,
         number: int,
         core: ClientCore,
         pump: Callable[[], None],
@@ -65,8 +65,8 @@ class SessionUse:
         self._draws = scene.draws(f"sessions of client {number}")
         uses_one = self._draws.chance(scene.plan.sessions)
         self.session = ClientSession() if uses_one else None
-        self._resolves: dict[int, Question] = {}  # in progress, by request
-        self._repeats: dict[int, Operation] = {}
+        self._resolves: dict[int, ResolveRequest] = {}  # in progress, by request
+        self._repeats: dict[int, SimOperation] = {}
         self._closing: dict[int, int] = {}  # sessions
         self._closed: dict[int, int] = {}  # sessions to use once more
         self.quiet = False
@@ -77,7 +77,7 @@ class SessionUse:
         resolving = len(self._resolves) + len(self._repeats)
         return resolving + len(self._closing) + len(self._closed)
 
-    def _submit(self, body: bytes, flags: Flag, name: Name) -> int:
+    def _submit(self, body: bytes, flags: Flag, name: WriteId) -> int:
         now_us = self._scheduler.now_us
         request_id = self._core.submit(
             body,
@@ -113,33 +113,33 @@ class SessionUse:
 
     # Resolving
 
-    def on_unknown(self, operation: Operation, error: OutcomeUnknown) -> None:
+    def on_unknown(self, operation: SimOperation, error: OutcomeUnknown) -> None:
         """Schedule a resolve request for a write with an unknown outcome, in some cases."""
         if self.session is not None and self._draws.chance(self._plan.resolves):
             assert error.request_id is not None
-            self._resolve_later(Question(operation, parse_name(error.request_id)))
+            self._resolve_later(ResolveRequest(operation, parse_write_id(error.request_id)))
 
-    def _resolve_later(self, pending: Question) -> None:
+    def _resolve_later(self, pending: ResolveRequest) -> None:
         immediately = self._draws.chance(0.5)
         pause_us = 1 if immediately else 1 + self._draws.exponential(self._plan.fault_us)
         self._scheduler.after(pause_us, self._resolve, pending)
 
-    def _resolve(self, pending: Question) -> None:
+    def _resolve(self, pending: ResolveRequest) -> None:
         if self.quiet:
             return
         self._scheduler.events += 1
         operation, name, _ = pending
         self._resolves[self._submit(encode_op(SessionOp.RESOLVE), Flag.SESSION, name)] = pending
-        if self._draws.chance(IMPATIENT):
+        if self._draws.chance(CHANCE_RESEND):
             self._repeats[self._submit(operation.body, Flag.NONE, name)] = operation
 
-    def _on_answer(self, pending: Question, outcome: Reply | ZraftError) -> None:
+    def _on_answer(self, pending: ResolveRequest, outcome: Reply | ZraftError) -> None:
         if isinstance(outcome, Reply):
             self._history.on_resolved(pending.operation, pending.name, outcome)
-        elif not isinstance(outcome, SessionExpired) and pending.asked < MAX_ASKED:
+        elif not isinstance(outcome, SessionExpired) and pending.asked < MAX_RESOLVE_RETRIES:
             self._resolve_later(pending._replace(asked=pending.asked + 1))
 
-    def _on_repeated(self, operation: Operation, outcome: Reply | ZraftError) -> None:
+    def _on_repeated(self, operation: SimOperation, outcome: Reply | ZraftError) -> None:
         if isinstance(outcome, Reply):
             self._history.on_found_applied(operation, outcome)
         elif isinstance(outcome, Withdrawn):

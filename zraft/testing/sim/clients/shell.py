@@ -11,7 +11,7 @@ from zraft.client.pending import Finished
 from zraft.core.model import MemberId
 from zraft.protocol.client import Reply, Request
 from zraft.protocol.wire import decode_replies, decode_requests, encode_replies, encode_requests
-from zraft.testing.rng import Draws
+from zraft.testing.rng import RandomStream
 from zraft.testing.sim.env.network import CLUSTER
 
 if TYPE_CHECKING:
@@ -25,7 +25,7 @@ SEND_US = 200
 class ClientShell(ABC):
     """Simulates the connections and timers of a `ClientCore`. Subclasses submit the requests."""
 
-    def __init__(self, scene: Scene, nodes: Nodes, number: int, draws: Draws) -> None:
+    def __init__(self, scene: Scene, nodes: Nodes, number: int, draws: RandomStream) -> None:
         self.quiet = False
         self._scheduler = scene.scheduler
         self._plan = scene.plan

@@ -21,8 +21,8 @@ from zraft.errors import Compacted, InvalidCommand, RequestError, ZraftError
 from zraft.machine.kv.commands import encode_compact, encode_grant, encode_renew
 from zraft.machine.kv.results import decode_changes_result, decode_lease_result, decode_renew_result
 from zraft.protocol.client import Consistency, Reply
-from zraft.testing.checker.store_history import Heard, Lease, Line
-from zraft.testing.kv_workload import PREFIX, StoreUser, encode, item_of, with_answer
+from zraft.testing.checker.store_history import Lease, Line, WatchResponse
+from zraft.testing.kv_workload import PREFIX, TxnGenerator, encode, item_of, with_answer
 from zraft.testing.sim.clients.shell import ClientShell
 
 if TYPE_CHECKING:
@@ -38,10 +38,10 @@ KINDS = (("ask", 90.0), ("lease", 9.0), ("compact", 1.0))
 Handler = Callable[[Reply | ZraftError], None]
 
 
-class Writer:
+class SimWriter:
     """One writing process. It takes a new name after an unknown outcome."""
 
-    def __init__(self, user: StoreUser, number: int) -> None:
+    def __init__(self, user: TxnGenerator, number: int) -> None:
         self.user = user
         self.number = number
         self.incarnation = 0
@@ -52,7 +52,7 @@ class Writer:
         return f"s{self.number}.{self.incarnation}"
 
 
-class Watcher:
+class SimWatcher:
     """The position of one watcher. After a `Compacted` error it restarts under a new name."""
 
     def __init__(self, number: int, prefix: str) -> None:
@@ -75,10 +75,10 @@ class StoreClient(ClientShell):
         self._reach = scene.reach
         self._trace = scene.trace
         self._handlers: dict[int, Handler] = {}
-        users = [StoreUser(self._draws, one, KEYS) for one in range(WRITERS)]
-        self._writers = [Writer(user, one) for one, user in enumerate(users)]
+        users = [TxnGenerator(self._draws, one, KEYS) for one in range(WRITERS)]
+        self._writers = [SimWriter(user, one) for one, user in enumerate(users)]
         self._watchers = [
-            Watcher(one, f"{PREFIX}{one}" if one % 2 else PREFIX)
+            SimWatcher(one, f"{PREFIX}{one}" if one % 2 else PREFIX)
             for one in range(self._plan.watchers)
         ]
 
@@ -130,7 +130,7 @@ class StoreClient(ClientShell):
 
     # Writers
 
-    def _write(self, writer: Writer) -> None:
+    def _write(self, writer: SimWriter) -> None:
         if self.quiet:
             return
         self._writing += 1
@@ -163,12 +163,12 @@ class StoreClient(ClientShell):
 
             self._submit(*encode(txn), take)
 
-    def _schedule_next(self, writer: Writer, _: Reply | ZraftError) -> None:
+    def _schedule_next(self, writer: SimWriter, _: Reply | ZraftError) -> None:
         self._writing -= 1
         pause_us = 1 + self._draws.exponential(self._plan.think_us)
         self._scheduler.after(pause_us, self._write, writer)
 
-    def _on_lease(self, writer: Writer, asked_ns: int, outcome: Reply | ZraftError) -> None:
+    def _on_lease(self, writer: SimWriter, asked_ns: int, outcome: Reply | ZraftError) -> None:
         """Record the result of a lease grant or renewal."""
         user, lease = writer.user, writer.user.lease
         user.lease = 0
@@ -193,7 +193,7 @@ class StoreClient(ClientShell):
 
     # Watchers
 
-    def _watch(self, watcher: Watcher) -> None:
+    def _watch(self, watcher: SimWatcher) -> None:
         asked_us = self._scheduler.now_us
 
         def take() -> None:
@@ -215,11 +215,11 @@ class StoreClient(ClientShell):
         )
         self._send_soon(subscription.request_id)
 
-    def _on_events(self, watcher: Watcher, asked_ns: int, outcome: Reply | ZraftError) -> None:
+    def _on_events(self, watcher: SimWatcher, asked_ns: int, outcome: Reply | ZraftError) -> None:
         if isinstance(outcome, Reply):
             changes = watcher.position.take(decode_changes_result(outcome.body))
             self.lines.append(
-                Heard(
+                WatchResponse(
                     process=f"w{watcher.number}.{watcher.incarnation}",
                     prefix=watcher.prefix,
                     after=watcher.through,

@@ -23,7 +23,7 @@ from zraft.machine.objects import calls
 from zraft.machine.objects.classes import newest_methods
 from zraft.machine.objects.machine import ObjectMachine
 from zraft.machine.objects.values import MISFITS, to_bytes
-from zraft.testing.rng import Draws
+from zraft.testing.rng import RandomStream
 
 WORDS = ("ada", "bob", "cy", "dee", "eve", "")
 NUMBERS = (0, 1, 1, 2, 2, 3, 5, 10, 100, -1)
@@ -31,10 +31,10 @@ DEPTH = 4  # of recursive types
 ATTEMPTS = 100  # to draw arguments that meet their constraints
 
 
-class Requests:
+class RequestGenerator:
     """Generates random commands and queries for one state machine class."""
 
-    def __init__(self, machine: StateMachine, draws: Draws) -> None:
+    def __init__(self, machine: StateMachine, draws: RandomStream) -> None:
         """ConfigError if there is no way to make commands for this machine."""
         self._draws = draws
         self._random = Random(draws.getrandbits(64))

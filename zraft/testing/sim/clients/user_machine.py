@@ -9,27 +9,27 @@ from zraft.client.sessions import ClientSession
 from zraft.errors import RequestError
 from zraft.machine.load import load_machine
 from zraft.protocol.client import Consistency, Reply
-from zraft.testing.sim.checks.history import Operation
+from zraft.testing.sim.checks.history import SimOperation
 from zraft.testing.sim.clients.shell import ClientShell
-from zraft.testing.sim.clients.user_calls import Requests
+from zraft.testing.sim.clients.user_calls import RequestGenerator
 
 if TYPE_CHECKING:
-    from zraft.testing.sim.checks.user_machine import OwnHistory
+    from zraft.testing.sim.checks.user_machine import UserMachineChecks
     from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.scene import Scene
 
 PROCESSES = 4
 
 
-class OwnClient(ClientShell):
+class UserMachineClient(ClientShell):
     """Sends random commands in a session, and random linearizable queries."""
 
-    def __init__(self, scene: Scene, nodes: Nodes, history: OwnHistory) -> None:
+    def __init__(self, scene: Scene, nodes: Nodes, history: UserMachineChecks) -> None:
         super().__init__(scene, nodes, 1, scene.draws("client of the machine"))
         self._history = history
-        self._requests = Requests(load_machine(scene.plan.machine), self._draws)
+        self._requests = RequestGenerator(load_machine(scene.plan.machine), self._draws)
         self._session = ClientSession()
-        self._open: dict[int, Operation] = {}
+        self._open: dict[int, SimOperation] = {}
 
     @property
     def outstanding(self) -> int:
@@ -50,7 +50,7 @@ class OwnClient(ClientShell):
         self._scheduler.events += 1
         body, writes = self._requests.draw()
         kind, now_us = "command" if writes else "query", self._scheduler.now_us
-        operation = Operation("p", kind, b"", None, None, body, now_us, 0)
+        operation = SimOperation("p", kind, b"", None, None, body, now_us, 0)
         self._history.invoke(operation)
         request_id = self._core.submit(
             body,

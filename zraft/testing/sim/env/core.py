@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from zraft.testing.sim.env.node import SimNode
 
 
-class WatchedRaft(Raft):
+class ObservedRaft(Raft):
     """The production core with an observer that sees each Ready before it is handled."""
 
     __slots__ = ("node",)

@@ -9,7 +9,7 @@ from pathlib import Path
 from zraft.testing.sim.env.disk import Stopped
 
 
-class Fuse:
+class CrashTrigger:
     """A countdown of I/O steps. At zero, the process crashes or its disk fails."""
 
     __slots__ = ("at_sync", "error", "power", "steps")

@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, cast
 from zraft.core.model import ChangeKind, MemberChange, MemberId, MemberInfo
 from zraft.node.discovery.access import NodeAccess
 from zraft.node.discovery.address_book import AddressBook
-from zraft.node.discovery.gossip import Moves
+from zraft.node.discovery.gossip import Gossip
 from zraft.node.discovery.known_file import KnownFile
 from zraft.node.discovery.member_table import to_known
 from zraft.topology.addresses import Known
@@ -58,18 +58,18 @@ class SimLanes:
         self.endpoints.pop(peer, None)
 
 
-class SimBook(AddressBook):
+class SimAddressBook(AddressBook):
     """An address book without files."""
 
-    def look_again(self, now_ms: int) -> None:
+    def reload_cluster_file(self, now_ms: int) -> None:
         """Do nothing: the nodes of a host stay the same while one of them runs."""
 
 
-class Guide:
+class NodeDiscovery:
     """The discovery state of one process: its address book, gossip and access control."""
 
     def __init__(
-        self, node: SimNode, cluster: ClusterFile, known: Known, discovery: Finding
+        self, node: SimNode, cluster: ClusterFile, known: Known, discovery: SimDiscovery
     ) -> None:
         assert node.server is not None
         self.node = node
@@ -77,14 +77,14 @@ class Guide:
         self.lanes = lanes = SimLanes()
         self.connected: dict[MemberId, int] = {}  # the incarnation of each connected peer
         self.seen: dict[MemberId, int] = {}  # the newest incarnation seen of each peer
-        self.book = book = SimBook(Path(), cluster, {}, node.member_id, known)
+        self.book = book = SimAddressBook(Path(), cluster, {}, node.member_id, known)
         book.attach(node.raft, cast(PeerSockets, lanes), cast(BulkSockets, lanes))
         replica, address = node.server.replica, str(cluster.address(f"n{node.member_id}"))
-        self.moves = book.moves = Moves(
+        self.moves = book.moves = Gossip(
             node.raft, replica, book.where, address=address, tell=discovery.send_here
         )
         self.access = NodeAccess(self.key, book.where, known)
-        self.access.on_stranger = lambda _key: self.moves.on_stranger()
+        self.access.on_unknown_peer = lambda _key: self.moves.on_unknown_peer()
         self.access.attach(replica)
         self.file = KnownFile(
             Path(), cluster.cluster_id, where=book.where, replica=replica, access=self.access
@@ -92,7 +92,7 @@ class Guide:
         self.saved: dict[MemberId, MemberInfo] = {}
 
 
-class Finding:
+class SimDiscovery:
     """Decides which nodes can connect to each other. It is unused in worlds with one host."""
 
     def __init__(self, scene: Scene, nodes: Nodes, network: Network) -> None:
@@ -107,7 +107,7 @@ class Finding:
             host: Known(cluster_id=topology.cluster_file(host).cluster_id, index=0, members=first)
             for host in topology.hosts
         }
-        self._states: dict[MemberId, Guide] = {}
+        self._states: dict[MemberId, NodeDiscovery] = {}
 
     # Hooks of a node's process
 
@@ -115,7 +115,9 @@ class Finding:
         """Create the discovery state of a new process from its host's saved member list."""
         me = node.member_id
         host = self._topology.host_of[me]
-        self._states[me] = Guide(node, self._topology.cluster_file(host), self._files[host], self)
+        self._states[me] = NodeDiscovery(
+            node, self._topology.cluster_file(host), self._files[host], self
+        )
         self._states[me].book.on_turn(node.now_ms())
 
     def on_turn(self, node: SimNode) -> None:
@@ -188,7 +190,7 @@ class Finding:
         infos = self._topology.infos
         return [step._replace(member=infos[step.member.member_id]) for step in steps]
 
-    def _introduce(self, member: MemberId, state: Guide) -> None:
+    def _introduce(self, member: MemberId, state: NodeDiscovery) -> None:
         known = state.file.known()
         self._save(self._topology.host_of[member], known)
         if self._nodes[member].server is not None:

@@ -16,14 +16,14 @@ from zraft.core.model import MemberId
 from zraft.protocol.wire import decode_message, encode_message, first_epoch
 from zraft.testing.sim.env.storage import CLUSTER_ID
 from zraft.transport.base import Lane
-from zraft.transport.filter import HeaderFilter, Refused
+from zraft.transport.filter import DroppedFrame, HeaderFilter
 
 if TYPE_CHECKING:
     from zraft.testing.sim.env.node import SimNode
     from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.scene import Scene
 
-Cargo: TypeAlias = "tuple[Link, Any, Message, int]"
+FrameInFlight: TypeAlias = "tuple[Link, Any, Message, int]"
 """A frame in flight: its link, its payload, the original message and the sender's incarnation."""
 
 _BULK, _PEER = Lane.BULK, Lane.PEER
@@ -60,7 +60,9 @@ class Link:
         self.last_us = 0  # when the last frame arrives
         self.far_us = 0  # extra latency between hosts
         self.loss = 0.0  # probability that a packet is lost and retransmitted
-        self.kept: list[Cargo] | None = None  # while blocked: the frames in the kernel's buffer
+        self.kept: list[FrameInFlight] | None = (
+            None  # while blocked: the frames in the kernel's buffer
+        )
 
     @property
     def carries(self) -> bool:
@@ -191,7 +193,7 @@ class Network:
         self._trace.message(self._scheduler.now_us, "lost", message)
         self._listener.on_lost(message)
 
-    def _arrive(self, args: Cargo) -> None:
+    def _arrive(self, args: FrameInFlight) -> None:
         link, load, message, incarnation = args
         self._scheduler.events += 1
         node = self._nodes[link.dst]
@@ -202,8 +204,8 @@ class Network:
         if self._plan.codec:
             lane = _BULK if type(message) is InstallSnapshot else _PEER
             checked = self._filters[link.dst][lane].check([b"", load])
-            if isinstance(checked, Refused):
-                assert checked.older_life, f"the filter dropped a frame: {checked}"
+            if isinstance(checked, DroppedFrame):
+                assert checked.old_incarnation, f"the filter dropped a frame: {checked}"
                 self._reach("stale_frame")
                 return
             message = decode_message(*checked)

@@ -28,8 +28,8 @@ from zraft.node.server.server import Server
 from zraft.protocol.client import Code, Reply, Request
 from zraft.storage.recovery import recover
 from zraft.testing.sim.env.clock import NodeClock
-from zraft.testing.sim.env.core import WatchedRaft
-from zraft.testing.sim.env.crash_trigger import Fuse
+from zraft.testing.sim.env.core import ObservedRaft
+from zraft.testing.sim.env.crash_trigger import CrashTrigger
 from zraft.testing.sim.env.disk import SimulatedDisk, Stopped
 from zraft.testing.sim.env.node_parts import make_core, make_server, make_turn, open_disk
 from zraft.testing.sim.env.ports import SimBulk, SimClients, SimPeers
@@ -37,9 +37,9 @@ from zraft.testing.sim.env.storage import Shadow, SimStorage, make_disk, make_em
 from zraft.transport.base import PeerDown
 
 if TYPE_CHECKING:
-    from zraft.testing.sim.checks.committed_log import Canon
+    from zraft.testing.sim.checks.committed_log import CommittedLog
     from zraft.testing.sim.checks.invariants import Invariants
-    from zraft.testing.sim.env.discovery import Finding
+    from zraft.testing.sim.env.discovery import SimDiscovery
     from zraft.testing.sim.env.network import Network
     from zraft.testing.sim.scene import Scene
 
@@ -53,7 +53,7 @@ UPGRADE_US = 50_000
 SPARES_LATER_US = 10_000_000  # operators upgrade spare nodes last
 
 
-class Outside(Protocol):
+class WorldCallbacks(Protocol):
     """The callbacks through which a process affects the world, apart from peer messages."""
 
     def on_death(self, node: SimNode) -> None:
@@ -78,9 +78,9 @@ class SimNode:
         member_id: MemberId,
         *,
         network: Network,
-        committed_log: Canon,
+        committed_log: CommittedLog,
         checks: Invariants,
-        outside: Outside,
+        outside: WorldCallbacks,
     ) -> None:
         self.plan = plan = scene.plan
         self.base = scene.base
@@ -103,14 +103,14 @@ class SimNode:
         self.is_wiped = False  # its disk is permanently lost
         self.has_power = True  # its host runs
         self.is_kept_down = False  # it is kept down, to become a stale member
-        self.discovery: Finding | None = None  # with several hosts
+        self.discovery: SimDiscovery | None = None  # with several hosts
         self.incarnation = 0
         self.level = 0  # the highest feature level that its current or last process supports
         self.server: Server | None = None
-        self.raft: WatchedRaft
+        self.raft: ObservedRaft
         self.storage: SimStorage
         self._apply_us, self._turn_us = plan.apply_us, plan.turn_us
-        self.crash_trigger = Fuse()
+        self.crash_trigger = CrashTrigger()
         self.next_sync_us = 0  # extra cost of the next sync
         self._reset()
 
@@ -492,4 +492,6 @@ class SimNode:
             self._to_prepare = self.plan.prepares
         else:
             self.checks.snapshots.on_report(self, event)
-        assert event != "apply.failed" or self.plan.machine, fields  # `OwnHistory` reports it
+        assert event != "apply.failed" or self.plan.machine, (
+            fields
+        )  # `UserMachineChecks` reports it

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from zraft.core.model import Recovered
-from zraft.events.spec import Report
+from zraft.events.spec import EventReporter
 from zraft.machine.kv.store import KV
 from zraft.machine.load import load_machine
 from zraft.node.server.server import Server
@@ -13,14 +13,14 @@ from zraft.node.server.turn import Turn
 from zraft.protocol.entries import EntryCodec
 from zraft.storage.base import Identity
 from zraft.storage.snapshots.store import SnapshotStore
-from zraft.testing.sim.env.core import WatchedRaft
+from zraft.testing.sim.env.core import ObservedRaft
 from zraft.testing.sim.env.storage import CLUSTER_ID, SimStorage, snapshot_directory
 
 if TYPE_CHECKING:
     from zraft.testing.sim.env.node import SimNode
 
 
-def open_disk(node: SimNode, report: Report) -> tuple[SimStorage, SnapshotStore]:
+def open_disk(node: SimNode, report: EventReporter) -> tuple[SimStorage, SnapshotStore]:
     """Return the log and the snapshots on a node's disk; nothing is read yet."""
     me, segment_bytes = node.member_id, node.plan.segment_bytes
     identity = Identity(CLUSTER_ID, me)
@@ -28,9 +28,9 @@ def open_disk(node: SimNode, report: Report) -> tuple[SimStorage, SnapshotStore]
     return SimStorage(me, node.disk, node.shadow, segment_bytes, report), store
 
 
-def make_core(node: SimNode, recovered: Recovered) -> WatchedRaft:
+def make_core(node: SimNode, recovered: Recovered) -> ObservedRaft:
     """Return the core for a node's new process."""
-    raft = WatchedRaft(
+    raft = ObservedRaft(
         node.member_id,
         recovered,
         settings=node.plan.settings._replace(level=node.level),
@@ -44,7 +44,7 @@ def make_core(node: SimNode, recovered: Recovered) -> WatchedRaft:
 
 
 def make_server(
-    node: SimNode, raft: WatchedRaft, storage: SimStorage, store: SnapshotStore
+    node: SimNode, raft: ObservedRaft, storage: SimStorage, store: SnapshotStore
 ) -> Server:
     """Return the node's `Server`, which reports its events to the simulated node."""
     return Server(

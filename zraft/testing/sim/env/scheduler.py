@@ -12,7 +12,7 @@ from typing import Any
 Handler = Callable[[Any], None]
 
 
-class Agenda:
+class Scheduler:
     """A heap of callbacks, ordered by time and then by insertion.
 
     The callbacks themselves increment `events`, so idle wake-ups are not counted.

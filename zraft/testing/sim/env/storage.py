@@ -23,7 +23,7 @@ from zraft.core.model import (
     Recovered,
     SnapshotMeta,
 )
-from zraft.events.spec import Report
+from zraft.events.spec import EventReporter
 from zraft.storage.base import Identity, StorageStats
 from zraft.storage.wal import Wal
 from zraft.testing.sim.env.disk import SimulatedDisk
@@ -128,7 +128,7 @@ class SimStorage:
         disk: SimulatedDisk,
         shadow: Shadow,
         segment_bytes: int,
-        report: Report,
+        report: EventReporter,
     ) -> None:
         self.shadow = shadow
         self.replaced: int | None = None  # by the last sync: the first index that was overwritten

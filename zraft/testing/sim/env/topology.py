@@ -11,7 +11,7 @@ from zraft.topology.paths import ClusterFile, MemberRecord
 FIRST_PORT = 21000
 
 
-class Places:
+class Topology:
     """Maps members to hosts, addresses and keys. It has none if all nodes share one host."""
 
     __slots__ = ("_renumbered", "endpoints", "host_of", "infos")

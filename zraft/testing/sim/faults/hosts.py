@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING
 from zraft.node.server.ports import ForwardBatch
 
 if TYPE_CHECKING:
-    from zraft.testing.sim.env.discovery import Finding
+    from zraft.testing.sim.env.discovery import SimDiscovery
     from zraft.testing.sim.env.network import Link, Network
     from zraft.testing.sim.env.node import SimNode
     from zraft.testing.sim.env.nodes import Nodes
@@ -33,7 +33,7 @@ LAST_US = 2_000
 BOOT_US = 50_000
 WINDOW_US = (400_000, 510_000)
 """How long a kernel sends without acknowledgements, as measured between network namespaces."""
-UNHEARD_US = 1_000_000
+ACK_TIMEOUT_US = 1_000_000
 """How long a lane waits for an acknowledgement before it reconnects."""
 RESENT_US = 400_000
 """The longest delay between the end of a cut and the kernel's next retransmission."""
@@ -42,7 +42,7 @@ RENUMBERED = 0.3
 """The probability that a host boots with a new address."""
 
 
-class Cut:
+class HostCut:
     """One network cut between hosts, and the links that it has blocked or disconnected."""
 
     __slots__ = ("blocked", "dropped", "is_over")
@@ -61,7 +61,7 @@ class Hosts:
         scene: Scene,
         nodes: Nodes,
         network: Network,
-        discovery: Finding,
+        discovery: SimDiscovery,
         on_boot: Callable[[SimNode], None],
     ) -> None:
         """`on_boot` is called for each node of a host that has power again."""
@@ -73,7 +73,7 @@ class Hosts:
         self._network = network
         self._discovery = discovery
         self._on_boot = on_boot
-        self._cuts: list[Cut] = []
+        self._cuts: list[HostCut] = []
         self._topology = topology = scene.topology
         for host in topology.hosts:
             for link in self._between({host}, self._others(host)):
@@ -146,7 +146,7 @@ class Hosts:
         away, back = self._between({host}, there), self._between(there, {host})
         if draws.chance(0.5):
             away, back = back, away
-        cut = Cut()
+        cut = HostCut()
         self._cuts.append(cut)
         self._note(f"cut-wire {' '.join(f'{link.src}->{link.dst}' for link in away)}")
         self._block((cut, away))
@@ -154,21 +154,21 @@ class Hosts:
         self._scheduler.after(length_us, self._heal, cut)
         return True
 
-    def _fill(self, args: tuple[Cut, list[Link]]) -> None:
+    def _fill(self, args: tuple[HostCut, list[Link]]) -> None:
         """Block the reverse direction, whose TCP window is now full."""
         if not args[0].is_over:
             self._reach("window_filled")
             self._block(args)
 
-    def _block(self, args: tuple[Cut, list[Link]]) -> None:
+    def _block(self, args: tuple[HostCut, list[Link]]) -> None:
         cut, links = args
         blocked = [link for link in links if link.kept is None]
         for link in blocked:
             link.kept = []
         cut.blocked += blocked
-        self._scheduler.after(UNHEARD_US, self._drop, (cut, blocked))
+        self._scheduler.after(ACK_TIMEOUT_US, self._drop, (cut, blocked))
 
-    def _drop(self, args: tuple[Cut, list[Link]]) -> None:
+    def _drop(self, args: tuple[HostCut, list[Link]]) -> None:
         """Drop the blocked connections and their buffered frames."""
         cut, links = args
         if cut.is_over:
@@ -179,7 +179,7 @@ class Hosts:
             cut.blocked.remove(link)
         cut.dropped += links
 
-    def _heal(self, cut: Cut) -> None:
+    def _heal(self, cut: HostCut) -> None:
         if cut.is_over:
             return
         cut.is_over = True

@@ -19,16 +19,16 @@ if TYPE_CHECKING:
     from zraft.testing.sim.env.network import Network
     from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.faults.hosts import Hosts
-    from zraft.testing.sim.faults.stale_members import Sleepers
+    from zraft.testing.sim.faults.stale_members import StaleMembers
     from zraft.testing.sim.faults.wipes import Wipes
     from zraft.testing.sim.scene import Scene
 
-IMPATIENT = 0.3
+CHANCE_SECOND_STOP = 0.3
 """The probability that an operator requests a stop a second time."""
-PATIENCE_US = 20_000
+SECOND_STOP_US = 20_000
 
 
-class Nemesis:
+class SimNemesis:
     """Schedules faults, chooses their targets and injects them."""
 
     def __init__(
@@ -39,7 +39,7 @@ class Nemesis:
         members: MemberChecks,
         wipes: Wipes,
         hosts: Hosts,
-        stale_members: Sleepers,
+        stale_members: StaleMembers,
     ) -> None:
         self._scheduler = scene.scheduler
         self._reach = scene.reach
@@ -210,8 +210,8 @@ class Nemesis:
         if node is None or node.paused or node.busy_us > self._scheduler.now_us:
             return False
         node.stop()
-        if self._stop_rng.chance(IMPATIENT):
-            again_us = self._stop_rng.below(PATIENCE_US)
+        if self._stop_rng.chance(CHANCE_SECOND_STOP):
+            again_us = self._stop_rng.below(SECOND_STOP_US)
             self._scheduler.after(again_us, self._stop_again, (node, node.incarnation))
         return True
 

@@ -17,17 +17,17 @@ from zraft.core.model import (
 )
 
 if TYPE_CHECKING:
-    from zraft.testing.rng import Draws
+    from zraft.testing.rng import RandomStream
     from zraft.testing.sim.checks.members import MemberChecks
-    from zraft.testing.sim.env.discovery import Finding
+    from zraft.testing.sim.env.discovery import SimDiscovery
     from zraft.testing.sim.env.network import Network
     from zraft.testing.sim.env.node import SimNode
     from zraft.testing.sim.env.nodes import Nodes
-    from zraft.testing.sim.faults.stale_members import Sleepers
+    from zraft.testing.sim.faults.stale_members import StaleMembers
     from zraft.testing.sim.faults.wipes import Wipes
     from zraft.testing.sim.scene import Scene
 
-SLEEP_GAP_US = 100_000
+STALE_GAP_US = 100_000
 """Mean time between changes while a stale member is down, so that it misses several."""
 REPLACE_GAP_US = 20_000
 """Mean time between attempts to replace a lost member at the end of a run."""
@@ -43,8 +43,8 @@ class Operators:
         network: Network,
         members: MemberChecks,
         wipes: Wipes,
-        stale_members: Sleepers,
-        discovery: Finding,
+        stale_members: StaleMembers,
+        discovery: SimDiscovery,
     ) -> None:
         self._scene = scene
         self._scheduler = scene.scheduler
@@ -75,7 +75,7 @@ class Operators:
             self._plan_next()
 
     def _plan_next(self) -> None:
-        mean_us = SLEEP_GAP_US if self._stale_members.current else self._gap_us
+        mean_us = STALE_GAP_US if self._stale_members.current else self._gap_us
         gap_us = 1 + self._draws.exponential(mean_us)
         self._scheduler.after(gap_us, self._act)
 
@@ -141,7 +141,7 @@ class Operators:
 
 
 def draw_steps(
-    draws: Draws, configuration: Configuration, ids: tuple[MemberId, ...]
+    draws: RandomStream, configuration: Configuration, ids: tuple[MemberId, ...]
 ) -> list[MemberChange]:
     """Return the steps of a change, or [] if there is no member for the one that was drawn."""
     voters, learners = configuration.voters, configuration.learners

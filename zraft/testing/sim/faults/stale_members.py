@@ -14,20 +14,20 @@ from zraft.core.membership import is_member
 from zraft.core.model import ChangeKind, Configuration, MemberChange, MemberId, MemberInfo
 
 if TYPE_CHECKING:
-    from zraft.testing.rng import Draws
+    from zraft.testing.rng import RandomStream
     from zraft.testing.sim.checks.members import MemberChecks
-    from zraft.testing.sim.env.discovery import Finding
+    from zraft.testing.sim.env.discovery import SimDiscovery
     from zraft.testing.sim.env.node import SimNode
     from zraft.testing.sim.env.nodes import Nodes
     from zraft.testing.sim.scene import Scene
 
-LOOK_US = 50_000
+POLL_US = 50_000
 LONGEST_US = 8_000_000
 """The longest time for which a stale member is kept down."""
 NEWCOMERS = 2
 
 
-class Sleepers:
+class StaleMembers:
     """Keeps one voter at a time down while members are replaced, then restarts it."""
 
     def __init__(
@@ -35,7 +35,7 @@ class Sleepers:
         scene: Scene,
         nodes: Nodes,
         members: MemberChecks,
-        discovery: Finding,
+        discovery: SimDiscovery,
         on_restart: Callable[[SimNode], None],
     ) -> None:
         """`on_restart` starts the node."""
@@ -63,7 +63,7 @@ class Sleepers:
         self._scene.note(f"sleep {node.member_id}  # knows {self._old_members}")
         node.is_kept_down = True
         node.crash(power=False, how="asleep")
-        self._scene.scheduler.after(LOOK_US, self._poll, node)
+        self._scene.scheduler.after(POLL_US, self._poll, node)
         return True
 
     def can_spare(self, member: MemberId) -> bool:
@@ -77,7 +77,7 @@ class Sleepers:
             if not node.is_wiped and not is_member(configuration, node.member_id)
         ]
 
-    def draw_steps(self, draws: Draws, configuration: Configuration) -> list[MemberChange]:
+    def draw_steps(self, draws: RandomStream, configuration: Configuration) -> list[MemberChange]:
         """Return the next membership change in a world with stale members.
 
         While the stale member is down, two members join before another one leaves, because the
@@ -114,7 +114,7 @@ class Sleepers:
         elif self._scene.scheduler.now_us >= self._wakes_us:
             self.wake()
         else:
-            self._scene.scheduler.after(LOOK_US, self._poll, node)
+            self._scene.scheduler.after(POLL_US, self._poll, node)
 
     def _is_led_by_newcomer(self) -> bool:
         """Return whether a new member leads; if not, start a transfer to one."""
@@ -143,7 +143,7 @@ class Sleepers:
             self._scene.note(f"found-back {node.member_id}")
             self._scene.reach("sleeper_found_back")
         elif self.current is None:
-            self._scene.scheduler.after(LOOK_US, self._await, node)
+            self._scene.scheduler.after(POLL_US, self._await, node)
 
 
 def _step(kind: ChangeKind, member: MemberId) -> MemberChange:

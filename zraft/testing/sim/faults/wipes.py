@@ -32,8 +32,8 @@ from zraft.core.model import ChangeKind, Configuration, MemberChange, MemberId, 
 from zraft.testing.sim.trace import Violation
 
 if TYPE_CHECKING:
-    from zraft.testing.rng import Draws
-    from zraft.testing.sim.checks.committed_log import Canon
+    from zraft.testing.rng import RandomStream
+    from zraft.testing.sim.checks.committed_log import CommittedLog
     from zraft.testing.sim.checks.members import MemberChecks
     from zraft.testing.sim.env.node import SimNode
     from zraft.testing.sim.env.nodes import Nodes
@@ -44,7 +44,7 @@ class Wipes:
     """Wipes disks when that is safe, and remembers which entries they held."""
 
     def __init__(
-        self, scene: Scene, committed_log: Canon, nodes: Nodes, members: MemberChecks
+        self, scene: Scene, committed_log: CommittedLog, nodes: Nodes, members: MemberChecks
     ) -> None:
         self._scene = scene
         self._committed_log = committed_log
@@ -104,7 +104,9 @@ class Wipes:
         """Return the members, and the spare ones, whose disks still exist."""
         return tuple(member for member in self._scene.ids if member not in self.held)
 
-    def draw_replacement(self, draws: Draws, configuration: Configuration) -> list[MemberChange]:
+    def draw_replacement(
+        self, draws: RandomStream, configuration: Configuration
+    ) -> list[MemberChange]:
         """Return the change that replaces a lost member by a spare, or [] if there is none.
 
         The spare takes over the name of the member that it replaces, as in production.
