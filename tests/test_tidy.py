@@ -131,6 +131,33 @@ def test_nothing_is_left_to_do() -> None:
     assert left == []
 
 
+def test_docstrings_stand_on_their_own() -> None:
+    """An editor shows only the docstring, so it must say what the thing is."""
+    found = [
+        place(path, node.lineno)
+        for path in sources(*PROGRAM)
+        for node in nodes(path)
+        if isinstance(node, ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef)
+        and "see the module" in (ast.get_docstring(node) or "").lower()
+    ]
+    assert found == []
+
+
+def test_each_package_lists_its_files() -> None:
+    """The docstring of a package is its map."""
+    missing = [
+        str(path.relative_to(ROOT))
+        for init in sources(*PROGRAM)
+        if init.name == "__init__.py" and init.parent.name != "zraft"
+        for path in [
+            *init.parent.glob("*.py"),
+            *(p.parent for p in init.parent.glob("*/__init__.py")),
+        ]
+        if path != init and not re.search(rf"\b{path.stem}\b", init.read_text(encoding="utf-8"))
+    ]
+    assert missing == []
+
+
 def test_no_threads_and_no_pickle() -> None:
     """One thread per process; bytes are decoded, never executed; fakes instead of mocks."""
     found = [

@@ -1,13 +1,48 @@
 """Import paths and names of earlier releases."""
 
+import ast
 import importlib
+import json
 import subprocess
 import sys
 
 import pytest
 
 import zraft.machine.kv
+from tests.releases.programs import RELEASES, ROOT, python, unpack
 from zraft._moved import MODULES, NAMES
+
+WITHOUT_SUCCESSOR = {
+    "0.1.0": """zraft.node.rejects zraft.storage.memory zraft.testing.sim.stopping
+        zraft.testing.bench.__main__ zraft.testing.bench.bars zraft.testing.bench.bounded
+        zraft.testing.bench.command zraft.testing.bench.cpu zraft.testing.bench.handover
+        zraft.testing.bench.helper zraft.testing.bench.machine zraft.testing.bench.place
+        zraft.testing.bench.put zraft.testing.bench.snapshots zraft.testing.bench.yardstick""",
+    "0.4.3": """zraft.cli.holding:PASSED_ON zraft.cli.kv_watch:follow zraft.cli.kv_watch:run_command
+        zraft.cli.leash:main zraft.cli.logs:FIRST_BUDGET_BYTES zraft.cli.logs:LAST_BUDGET_BYTES
+        zraft.cli.logs:read_last zraft.cli.logs:follow_files zraft.cli.main:MORE_VERBS
+        zraft.cli.output:MAX_WIDTH zraft.cli.recordings:PEEK_BYTES zraft.cli.txn_text:SIDES
+        zraft.client.aio.prefixes:deadline_ms zraft.client.aio.prefixes:wait_for_change
+        zraft.client.sync.prefixes:deadline_ms zraft.client.sync.prefixes:wait_for_change
+        zraft.client.sockets:Reach zraft.client.sockets:make_core
+        zraft.cluster.credentials:MAX_PORT zraft.node.setup:check_socket_directory
+        zraft.testing.judge.history:iterate_history
+        zraft.testing.judge.store_history:is_about_store zraft_supervisor.supervisor:MAX_POLL_MS""",
+}
+"""Internals that no manual offered and that nothing replaces. Nothing may be added."""
+
+FIND_MISSING = """
+import importlib, json, sys
+missing = []
+for path, names in json.load(sys.stdin).items():
+    try:
+        module = importlib.import_module(path)
+    except ImportError:
+        missing.append(path)
+    else:
+        missing += [f"{path}:{name}" for name in names if not hasattr(module, name)]
+print(json.dumps(missing))
+"""
 
 
 @pytest.mark.parametrize(("old", "new"), MODULES.items())
@@ -50,3 +85,36 @@ def test_the_store_keeps_the_name_that_users_files_hold():
 def test_a_moved_module_still_runs_as_a_program():
     words = [sys.executable, "-m", "zraft.telemetry"]
     assert subprocess.run(words, capture_output=True, check=False).returncode == 0
+
+
+def defined_names(file):
+    for node in ast.parse(file.read_text()).body:
+        if isinstance(node, ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef):
+            yield node.name
+        elif isinstance(node, ast.Assign | ast.AnnAssign):
+            for target in getattr(node, "targets", None) or [node.target]:
+                yield from (one.id for one in ast.walk(target) if isinstance(one, ast.Name))
+
+
+def public_names(source):
+    """Return the names that each module of a release defines."""
+    return {
+        ".".join(file.relative_to(top).with_suffix("").parts).removesuffix(".__init__"): [
+            name for name in defined_names(file) if not name.startswith("_")
+        ]
+        for top, package in ((source, "zraft"), (source / "supervisor", "zraft_supervisor"))
+        for file in sorted((top / package).rglob("*.py"))
+    }
+
+
+@pytest.mark.slow
+@pytest.mark.needs("history")
+@pytest.mark.parametrize("release", RELEASES, ids=str)
+def test_every_module_and_name_of_a_release_can_be_imported(release, tmp_path):
+    names = public_names(unpack(release, tmp_path))
+    assert "KV" in names["zraft.machine.kv"]
+    if release.version == "0.1.0":  # 0.4.3 already lacked some internal names
+        names = {path: [] for path in names}
+    words = [*python(ROOT), "-W", "ignore", "-c", FIND_MISSING]
+    missing = json.loads(subprocess.check_output(words, input=json.dumps(names).encode()))
+    assert set(missing) == set(WITHOUT_SUCCESSOR[release.version].split())
