@@ -19,7 +19,7 @@ from zraft.cli.commands.kv.dumps import Record
 from zraft.client.sync.kv import KvClient
 from zraft.errors import OutcomeUnknown, Unavailable
 from zraft.machine.kv.commands import MAX_KEY_BYTES
-from zraft.protocol.wire import MAX_REQUEST_BYTES
+from zraft.protocol.wire import MAX_LARGE_REQUEST_BYTES
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
@@ -83,7 +83,7 @@ def test_an_empty_prefix_deletes_nothing_without_yes(zraft, client):
 
 
 def test_export_and_import_keep_every_byte(zraft, client, tmp_path):
-    largest = MAX_REQUEST_BYTES - 10
+    largest = MAX_LARGE_REQUEST_BYTES - 10
     data = {
         b"\xff\0": bytes(range(256)),
         b"dir/": b"",

@@ -174,7 +174,7 @@ def test_what_is_too_large_or_impossible_is_refused_before_sending(nodes: FakeNo
     """No socket is even made."""
     with client_of(nodes) as client:
         with pytest.raises(TooLargeError):
-            client.kv.put("x", bytes(1 << 20))
+            client.kv.put("x", bytes(1600 << 10))
         with pytest.raises(TooLargeError):
             client.kv.get("x" * 9000)
         with pytest.raises(InvalidCommand):

@@ -98,7 +98,11 @@ class Branch:
         self.operations.append(Delete(as_bytes(key)))
 
     def delete_prefix(self, prefix: Text) -> None:
-        """Delete the keys that start with `prefix`; `more` in the result tells if some are left."""
+        """Delete all keys that start with `prefix`.
+
+        While a member runs a version before 0.5.0, this deletes 2,000 keys, and `more` in the
+        result is true if some are left.
+        """
         start = as_bytes(prefix)
         self.operations.append(DeleteRange(start, prefix_end(start)))
 

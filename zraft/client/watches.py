@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from bisect import bisect_right
+from operator import attrgetter
+
 from msgspec.structs import replace
 
 from zraft.client.arguments import Text, as_bytes
@@ -43,8 +46,10 @@ class WatchPosition:
         current, through, extra = self._next, answer.through, answer.extra
         if (through, extra) <= (current.after, current.extra):
             return replace(answer, events=[], extra=0)
-        events = self._partial + answer.events
-        complete = [event for event in events if event.revision <= through]
-        self._partial = events[len(complete) :]
+        events = self._partial
+        events += answer.events  # in place: a revision may take hundreds of replies
+        count = bisect_right(events, through, key=attrgetter("revision"))
+        complete = events[:count]
+        del events[:count]
         self._next = current._replace(after=through, extra=extra)
         return replace(answer, events=complete, extra=0)

@@ -66,6 +66,20 @@ def apply_safely(
         return _failed(ctx, error, on_error)
 
 
+def apply_steps_safely(
+    steps: Steps[bytes], ctx: Ctx, on_error: OnError | None
+) -> Steps[tuple[bool, bytes]]:
+    """Do what `apply_safely` does, for a command that the built-in store applies in steps."""
+    try:
+        return _checked_result((yield from steps))
+    except CommandError as refusal:
+        return _refused(refusal)
+    except (MemoryError, RecursionError):
+        raise
+    except Exception as error:  # noqa: BLE001  # a defect is a replicated result
+        return _failed(ctx, error, on_error)
+
+
 def query_safely(
     machine: StateMachine,
     ctx: Ctx,
@@ -93,7 +107,17 @@ def _run(method: Callable[[Ctx, bytes], bytes], ctx: Ctx, data: bytes) -> tuple[
     try:
         result = method(ctx, data)
     except CommandError as refusal:
-        return False, str(refusal).encode(errors="backslashreplace")
+        return _refused(refusal)
+    if type(result) is bytes and len(result) <= MAX_RESULT_BYTES:  # saves a call for each entry
+        return True, result
+    return _checked_result(result)
+
+
+def _refused(refusal: CommandError) -> tuple[bool, bytes]:
+    return False, str(refusal).encode(errors="backslashreplace")
+
+
+def _checked_result(result: bytes) -> tuple[bool, bytes]:
     if type(result) is not bytes:
         raise TypeError(f"the state machine returned {type(result).__name__}, not bytes")
     if len(result) > MAX_RESULT_BYTES:

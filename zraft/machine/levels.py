@@ -10,7 +10,8 @@ level N: a command of level N+1 is refused exactly as an older version would ref
     2       0.2.0           `incr` of the key-value store; the level itself, in snapshots
     3       0.3.0           addresses and keys of the members; other keys (`zraft.machine.access`)
     4       0.4.0           history, leases and larger transactions of the key-value store
-    5       0.5.0           stricter rules for replicated objects; leases that free what they held
+    5       0.5.0           stricter rules for replicated objects; leases that free what they held;
+                            atomic deletes of any size and larger requests in the key-value store
 
 Each node announces the highest level that it can run. Once every member has, the leader appends a
 LEVEL entry (`zraft.node.server.levels`), and from the entry after it the new level is in force. It
@@ -61,6 +62,9 @@ WITH_GUARDED_COMMANDS = 5
 
 WITH_KEY_TTL = 5
 """The level at which `incr` keeps a key's lease, and the lease of a `ttl` ends with its key."""
+
+WITH_BULK = 5
+"""The level at which the store takes larger requests, and deletes of any size are atomic."""
 
 LEAP = 10**12
 """A restored cluster continues at the next multiple of this, which writes never reach."""

@@ -35,12 +35,14 @@ from zraft.machine.apply import (
     INTERRUPTED,
     OnError,
     apply_safely,
+    apply_steps_safely,
     query_safely,
     restore_safely,
     snapshot_safely,
 )
 from zraft.machine.base import Ctx, StateMachine, Steps, run_steps
 from zraft.machine.digests import DigestHistory
+from zraft.machine.kv.commands import may_take_long
 from zraft.machine.kv.store import KV
 from zraft.machine.levels import (
     FIRST,
@@ -143,6 +145,8 @@ class Replica:
         self._running = 0
         self._next_sweep_ms = SWEEP_MS
         self._has_moved = False  # restored into a new cluster; `on_new_cluster` is still due
+        self._unfinished: Steps[Outcome] | None = None
+        self._digest_before = 0  # of the state before the unfinished entry
 
     def apply(self, index: int, payload: bytes) -> Outcome:
         """Apply the entry `index`, which follows the last one, and return its outcome.
@@ -150,8 +154,25 @@ class Replica:
         Raises:
             LevelError: it raises the level beyond what this version knows; nothing was applied.
         """
+        outcome = self.start(index, payload)
+        while outcome is None:
+            outcome = self.resume()
+        return outcome
+
+    @property
+    def is_mid_entry(self) -> bool:
+        """Whether an entry is partly applied. Do not query the machine or start a snapshot then."""
+        return self._unfinished is not None
+
+    def start(self, index: int, payload: bytes) -> Outcome | None:
+        """Like `apply`, but return None if the entry needs more steps; call `resume` for those."""
         entry_type, term, log_time_ms, session, sequence, ack_below, body = decode_entry(payload)
         ctx = _new(Ctx, (index, term, log_time_ms))
+        if entry_type == _COMMAND and type(self.machine) is KV and may_take_long(body):
+            self._digest_before = self.digest()
+            steps = self.machine.apply_in_steps(ctx, body)
+            self._unfinished = self._apply_in_steps(ctx, steps, session, sequence, ack_below)
+            return self.resume()
         if log_time_ms >= self._next_sweep_ms:
             self._sweep(log_time_ms)
         code, result, at_index = _OK, b"", index
@@ -172,6 +193,41 @@ class Replica:
                 self.machine.raise_version(version, ctx)
         elif entry_type == _ACCESS and self.level.number >= WITH_KEYS:
             code, result = self.keys.apply(log_time_ms, body)
+        return self._finish(ctx, entry_type, code, result, at_index)
+
+    def resume(self) -> Outcome | None:
+        """Take one step of the partly applied entry; return its outcome after the last one."""
+        assert self._unfinished is not None, "an entry was started"
+        try:
+            next(self._unfinished)
+        except StopIteration as end:
+            self._unfinished = None
+            outcome: Outcome = end.value
+            return outcome
+        return None
+
+    def _apply_in_steps(
+        self, ctx: Ctx, steps: Steps[bytes], session: int, sequence: int, ack_below: int
+    ) -> Steps[Outcome]:
+        """Apply a COMMAND entry as `start` would, with these steps in place of `machine.apply`."""
+        if ctx.log_time_ms >= self._next_sweep_ms:
+            self._sweep(ctx.log_time_ms)
+        begun = None
+        if session:
+            begun = self.sessions.begin(session, sequence, ack_below, ctx.log_time_ms)
+        if isinstance(begun, StoredResult):
+            return self._finish(ctx, _COMMAND, begun.code, begun.result, begun.index)
+        ok, result = yield from apply_steps_safely(steps, ctx, self._on_error)
+        code = _OK if ok else _INVALID
+        if begun is not None:
+            self.sessions.keep(begun, sequence, StoredResult(ctx.index, code, result))
+        return self._finish(ctx, _COMMAND, code, result, ctx.index)
+
+    def _finish(
+        self, ctx: Ctx, entry_type: int, code: Code, result: bytes, at_index: int
+    ) -> Outcome:
+        """Add an applied entry to the running digest, and return its outcome."""
+        index, term, _ = ctx
         state = self.sessions.digest + self.keys.digest + (self.machine.digest() or 0)
         mixed = (index << 32 ^ crc32(result, code)) + state
         self._running = running = (self._running * _ODD + mixed + 1) & _MASK
@@ -219,6 +275,7 @@ class Replica:
         A query that was interrupted is refused for a while without another try: its client has
         repeated it in the meantime, and each copy would block the node as long again.
         """
+        assert self._unfinished is None, "no query sees half of an entry"
         now_ms = self.applied.log_time_ms
         if self._interrupted:
             self._interrupted = {r: was for r, was in self._interrupted.items() if was[0] > now_ms}
@@ -232,7 +289,9 @@ class Replica:
         return (_OK if ok else _INVALID), answer
 
     def digest(self) -> int:
-        """Return the 64-bit hash of all results so far and of the present state."""
+        """Return the 64-bit hash of all results so far and of the state at `applied`."""
+        if self._unfinished is not None:
+            return self._digest_before
         tables = self.sessions.digest + self.keys.digest
         parts = self._running, tables, self.machine.digest() or 0
         mixed = self.applied.index
@@ -246,6 +305,7 @@ class Replica:
         Raises:
             MachineError: the machine has no snapshot; now, or from the iterator.
         """
+        assert self._unfinished is None, "no snapshot holds half of an entry"
         head = _encode_head(self._running, self.level)
         keys = [self.keys.freeze()] if self.level.number >= WITH_KEYS else []
         sections = _sections(head, self.sessions.freeze(), keys, snapshot_safely(self.machine))
@@ -267,6 +327,9 @@ class Replica:
             VersionError: a newer program wrote them; the state is as it was.
             MachineError: the machine refused them; its state is not defined any more.
         """
+        while self._unfinished is not None:  # the old state answers queries until the last step
+            self.resume()
+            yield
         parts = _Parts(sections)
         running, level = _decode_head(next(parts.of(SESSIONS), b""))
         check_level(level, f"the log before the entry {applied.index}")

@@ -52,7 +52,8 @@ from zraft.node.server.ports import ForwardBatch, RequestBatch
 from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
 from zraft.protocol.wire import (
     MAX_CLIENT_FRAME_BYTES,
-    MAX_REQUEST_BYTES,
+    MAX_LARGE_FRAME_BYTES,
+    MAX_LARGE_REQUEST_BYTES,
     UnknownKind,
     decode_replies,
     decode_requests,
@@ -152,7 +153,7 @@ class ClientSockets:
         router = make_router(
             self._context,
             endpoint,
-            max_frame_bytes=MAX_CLIENT_FRAME_BYTES,
+            max_frame_bytes=MAX_LARGE_FRAME_BYTES,
             mandatory=True,
             now_ms=clock.now_ms,
             keys=None if self._trust is None else self._trust.keys,
@@ -325,7 +326,7 @@ class ClientSockets:
         connection = self._connections.get(leader) or self._connect(leader)
         if connection is None or not connection.connected:
             return False
-        if any(len(request.body) > MAX_REQUEST_BYTES for request in requests):
+        if any(len(request.body) > MAX_LARGE_REQUEST_BYTES for request in requests):
             return False
         crashpoints.reach("forward.before-send")
         self._poller.used(connection.socket)

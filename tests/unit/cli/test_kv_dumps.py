@@ -96,7 +96,7 @@ def test_exports_of_no_keys_are_whole():
         ('{"key":"a","value":"!","encoding":"base64"}', "not base64"),
         ('{"key":"a","value":"","left_ms":5}', 'needs "lease"'),
         ('{"key":"a","value":"1"}\n\n{"key":"b",}\n', "line 3: this is not valid JSON"),
-        (json.dumps({"key": "a", "value": "x" * (1 << 20)}), "too large"),
+        (json.dumps({"key": "a", "value": "x" * (1600 << 10)}), "too large"),
         ('{"key":' + "[" * 100_000, "nesting too deep"),
         ('{"schema":"zraft.kv.export/2"}', "newer version"),
         (json.dumps(ETCD["kvs"][0]), "unknown field `create_revision`"),

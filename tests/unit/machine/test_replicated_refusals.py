@@ -351,6 +351,26 @@ REFUSALS: dict[str, tuple[Command | list[Command], Pinned]] = {
             "the store is full: keys take 452 and leases 0 of 1 bytes", 0x307C36D5AFAC5832, level=5
         ),
     ),
+    "a delete of all at level 4": (
+        txn([22, K, None, False]),
+        Pinned("an operation that this version does not know", 0x841EFDAA0BB011CF, level=4),
+    ),
+    "a delete whose items the history cannot retain": (
+        [command(10, 9, 9, 9, 1 << 30), *GETS, txn([22, b"", b"", True])],
+        Pinned(
+            "the items to delete and return have more than 2097152 bytes",
+            0x85B258138ACF0C00,
+            level=5,
+        ),
+    ),
+    "a command that is too large at level 4": (
+        command(1, K, bytes(1 << 20)),
+        Pinned("a command has at most 1044480 bytes", 0x8AA48FD92238E9EB, level=4),
+    ),
+    "a command that is too large at level 5": (
+        command(1, K, bytes(1600 << 10)),
+        Pinned("a command has at most 1638400 bytes", 0xB5E79D1D6A82C203, level=5),
+    ),
     "an advance at level 4": (
         command(20, 7),
         Pinned("a command that this version does not know", 0x6D8515AE67AD67B7, level=4),

@@ -275,7 +275,7 @@ def test_many_requests_are_forwarded_in_frames_that_the_leader_takes(bench: Benc
 
     bench.until(all_there)
     assert found == requests
-    assert not bench.node.forward(LEADER, [request(9, bytes(wire.MAX_CLIENT_FRAME_BYTES))])
+    assert not bench.node.forward(LEADER, [request(9, bytes(wire.MAX_LARGE_FRAME_BYTES))])
     assert bench.node.can_forward(LEADER)
 
 

@@ -20,6 +20,7 @@ from zraft.machine.kv.commands import (
     Cas,
     Compact,
     Delete,
+    DeleteAll,
     DeleteRange,
     Expire,
     Get,
@@ -194,7 +195,7 @@ def _operation(operation: Operation) -> str:
             return f"delete {show(operation.key)}"
         case Get():
             return f"get {show(operation.key)}"
-        case DeleteRange():
+        case DeleteRange() | DeleteAll():
             return f"delete {_range(operation.start, operation.end)}"
         case Range():
             return f"range {_range(operation.start, operation.end)}"

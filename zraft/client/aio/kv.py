@@ -10,11 +10,13 @@ same work and return the full result, with the store's revision, and the node th
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
+from contextlib import suppress
 from types import TracebackType
 from typing import TypeVar
 
 from msgspec.structs import replace
 
+from zraft import clock
 from zraft.client.aio.caller import AsyncCaller
 from zraft.client.aio.watching import follow_changes
 from zraft.client.arguments import (
@@ -25,12 +27,13 @@ from zraft.client.arguments import (
     as_integer,
     as_natural,
     read_level,
+    to_timeout_ms,
     to_ttl_ms,
 )
 from zraft.client.results import CallResult, no_key, store_result
 from zraft.client.transactions import Conditions
 from zraft.client.watches import WatchPosition
-from zraft.errors import Compacted, ControlError, InvalidCommand, Unsupported
+from zraft.errors import Compacted, ControlError, InvalidCommand, TooLargeError, Unsupported
 from zraft.machine.kv.commands import (
     Range,
     RangeFlag,
@@ -43,6 +46,7 @@ from zraft.machine.kv.commands import (
     encode_grant,
     encode_incr,
     encode_lease_query,
+    encode_level_query,
     encode_list_leases,
     encode_put,
     encode_range,
@@ -79,16 +83,21 @@ from zraft.machine.kv.results import (
     decode_lease_facts,
     decode_lease_result,
     decode_leases_result,
+    decode_level_result,
     decode_put_result,
     decode_range_result,
     decode_renew_result,
     decode_revoke_result,
     decode_txn_result,
 )
+from zraft.machine.levels import WITH_BULK
 from zraft.protocol.client import Answer, Consistency
+from zraft.protocol.wire import MAX_REQUEST_BYTES
 
 Result = TypeVar("Result", bound=Answer)
 
+LEVEL_WAIT_MS = 500  # a new cluster raises its level right after its first election
+LEVEL_POLL_MS = 50
 SCAN_ATTEMPTS = 10  # then the history is too short for a scan of this size
 
 
@@ -171,7 +180,10 @@ class AsyncKvClient:
         timeout: float | None = None,
         at: str | None = None,
     ) -> RevokeResult:
-        """Revoke a lease and delete its keys, 1,000 at a time. Repeat while `more` is true."""
+        """Revoke a lease and delete its keys, all at one revision.
+
+        While a member runs a version before 0.5.0, this deletes 1,000 keys; repeat it while `more`.
+        """
         body = encode_revoke(as_natural(lease, "lease"))
         return await self._write(body, decode_revoke_result, timeout, at)
 
@@ -570,8 +582,34 @@ class AsyncKvClient:
         timeout: float | None,
         at: str | None,
     ) -> Result:
+        if len(body) > MAX_REQUEST_BYTES:
+            timeout = await self._check_large(len(body), timeout, at)
         answer = await self._caller.call(body, Consistency.WRITE, timeout=timeout, at=at)
         return self._result(decode, answer)
+
+    async def _check_large(self, size_bytes: int, timeout: float | None, at: str | None) -> float:
+        """Refuse a large request below level 5; return what is left of the timeout.
+
+        A node before 0.5.0 would cut the connection, and with it the other requests.
+        """
+        start_ms = clock.now_ms()
+        timeout_ms = to_timeout_ms(self._caller.timeout if timeout is None else timeout)
+        ends_ms, gives_up_ms = start_ms + timeout_ms, start_ms + min(timeout_ms, LEVEL_WAIT_MS)
+        query, linearizable = encode_level_query(), read_level("linearizable")
+        with suppress(InvalidCommand):  # an older node does not know the query
+            while True:
+                left_s = max(1, ends_ms - clock.now_ms()) / 1000
+                found = await self._read(query, decode_level_result, linearizable, left_s, at)
+                if found.level >= WITH_BULK:
+                    return max(1, ends_ms - clock.now_ms()) / 1000
+                if clock.now_ms() + LEVEL_POLL_MS >= gives_up_ms:
+                    break
+                await self._caller.sleep(LEVEL_POLL_MS / 1000)
+        raise TooLargeError(
+            f"a request of {size_bytes} bytes is too large; nothing was sent",
+            why=f"the limit is {MAX_REQUEST_BYTES} bytes until all members run zraft 0.5.0",
+            try_=("zraft cluster status", "or split the value over several keys"),
+        )
 
     async def _read(
         self,

@@ -15,6 +15,7 @@ transactions have short forms. Each message is a MessagePack array whose first f
     operations  [PUT, key, value]   [DELETE, key]   [GET, key]
                 [DELETE_RANGE, start, end | nil]   [RANGE, start, end | nil, limit, flags]
                 SET and TXN, as above, and [TAKE, start, end | nil]   from level 4 on
+                [DELETE_ALL, start, end | nil, previous]   from level 5 on
     queries     [GET, key, revision]   [RANGE, start, end | nil, limit, flags, revision]
                 [LEASES, lease, start]   [LIST_LEASES, after]
                 [WATCH, start, end | nil, after, extra, previous]   [LEVEL]
@@ -32,6 +33,7 @@ sends (TooLargeError, InvalidCommand), and on decoding.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from enum import IntEnum, IntFlag
 from typing import Annotated, Any, Literal, NamedTuple
 
@@ -42,10 +44,10 @@ from zraft.errors import InvalidCommand, TooLargeError
 from zraft.machine.base import CommandError
 from zraft.machine.kv import refusals
 from zraft.machine.kv.history import Bounds
-from zraft.machine.levels import NEWEST, WITH_HISTORY, WITH_KEY_TTL
+from zraft.machine.levels import NEWEST, WITH_BULK, WITH_HISTORY, WITH_KEY_TTL
 from zraft.protocol.client import Natural
 from zraft.protocol.entries import MAX_U64
-from zraft.protocol.wire import MAX_REQUEST_BYTES
+from zraft.protocol.wire import MAX_LARGE_REQUEST_BYTES, MAX_REQUEST_BYTES
 
 MAX_KEY_BYTES = 8 << 10
 MAX_COMPARES = 128
@@ -59,7 +61,7 @@ MAX_PAGE_ITEMS = 1000  # of one range in an answer, so that it does not block th
 MAX_TXN_ITEMS = 2_000  # of all ranges in the answer to a transaction, from level 4 on
 MAX_PAGE_BYTES = 512 << 10  # of keys and values of all ranges in one answer, plus one item
 MAX_SCANNED_KEYS = 2_000  # examined for one page of an earlier revision
-MAX_DELETED_KEYS = 2_000  # of one revision, from level 4 on
+MAX_DELETED_KEYS = 2_000  # by range in one transaction, at level 4 only
 MAX_GETS_BYTES = 2 << 20  # of the values of all gets of one transaction
 ITEM_OVERHEAD_BYTES = 32  # counted for each item of a page beside its key and value
 
@@ -84,6 +86,7 @@ WATCH = 18
 LIST_LEASES = 19
 ADVANCE = 20
 LEVEL = 21
+DELETE_ALL = 22
 
 _LEVELS = {INCR: 2, ADVANCE: WITH_KEY_TTL, **dict.fromkeys(range(COMPACT, LEASES), WITH_HISTORY)}
 """The level that a command needs, unless it is 1."""
@@ -170,10 +173,22 @@ class Get(NamedTuple):
 
 
 class DeleteRange(NamedTuple):
-    """Delete all keys of a range."""
+    """Delete all keys of a range; at level 4, only the first `MAX_DELETED_KEYS`."""
 
     start: bytes
     end: bytes | None
+
+
+class DeleteAll(NamedTuple):
+    """Delete all keys of a range. Unlike `DeleteRange`, it is refused below level 5.
+
+    `previous` returns the first page of the deleted items; a `Watch` reads the others. The
+    transaction is then refused if the history could not retain them all.
+    """
+
+    start: bytes
+    end: bytes | None
+    previous: bool = False
 
 
 class Take(NamedTuple):
@@ -226,7 +241,7 @@ class Advance(NamedTuple):
 
 
 class Grant(NamedTuple):
-    """Create a lease. Without an id, it gets its entry's index. For `reserve`, see `quota`."""
+    """Create a lease. Without an id, it gets one from its index. For `reserve`, see `quota`."""
 
     ttl_ms: int
     lease: int = 0
@@ -282,7 +297,7 @@ class LevelQuery(NamedTuple):
     """Query the level in force. Nodes before 0.5.0 refuse this."""
 
 
-Step = Put | Set | Delete | Get | DeleteRange | Take | Range
+Step = Put | Set | Delete | Get | DeleteRange | DeleteAll | Take | Range
 
 
 class Txn(NamedTuple):
@@ -330,10 +345,10 @@ def _checked_key(key: bytes) -> bytes:
 
 
 def _checked_body(packed: bytes) -> bytes:
-    if len(packed) > MAX_REQUEST_BYTES:
+    if len(packed) > MAX_LARGE_REQUEST_BYTES:
         raise TooLargeError(
             f"a request of {len(packed)} bytes is too large; nothing was sent",
-            why=f"a request has at most {MAX_REQUEST_BYTES} bytes",
+            why=f"a request has at most {MAX_LARGE_REQUEST_BYTES} bytes",
             try_="split the value over several keys",
         )
     return packed
@@ -502,6 +517,9 @@ def _operation_fields(operation: Operation) -> tuple[object, ...]:
             return GET, _checked_key(operation.key)
         case DeleteRange():
             return DELETE_RANGE, _checked_bound(operation.start), _checked_bound(operation.end)
+        case DeleteAll():
+            start, end = _checked_bound(operation.start), _checked_bound(operation.end)
+            return DELETE_ALL, start, end, operation.previous
         case Range():
             start, end = _checked_bound(operation.start), _checked_bound(operation.end)
             return RANGE, start, end, operation.limit, int(operation.flags)
@@ -532,7 +550,7 @@ def _changed(operations: Sequence[Operation]) -> Changed | None:
                 new_puts = {operation.key}
             case Delete():
                 new_deletes = [(operation.key, None)]
-            case DeleteRange() | Take():
+            case DeleteRange() | DeleteAll() | Take():
                 new_deletes = [(operation.start, operation.end)]
             case Txn():
                 for branch in (operation.then, operation.otherwise):
@@ -564,9 +582,10 @@ def in_range(key: bytes, start: bytes, end: bytes | None) -> bool:
 # Decoding, in the state machine: CommandError with a text that is the same on every node.
 
 
-def _unpack_command(data: bytes) -> list[Any]:
-    if len(data) > MAX_REQUEST_BYTES:
-        raise CommandError(refusals.too_large(MAX_REQUEST_BYTES))
+def _unpack_command(data: bytes, level: int = NEWEST.number) -> list[Any]:
+    max_bytes = MAX_LARGE_REQUEST_BYTES if level >= WITH_BULK else MAX_REQUEST_BYTES
+    if len(data) > max_bytes:
+        raise CommandError(refusals.too_large(max_bytes))
     try:
         fields = msgpack.unpackb(data, max_str_len=0, max_map_len=0, max_ext_len=0)
     except (ValueError, TypeError, msgpack.exceptions.UnpackException, RecursionError):
@@ -666,6 +685,10 @@ def _operation(fields: object, level: int, depth: int) -> Operation:
             if depth >= MAX_DEPTH:
                 raise CommandError(refusals.too_deep(MAX_DEPTH))
             return _txn(parts, level, depth + 1)
+    if kind == DELETE_ALL and level >= WITH_BULK:
+        _need(parts, 4)
+        end = None if parts[2] is None else _bound(parts[2])
+        return DeleteAll(_bound(parts[1]), end, _boolean(parts[3]))
     raise CommandError(refusals.UNKNOWN_OPERATION)
 
 
@@ -692,9 +715,14 @@ def _set(fields: list[Any]) -> Set:
     _need(fields, 6)
     value = None if fields[2] is None else _value(fields[2])
     lease = None if fields[3] is None else _number(fields[3])
-    if type(fields[4]) is not bool:
+    previous = _boolean(fields[4])
+    return Set(_key(fields[1]), value, lease, previous, _ttl_ms(fields[5]) if fields[5] else 0)
+
+
+def _boolean(value: object) -> bool:
+    if type(value) is not bool:
         raise CommandError(refusals.BAD_BOOLEAN)
-    return Set(_key(fields[1]), value, lease, fields[4], _ttl_ms(fields[5]) if fields[5] else 0)
+    return value
 
 
 def _ttl_ms(value: object) -> int:
@@ -728,20 +756,29 @@ _PUT_HEAD = bytes((0x93, PUT))  # an array of three that begins with PUT: what `
 
 def level_of(data: bytes) -> int:
     """Return the level that a command needs; 1 if it is malformed."""
+    if len(data) > MAX_REQUEST_BYTES:
+        return WITH_BULK
     if data[:2] == _PUT_HEAD:  # fast path: this runs before each proposal
         return 1
     try:
         kind = _unpack_command(data)[0]
-        if kind != TXN:
-            return _LEVELS.get(kind, 1)
-        decode_checked(data, NEWEST.number)
     except CommandError:
         return 1
-    try:
-        decode_checked(data, 1)
-    except CommandError:  # it uses operations or compares of level 4
-        return WITH_HISTORY
+    if kind != TXN:
+        return _LEVELS.get(kind, 1)
+    for level in (1, WITH_HISTORY, WITH_BULK):
+        with suppress(CommandError):
+            decode_checked(data, level)
+            return level
     return 1
+
+
+_BOUNDED = frozenset(bytes([kind]) for kind in (PUT, DELETE, CAS, INCR, SET, GRANT, RENEW))
+
+
+def may_take_long(data: bytes) -> bool:
+    """Return whether a command's work may grow with the store, without decoding it."""
+    return data[1:2] not in _BOUNDED  # the type, after the one byte that starts a short array
 
 
 _Key = Annotated[bytes, msgspec.Meta(min_length=1, max_length=MAX_KEY_BYTES)]
@@ -767,7 +804,7 @@ def decode_command(data: bytes, level: int = NEWEST.number) -> Command:
 
 def decode_checked(data: bytes, level: int) -> Command:
     """Decode a command, validating field by field; CommandError."""
-    fields = _unpack_command(data)
+    fields = _unpack_command(data, level)
     kind = fields[0]
     if kind == PUT:
         _need(fields, 3)

@@ -9,14 +9,24 @@ step. Automatic compaction drops whole blocks.
 
 Every node must compact at the same entry, so the end of a block depends only on the log: a block
 ends after a sixteenth of a retention limit (`Bounds`), or after 4,096 changes.
+
+A revision is never split. From level 5 on, one with more changes than that gets a *bulk block* of
+its own. Its changes consist of a few sorted runs, one for each deleted range, so readers bisect
+them, and no query or command has to visit the whole block in one step.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections import deque
-from itertools import accumulate
-from typing import Final, NamedTuple
+from collections.abc import Iterator
+from itertools import accumulate, pairwise
+from operator import itemgetter
+from typing import Final, NamedTuple, TypeVar
+
+from zraft.machine.base import Steps, run_steps
+
+T = TypeVar("T")
 
 Item = tuple[bytes, int, int, int, int, int]
 """The record of a key: value, create_revision, mod_revision, version, lease, hash.
@@ -31,9 +41,11 @@ MOD: Final = 2  # positions in an item
 VERSION: Final = 3
 CHANGE_BYTES = 250  # roughly what a change costs beside its key and value
 MAX_CHANGES = 4096
+CHANGES_PER_STEP = 2_000  # that one step indexes or copies
 PART = 16  # a block holds at most 1 / PART of each retention limit
 
 _ODD = 0xC2B2AE3D27D4EB4F  # spreads small numbers over 64 bits
+_KEY = itemgetter(0)  # of a change
 
 
 class Bounds(NamedTuple):
@@ -49,6 +61,46 @@ class Bounds(NamedTuple):
     max_bytes: int = 2 << 30
 
 
+class SortedRuns:
+    """The index of a bulk block, in which each key changes once."""
+
+    def __init__(self, changes: list[Change], starts: list[int]) -> None:
+        """`starts`: the position of each run of ascending keys."""
+        self._changes = changes
+        self._runs = [*pairwise([*starts, len(changes)])]
+        self._longest_first = sorted(self._runs, key=lambda run: run[0] - run[1])
+
+    @classmethod
+    def of(cls, changes: list[Change]) -> Steps[SortedRuns]:
+        """Find the runs of a block's changes."""
+        starts = [0]
+        for begin in range(1, len(changes), CHANGES_PER_STEP):
+            positions = range(begin, min(begin + CHANGES_PER_STEP, len(changes)))
+            starts += [at for at in positions if changes[at][0] < changes[at - 1][0]]
+            yield
+        return cls(changes, starts)
+
+    def __getitem__(self, key: bytes) -> Item | None:
+        """Return the item that a key had before the block."""
+        for low, high in self._longest_first:
+            at = bisect_left(self._changes, key, low, high, key=_KEY)
+            if at < high and self._changes[at][0] == key:
+                return self._changes[at][1]
+        raise KeyError(key)
+
+    def matching(self, start: bytes, end: bytes | None, begin: int) -> Iterator[int]:
+        """Yield the positions of the changes in a key range, from position `begin` on."""
+        changes, stop_key = self._changes, start + b"\0" if end is None else end
+        for low, high in self._runs:
+            first = bisect_left(changes, start, low, high, key=_KEY)
+            stop = bisect_left(changes, stop_key, low, high, key=_KEY) if stop_key else high
+            yield from range(max(first, begin), stop)
+
+
+Undo = dict[bytes, Item | None] | SortedRuns
+"""For each key, the item that it had before some changes."""
+
+
 class Block:
     """A block of consecutive changes, and their revisions."""
 
@@ -61,7 +113,7 @@ class Block:
         self.revisions: list[int] = []
         self.size_bytes = 0
         self.hashes = 0  # the sum of the hashes of the replaced items
-        self.before: dict[bytes, Item | None] | None = None  # once it is finished
+        self.before: Undo | None = None  # once it is finished
 
     def add(self, key: bytes, old: Item | None, revision: int) -> None:
         """Add a change."""
@@ -73,7 +125,16 @@ class Block:
             self.size_bytes += len(key) + len(old[0]) + CHANGE_BYTES
             self.hashes += old[5]
 
-    def undo(self, revision: int) -> dict[bytes, Item | None]:
+    @property
+    def is_bulk(self) -> bool:
+        """Whether it holds one revision, with more changes than an ordinary block."""
+        return len(self.changes) > MAX_CHANGES and self.revisions[0] == self.revisions[-1]
+
+    def index(self) -> Steps[None]:
+        """Build `before`. No change may be added afterwards."""
+        self.before = (yield from SortedRuns.of(self.changes)) if self.is_bulk else self.undo(0)
+
+    def undo(self, revision: int) -> Undo:
         """Return the item that each key had before its first change after `revision` in here."""
         begin = bisect_right(self.revisions, revision)
         if begin == 0 and self.before is not None:
@@ -130,10 +191,10 @@ class History:
         self.open = block
         return block
 
-    def finish(self) -> None:
+    def finish(self) -> Steps[None]:
         """Finish the open block. The caller must begin another one."""
         block = self.open
-        block.before = block.undo(0)
+        yield from block.index()
         self.finished_bytes += block.size_bytes
         self._finished_hashes += block.hashes
 
@@ -155,12 +216,29 @@ class History:
             and log_time_ms - block.began_ms < self._block_ms
         ):
             return
-        if not block.changes:
-            block.began_ms = log_time_ms
+        self._start_empty_block(revision, log_time_ms)
+
+    def _start_empty_block(self, revision: int, log_time_ms: int) -> None:
+        if not self.open.changes:
+            self.open.began_ms = log_time_ms
             return
-        self.finish()
+        run_steps(self.finish())
         self.begin(revision + 1, log_time_ms)
         self._drop(self._count_old(revision, log_time_ms))
+
+    def record(self, work: Steps[T], changes: int, revision: int, log_time_ms: int) -> Steps[T]:
+        """Run the work that follows `revision`; if it makes many `changes`, in a bulk block.
+
+        The retention applies only when the next block is full. Until then, watchers can read the
+        revision even if it exceeds the retention on its own.
+        """
+        if changes <= MAX_CHANGES:
+            return (yield from work)
+        self._start_empty_block(revision, log_time_ms)
+        result = yield from work
+        yield from self.finish()
+        self.begin(revision + 2, log_time_ms)
+        return result
 
     # Compaction
 
@@ -181,16 +259,21 @@ class History:
         """Drop the oldest blocks, which are finished."""
         if count:
             for block in self.blocks[:count]:
-                self.dropped.append(block.changes)
+                self._discard(block.changes, len(block.changes))
                 self.finished_bytes -= block.size_bytes
                 self._finished_hashes -= block.hashes
             del self.blocks[:count], self._firsts[:count]
             self.compacted = self._firsts[0]
 
-    def compact(self, revision: int) -> None:
+    def _discard(self, changes: list[Change], count: int) -> None:
+        """Queue the first changes of a block for clean-up, in parts that are each quick to free."""
+        for begin in range(0, count, MAX_CHANGES):
+            self.dropped.append(changes[begin : min(begin + MAX_CHANGES, count)])
+
+    def compact(self, revision: int) -> Steps[None]:
         """Discard the history before `revision`. Of that revision's changes, only the keys stay."""
         self._drop(self.position_of(revision))
-        self._cut(revision, keeps_replaced=False)
+        yield from self._cut(revision, keeps_replaced=False)
         self.compacted = revision
 
     def holds_compacted_values(self) -> bool:
@@ -209,31 +292,35 @@ class History:
         oldest, excess_bytes = self.blocks[0], self.size_bytes - most_bytes
         if excess_bytes <= 0:
             return
-        sums = [*accumulate(_change_bytes(*change) for change in oldest.changes)]
-        revision = oldest.revisions[bisect_left(sums, excess_bytes)]
+        revision = oldest.revisions[0]
+        if not oldest.is_bulk:
+            sums = [*accumulate(change_bytes(*change) for change in oldest.changes)]
+            revision = oldest.revisions[bisect_left(sums, excess_bytes)]
         if revision == oldest.revisions[-1] and oldest is not self.open:
             self._drop(1)
         else:
-            self._cut(revision + 1, keeps_replaced=True)
+            run_steps(self._cut(revision + 1, keeps_replaced=True))
         self.compacted = revision
 
-    def _cut(self, first: int, *, keeps_replaced: bool) -> None:
+    def _cut(self, first: int, *, keeps_replaced: bool) -> Steps[None]:
         """Cut the oldest block to start at `first`, with or without the items that it replaced."""
         old = self.blocks[0]
-        begin = bisect_left(old.revisions, first)
         rest = Block(old.began_ms)
-        for (key, item), changed in zip(old.changes[begin:], old.revisions[begin:], strict=True):
+        for at in range(bisect_left(old.revisions, first), len(old.changes)):
+            (key, item), changed = old.changes[at], old.revisions[at]
             rest.add(key, item if keeps_replaced or changed > first else None, changed)
+            if at % CHANGES_PER_STEP == 0 and old.is_bulk:
+                yield
         if old.before is not None:
-            rest.before = rest.undo(0)
+            yield from rest.index()
             self.finished_bytes += rest.size_bytes - old.size_bytes
             self._finished_hashes += rest.hashes - old.hashes
-        self.dropped.append(old.changes[: bisect_right(old.revisions, first)])
+        self._discard(old.changes, bisect_right(old.revisions, first))
         self.blocks[0], self._firsts[0] = rest, first
         self.open = self.blocks[-1]
 
 
-def _change_bytes(key: bytes, old: Item | None) -> int:
+def change_bytes(key: bytes, old: Item | None) -> int:
     """Return what `Block.add` counts for a change."""
     return len(key) + (0 if old is None else len(old[0])) + CHANGE_BYTES
 
@@ -244,7 +331,7 @@ class RevisionView:
     def __init__(self, history: History, revision: int) -> None:
         self._history = history
         self._revision = revision
-        self._undos: dict[int, dict[bytes, Item | None]] = {}
+        self._undos: dict[int, Undo] = {}
         self.steps = 0
         """The number of undo steps so far, which measures the cost of reading hot keys."""
 

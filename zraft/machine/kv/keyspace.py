@@ -33,6 +33,7 @@ from zraft.machine.kv.snapshot import (
 from zraft.machine.table import Table
 
 KEY_BYTES = 450  # roughly what a key costs beside itself and its value
+DELETED_PER_STEP = 250  # keys
 CLEANED_PER_COMMAND = 500  # changes, with each command
 MIN_PIECEWISE_BYTES = 1 << 20  # a smaller store is freed in one step
 
@@ -194,12 +195,14 @@ class Keyspace:
         if lease:
             self.leases[lease].keys.add(key)
 
-    def end_vacated(self) -> None:
+    def end_vacated(self) -> Steps[None]:
         """Remove the per-key leases that have no key left.
 
         This waits for the end of a command, because a later step may put a key with such a lease.
         """
-        for lease_id in self.vacated:
+        for number, lease_id in enumerate(self.vacated, 1):
+            if number % DELETED_PER_STEP == 0:
+                yield
             lease = self.leases.get(lease_id)
             if lease is not None and not lease.keys:
                 self.leases.remove(lease_id)
@@ -213,24 +216,31 @@ class Keyspace:
         self._dropped([key], revision)
         return 1
 
-    def end_lease(self, lease_id: int, revision: int, most: int) -> int:
+    def end_lease(self, lease_id: int, revision: int, most: int) -> Steps[int]:
         """Delete up to `most` keys of a lease, and remove the lease if it has none left."""
         lease = self.leases[lease_id]
-        keys = [*islice(lease.keys, most)]
-        for key in keys:
-            self.order.remove(key)
-        self._dropped(keys, revision)
+        count = min(len(lease.keys), most)
+        for done in range(0, count, DELETED_PER_STEP):
+            if done:
+                yield
+            keys = [*islice(lease.keys, min(count - done, DELETED_PER_STEP))]
+            for key in keys:
+                self.order.remove(key)
+            self._dropped(keys, revision)
         if not lease.keys:
             self.leases.remove(lease_id)
-        return len(keys)
+        return count
 
-    def delete_range(self, start: bytes, end: bytes | None, revision: int, most: int) -> int:
+    def delete_range(self, start: bytes, end: bytes | None, revision: int, most: int) -> Steps[int]:
         """Delete up to `most` keys from the start of a range; return how many were deleted."""
         if end is None:
             return self.delete(start, revision) if most else 0
-        keys = self.order.cut(start, end, most)
-        self._dropped(keys, revision)
-        return len(keys)
+        count = min(self.order.count(start, end), most)
+        for done in range(0, count, DELETED_PER_STEP):
+            if done:
+                yield
+            self._dropped(self.order.cut(start, end, min(count - done, DELETED_PER_STEP)), revision)
+        return count
 
     def _dropped(self, keys: list[bytes], revision: int) -> None:
         """Delete keys that the caller has removed from `order`."""

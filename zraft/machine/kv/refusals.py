@@ -38,6 +38,7 @@ TOO_DEEP = "transactions are nested at most"
 TOO_MANY_OPERATIONS = "a transaction has at most"
 TOO_MANY_COMPARED = "the ranges to compare have more than"
 GETS_TOO_LARGE = "the gets of a transaction have more than"
+PREVIOUS_TOO_LARGE = "the items to delete and return have more than"
 
 
 def too_large(max_bytes: int) -> str:
@@ -78,6 +79,11 @@ def too_many_compared(max_keys: int) -> str:
 def gets_too_large(max_bytes: int) -> str:
     """Return the refusal of a transaction whose gets would not fit into its result."""
     return f"{GETS_TOO_LARGE} {max_bytes} bytes"
+
+
+def previous_too_large(max_bytes: int) -> str:
+    """Return the refusal of a delete with `previous` whose items the history could not retain."""
+    return f"{PREVIOUS_TOO_LARGE} {max_bytes} bytes"
 
 
 # The current state does not allow it

@@ -7,7 +7,7 @@
     txn      [revision, succeeded, [response, …]], a response being
              [PUT]  [DELETE, n]  [DELETE_RANGE, n, more]  [GET, item | nil]
              [RANGE, [item, …], total, more]  [SET, item | nil]  [TAKE, [item, …], more]
-             [TXN, succeeded, [response, …]]
+             [TXN, succeeded, [response, …]]  [DELETE_ALL, n] or [DELETE_ALL, n, [item, …]]
     set      [revision, item | nil]      compact, bounds and advance  [revision]
     grant    [revision, lease]           renew  [revision, [expired lease, …]]
     revoke and expire  [revision, deleted, more]
@@ -35,6 +35,7 @@ from zraft.errors import DecodeError
 from zraft.machine.kv import refusals
 from zraft.machine.kv.commands import (
     DELETE,
+    DELETE_ALL,
     DELETE_RANGE,
     GET,
     PUT,
@@ -155,7 +156,7 @@ class RenewResult(Answer, frozen=True):
 
 
 class RevokeResult(Answer, frozen=True):
-    """The result of a revocation: the number of deleted keys, and `more` if keys remain."""
+    """The result of a revocation: the number of deleted keys. Below level 5, `more` may remain."""
 
     revision: int
     deleted: int
@@ -238,7 +239,8 @@ class TxnResult(TupleResult, frozen=True):
     A put gives None, or the replaced `KeyValue` if it was requested; a delete the number of deleted
     keys; a get a `KeyValue` or None; a range or a take a `RangeResult`; a nested txn a `TxnResult`.
 
-    `more` is true if a deleted range still has keys.
+    A `DeleteAll` with `previous` gives a `RangeResult` of the deleted items. `more` is true if a
+    deleted range still has keys, which happens only while a member runs a version before 0.5.0.
     """
 
     _tuple_fields = ("revision", "succeeded", "responses")
@@ -422,11 +424,7 @@ def decode_compact_result(data: bytes) -> CompactResult:
 
 
 def decode_txn_result(data: bytes) -> TxnResult:
-    """Return the content of `[revision, succeeded, [response, …]]`; DecodeError.
-
-    A response is `[PUT]`, `[DELETE, deleted]`, `[DELETE_RANGE, deleted]`, `[GET, item | nil]` or
-    `[RANGE, [item, …], total, more]`.
-    """
+    """Return the content of `[revision, succeeded, [response, …]]`; DecodeError."""
     fields = _result(data, 3)
     return _txn(fields[0], fields[1:])
 
@@ -452,7 +450,9 @@ def _response(revision: int, part: object) -> Response:
         raise DecodeError("a response is too short")
     if part[0] == TAKE and type(part[1]) is list:
         return _page(revision, [part[1], len(part[1]), *part[2:]])
-    if part[0] in (DELETE, DELETE_RANGE):  # not a set: the value may be anything
+    if part[0] == DELETE_ALL and len(part) > 2 and type(part[2]) is list:
+        return _page(revision, [part[2], part[1], _natural(part[1]) > len(part[2])])
+    if part[0] in (DELETE, DELETE_RANGE, DELETE_ALL):  # not a set: the value may be anything
         return _natural(part[1])
     if part[0] in (GET, SET):
         return _maybe_item(part[1])

@@ -246,7 +246,7 @@ class SnapshotDecoder:
             if history is None:
                 history = History(first - 1, Bounds(*bounds), began_ms)
             else:
-                history.finish()
+                yield from history.finish()
                 history.begin(first, began_ms)
             for _ in range(changes):
                 fields = next(self._values, None)

@@ -11,12 +11,16 @@ against attacks, and is equal for every version of Python and every PYTHONHASHSE
 that the answers are the same, for every machine.
 
 The keys (`keyspace`) and, from level 4 on, their `history` are held in memory.
+
+A transaction, the end of a lease and a compaction may touch any number of keys. They can run in
+steps, between which the node sends heartbeats and votes (`apply_in_steps`).
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
+from typing import TypeVar
 
 from zraft.errors import DecodeError
 from zraft.machine.base import CommandError, Ctx, Steps, run_steps
@@ -34,11 +38,12 @@ from zraft.machine.kv.commands import (
     Command,
     Compact,
     Delete,
+    DeleteAll,
+    DeleteRange,
     Expire,
     Get,
     Grant,
     Incr,
-    LeaseCommand,
     LeaseQuery,
     LevelQuery,
     ListLeases,
@@ -70,9 +75,11 @@ from zraft.machine.kv.snapshot import (
     SnapshotDecoder,
 )
 from zraft.machine.kv.txn import (
+    ALL_KEYS,
     Fields,
     TxnRunner,
     check_compares,
+    check_previous,
     check_set,
     check_steps,
     choose,
@@ -80,19 +87,26 @@ from zraft.machine.kv.txn import (
     item_of,
     no_lease,
     page,
+    room_for_ranges,
     steps_of,
 )
-from zraft.machine.levels import LEAP, WITH_HISTORY, WITH_KEY_TTL, leap
+from zraft.machine.levels import LEAP, WITH_BULK, WITH_HISTORY, WITH_KEY_TTL, leap
 from zraft.protocol.entries import pack
+
+T = TypeVar("T")
 
 MAX_UNDO_STEPS = 4_000  # history lookups for one page of an earlier revision
 MAX_EXPIRED = 250  # leases that one entry expires
-MAX_EXPIRED_KEYS = 1_000  # keys that one entry deletes for expired or revoked leases
+MAX_EXPIRED_KEYS = 1_000  # after so many, an entry starts on no further lease
 JUST_RESTORED = 100_000  # revisions that clients may take before the leader's Advance is applied
 MAX_ADVANCE = 1 << 53
+LEASE_ID_STRIDE = (1 << 50) + 1  # past every index, so no other entry arrives at the same id
 
 _MASK = (1 << 64) - 1
 _ODD = 0x9E3779B97F4A7C15  # 2^64 / golden ratio: spreads small numbers over 64 bits
+
+_Long = Txn | Revoke | Expire | Compact
+_Short = Put | Set | Delete | Cas | Incr | Grant | Renew | SetBounds | Advance
 
 
 class KV:
@@ -148,23 +162,44 @@ class KV:
 
     def apply(self, ctx: Ctx, command: bytes) -> bytes:
         """Run one command; see `StateMachine.apply`."""
-        decoded = decode_command(command, self._level)
-        keys = self._keys
-        history = keys.history
-        if history is not None:
-            history.rotate(self._revision, ctx.log_time_ms)
-            if history.dropped:
-                keys.clean(history)
+        decoded, keys = self._prepare(ctx, command), self._keys
         if isinstance(decoded, Put):
             self._make_room(decoded)
             keys.put(decoded.key, decoded.value, self._revision + 1)
             self._revision += 1
             result = pack((self._revision,))  # the bytes of `encode_result`, in less time
+        elif isinstance(decoded, _Long):
+            result = run_steps(self._run_long(decoded, ctx, len(command)))
         else:
             result = self._run(decoded, ctx)
         if keys.vacated:
-            keys.end_vacated()
+            run_steps(keys.end_vacated())
         return result
+
+    def apply_in_steps(self, ctx: Ctx, command: bytes) -> Steps[bytes]:
+        """Do what `apply` does, a few keys at a time. Most commands never yield.
+
+        Between two steps the state is inconsistent. The caller must not query it, take its digest
+        or start a snapshot. A snapshot that was started before can be read.
+        """
+        decoded = self._prepare(ctx, command)
+        if isinstance(decoded, _Long):
+            result = yield from self._run_long(decoded, ctx, len(command))
+        else:
+            result = self._run(decoded, ctx)
+        if self._keys.vacated:
+            yield from self._keys.end_vacated()
+        return result
+
+    def _prepare(self, ctx: Ctx, command: bytes) -> Command:
+        """Decode a command, and do the history's housekeeping that precedes each one."""
+        decoded = decode_command(command, self._level)
+        history = self._keys.history
+        if history is not None:
+            history.rotate(self._revision, ctx.log_time_ms)
+            if history.dropped:
+                self._keys.clean(history)
+        return decoded
 
     def level_of(self, command: bytes) -> int:
         """Return the level that a command needs; see `zraft.machine.levels`."""
@@ -306,20 +341,21 @@ class KV:
 
     # Commands
 
-    def _run(self, command: Command, ctx: Ctx) -> bytes:
-        """Run a command other than a put; all its changes get the next revision."""
+    def _run(self, command: _Short, ctx: Ctx) -> bytes:
+        """Run a command whose work is bounded; a change gets the next revision."""
         keys, following = self._keys, self._revision + 1
         answer: Fields = ()
         match command:
             case Put():
+                self._make_room(command)
                 keys.put(command.key, command.value, following)
                 self._revision = following
             case Set():
                 self._make_room(command)
                 check_set(keys, command)
                 if command.ttl_ms:
-                    self._grant(ctx.index, command.ttl_ms, LeaseKind.OF_KEY, ctx)
-                    command = command._replace(lease=ctx.index)
+                    lease = self._grant(0, command.ttl_ms, LeaseKind.OF_KEY, ctx)
+                    command = command._replace(lease=lease)
                 answer = (do_set(keys, command, following),)
                 self._revision = following
             case Delete():
@@ -344,26 +380,62 @@ class KV:
                 keys.put(command.key, b"%d" % value, following, lease)
                 self._revision = following
                 answer = (value,)
-            case Txn():
-                check_compares(keys, command)
-                path = choose(keys, command)
-                if any(isinstance(step, Put | Set) for step in steps_of(path)):
-                    self._make_room(*steps_of(path))
-                check_steps(keys, path)
-                run = TxnRunner(keys, following, self._level)
-                responses = run.run(path)
-                self._revision += run.changed
-                answer = path.succeeded, responses
-            case Compact():
-                self._compact(command.revision)
+            case Grant():
+                self._make_room(command)
+                kind = LeaseKind.RESERVED if command.reserve else LeaseKind.GRANTED
+                answer = (self._grant(command.lease, command.ttl_ms, kind, ctx),)
+            case Renew():
+                answer = (keys.leases.renew(command.leases, ctx.log_time_ms),)
             case SetBounds():
                 assert keys.history is not None, "this command needs level 4"
                 keys.history.bounds = command.bounds
             case Advance():
                 self._advance(command.by)
-            case _:
-                answer = self._run_lease(command, ctx)
         return encode_result((self._revision, *answer))
+
+    def _run_long(self, command: _Long, ctx: Ctx, command_bytes: int) -> Steps[bytes]:
+        """Run a command whose work may grow with the store."""
+        leases = self._keys.leases
+        answer: Fields = ()
+        match command:
+            case Txn():
+                answer = yield from self._run_txn(command, ctx, command_bytes)
+            case Revoke():
+                if command.lease not in leases:
+                    raise no_lease()
+                answer = yield from self._end_leases([command.lease], ctx)
+            case Expire():
+                found = [(one, leases.get(one)) for one in dict.fromkeys(command.leases)]
+                due = [one for one, lease in found if lease and lease.ends_ms <= ctx.log_time_ms]
+                answer = yield from self._end_leases(due, ctx)
+            case Compact():
+                yield from self._compact(command.revision)
+        return encode_result((self._revision, *answer))
+
+    def _run_txn(self, txn: Txn, ctx: Ctx, command_bytes: int) -> Steps[Fields]:
+        keys = self._keys
+        check_compares(keys, txn)
+        path = choose(keys, txn)
+        steps = [*steps_of(path)]
+        deletes = [step for step in steps if isinstance(step, DeleteRange | DeleteAll)]
+        yield from check_previous(keys, deletes)
+        if any(isinstance(step, Put | Set) for step in steps):
+            self._make_room(*steps)
+        check_steps(keys, path)
+        is_limited = self._level >= WITH_BULK
+        room_bytes = room_for_ranges(keys, steps, command_bytes) if is_limited else ALL_KEYS
+        run = TxnRunner(keys, self._revision + 1, self._level, room_bytes)
+        count = sum(keys.count(one.start, one.end) for one in deletes)
+        responses = yield from self._recorded(run.run(path), count, ctx)
+        self._revision += run.changed
+        return path.succeeded, responses
+
+    def _recorded(self, work: Steps[T], deleted: int, ctx: Ctx) -> Steps[T]:
+        """Return the work of the next revision, with a bulk block if it deletes many keys."""
+        history = self._keys.history
+        if history is None or self._level < WITH_BULK:
+            return work
+        return history.record(work, deleted, self._revision, ctx.log_time_ms)
 
     def _make_room(self, *writes: quota.Write) -> None:
         """Make room for a command's writes, or refuse it. Nothing is ever full below level 4."""
@@ -391,43 +463,36 @@ class KV:
 
     # Leases
 
-    def _run_lease(self, command: LeaseCommand, ctx: Ctx) -> Fields:
-        """Run a lease command. The keys of each lease are deleted at a revision of their own."""
-        leases, now_ms = self._keys.leases, ctx.log_time_ms
-        match command:
-            case Grant(ttl_ms, lease, reserve):
-                self._make_room(command)
-                kind = LeaseKind.RESERVED if reserve else LeaseKind.GRANTED
-                self._grant(lease or ctx.index, ttl_ms, kind, ctx)
-                return (lease or ctx.index,)
-            case Revoke(lease):
-                if lease not in leases:
-                    raise no_lease()
-                return self._end_leases([lease])
-            case Renew():
-                return (leases.renew(command.leases, now_ms),)
-            case Expire():
-                found = [(one, leases.get(one)) for one in dict.fromkeys(command.leases)]
-                return self._end_leases(
-                    [one for one, lease in found if lease and lease.ends_ms <= now_ms]
-                )
-
-    def _grant(self, lease: int, ttl_ms: int, kind: LeaseKind, ctx: Ctx) -> None:
-        if lease in self._keys.leases:
+    def _grant(self, lease: int, ttl_ms: int, kind: LeaseKind, ctx: Ctx) -> int:
+        """Create a lease, and return its id. With `lease` 0, the id comes from the index."""
+        leases = self._keys.leases
+        if not lease:
+            lease = ctx.index
+            while self._level >= WITH_KEY_TTL and (lease in leases or not lease):
+                lease = (lease + LEASE_ID_STRIDE) & _MASK  # a client has chosen this id
+        if lease in leases:
             raise CommandError(refusals.LEASE_EXISTS)
         recorded = kind if self._level >= WITH_KEY_TTL else LeaseKind.UNKNOWN
-        self._keys.leases.add(lease, ttl_ms, ctx.log_time_ms + ttl_ms, recorded)
+        leases.add(lease, ttl_ms, ctx.log_time_ms + ttl_ms, recorded)
+        return lease
 
-    def _end_leases(self, lease_ids: list[int]) -> Fields:
-        """Remove leases; return the number of deleted keys, and whether any lease remains."""
-        left = MAX_EXPIRED_KEYS
+    def _end_leases(self, lease_ids: list[int], ctx: Ctx) -> Steps[Fields]:
+        """Remove leases; return the number of deleted keys, and whether any lease remains.
+
+        The keys of each lease are deleted at a revision of their own. Below level 5, a large lease
+        takes several entries.
+        """
+        keys, total = self._keys, 0
         for lease_id in lease_ids:
-            if left == 0:
+            if total >= MAX_EXPIRED_KEYS:
                 break
-            deleted = self._keys.end_lease(lease_id, self._revision + 1, left)
-            self._revision += deleted > 0
-            left -= deleted
-        return MAX_EXPIRED_KEYS - left, any(one in self._keys.leases for one in lease_ids)
+            most = len(keys.leases[lease_id].keys)
+            if self._level < WITH_BULK:
+                most = min(most, MAX_EXPIRED_KEYS - total)
+            work = keys.end_lease(lease_id, self._revision + 1, most)
+            total += yield from self._recorded(work, most, ctx)
+            self._revision += most > 0
+        return total, any(one in keys.leases for one in lease_ids)
 
     def _query_lease(self, query: LeaseQuery, ctx: Ctx) -> bytes:
         """Return a lease's TTL, its remaining time, and a page of its keys."""
@@ -452,7 +517,7 @@ class KV:
 
     # History
 
-    def _compact(self, revision: int) -> None:
+    def _compact(self, revision: int) -> Steps[None]:
         history = self._keys.history
         assert history is not None, "this command needs level 4"
         if revision > self._revision:
@@ -463,7 +528,7 @@ class KV:
             and history.holds_compacted_values()
         ):
             raise CommandError(refusals.COMPACT_COMPACTED)
-        history.compact(revision)
+        yield from history.compact(revision)
 
     def _query_at(self, query: Get | Range, revision: int) -> bytes:
         """Answer a query at an earlier revision."""

@@ -11,10 +11,11 @@ import operator
 from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
-from zraft.machine.base import CommandError
+from zraft.machine.base import CommandError, Steps
 from zraft.machine.kv import refusals
 from zraft.machine.kv.commands import (
     DELETE,
+    DELETE_ALL,
     DELETE_RANGE,
     GET,
     ITEM_OVERHEAD_BYTES,
@@ -31,6 +32,7 @@ from zraft.machine.kv.commands import (
     TXN,
     Compare,
     Delete,
+    DeleteAll,
     DeleteRange,
     Get,
     Put,
@@ -43,11 +45,13 @@ from zraft.machine.kv.commands import (
     Target,
     Txn,
 )
-from zraft.machine.kv.history import Item
+from zraft.machine.kv.history import CHANGES_PER_STEP, Item, change_bytes
 from zraft.machine.kv.keyspace import Keyspace
-from zraft.machine.levels import WITH_HISTORY
+from zraft.machine.levels import WITH_BULK, WITH_HISTORY
+from zraft.protocol.wire import MAX_RESULT_BYTES
 
 ALL_KEYS = 1 << 62
+RESULT_OVERHEAD_BYTES = 128 << 10  # more than the numbers and framing of any result
 
 _POSITIONS = {  # in an item
     Target.VALUE: 0,
@@ -122,16 +126,49 @@ def steps_of(path: Plan) -> Iterator[Step]:
 def check_steps(keys: Keyspace, path: Plan) -> None:
     """Refuse invalid operations and oversized results before anything changes."""
     steps = [*steps_of(path)]
-    puts = {part.key: len(part.value or b"") for part in steps if isinstance(part, Put | Set)}
-    total_bytes = 0
     for part in steps:
         if isinstance(part, Set):
             check_set(keys, part)
+    if _gets_bytes(keys, steps) > MAX_GETS_BYTES:
+        raise CommandError(refusals.gets_too_large(MAX_GETS_BYTES))
+
+
+def _gets_bytes(keys: Keyspace, steps: list[Step]) -> int:
+    """Return an upper bound for the values that gets and puts with `previous` return."""
+    puts = {part.key: len(part.value or b"") for part in steps if isinstance(part, Put | Set)}
+    total_bytes = 0
+    for part in steps:
         if isinstance(part, Get) or (isinstance(part, Set) and part.previous):
             item = keys.items.get(part.key)
             total_bytes += max(puts.get(part.key, 0), 0 if item is None else len(item[0]))
-    if total_bytes > MAX_GETS_BYTES:
-        raise CommandError(refusals.gets_too_large(MAX_GETS_BYTES))
+    return total_bytes
+
+
+def room_for_ranges(keys: Keyspace, steps: list[Step], command_bytes: int) -> int:
+    """Return how many bytes the ranges may add to a result without making it too large to send.
+
+    The command's size is a bound for the keys of its gets and for its nested responses.
+    """
+    return MAX_RESULT_BYTES - RESULT_OVERHEAD_BYTES - command_bytes - _gets_bytes(keys, steps)
+
+
+def check_previous(keys: Keyspace, deletes: list[DeleteRange | DeleteAll]) -> Steps[None]:
+    """Refuse deletes whose items the caller wants, if the history could drop them too soon.
+
+    With half of the retention left, the caller has time to read them.
+    """
+    if not any(isinstance(one, DeleteAll) and one.previous for one in deletes):
+        return
+    assert keys.history is not None, "this operation needs level 5"
+    max_bytes = max(keys.history.bounds.history_bytes // 2, MAX_GETS_BYTES)
+    used_bytes = 0
+    deleted = (key for one in deletes for key in keys.range(one.start, one.end))
+    for number, key in enumerate(deleted, 1):
+        used_bytes += change_bytes(key, keys.items[key])
+        if used_bytes > max_bytes:
+            raise CommandError(refusals.previous_too_large(max_bytes))
+        if number % CHANGES_PER_STEP == 0:
+            yield
 
 
 def check_set(keys: Keyspace, part: Set) -> None:
@@ -166,23 +203,30 @@ def item_of(keys: Keyspace, key: bytes) -> Fields | None:
 class TxnRunner:
     """Runs the operations of one transaction, at one revision and within its limits."""
 
-    def __init__(self, keys: Keyspace, revision: int, level: int) -> None:
+    def __init__(self, keys: Keyspace, revision: int, level: int, room_bytes: int) -> None:
+        """`room_bytes`: a hard limit for the items of all ranges."""
         self.changed = False
         self._keys = keys
         self._revision = revision
         self._level = level
         self._left_bytes = MAX_PAGE_BYTES
-        self._left_keys = ALL_KEYS if level < WITH_HISTORY else MAX_DELETED_KEYS
+        self._room_bytes = room_bytes
+        self._left_keys = MAX_DELETED_KEYS if WITH_HISTORY <= level < WITH_BULK else ALL_KEYS
         self._left_items = ALL_KEYS if level < WITH_HISTORY else MAX_TXN_ITEMS
 
-    def run(self, path: Plan) -> list[Fields]:
-        """Do the steps in order; return their responses."""
-        return [
-            (TXN, step.succeeded, self.run(step)) if isinstance(step, Plan) else self._do(step)
-            for step in path.steps
-        ]
+    def run(self, path: Plan) -> Steps[list[Fields]]:
+        """Run the operations in order; return their responses."""
+        responses: list[Fields] = []
+        for step in path.steps:
+            if isinstance(step, Plan):
+                responses.append((TXN, step.succeeded, (yield from self.run(step))))
+            elif isinstance(step, DeleteRange | DeleteAll | Take):
+                responses.append((yield from self._delete_range(step)))
+            else:
+                responses.append(self._do(step))
+        return responses
 
-    def _do(self, step: Step) -> Fields:
+    def _do(self, step: Put | Set | Delete | Get | Range) -> Fields:
         keys, revision = self._keys, self._revision
         match step:
             case Put():
@@ -196,39 +240,50 @@ class TxnRunner:
                 deleted = keys.delete(step.key, revision)
                 self.changed |= deleted > 0
                 return DELETE, deleted
-            case DeleteRange():
-                deleted = keys.delete_range(step.start, step.end, revision, self._left_keys)
-                self.changed |= deleted > 0
-                if self._level < WITH_HISTORY:
-                    return DELETE_RANGE, deleted
-                self._left_keys -= deleted
-                return DELETE_RANGE, deleted, keys.count(step.start, step.end) > 0
-            case Take():
-                items, _, more = self._page(Range(step.start, step.end), self._left_keys)
-                self._left_keys -= keys.delete_range(*step, revision, len(items))
-                self.changed |= bool(items)
-                return TAKE, items, more
             case Get():
                 return GET, item_of(keys, step.key)
             case Range():
                 return RANGE, *self._page(step, step.limit or MAX_PAGE_ITEMS)
 
+    def _delete_range(self, step: DeleteRange | DeleteAll | Take) -> Steps[Fields]:
+        start, end = step.start, step.end
+        if isinstance(step, Take):
+            items, _, more = self._page(Range(start, end), self._left_keys)
+            yield from self._delete(start, end, len(items))
+            return TAKE, items, more
+        if isinstance(step, DeleteAll):
+            previous = self._page(Range(start, end), MAX_PAGE_ITEMS)[:1] if step.previous else ()
+            return DELETE_ALL, (yield from self._delete(start, end, ALL_KEYS)), *previous
+        deleted = yield from self._delete(start, end, self._left_keys)
+        if self._level < WITH_HISTORY:
+            return DELETE_RANGE, deleted
+        return DELETE_RANGE, deleted, self._keys.count(start, end) > 0
+
+    def _delete(self, start: bytes, end: bytes | None, most: int) -> Steps[int]:
+        deleted = yield from self._keys.delete_range(start, end, self._revision, most)
+        self._left_keys -= deleted
+        self.changed |= deleted > 0
+        return deleted
+
     def _page(self, query: Range, most: int) -> tuple[list[Fields], int, bool]:
         """Read as much of a range as the transaction may still return."""
         most = min(most, self._left_items)
         limited = Range(query.start, query.end, most, query.flags)
-        found, used_bytes = page(self._keys, limited, self._left_bytes if most else 0)
+        found, used_bytes = page(
+            self._keys, limited, self._left_bytes if most else 0, self._room_bytes
+        )
+        self._room_bytes -= used_bytes
         self._left_bytes -= used_bytes
         self._left_items -= len(found[0])
         return found
 
 
 def page(
-    keys: Keyspace, query: Range, left_bytes: int
+    keys: Keyspace, query: Range, left_bytes: int, room_bytes: int = MAX_RESULT_BYTES
 ) -> tuple[tuple[list[Fields], int, bool], int]:
     """Return (items, count, more) of a range, and how many bytes the items take.
 
-    As long as any bytes are left, a page has at least one item, so that a reader makes progress.
+    The last item may exceed `left_bytes`, so that a reader makes progress, but not `room_bytes`.
     """
     count = keys.count(query.start, query.end)
     items: list[Fields] = []
@@ -241,6 +296,9 @@ def page(
                 break
             item = keys.items[key]
             value = b"" if keys_only else item[0]
+            size_bytes = len(key) + len(value) + ITEM_OVERHEAD_BYTES
+            if used_bytes + size_bytes > room_bytes:
+                break
             items.append((key, value, *item[1:5]))
-            used_bytes += len(key) + len(value) + ITEM_OVERHEAD_BYTES
+            used_bytes += size_bytes
     return (items, count, count > len(items)), used_bytes

@@ -27,7 +27,7 @@ from zraft.machine.kv.commands import (
     Watch,
     in_range,
 )
-from zraft.machine.kv.history import VERSION, Block, History, Item, RevisionView
+from zraft.machine.kv.history import VERSION, Block, History, Item, RevisionView, SortedRuns
 from zraft.machine.kv.keyspace import Keyspace
 
 Event = tuple[bytes, bytes, int, int, int, int]
@@ -70,7 +70,7 @@ class Watchable(Protocol):
         ...
 
     def changed_keys(self, after: int) -> Iterator[bytes] | None:
-        """Return the keys that changed after a revision, or None if that is compacted."""
+        """Return the keys that changed after a revision, or None if every watch must look."""
         ...
 
 
@@ -151,9 +151,12 @@ def following(watch: Watch, answer: bytes) -> Watch:
 
 def _matching(block: Block, watch: Watch, begin: int) -> list[int]:
     """Return the positions of the first matching changes: at most a page of them, plus one."""
-    changes, (start, end, *_) = block.changes, watch
-    positions = range(begin, len(changes))
-    matching = (position for position in positions if in_range(changes[position][0], start, end))
+    changes, start, end = block.changes, watch.start, watch.end
+    if isinstance(block.before, SortedRuns):
+        matching = block.before.matching(start, end, begin)
+    else:
+        positions = range(begin, len(changes))
+        matching = (at for at in positions if in_range(changes[at][0], start, end))
     return list(islice(matching, MAX_PAGE_ITEMS + 1))
 
 
@@ -181,12 +184,16 @@ def _events(
 
 
 def changed_keys(history: History | None, after: int) -> Iterator[bytes] | None:
-    """Return the keys that changed after a revision, or None if that is compacted."""
+    """Return the keys that changed after a revision, or None if they cannot be listed.
+
+    That is so if they are compacted, or in a bulk block, which each watch searches much faster.
+    """
     if history is None or after + 1 < history.first(0):
         return None
     position = history.position_of(after + 1)
     begin = bisect_left(history.blocks[position].revisions, after + 1)
-    return _keys_from(history.blocks[position:], begin)
+    blocks = history.blocks[position:]
+    return None if any(block.is_bulk for block in blocks) else _keys_from(blocks, begin)
 
 
 def _keys_from(blocks: list[Block], begin: int) -> Iterator[bytes]:

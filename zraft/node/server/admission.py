@@ -16,6 +16,7 @@ from zraft.errors import DecodeError
 from zraft.machine.session_ops import decode_op
 from zraft.node.server.ports import Limits
 from zraft.protocol.client import Code, Consistency, Flag, Request
+from zraft.protocol.wire import MAX_LARGE_REQUEST_BYTES, MAX_REQUEST_BYTES
 
 LEASES_OFF = "lease reads are off in this cluster (reads.lease): they trust the nodes' clocks"
 ONLY_READS = "the key of this client may only read (its role is reader)"
@@ -38,8 +39,12 @@ class AdmissionRefusal(NamedTuple):
 class Admission:
     """Counts pending requests and refuses those that exceed a limit."""
 
-    def __init__(self, limits: Limits) -> None:
+    def __init__(self, limits: Limits, *, has_store: bool = False) -> None:
+        """`has_store`: the machine is the built-in store, which takes larger requests."""
         self._limits = limits
+        # Cluster files hold the setting's former maximum, and older nodes refuse a higher value.
+        is_large = has_store and limits.max_request_bytes == MAX_REQUEST_BYTES
+        self._max_bytes = MAX_LARGE_REQUEST_BYTES if is_large else limits.max_request_bytes
         self._of_session: dict[int, int] = {}
         self.stopping = False
         self.waiting = 0
@@ -73,8 +78,8 @@ class Admission:
         limits = self._limits
         if request.flags & _FORBIDDEN:
             return AdmissionRefusal(Code.UNSUPPORTED, ONLY_READS)
-        if len(request.body) > limits.max_request_bytes:
-            why = f"a request has at most {limits.max_request_bytes} bytes"
+        if len(request.body) > self._max_bytes:
+            why = f"a request has at most {self._max_bytes} bytes"
             return AdmissionRefusal(Code.TOO_LARGE, why)
         if request.session or request.flags & _SESSION:
             why = _session_error(request)

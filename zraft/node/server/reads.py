@@ -54,6 +54,7 @@ class ReadQueue:
         self._raft = raft
         self._unconfirmed: dict[int, ReadBatch] = {}
         self._confirmed: list[ReadBatch] = []
+        self._held: list[Ticket] = []
         self._proven_ms: int | None = None
         self._heard_ms: int | None = None
         self._leader_commit: LeaderCommit | None = None  # waiting to be applied
@@ -88,6 +89,16 @@ class ReadQueue:
             read_id = self._raft.read(now_ms=now_ms)
             assert read_id is not None, "without a leader requests are parked"
             self._unconfirmed.setdefault(read_id, ReadBatch(now_ms, [])).tickets.extend(tickets)
+
+    def hold(self, ticket: Ticket) -> None:
+        """Delay a stale read until the entry that is partly applied is complete."""
+        ticket.place = TicketState.READING
+        self._held.append(ticket)
+
+    def release(self) -> list[Ticket]:
+        """Return the held reads that still wait."""
+        held, self._held = self._held, []
+        return [ticket for ticket in held if ticket.place is TicketState.READING]
 
     def confirm(self, now_ms: int) -> None:
         """Request a read index without a waiting read, only to advance `proven_ms`."""
@@ -128,6 +139,7 @@ class ReadQueue:
         """Yield every read that waits here."""
         for asked in (*self._unconfirmed.values(), *self._confirmed):
             yield from asked.tickets
+        yield from self._held
 
     # Staleness
 

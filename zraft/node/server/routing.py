@@ -26,6 +26,7 @@ from zraft.core.ready import Ready
 from zraft.core.state import FAR_MS
 from zraft.events.spec import EventReporter
 from zraft.machine.base import CommandError
+from zraft.machine.levels import WITH_BULK
 from zraft.machine.replica import Outcome, Replica
 from zraft.node.server.admission import MAX_DELAY_MS, Admission
 from zraft.node.server.lessor import RenewalBatcher
@@ -37,6 +38,7 @@ from zraft.node.server.tickets import DONE, PROPOSED, WATCHING, Deadlines, Ticke
 from zraft.node.server.tracing import RequestTrace
 from zraft.node.server.watches import WatchRegistry
 from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
+from zraft.protocol.wire import MAX_REQUEST_BYTES
 
 ROUTE_RETRY_MS = 5
 """How often to retry parked requests while a leader is known but cannot be reached."""
@@ -76,7 +78,7 @@ class RequestRouter:
         self._forwards = forwards
         self._report = report
         self._limits = limits
-        self._admission = Admission(limits)
+        self._admission = Admission(limits, has_store=not replica.runs_users_code)
         self._deadlines = Deadlines()
         self._proposals = Proposals()
         self._forwarded: dict[int, Ticket] = {}
@@ -157,7 +159,12 @@ class RequestRouter:
                 self._answer(ticket, kept.code, kept.result, index=kept.index)
                 return True
         if request.consistency == _STALE and self.reading.is_recent(request, now_ms):
-            self._query(ticket, now_ms)
+            if self._replica.is_mid_entry:
+                self._admission.enter(request)
+                self._deadlines.add(ticket)
+                self.reading.hold(ticket)
+            else:
+                self._query(ticket, now_ms)
             return True
         return False
 
@@ -293,6 +300,8 @@ class RequestRouter:
         for ticket in tickets:
             if ticket.was_forwarded:
                 self._refuse(ticket, Code.NOT_LEADER, "this node does not lead")
+            elif self._replica.level.number < WITH_BULK and _is_large(ticket):
+                self._park([ticket], now_ms)  # an older leader would cut the connection
             else:
                 once.append(ticket)
         if not once:
@@ -381,7 +390,7 @@ class RequestRouter:
         """Answer the confirmed reads whose index is applied."""
         applied_index = self._replica.applied.index
         self.reading.update_staleness(applied_index)
-        for ticket in self.reading.due(applied_index):
+        for ticket in (*self.reading.release(), *self.reading.due(applied_index)):
             self._finish(ticket)
             self._query(ticket, now_ms)
 
@@ -466,3 +475,7 @@ class RequestRouter:
         st, request_id = self._raft.state, ticket.request.request_id
         fields = request_id, code, st.me, st.term, index, st.leader_id, body, delay_ms, staleness_ms
         self._replies.reply(ticket.client, _new(Reply, fields))
+
+
+def _is_large(ticket: Ticket) -> bool:
+    return len(ticket.request.body) > MAX_REQUEST_BYTES

@@ -246,12 +246,15 @@ class Server:
             self._commit_notifications += ready.news
         if self._applying is not None:
             self._apply(self._applying, slice_ends_ns)
-        self.routing.answer_reads(now_ms)
+        is_readable = not self.replica.is_mid_entry
+        if is_readable:
+            self.routing.answer_reads(now_ms)
         compare_states(
             self.digests, self.raft, self.peers, applied_index=self.applied_index, now_ms=now_ms
         )
         self.snapshots.work(now_ms)
-        more = bool(self.routing.watching) and self.routing.answer_watches(now_ms, self._clock_ns)
+        is_watched = is_readable and bool(self.routing.watching)
+        more = is_watched and self.routing.answer_watches(now_ms, self._clock_ns)
         return more or self._applying is not None or self.snapshots.is_restoring
 
     def send_commits(self) -> None:
@@ -268,11 +271,19 @@ class Server:
         """Apply committed entries until the time slice is used up; reply to their requests."""
         entries, position = applying.entries, applying.position
         payloads, count = entries.payloads, len(entries.payloads)
+        is_mid_entry = self.replica.is_mid_entry
         while position < count:
             index, payload = entries.first_index + position, payloads[position]
-            if crashpoints.armed:
-                crashpoints.reach("apply.before-entry")
-            outcome = self.replica.apply(index, payload)
+            if is_mid_entry:
+                outcome, is_mid_entry = self.replica.resume(), False
+            else:
+                if crashpoints.armed:
+                    crashpoints.reach("apply.before-entry")
+                outcome = self.replica.start(index, payload)
+            while outcome is None and self._clock_ns() < slice_ends_ns:
+                outcome = self.replica.resume()
+            if outcome is None:
+                break  # a large delete: the next turn continues it
             self.routing.on_entry(index, outcome)
             if crashpoints.armed:
                 crashpoints.reach("apply.entry-applied")

@@ -180,6 +180,9 @@ class Snapshotter:
         ctx, raft = self._replica.applied, self._raft
         if self._taking is not None:
             return self._taking.meta.index
+        if self._replica.is_mid_entry:
+            self._log_bytes = max(self._log_bytes, self._limit_bytes)  # due right after the entry
+            return ctx.index + 1
         if raft.snapshot is not None and raft.snapshot.index >= ctx.index:
             return raft.snapshot.index
         configuration = raft.state.configurations.at(ctx.index)

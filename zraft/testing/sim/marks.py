@@ -91,6 +91,7 @@ REQUIRED = {
     "watcher_moved": "a watcher resumed at another node",
     "watcher_too_late": "a watcher asked for a compacted revision",
     "leader_returned": "a leader was cut off with entries of its own, and then led again",
+    "bulk_delete": "thousands of keys were deleted at one revision, over several turns",
     "lock_taken": "a client got a lock",
     "lock_holder_fenced": "a write was refused because its client had lost the lock",
     "lease_behind_firewall": "a leader's connections were refused while it held its lease",

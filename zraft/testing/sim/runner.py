@@ -23,7 +23,7 @@ from zraft._version import __version__
 from zraft.core.model import MemberId, Role
 from zraft.errors import ConfigError, ZraftError
 from zraft.machine.kv.commands import encode_put
-from zraft.machine.levels import WITH_HISTORY, WITH_KEY_TTL
+from zraft.machine.levels import WITH_BULK, WITH_HISTORY, WITH_KEY_TTL
 from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
 from zraft.testing.rng import RandomStream
 from zraft.testing.sim.checks.linearizability import check_linearizable, check_store_history
@@ -45,6 +45,7 @@ SLACK = 1.15  # clocks drift
 
 DISCOVERY_US = 3_000_000
 """How long a node needs to find its peers at new addresses; it retries once a second."""
+BULK_DELETE_CHANCE = 0.1  # writing its keys is slow
 WATCHERS_US = 15_000_000
 """How long a watcher may need to fail over from several unresponsive nodes in turn."""
 CALM_US = 3_000_000
@@ -399,6 +400,9 @@ class Simulation:
         if self.world.history.level >= WITH_HISTORY:
             checks.lose_entries_and_lead_again()
             checks.check_expiry()
+        draws = self.world.scene.draws("bulk delete")
+        if self.world.history.level >= WITH_BULK and draws.chance(BULK_DELETE_CHANCE):
+            checks.check_bulk_delete(by_lease=draws.chance(0.5))
         if self.world.history.level >= WITH_KEY_TTL:
             checks.check_quota()
         checks.check_memory()

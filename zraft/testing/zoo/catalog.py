@@ -309,7 +309,7 @@ ZOO = {
     "state-from-the-clock": Bug(
         "the replicated state depends on a local value, such as the time",
         "etcd #13766: members of one cluster with different data",
-        (Patch(Replica, "apply", apply_by_the_clock),),
+        (Patch(Replica, "start", apply_by_the_clock),),
     ),
     "digests-of-different-indices": Bug(
         "digests from different log indices are compared",

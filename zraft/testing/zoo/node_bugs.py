@@ -95,11 +95,11 @@ def begin_by_the_clock(
 
 # States
 
-_apply = Replica.apply
+_apply = Replica.start
 _ticks = count(1)
 
 
-def apply_by_the_clock(self: Replica, index: int, payload: bytes) -> Outcome:
+def apply_by_the_clock(self: Replica, index: int, payload: bytes) -> Outcome | None:
     """Let the state depend on when it is computed, as by `time.time()` in a machine."""
     self._running ^= next(_ticks)
     return _apply(self, index, payload)

@@ -13,7 +13,7 @@ from heapq import heappop, heappush
 from zraft.client.wait_queue import Place, in_order
 from zraft.core.roles import _last_log_time_ms
 from zraft.core.state import RaftState
-from zraft.machine.base import CommandError
+from zraft.machine.base import CommandError, Steps
 from zraft.machine.kv import watch as kv_watch
 from zraft.machine.kv.commands import Set, Watch
 from zraft.machine.kv.history import History
@@ -102,9 +102,10 @@ def pop_timers_when_asked(self: Leases) -> int:
     return _next_end_ms(self)
 
 
-def keep_vacated(self: Keyspace) -> None:
+def keep_vacated(self: Keyspace) -> Steps[None]:
     """Leave the lease of a ttl behind when its key is put again."""
     self.vacated.clear()
+    yield from ()
 
 
 # The quota

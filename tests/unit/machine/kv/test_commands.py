@@ -45,7 +45,7 @@ from zraft.machine.kv.results import (
     decode_txn_result,
 )
 from zraft.machine.kv.store import KV
-from zraft.protocol.wire import MAX_REQUEST_BYTES
+from zraft.protocol.wire import MAX_LARGE_REQUEST_BYTES, MAX_REQUEST_BYTES
 
 OPERATIONS: list[Operation] = [
     Put(b"a", b"\x00"),
@@ -206,21 +206,21 @@ def test_a_malformed_query_is_refused(fields: Any) -> None:
 
 
 def test_the_client_refuses_what_is_too_large_before_sending() -> None:
-    """Keys up to 8 KiB and requests up to 1 MiB − 4 KiB pass, a byte more is TooLargeError."""
+    """Keys up to 8 KiB and requests up to 1,600 KiB pass, a byte more is TooLargeError."""
     encode_get(bytes(MAX_KEY_BYTES))
     overhead = len(encode_put(b"k", bytes(70_000))) - 70_000
-    body = encode_put(b"k", bytes(MAX_REQUEST_BYTES - overhead))
-    assert len(body) == MAX_REQUEST_BYTES
+    body = encode_put(b"k", bytes(MAX_LARGE_REQUEST_BYTES - overhead))
+    assert len(body) == MAX_LARGE_REQUEST_BYTES
     assert isinstance(decode_command(body), Put)
     attempts: list[Callable[[], bytes]] = [
-        lambda: encode_put(b"k", bytes(MAX_REQUEST_BYTES - overhead + 1)),
+        lambda: encode_put(b"k", bytes(MAX_LARGE_REQUEST_BYTES - overhead + 1)),
         lambda: encode_put(LONG, b""),
         lambda: encode_get(LONG),
         lambda: encode_delete(LONG),
         lambda: encode_cas(LONG, None, b""),
         lambda: encode_range(Range(LONG, None)),
         lambda: encode_range(Range(b"a", LONG)),
-        lambda: encode_txn(Txn([], [Put(b"a", bytes(600_000)), Put(b"b", bytes(600_000))])),
+        lambda: encode_txn(Txn([], [Put(b"a", bytes(900_000)), Put(b"b", bytes(900_000))])),
     ]
     for refused in attempts:
         with pytest.raises(TooLargeError) as caught:

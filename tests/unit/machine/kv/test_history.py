@@ -36,8 +36,8 @@ from zraft.machine.kv.commands import (
     encode_watch,
 )
 from zraft.machine.kv.history import CHANGE_BYTES, Bounds
+from zraft.machine.kv.refusals import COMPACTED
 from zraft.machine.kv.results import (
-    COMPACTED,
     RangeResult,
     decode_changes_result,
     decode_get_result,
@@ -105,8 +105,9 @@ def test_a_deleted_key_is_remembered_only_as_long_as_it_can_be_seen(store: Store
     assert len(store.kv._keys._gone_order) == len(store.kv._keys._gone) == 0
 
 
-def test_a_range_delete_ends_after_so_many_keys(store: Store) -> None:
+def test_a_range_delete_at_level_4_ends_after_so_many_keys() -> None:
     """It says that there is more; the next one goes on."""
+    store = Store(WITH_HISTORY)
     for number in range(MAX_DELETED_KEYS + 5):
         store.put(b"k%05d" % number, b"")
     delete = encode_txn(Txn([], [DeleteRange(b"k", b"l")]))

@@ -107,8 +107,8 @@ def test_a_key_leaves_its_lease_when_it_is_put_without_one(store: Timed) -> None
         store.apply(encode_set(Set(b"a", b"", 8)))
 
 
-def test_a_large_lease_ends_in_steps(store: Timed) -> None:
-    """No entry may hold the node for long."""
+def test_a_large_lease_at_level_4_takes_several_entries(store: Timed) -> None:
+    store.kv.level = 4
     store.apply(encode_grant(1000, 7))
     for number in range(MAX_EXPIRED_KEYS + 1):
         store.apply(encode_set(Set(b"%d" % number, b"", 7)))

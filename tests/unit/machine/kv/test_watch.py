@@ -145,7 +145,7 @@ def test_watchers_hear_everything_once_and_in_order(
     monkeypatch.setattr(history, "MAX_CHANGES", 7)
     monkeypatch.setattr(kv_watch, "MAX_PAGE_ITEMS", 3)
     monkeypatch.setattr(kv_watch, "MAX_PAGE_BYTES", 100)
-    monkeypatch.setattr(kv_watch, "MAX_PAST_KEYS", 9)
+    monkeypatch.setattr(kv_watch, "MAX_SCANNED_KEYS", 9)
     draws = random.Random(seed)
     store = Store()
     truth: list[tuple[int, str, bytes, bytes]] = []

@@ -13,7 +13,7 @@ from typing import Any
 from zraft.errors import ControlError
 from zraft.inputs.units import format_size
 
-MAX_VALUE_CHARACTERS = 8 << 20  # a value of 1 MiB, with every byte escaped in six characters
+MAX_VALUE_CHARACTERS = 10 << 20  # the largest value, with every byte escaped in six characters
 
 _LOOKAHEAD = 64  # more than the rest of a number, or the first name of an object
 _NOT_BLANK = re.compile(r"[^ \t\n\r]")

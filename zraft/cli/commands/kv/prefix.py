@@ -157,7 +157,7 @@ def count(
 
 
 def delete_prefix(run: Run, prefix: str, at: str | None, *, yes: bool) -> int:
-    """Delete all keys with a prefix, in as many transactions as that takes."""
+    """Delete all keys with a prefix, in one transaction; below level 5, in several."""
     if not prefix and not yes:  # most often a shell variable that was not set
         question = f'Delete every key of cluster "{run.cluster}"'
         confirm(run, question, flag="--yes", again="zraft kv delete --prefix ''")

@@ -26,7 +26,7 @@ from zraft.inputs.files import STDIN, name_of, read_text
 from zraft.machine.kv.commands import MAX_DELETED_KEYS, Operation, Range, RangeFlag, Take, Txn
 from zraft.machine.kv.results import KeyValue, RangeResult, Response, TxnResult
 
-MAX_TEXT_BYTES = 8 << 20  # a request of 1 MiB with every byte as an escape, in UTF-16
+MAX_TEXT_BYTES = 13 << 20  # the largest request with every byte as an escape, in UTF-16
 
 verbs = verb_group()
 
@@ -104,8 +104,8 @@ def txn(
     run.out.result(document, human)
     if document["more"]:
         run.out.warning(
-            "more keys are left: one transaction deletes at most "
-            f"{MAX_DELETED_KEYS:,}; zraft kv delete --prefix deletes all"
+            f"more keys are left: one transaction deletes at most {MAX_DELETED_KEYS:,} until all "
+            "members run zraft 0.5.0; zraft kv delete --prefix deletes all"
         )
     for warning in warnings:
         run.out.warning(warning)

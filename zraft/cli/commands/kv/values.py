@@ -19,8 +19,8 @@ if TYPE_CHECKING:
     from zraft.protocol.client import Answer
 
 ENCODINGS = ("utf8", "base64", "hex", "raw")
-MAX_VALUE_BYTES = 1 << 20
-MAX_ENCODED_BYTES = 8 << 20  # hex with spaces, saved as UTF-16, takes six bytes for one
+MAX_VALUE_BYTES = 1600 << 10  # the largest request
+MAX_ENCODED_BYTES = 10 << 20  # hex with spaces, saved as UTF-16, takes six bytes for one
 MAX_EXCERPT = 200
 
 _LEASE_ID = re.compile(r"(?:0[xX])?0*([0-9a-fA-F]{1,16})")

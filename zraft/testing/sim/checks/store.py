@@ -2,6 +2,7 @@
 
     expiry     every lease that is due expires on every healed node, also under a leader that
                lost entries of its own and leads again
+    bulk       a delete of thousands of keys, which takes several turns, has one revision
     quota      a store that was full takes writes once it is emptied, and one key never fills it
     memory     no follower holds more than the leader
 
@@ -16,16 +17,21 @@ from collections.abc import Callable, Sequence
 
 from zraft.core.model import Role
 from zraft.machine.kv.commands import (
+    MAX_OPERATIONS,
+    DeleteAll,
     DeleteRange,
     Set,
     Txn,
+    encode_grant,
     encode_put,
     encode_revoke,
     encode_set,
     encode_txn,
+    prefix_end,
 )
+from zraft.machine.kv.history import MAX_CHANGES, MOD
 from zraft.machine.kv.leases import Leases
-from zraft.machine.kv.results import FULL, decode_txn_result
+from zraft.machine.kv.results import FULL, decode_lease_result, decode_txn_result
 from zraft.machine.kv.store import KV
 from zraft.machine.replica import Replica
 from zraft.node.server.server import Server
@@ -40,6 +46,7 @@ MAX_BYTES = 4096
 VALUE = bytes(1000)
 FILLS = 5  # keys of that size, of which the last cannot fit
 OVERWRITES = 12  # their history, or their leases, would not fit either
+BULK_KEYS = MAX_CHANGES + 1
 HOUR_MS = 3_600_000
 
 
@@ -105,6 +112,25 @@ class StoreChecks:
             return all(table[one].ends_ms > due_ms for table in tables for one in table.after(0))
 
         self._wait("the expiry of all due leases", have_expired)
+
+    def check_bulk_delete(self, *, by_lease: bool) -> None:
+        """Delete more keys than a history block holds; that must take one revision everywhere."""
+        granted = self._accept("a lease", encode_grant(HOUR_MS))
+        lease = decode_lease_result(granted).lease
+        keys = [b"bulk/%05d" % number for number in range(BULK_KEYS)]
+        for start in range(0, BULK_KEYS, MAX_OPERATIONS):
+            puts = [Set(key, b"", lease) for key in keys[start : start + MAX_OPERATIONS]]
+            self._accept("keys to delete", encode_txn(Txn([], puts)))
+        start_key, end_key = b"bulk/", prefix_end(b"bulk/")
+        delete = encode_txn(Txn([], [DeleteAll(start_key, end_key)]))
+        self._write(encode_revoke(lease) if by_lease else delete)  # a retry may find nothing left
+        self._await_one_index()
+        for server in self._servers:
+            me, store = server.raft.state.me, _store(server.replica)
+            revisions = {(store._keys.latest(key) or (0, 0, 0))[MOD] for key in keys}
+            if store._keys.count(start_key, end_key) or len(revisions - {0}) > 1:
+                raise Violation(f"{me} did not delete {BULK_KEYS} keys at one revision")
+        self._world.scene.reach("bulk_delete")
 
     def check_quota(self) -> None:
         """Lower the quota, fill the store, and empty it as the error advises."""
