@@ -56,6 +56,7 @@ CATCH_ALL = {
     "zraft/node/__main__.py": "the top of the node's loop, before and after it runs",
     "supervisor/zraft_supervisor/supervisor.py": "the top of the supervisor's loop",
     "supervisor/zraft_supervisor/__main__.py": "the same, before and after it runs",
+    "zraft/etcd/app.py": "the top of each call of the gateway: its client must get a status",
     "zraft/machine/load.py": "a user's module may raise anything; it becomes a ConfigError",
     "zraft/machine/apply.py": "a machine's exception is a replicated result, never a crash",
     "zraft/machine/objects/machine.py": "what a method raises is its result",
@@ -327,7 +328,7 @@ def test_development_extra_and_group_are_the_same(project: dict[str, dict[str, o
     extras = project["project"]["optional-dependencies"]
     assert isinstance(extras, dict)
     assert extras["dev"] == project["dependency-groups"]["dev"]
-    assert {*extras["web"], *extras["dask"]} < set(extras["dev"])
+    assert {*extras["web"], *extras["dask"], *extras["etcd"]} < set(extras["dev"])
 
 
 def test_every_module_has_its_layer(project: dict[str, dict[str, object]]) -> None:

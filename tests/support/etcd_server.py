@@ -104,6 +104,7 @@ class Etcd:
     """A connection."""
 
     def __init__(self, port: int) -> None:
+        self.url = f"http://127.0.0.1:{port}"
         self._port = port
         self._connection = HTTPConnection("127.0.0.1", port, timeout=60)
 

@@ -1,0 +1,91 @@
+"""What clients of a gateway see while leaders die and nodes are cut off."""
+
+import pytest
+
+from tests.etcd.gateways import etcd_cluster
+from tests.etcd.grpc_client import GrpcClient, StatusError
+from zraft.etcd.messages import pb
+
+pytestmark = pytest.mark.cluster
+
+NO_LEADER = (14, "etcdserver: no leader")
+TIMED_OUT = (14, "etcdserver: request timed out")
+
+
+@pytest.fixture
+def three():
+    with etcd_cluster(3) as running:
+        yield running
+
+
+def follower_of(cluster):
+    leader = cluster.leader()
+    return next(name for name in cluster.names if name != leader)
+
+
+def test_writes_across_the_death_of_the_leader_succeed_and_apply_once(three):
+    cluster, urls = three
+    with GrpcClient(urls[follower_of(cluster)]) as client:
+        put = pb.PutRequest(key=b"k")
+        client.call(put)
+        writes = [client.begin(put) for _ in range(100)]
+        cluster.cluster.act("kill", [cluster.leader()])
+        writes += [client.begin(put) for _ in range(100)]
+        assert len({write.result().header.revision for write in writes}) == 200
+        assert client.call(pb.RangeRequest(key=b"k")).kvs[0].version == 201
+
+
+def test_a_serializable_read_sees_what_the_same_port_has_acknowledged(three):
+    cluster, urls = three
+    with GrpcClient(urls[follower_of(cluster)]) as client:
+        for _ in range(300):
+            revision = client.call(pb.PutRequest(key=b"k")).header.revision
+            read = client.call(pb.RangeRequest(key=b"k", serializable=True))
+            assert read.kvs[0].mod_revision == revision
+
+
+def test_cancelled_writes_do_not_hold_back_later_ones(three):
+    _, urls = three
+    with GrpcClient(urls["n1"]) as client:
+        for _ in range(200):
+            client.begin(pb.PutRequest(key=b"k")).cancel()
+        assert client.call(pb.PutRequest(key=b"k")).header.revision > 1
+
+
+def test_an_isolated_node_says_no_leader_and_its_watches_continue_afterwards(three):
+    cluster, urls = three
+    isolated, leader = follower_of(cluster), cluster.leader()
+    with GrpcClient(urls[isolated]) as client, GrpcClient(urls[leader]) as other:
+        client.call(pb.PutRequest(key=b"k", value=b"old"))
+        client.call(pb.RangeRequest(key=b"k"))
+        patient, strict = client.watch(), client.watch(hasleader="true")
+        for stream in (patient, strict):
+            stream.send(pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"k")))
+            assert stream.receive().created
+        cluster.cluster.faults.isolate([isolated])
+        with pytest.raises(StatusError) as ended:
+            strict.receive()
+        assert ended.value.args == NO_LEADER
+        for request in (pb.PutRequest(key=b"k", value=b"refused"), pb.RangeRequest(key=b"k")):
+            with pytest.raises(StatusError) as refused:
+                client.call(request, grpc_timeout="2S")
+            assert refused.value.args == NO_LEADER
+        other.call(pb.PutRequest(key=b"k", value=b"new"))
+        assert client.call(pb.RangeRequest(key=b"k", serializable=True)).kvs[0].value == b"old"
+        cluster.cluster.faults.heal()
+        assert [event.kv.value for event in patient.receive().events] == [b"new"]
+
+
+def test_a_write_that_may_still_commit_is_reported_as_timed_out(three):
+    cluster, urls = three
+    leader = cluster.leader()
+    with GrpcClient(urls[leader]) as client:
+        client.call(pb.PutRequest(key=b"k"))
+        followers = [name for name in cluster.names if name != leader]
+        before = cluster.status(leader).last_index
+        cluster.cluster.act("pause", followers)
+        with pytest.raises(StatusError) as failed:
+            client.call(pb.PutRequest(key=b"k", value=b"maybe"), grpc_timeout="2S")
+        is_in_log = cluster.status(leader).last_index > before  # unless it stepped down first
+        assert failed.value.args == (TIMED_OUT if is_in_log else NO_LEADER)
+        cluster.cluster.act("resume", followers)

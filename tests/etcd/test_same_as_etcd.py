@@ -1,0 +1,191 @@
+"""Random requests go to a real etcd and to a gateway. Every answer and event must be the same."""
+
+import os
+import random
+
+import pytest
+
+from tests.etcd.gateways import etcd_cluster
+from tests.etcd.grpc_client import GrpcClient, StatusError
+from tests.support.etcd_server import etcd
+from zraft.etcd.messages import SortOrder, SortTarget, pb
+
+pytestmark = [pytest.mark.cluster, pytest.mark.needs("etcd")]
+
+SEEDS = range(int(os.environ.get("ZRAFT_ETCD_SEEDS", "2")))
+KEYS = [b"a", b"a\0", b"ab", b"b", b"b/1", b"b/2", b"b/3", b"c", b"\xff", b"\xff\xff"]
+LEASES = [1, 2, -3]
+MARKER = b"b/end"
+
+
+class Requests:
+    """Makes requests, some of them invalid. Large values make answers longer than a page."""
+
+    def __init__(self, seed):
+        self.random = random.Random(seed)
+        self.revision = 1
+
+    def chance(self, share):
+        return self.random.random() < share
+
+    def key(self):
+        return b"" if self.chance(0.01) else self.random.choice(KEYS)
+
+    def bounds(self):
+        end = self.random.choice([b"", b"", b"\0", b"\0", b"b0", self.key()])
+        return {"key": b"\0" if self.chance(0.2) else self.key(), "range_end": end}
+
+    def value(self):
+        return self.random.choice([b"", b"1", b"2", b"3"]) * (300_000 if self.chance(0.3) else 1)
+
+    def some_revision(self):
+        return self.revision + self.random.randint(-12, 1)
+
+    def lease(self):
+        return self.random.choice(LEASES) if self.chance(0.25) else 0
+
+    def range(self):
+        request = pb.RangeRequest(**self.bounds(), limit=self.random.choice([0, 0, -1, 1, 2, 5]))
+        request.keys_only, request.count_only = self.chance(0.2), self.chance(0.1)
+        if self.chance(0.4):  # with an order: without one, etcd applies the limit before it sorts
+            request.sort_target = self.random.choice([*SortTarget])
+            request.sort_order = self.random.choice([SortOrder.ASCEND, SortOrder.DESCEND])
+        for bound in ("min_mod", "max_mod", "min_create", "max_create"):
+            if self.chance(0.08):
+                setattr(request, f"{bound}_revision", self.some_revision())
+        return request
+
+    def old_range(self):
+        request = self.range()
+        request.revision = self.some_revision()
+        return request
+
+    def put(self):
+        request = pb.PutRequest(key=self.key(), value=self.value(), lease=self.lease())
+        request.prev_kv = self.chance(0.4)
+        request.ignore_value, request.ignore_lease = self.chance(0.08), self.chance(0.08)
+        if request.ignore_value and self.chance(0.8):
+            request.value = b""
+        return request
+
+    def delete(self):
+        bounds = self.bounds() if self.chance(0.3) else {"key": self.key()}
+        return pb.DeleteRangeRequest(**bounds, prev_kv=self.chance(0.6))
+
+    def compare(self):
+        bounds = self.bounds() if self.chance(0.2) else {"key": self.key()}
+        target = self.random.randrange(5)
+        field = ["version", "create_revision", "mod_revision", "value", "lease"][target]
+        number = self.random.choice([-1, 0, 0, 1, 2, self.some_revision()])
+        result = self.random.choice([0, 3] if field == "lease" else [0, 1, 2, 3])
+        operand = self.random.choice([b"", b"1", b"2"]) if field == "value" else number
+        return pb.Compare(**bounds, target=target, result=result, **{field: operand})
+
+    def operation(self, depth):
+        kind = self.random.choice(["range", "range", "put", "put", "delete_range", "txn"])
+        if kind == "txn" and depth == 0:
+            return pb.RequestOp(request_txn=self.txn(1))
+        if kind == "put":
+            return pb.RequestOp(request_put=self.put())
+        if kind == "delete_range":
+            return pb.RequestOp(request_delete_range=self.delete())
+        is_old = depth == 0 and self.chance(0.1)
+        return pb.RequestOp(request_range=self.old_range() if is_old else self.range())
+
+    def txn(self, depth=0):
+        request = pb.TxnRequest(compare=[self.compare() for _ in range(self.random.randrange(3))])
+        for branch in (request.success, request.failure):
+            branch.extend(self.operation(depth) for _ in range(self.random.randrange(4 - depth)))
+        return request
+
+    def next(self):
+        lease = self.random.choice(LEASES)
+        makers = {
+            self.put: 30,
+            self.txn: 25,
+            self.range: 12,
+            self.old_range: 12,
+            self.delete: 5,
+            lambda: pb.LeaseGrantRequest(ID=lease, TTL=3600): 4,
+            lambda: pb.LeaseRevokeRequest(ID=lease): 1,
+            lambda: pb.LeaseKeepAliveRequest(ID=lease): 1,
+            lambda: pb.LeaseTimeToLiveRequest(ID=lease, keys=self.chance(0.7)): 2,
+            pb.LeaseLeasesRequest: 1,
+            lambda: pb.CompactionRequest(revision=max(1, self.some_revision())): 1,
+        }
+        return self.random.choices([*makers], [*makers.values()])[0]()
+
+
+def outcome(client, request):
+    """Return a response without what must differ between two servers, or the error."""
+    try:
+        response = client.call(request)
+    except StatusError as error:
+        return error.args
+    revision = response.header.revision
+    response.header.Clear()
+    response.header.revision = revision
+    if isinstance(response, pb.LeaseTimeToLiveResponse):
+        response.TTL = min(response.TTL, 1)
+        response.keys.sort()
+    if isinstance(response, pb.LeaseLeasesResponse):
+        response.leases.sort(key=lambda lease: lease.ID)
+    return response
+
+
+def is_nested(request):
+    branches = [*getattr(request, "success", ()), *getattr(request, "failure", ())]
+    return any(operation.HasField("request_txn") for operation in branches)
+
+
+def short(message):
+    return "\n".join(line[:80] for line in str(message).splitlines())
+
+
+def events_until_marker(client, watch):
+    """Put the marker, and return all events of a watch up to it."""
+    client.call(pb.PutRequest(key=MARKER))
+    events = []
+    while not events or events[-1].kv.key != MARKER or events[-1].type:
+        response = watch.receive()
+        assert not response.canceled
+        assert not events or events[-1].kv.mod_revision < response.events[0].kv.mod_revision
+        events += response.events
+    return events
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_answers_and_events_are_those_of_etcd(seed):
+    requests, seen = Requests(seed), set()
+    with (
+        etcd() as real,
+        etcd_cluster() as (_, urls),
+        GrpcClient(real.url) as theirs,
+        GrpcClient(urls["n1"]) as ours,
+    ):
+        watches = [(client, client.watch()) for client in (theirs, ours)]
+        for _, watch in watches:
+            create = pb.WatchCreateRequest(key=b"ab", range_end=b"\0", prev_kv=True)
+            watch.send(pb.WatchRequest(create_request=create))
+            assert watch.receive().created
+        for step in range(500):
+            request = requests.next()
+            if isinstance(request, pb.CompactionRequest) or step % 20 == 0:
+                expected, found = (events_until_marker(*pair) for pair in watches)
+                is_same = found == expected
+                assert is_same, f"{short(found)}\ninstead of\n{short(expected)}"
+            found = outcome(ours, request)
+            if is_nested(request) and found == (
+                3,
+                "etcdserver: duplicate key given in txn request",
+            ):
+                continue  # etcd overlooks some of these
+            expected = outcome(theirs, request)
+            is_same = found == expected
+            assert is_same, f"{short(request)}\ngave\n{short(found)}\ninstead of\n{short(expected)}"
+            if isinstance(found, tuple):
+                seen.add(found[1])
+            else:
+                requests.revision = found.header.revision
+    assert requests.revision > 100
+    assert len(seen) >= 6, "too few kinds of errors were compared"

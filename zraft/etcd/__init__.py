@@ -1,0 +1,19 @@
+"""The etcd gateway: one process beside each node, which serves etcd's v3 API from zraft's store.
+
+It is a client of its own node, and no node imports it or waits for it.
+
+    __main__    the command line
+    process     builds the parts of a gateway, and serves
+    http/       HTTP/2 and HTTP/1.1 on one port
+    app         routes a request to its method, and turns failures into a status
+    grpc        gRPC's framing
+    json_api    the JSON form of the API
+    methods     the table of methods
+    services/   what the methods do
+    backend     reads and writes through the node
+    monitor     the node's status, from its control socket
+    call        a call as the services see it
+    messages    etcd's protobuf messages
+    errors      etcd's errors
+    limits      the limits, and the memory budget
+"""

@@ -1,0 +1,165 @@
+"""The store as the services use it: reads and writes through the gateway's own node.
+
+Every write goes through a session, so the client library repeats it across a change of leader, and
+it is applied once.
+
+A port never goes back in time. A follower passes on the leader's reply before it has applied the
+write itself, so a local read may be older than a revision that this port has reported. Such a read
+is repeated as a linearizable one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Callable
+from typing import Protocol, TypeVar
+
+from zraft import clock
+from zraft.client.aio.client import AsyncClient
+from zraft.client.nodes import WATCH_MS
+from zraft.client.results import CallResult
+from zraft.errors import ZraftError
+from zraft.etcd.call import REQUEST_TIMEOUT_MS, Call
+from zraft.etcd.errors import FUTURE_REVISION, NO_LEADER, NOT_CAPABLE, RpcError, translate
+from zraft.etcd.messages import Message
+from zraft.etcd.monitor import LEADERLESS_MS, NodeMonitor
+from zraft.machine.kv.commands import Watch, encode_watch
+from zraft.machine.kv.results import ChangesResult, decode_changes_result
+from zraft.protocol.client import Consistency
+
+LEVEL = 5  # of the store: the first with etcd's request size and atomic deletes
+LEVEL_WAIT_MS = 2_000  # a new cluster raises its level just after its first election
+LEVEL_POLL_S = 0.02
+
+
+class Revisioned(Protocol):
+    """Any result of the store."""
+
+    @property
+    def revision(self) -> int:
+        """The store's revision when it made the result."""
+        ...
+
+
+Result = TypeVar("Result", bound=Revisioned)
+
+_CURRENT_REVISION = encode_watch(Watch(b"\0", None, 0))
+
+
+class Backend:
+    """Sends commands and queries to the node, and raises etcd's errors for zraft's."""
+
+    def __init__(
+        self, client: AsyncClient, monitor: NodeMonitor, *, cluster_id: int, member_id: int
+    ) -> None:
+        """`client` must know only the node that `monitor` polls."""
+        self.monitor = monitor
+        self.cluster_id = cluster_id
+        self.member_id = member_id
+        self.revision = 0
+        """The highest revision that the node has reported."""
+        self._client = client
+
+    def stamp(self, response: Message, revision: int) -> Message:
+        """Fill in the header of a response, and return the response."""
+        header = response.header
+        header.cluster_id, header.member_id = self.cluster_id, self.member_id
+        header.revision, header.raft_term = revision, self.monitor.term
+        return response
+
+    async def require_level(self, call: Call) -> None:
+        """Raise RpcError unless the store has the level that etcd's guarantees need."""
+        if self.monitor.level >= LEVEL:
+            return
+        ends_ms = clock.now_ms() + min(LEVEL_WAIT_MS, int(call.timeout_s * 1000))
+        while (status := await self.monitor.status()).level < LEVEL:
+            if clock.now_ms() >= ends_ms:
+                raise RpcError(*(NO_LEADER if status.leader is None else NOT_CAPABLE))
+            await asyncio.sleep(LEVEL_POLL_S)
+
+    async def write(
+        self,
+        call: Call,
+        command: bytes,
+        decode: Callable[[bytes], Result],
+        *,
+        is_idempotent: bool = False,
+    ) -> Result:
+        """Apply a command once, and return its result. An idempotent one needs no session."""
+        sender = self._client.idempotent() if is_idempotent else self._client.once()
+        try:
+            answer = await sender.call(command, Consistency.WRITE, timeout=call.timeout_s)
+            return self._take(answer, decode)
+        except ZraftError as error:
+            raise translate(error) from error
+
+    async def read(
+        self,
+        call: Call,
+        query: bytes,
+        decode: Callable[[bytes], Result],
+        *,
+        serializable: bool = False,
+    ) -> Result:
+        """Answer a query: linearizably, or from the node's own state, also without a leader."""
+        if not serializable:
+            return await self._query(query, decode, Consistency.LINEARIZABLE, call.timeout_s)
+        reported = self.revision
+        try:
+            local = await self.read_local(call, query, decode)
+        except RpcError as error:
+            if error.status != FUTURE_REVISION or self.monitor.leader_lost.is_set():
+                raise
+            return await self.read(call, query, decode)
+        if local.revision >= reported or self.monitor.leader_lost.is_set():
+            return local
+        timeout_s = min(call.timeout_s / 2, LEADERLESS_MS / 1000)
+        try:
+            return await self._query(query, decode, Consistency.LINEARIZABLE, timeout_s)
+        except RpcError as error:
+            if error.status != NO_LEADER:
+                raise
+            return local
+
+    async def read_local(
+        self, call: Call, query: bytes, decode: Callable[[bytes], Result]
+    ) -> Result:
+        """Answer a query from what the node has applied, however old that is."""
+        return await self._query(query, decode, Consistency.STALE, call.timeout_s)
+
+    async def current_revision(self, call: Call, *, serializable: bool = True) -> int:
+        """Return the store's revision."""
+        query, decode = _CURRENT_REVISION, decode_changes_result
+        return (await self.read(call, query, decode, serializable=serializable)).revision
+
+    async def subscribe(self, watch: Watch) -> AsyncGenerator[ChangesResult]:
+        """Yield the changes after a position, for a short while; then subscribe again."""
+        answers = self._client.subscribe(
+            encode_watch(watch), wait_ms=WATCH_MS, timeout=REQUEST_TIMEOUT_MS / 1000
+        )
+        try:
+            async for answer in answers:
+                yield self._take(answer, decode_changes_result)
+        except ZraftError as error:
+            raise translate(error) from error
+        finally:
+            await answers.aclose()  # type: ignore[attr-defined]  # it is a generator
+
+    async def _query(
+        self,
+        query: bytes,
+        decode: Callable[[bytes], Result],
+        consistency: Consistency,
+        timeout_s: float,
+    ) -> Result:
+        try:
+            answer = await self._client.call(query, consistency, timeout=timeout_s)
+            return self._take(answer, decode)
+        except ZraftError as error:
+            raise translate(error) from error
+
+    def _take(self, answer: CallResult, decode: Callable[[bytes], Result]) -> Result:
+        result = decode(answer.body)
+        self.revision = max(self.revision, result.revision)
+        self.monitor.term = max(self.monitor.term, answer.term)
+        return result

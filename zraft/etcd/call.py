@@ -1,0 +1,86 @@
+"""One call of etcd's API as the services see it, whether it came as gRPC or as JSON."""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+from zraft import clock
+from zraft.etcd.errors import TOO_MANY_REQUESTS, RpcError
+from zraft.etcd.limits import MemoryBudget
+from zraft.etcd.messages import Message
+
+REQUEST_TIMEOUT_MS = 7_000  # etcd's own, with its default timing
+MARGIN_MS = 200  # our error must reach the client before its own deadline does
+
+
+class Call:
+    """A call's deadline and metadata, and the memory that it holds."""
+
+    __slots__ = ("_budget", "_deadline_ms", "_held_bytes", "requires_leader")
+
+    def __init__(
+        self, budget: MemoryBudget, *, timeout_ms: int | None = None, requires_leader: bool = False
+    ) -> None:
+        """`timeout_ms` is the client's, for the whole call. None: it waits indefinitely."""
+        self.requires_leader = requires_leader
+        self._budget = budget
+        self._held_bytes = 0
+        self._deadline_ms: int | None = None
+        if timeout_ms is not None:
+            self._deadline_ms = clock.now_ms() + timeout_ms - min(MARGIN_MS, timeout_ms // 10)
+
+    def fork(self) -> Call:
+        """Return a call with this one's deadline, whose memory is released separately."""
+        child = Call(self._budget, requires_leader=self.requires_leader)
+        child._deadline_ms = self._deadline_ms
+        return child
+
+    @property
+    def timeout_s(self) -> float:
+        """How long the next request to the node may take."""
+        if self._deadline_ms is None:
+            return REQUEST_TIMEOUT_MS / 1000
+        return max(1, min(REQUEST_TIMEOUT_MS, self._deadline_ms - clock.now_ms())) / 1000
+
+    @property
+    def holds_half_of_budget(self) -> bool:
+        """Whether waiting for other calls to release memory is of little use to this one."""
+        return 2 * self._held_bytes >= self._budget.limit_bytes
+
+    def require_room(self, size_bytes: int) -> None:
+        """Raise RpcError unless the gateway has that much memory left."""
+        if not self._budget.has_room(size_bytes):
+            raise RpcError(*TOO_MANY_REQUESTS)
+
+    def reserve(self, size_bytes: int) -> None:
+        """Count memory until `release`; RpcError if the gateway has too little left."""
+        self.require_room(size_bytes)
+        self._budget.used_bytes += size_bytes
+        self._held_bytes += size_bytes
+
+    def release(self, size_bytes: int | None = None) -> None:
+        """Return reserved memory to the budget; by default, all of it."""
+        size_bytes = self._held_bytes if size_bytes is None else size_bytes
+        self._budget.used_bytes -= size_bytes
+        self._held_bytes -= size_bytes
+
+
+class Stream(Protocol):
+    """The messages of a call, in both directions."""
+
+    async def receive(self) -> Message | None:
+        """Return the next request, or None after the last one; RpcError if it is malformed."""
+        ...
+
+    def send(self, response: Message) -> None:
+        """Queue a response. It leaves whole, even if the sending task is cancelled."""
+        ...
+
+    @property
+    def is_congested(self) -> bool:
+        """Whether the client has to read before more responses should be made."""
+        ...
+
+    async def drain(self) -> None:
+        """Wait until the stream is not congested."""
+        ...

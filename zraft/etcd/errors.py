@@ -1,0 +1,124 @@
+"""etcd's errors, and which of them stands for each of zraft's.
+
+Clients compare both the code and the text, so neither may change. An outcome that is not certain is
+always `request timed out`, never a refusal.
+"""
+
+from __future__ import annotations
+
+from enum import IntEnum
+
+from zraft.errors import (
+    Busy,
+    Compacted,
+    Full,
+    InvalidCommand,
+    TooLargeError,
+    Unavailable,
+    Unsupported,
+    Withdrawn,
+    ZraftError,
+)
+from zraft.machine.kv import refusals
+
+
+class Code(IntEnum):
+    """gRPC's status codes, as far as the gateway uses them."""
+
+    UNKNOWN = 2
+    INVALID_ARGUMENT = 3
+    DEADLINE_EXCEEDED = 4
+    NOT_FOUND = 5
+    PERMISSION_DENIED = 7
+    RESOURCE_EXHAUSTED = 8
+    FAILED_PRECONDITION = 9
+    OUT_OF_RANGE = 11
+    UNIMPLEMENTED = 12
+    INTERNAL = 13
+    UNAVAILABLE = 14
+    UNAUTHENTICATED = 16
+
+
+Status = tuple[Code, str]
+
+
+class RpcError(Exception):
+    """Ends a call with a status: `RpcError(*NO_LEADER)`."""
+
+    def __init__(self, code: Code, message: str) -> None:
+        super().__init__(message)
+        self.code = code
+        self.message = message
+
+    @property
+    def status(self) -> Status:
+        """The code and the text, to compare with the constants of this module."""
+        return self.code, self.message
+
+
+class CompactedError(RpcError):
+    """A revision is older than the history. `oldest` is the first one that is not."""
+
+    def __init__(self, oldest: int) -> None:
+        super().__init__(*COMPACTED)
+        self.oldest = oldest
+
+
+TIMED_OUT = Code.UNAVAILABLE, "etcdserver: request timed out"
+NO_LEADER = Code.UNAVAILABLE, "etcdserver: no leader"
+NOT_CAPABLE = Code.UNAVAILABLE, "etcdserver: not capable"
+TOO_MANY_REQUESTS = Code.RESOURCE_EXHAUSTED, "etcdserver: too many requests"
+NO_SPACE = Code.RESOURCE_EXHAUSTED, "etcdserver: mvcc: database space exceeded"
+COMPACTED = Code.OUT_OF_RANGE, "etcdserver: mvcc: required revision has been compacted"
+FUTURE_REVISION = Code.OUT_OF_RANGE, "etcdserver: mvcc: required revision is a future revision"
+LEASE_NOT_FOUND = Code.NOT_FOUND, "etcdserver: requested lease not found"
+LEASE_EXISTS = Code.FAILED_PRECONDITION, "etcdserver: lease already exists"
+LEASE_TTL_TOO_LARGE = Code.OUT_OF_RANGE, "etcdserver: too large lease TTL"
+EMPTY_KEY = Code.INVALID_ARGUMENT, "etcdserver: key is not provided"
+KEY_NOT_FOUND = Code.INVALID_ARGUMENT, "etcdserver: key not found"
+VALUE_PROVIDED = Code.INVALID_ARGUMENT, "etcdserver: value is provided"
+LEASE_PROVIDED = Code.INVALID_ARGUMENT, "etcdserver: lease is provided"
+TOO_LARGE = Code.INVALID_ARGUMENT, "etcdserver: request is too large"
+INVALID_SORT = Code.INVALID_ARGUMENT, "etcdserver: invalid sort option"
+DUPLICATE_KEY = Code.INVALID_ARGUMENT, "etcdserver: duplicate key given in txn request"
+TOO_MANY_OPERATIONS = Code.INVALID_ARGUMENT, "etcdserver: too many operations in txn request"
+
+_BY_REFUSAL = {
+    refusals.KEY_NOT_FOUND: KEY_NOT_FOUND,
+    refusals.LEASE_NOT_FOUND: LEASE_NOT_FOUND,
+    refusals.LEASE_EXISTS: LEASE_EXISTS,
+    refusals.DUPLICATE_KEY: DUPLICATE_KEY,
+    refusals.COMPACT_FUTURE: FUTURE_REVISION,
+    refusals.COMPACT_COMPACTED: COMPACTED,
+    refusals.IN_THE_FUTURE: FUTURE_REVISION,
+    refusals.TOO_LARGE: TOO_LARGE,
+    refusals.GETS_TOO_LARGE: TOO_LARGE,
+    refusals.TOO_DEEP: TOO_MANY_OPERATIONS,
+    refusals.TOO_MANY_OPERATIONS: TOO_MANY_OPERATIONS,
+    refusals.UNKNOWN_OPERATION: NOT_CAPABLE,
+    refusals.UNKNOWN_COMMAND: NOT_CAPABLE,
+    refusals.NO_HISTORY: NOT_CAPABLE,
+}
+_BY_TYPE: dict[type[ZraftError], Status] = {
+    Full: NO_SPACE,
+    Busy: TOO_MANY_REQUESTS,
+    TooLargeError: TOO_LARGE,
+    Unsupported: NOT_CAPABLE,
+    Unavailable: NO_LEADER,
+    Withdrawn: NO_LEADER,
+}
+
+
+def translate(error: ZraftError) -> RpcError:
+    """Return etcd's error for one of zraft's."""
+    if isinstance(error, Compacted):
+        return CompactedError(error.oldest)
+    for kind, status in _BY_TYPE.items():
+        if isinstance(error, kind):
+            return RpcError(*status)
+    if not isinstance(error, InvalidCommand):
+        return RpcError(*TIMED_OUT)
+    for refusal, status in _BY_REFUSAL.items():
+        if refusal in error.why:
+            return RpcError(*status)
+    return RpcError(Code.INVALID_ARGUMENT, f"zraft: {error.why}")  # a limit that etcd lacks

@@ -1,0 +1,113 @@
+"""The API's methods: their names in gRPC and JSON, their handlers, and who may call them."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from enum import IntEnum
+from typing import NamedTuple
+
+from zraft.etcd.backend import Backend
+from zraft.etcd.call import Call, Stream
+from zraft.etcd.errors import Code, RpcError
+from zraft.etcd.limits import Limits
+from zraft.etcd.messages import Message, pb
+from zraft.etcd.services.kv import KvService
+from zraft.etcd.services.leases import LeaseService
+from zraft.etcd.services.watch import WatchService
+
+
+class Access(IntEnum):
+    """What a method needs, from the least to the most."""
+
+    PUBLIC = 0
+    READ = 1
+    WRITE = 2
+    ADMIN = 3
+
+
+class Method(NamedTuple):
+    """One method. It has either a `unary` or a `streaming` handler."""
+
+    name: str
+    """As in gRPC's path: `package.Service/Method`."""
+    routes: str
+    """Its JSON paths below /v3/, separated by spaces."""
+    request_type: Message
+    access: Access
+    unary: Callable[[Call, Message], Awaitable[Message]] | None = None
+    streaming: Callable[[Call, Stream], Awaitable[None]] | None = None
+    uses_store: bool = True
+
+
+def make_methods(backend: Backend, limits: Limits) -> list[Method]:
+    """Return every method that the gateway implements."""
+    kv, leases = KvService(backend), LeaseService(backend)
+    watches = WatchService(backend, limits.watches)
+    read, write = Access.READ, Access.WRITE
+    return [
+        Method("etcdserverpb.KV/Range", "kv/range", pb.RangeRequest, read, kv.range),
+        Method("etcdserverpb.KV/Put", "kv/put", pb.PutRequest, write, kv.put),
+        Method(
+            "etcdserverpb.KV/DeleteRange",
+            "kv/deleterange",
+            pb.DeleteRangeRequest,
+            write,
+            kv.delete_range,
+        ),
+        Method("etcdserverpb.KV/Txn", "kv/txn", pb.TxnRequest, write, kv.txn),
+        Method("etcdserverpb.KV/Compact", "kv/compaction", pb.CompactionRequest, write, kv.compact),
+        Method("etcdserverpb.Watch/Watch", "watch", pb.WatchRequest, read, streaming=watches.watch),
+        Method(
+            "etcdserverpb.Lease/LeaseGrant",
+            "lease/grant",
+            pb.LeaseGrantRequest,
+            write,
+            leases.grant,
+        ),
+        Method(
+            "etcdserverpb.Lease/LeaseRevoke",
+            "lease/revoke kv/lease/revoke",
+            pb.LeaseRevokeRequest,
+            write,
+            leases.revoke,
+        ),
+        Method(
+            "etcdserverpb.Lease/LeaseKeepAlive",
+            "lease/keepalive",
+            pb.LeaseKeepAliveRequest,
+            write,
+            streaming=leases.keep_alive,
+        ),
+        Method(
+            "etcdserverpb.Lease/LeaseTimeToLive",
+            "lease/timetolive kv/lease/timetolive",
+            pb.LeaseTimeToLiveRequest,
+            read,
+            leases.time_to_live,
+        ),
+        Method(
+            "etcdserverpb.Lease/LeaseLeases",
+            "lease/leases kv/lease/leases",
+            pb.LeaseLeasesRequest,
+            read,
+            leases.leases,
+        ),
+    ]
+
+
+_INSTEAD = {
+    "snapshot": "zraft backup save",
+    "memberadd": "zraft node add",
+    "memberremove": "zraft node remove",
+    "memberpromote": "zraft node promote",
+    "memberupdate": "zraft node replace",
+    "downgrade": "zraft backup restore, with a backup from before the upgrade",
+    "auth": "zraft key add, zraft key list and zraft key revoke",
+}
+
+
+def unimplemented(path: str) -> RpcError:
+    """Return the error for a method that the gateway lacks, by its gRPC or JSON path."""
+    word = path.lower().replace("/", "")
+    command = next((text for name, text in _INSTEAD.items() if name in word), "zraft --help")
+    return RpcError(Code.UNIMPLEMENTED, f"zraft does not implement {path[:200]}: use {command}")

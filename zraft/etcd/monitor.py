@@ -1,0 +1,95 @@
+"""The gateway's connection to its node's control socket: status, leader and admin requests."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import NoReturn, TypeVar
+
+import msgspec
+import zmq
+import zmq.asyncio
+
+from zraft import clock
+from zraft.etcd.errors import TIMED_OUT, RpcError
+from zraft.protocol.node import GetStatus, NodeReply, NodeRequest, NodeStatus
+
+POLL_MS = 250
+REPLY_TIMEOUT_S = 5
+LEADERLESS_MS = 1_000  # longer than an election, which calls should simply wait out
+
+Reply = TypeVar("Reply")
+
+_decode = msgspec.json.Decoder(NodeReply).decode
+
+
+class NodeMonitor:
+    """Polls the node's status, and sends other control requests, one at a time."""
+
+    def __init__(self, endpoint: str) -> None:
+        self.leader_lost = asyncio.Event()
+        """Set while the node has been without a leader for longer than an election takes."""
+        self.level = 0
+        self.term = 0
+        self._endpoint = endpoint
+        self._context = zmq.asyncio.Context()
+        self._socket: zmq.asyncio.Socket | None = None
+        self._lock = asyncio.Lock()
+        self._leaderless_since_ms: int | None = None
+
+    def close(self) -> None:
+        """Close the connection."""
+        self._context.destroy(linger=0)
+
+    async def run(self) -> NoReturn:
+        """Poll until cancelled."""
+        while True:
+            try:
+                await self.status()
+            except RpcError:
+                self._note_leader(None)
+            await asyncio.sleep(POLL_MS / 1000)
+
+    async def status(self) -> NodeStatus:
+        """Return the node's current status; RpcError if it does not answer."""
+        status = await self.expect(GetStatus(), NodeStatus)
+        self.level, self.term = status.level, max(self.term, status.term)
+        self._note_leader(status.leader)
+        return status
+
+    def _note_leader(self, leader: str | None) -> None:
+        if leader is not None:
+            self._leaderless_since_ms = None
+            self.leader_lost.clear()
+        elif self._leaderless_since_ms is None:
+            self._leaderless_since_ms = clock.now_ms()
+        elif clock.now_ms() - self._leaderless_since_ms >= LEADERLESS_MS:
+            self.leader_lost.set()
+
+    async def expect(self, request: NodeRequest, kind: type[Reply]) -> Reply:
+        """Return a reply of the given kind; RpcError for any other, or for none."""
+        reply = await self.ask(request)
+        if not isinstance(reply, kind):
+            raise RpcError(*TIMED_OUT)
+        return reply
+
+    async def ask(self, request: NodeRequest) -> NodeReply:
+        """Send a control request and return the reply; RpcError if there is none in time."""
+        try:
+            async with asyncio.timeout(REPLY_TIMEOUT_S), self._lock:
+                return await self._exchange(request)
+        except TimeoutError:
+            raise RpcError(*TIMED_OUT) from None
+
+    async def _exchange(self, request: NodeRequest) -> NodeReply:
+        socket, self._socket = self._socket, None
+        if socket is None:
+            socket = self._context.socket(zmq.DEALER)
+            socket.connect(self._endpoint)
+        try:
+            await socket.send(msgspec.json.encode(request))
+            reply: NodeReply = _decode(await socket.recv())
+            self._socket = socket
+        finally:
+            if self._socket is None:  # or a late reply would be taken for the next one
+                socket.close(linger=0)
+        return reply

@@ -1,0 +1,44 @@
+"""One gateway from start to end: it builds the parts, and serves until its node ends."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
+from pathlib import Path
+
+from zraft.client.aio.client import AsyncClient
+from zraft.client.discovery import DiscoveredCluster
+from zraft.client.nodes import Member
+from zraft.etcd.app import Gateway
+from zraft.etcd.backend import Backend
+from zraft.etcd.http.server import HttpServer
+from zraft.etcd.limits import Limits, MemoryBudget
+from zraft.etcd.methods import make_methods
+from zraft.etcd.monitor import NodeMonitor
+from zraft.topology.paths import read_cluster, read_keys
+
+
+@asynccontextmanager
+async def serving(
+    directory: Path, node: str, listener: socket.socket, limits: Limits
+) -> AsyncIterator[HttpServer]:
+    """Serve etcd's API on a listening socket, for one node of the cluster in `directory`."""
+    file = read_cluster(directory)
+    member = Member(file.member_id(node), node, file.endpoint(node, "client"))
+    found = DiscoveredCluster([member], file.cluster_bytes, read_keys(directory, file))
+    async with AsyncExitStack() as stack:
+        client = await stack.enter_async_context(AsyncClient(found=found))
+        monitor = NodeMonitor(file.endpoint(node, "ctl"))
+        stack.callback(monitor.close)
+        stack.callback(asyncio.create_task(monitor.run()).cancel)
+        backend = Backend(
+            client, monitor, cluster_id=int(file.cluster_id, 16), member_id=member.key
+        )
+        budget = MemoryBudget(limits.memory_bytes)
+        gateway = Gateway(backend, budget, make_methods(backend, limits), {})
+        server = HttpServer(gateway, limits, budget)
+        stack.callback(server.close)
+        await server.start(listener)
+        yield server

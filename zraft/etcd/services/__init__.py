@@ -1,0 +1,10 @@
+"""etcd's services in terms of zraft's store. They know neither HTTP nor the encoding of messages.
+
+kv        Range, Put, DeleteRange, Txn and Compact
+ranges    paging, filtering and sorting of ranges
+txn       transactions
+leases    the Lease service
+watch     the Watch service: streams, slow clients and progress
+watcher   one watch: its position and its responses
+keys      conversions of keys, ranges and lease ids
+"""

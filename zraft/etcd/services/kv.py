@@ -1,0 +1,73 @@
+"""The KV service: Range, Put, DeleteRange, Txn and Compact."""
+
+from __future__ import annotations
+
+from zraft.etcd.backend import Backend
+from zraft.etcd.call import Call
+from zraft.etcd.errors import COMPACTED, TOO_LARGE, RpcError
+from zraft.etcd.messages import Message, pb
+from zraft.etcd.services.keys import fill
+from zraft.etcd.services.ranges import select
+from zraft.etcd.services.txn import put_operation, run_txn
+from zraft.machine.kv.commands import encode_compact, encode_put, encode_set
+from zraft.machine.kv.results import decode_compact_result, decode_put_result, decode_set_result
+
+MAX_WRITE_BYTES = 3 << 19  # etcd's default for --max-request-bytes
+
+
+class KvService:
+    """Reads and writes of keys."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+
+    async def range(self, call: Call, request: Message) -> Message:
+        """Read the keys of a range."""
+        backend = self._backend
+        selection, revision = await select(
+            backend, call, request, serializable=request.serializable
+        )
+        response = backend.stamp(pb.RangeResponse(), revision)
+        selection.fill(response)
+        return response
+
+    async def put(self, call: Call, request: Message) -> Message:
+        """Set a key."""
+        backend, response = self._backend, pb.PutResponse()
+        put = put_operation(request)
+        _reserve(call, request)
+        if put.value is not None and put.lease == 0 and not put.previous:  # the store's fast path
+            done = await backend.write(call, encode_put(put.key, put.value), decode_put_result)
+            return backend.stamp(response, done.revision)
+        result = await backend.write(call, encode_set(put), decode_set_result)
+        if result.previous is not None:
+            fill(response.prev_kv, result.previous)
+        return backend.stamp(response, result.revision)
+
+    async def delete_range(self, call: Call, request: Message) -> Message:
+        """Delete the keys of a range, all at one revision."""
+        txn = pb.TxnRequest(success=[pb.RequestOp(request_delete_range=request)])
+        result = await run_txn(self._backend, call, txn)
+        response = result.responses[0].response_delete_range
+        return self._backend.stamp(response, result.header.revision)
+
+    async def txn(self, call: Call, request: Message) -> Message:
+        """Compare, then run one of two lists of operations, atomically."""
+        _reserve(call, request)
+        return await run_txn(self._backend, call, request)
+
+    async def compact(self, call: Call, request: Message) -> Message:
+        """Drop the history before a revision."""
+        if request.revision <= 0:
+            raise RpcError(*COMPACTED)
+        command = encode_compact(request.revision)
+        result = await self._backend.write(call, command, decode_compact_result)
+        return self._backend.stamp(pb.CompactionResponse(), result.revision)
+
+
+def _reserve(call: Call, request: Message) -> None:
+    """Count the memory of a write, as a message and as a command; RpcError if it is too large."""
+    size_bytes = request.ByteSize()
+    if size_bytes > MAX_WRITE_BYTES:
+        raise RpcError(*TOO_LARGE)
+    call.reserve(2 * size_bytes)
