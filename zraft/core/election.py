@@ -222,7 +222,7 @@ def on_request_vote_response(st: RaftState, m: RequestVoteResponse) -> None:
 def on_peer_down(
     st: RaftState, peer: MemberId, incarnation: int, *, round_trip_ms: int = 0
 ) -> None:
-    """Act on the hint that the leader's process is gone (docs/ARCHITECTURE.md).
+    """Act on the hint that the leader's process is gone (docs/adr/0006).
 
     This ends the node's stickiness for that (leader, term). Pre-votes start after rank × 5 ms +
     U(0, 5) and are repeated while the hint is valid. This keeps two survivors from starting in the
