@@ -268,7 +268,7 @@ def test_every_revision_can_be_read_until_it_is_compacted(
     states = {1: model.range(b"", b"")}
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("zraft.machine.kv.history.MAX_CHANGES", chapter)
-        patch.setattr("zraft.machine.kv.store.MAX_PAST_KEYS", 2)
+        patch.setattr("zraft.machine.kv.store.MAX_SCANNED_KEYS", 2)
         for index, step in enumerate(steps, 1):
             ctx, oldest = Ctx(index, 1, index), min(states)
             if isinstance(step, float):

@@ -197,17 +197,17 @@ def _limits(load: Load) -> tuple[int, int]:
 def main() -> None:
     """Run each load from stdin on the cluster in `argv[1]`; print its tallies, then `READY`."""
 
-    def emit(line: str) -> None:
+    def print_line(line: str) -> None:
         sys.stdout.write(line + "\n")
         sys.stdout.flush()
 
     signal.signal(signal.SIGPIPE, signal.SIG_DFL)  # end quietly once the parent is gone
     with Client(sys.argv[1]) as client:
-        emit(READY)
+        print_line(READY)
         for line in sys.stdin:
             for tally in generate(client, msgspec.json.decode(line, type=Load)):
-                emit(msgspec.json.encode(tally).decode())
-            emit(READY)
+                print_line(msgspec.json.encode(tally).decode())
+            print_line(READY)
 
 
 if __name__ == "__main__":
