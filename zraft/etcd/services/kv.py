@@ -4,13 +4,18 @@ from __future__ import annotations
 
 from zraft.etcd.backend import Backend
 from zraft.etcd.call import Call
-from zraft.etcd.errors import COMPACTED, TOO_LARGE, RpcError
+from zraft.etcd.errors import COMPACTED, KEY_NOT_FOUND, LEASE_NOT_FOUND, TOO_LARGE, RpcError
 from zraft.etcd.messages import Message, pb
 from zraft.etcd.services.keys import fill
 from zraft.etcd.services.ranges import select
 from zraft.etcd.services.txn import put_operation, run_txn
-from zraft.machine.kv.commands import encode_compact, encode_put, encode_set
-from zraft.machine.kv.results import decode_compact_result, decode_put_result, decode_set_result
+from zraft.machine.kv.commands import encode_compact, encode_lease_query, encode_put, encode_set
+from zraft.machine.kv.results import (
+    decode_compact_result,
+    decode_lease_facts,
+    decode_put_result,
+    decode_set_result,
+)
 
 MAX_WRITE_BYTES = 3 << 19  # etcd's default for --max-request-bytes
 
@@ -39,7 +44,14 @@ class KvService:
         if put.value is not None and put.lease == 0 and not put.previous:  # the store's fast path
             done = await backend.write(call, encode_put(put.key, put.value), decode_put_result)
             return backend.stamp(response, done.revision)
-        result = await backend.write(call, encode_set(put), decode_set_result)
+        try:
+            result = await backend.write(call, encode_set(put), decode_set_result)
+        except RpcError as error:
+            if error.status == KEY_NOT_FOUND and put.lease:  # etcd checks the lease first
+                lease = await backend.read(call, encode_lease_query(put.lease), decode_lease_facts)
+                if lease.facts is None:
+                    raise RpcError(*LEASE_NOT_FOUND) from error
+            raise
         if result.previous is not None:
             fill(response.prev_kv, result.previous)
         return backend.stamp(response, result.revision)

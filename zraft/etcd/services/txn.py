@@ -150,7 +150,7 @@ def _compare(compare: Message) -> Compare:
 
 def _command(plan: _Plan) -> Txn:
     success, failure = ([_operation(step) for step in steps] for steps in plan[1:])
-    return Txn(plan.compares, success, failure)  # type: ignore[arg-type]
+    return Txn(plan.compares, success, failure)
 
 
 def _operation(step: _Step) -> Operation:
