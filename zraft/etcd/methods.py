@@ -11,8 +11,13 @@ from zraft.etcd.call import Call, Stream
 from zraft.etcd.errors import Code, RpcError
 from zraft.etcd.limits import Limits
 from zraft.etcd.messages import Message, pb
+from zraft.etcd.services.cluster import ClientUrls, ClusterService
+from zraft.etcd.services.elections import ElectionService
 from zraft.etcd.services.kv import KvService
 from zraft.etcd.services.leases import LeaseService
+from zraft.etcd.services.lock_queue import LockQueue
+from zraft.etcd.services.locks import LockService
+from zraft.etcd.services.maintenance import MaintenanceService
 from zraft.etcd.services.watch import WatchService
 
 
@@ -39,8 +44,16 @@ class Method(NamedTuple):
     uses_store: bool = True
 
 
-def make_methods(backend: Backend, limits: Limits) -> list[Method]:
+def make_methods(backend: Backend, limits: Limits, client_urls: ClientUrls = dict) -> list[Method]:
     """Return every method that the gateway implements."""
+    return [
+        *_store_methods(backend, limits),
+        *_node_methods(backend, client_urls),
+        *_concurrency_methods(backend, limits),
+    ]
+
+
+def _store_methods(backend: Backend, limits: Limits) -> list[Method]:
     kv, leases = KvService(backend), LeaseService(backend)
     watches = WatchService(backend, limits.watches)
     read, write = Access.READ, Access.WRITE
@@ -95,12 +108,79 @@ def make_methods(backend: Backend, limits: Limits) -> list[Method]:
     ]
 
 
+def _node_methods(backend: Backend, client_urls: ClientUrls) -> list[Method]:
+    """Return the methods that work at every level of the store."""
+    cluster, node = ClusterService(backend, client_urls), MaintenanceService(backend)
+    read = Access.READ
+    rows = [
+        ("Status", "status", pb.StatusRequest, read, node.status),
+        ("Alarm", "alarm", pb.AlarmRequest, read, node.alarm),
+        ("Defragment", "defragment", pb.DefragmentRequest, read, node.defragment),
+        ("Hash", "hash", pb.HashRequest, read, node.hash),
+        ("HashKV", "hashkv", pb.HashKVRequest, read, node.hash_kv),
+        ("MoveLeader", "transfer-leadership", pb.MoveLeaderRequest, Access.ADMIN, node.move_leader),
+    ]
+    member_list = Method(
+        "etcdserverpb.Cluster/MemberList",
+        "cluster/member/list",
+        pb.MemberListRequest,
+        Access.PUBLIC,
+        cluster.member_list,
+        uses_store=False,
+    )
+    return [member_list] + [
+        Method(
+            f"etcdserverpb.Maintenance/{name}",
+            f"maintenance/{route}",
+            request_type,
+            access,
+            handler,
+            uses_store=False,
+        )
+        for name, route, request_type, access, handler in rows
+    ]
+
+
+def _concurrency_methods(backend: Backend, limits: Limits) -> list[Method]:
+    queue = LockQueue(backend, limits.watches)
+    locks, elections = LockService(backend, queue), ElectionService(backend, queue)
+    read, write = Access.READ, Access.WRITE
+    election = "v3electionpb.Election"
+    return [
+        Method("v3lockpb.Lock/Lock", "lock/lock", pb.LockRequest, write, locks.lock),
+        Method("v3lockpb.Lock/Unlock", "lock/unlock", pb.UnlockRequest, write, locks.unlock),
+        Method(
+            f"{election}/Campaign",
+            "election/campaign",
+            pb.CampaignRequest,
+            write,
+            elections.campaign,
+        ),
+        Method(
+            f"{election}/Proclaim",
+            "election/proclaim",
+            pb.ProclaimRequest,
+            write,
+            elections.proclaim,
+        ),
+        Method(f"{election}/Resign", "election/resign", pb.ResignRequest, write, elections.resign),
+        Method(f"{election}/Leader", "election/leader", pb.LeaderRequest, read, elections.leader),
+        Method(
+            f"{election}/Observe",
+            "election/observe",
+            pb.LeaderRequest,
+            read,
+            streaming=elections.observe,
+        ),
+    ]
+
+
 _INSTEAD = {
     "snapshot": "zraft backup save",
     "memberadd": "zraft node add",
     "memberremove": "zraft node remove",
     "memberpromote": "zraft node promote",
-    "memberupdate": "zraft node replace",
+    "memberupdate": "zraft cluster up --host, on the machine whose address changes",
     "downgrade": "zraft backup restore, with a backup from before the upgrade",
     "auth": "zraft key add, zraft key list and zraft key revoke",
 }

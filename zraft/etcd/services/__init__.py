@@ -1,10 +1,15 @@
 """etcd's services in terms of zraft's store. They know neither HTTP nor the encoding of messages.
 
-kv        Range, Put, DeleteRange, Txn and Compact
-ranges    paging, filtering and sorting of ranges
-txn       transactions
-leases    the Lease service
-watch     the Watch service: streams, slow clients and progress
-watcher   one watch: its position and its responses
-keys      conversions of keys, ranges and lease ids
+kv           Range, Put, DeleteRange, Txn and Compact
+ranges       paging, filtering and sorting of ranges
+txn          transactions
+leases       the Lease service
+watch        the Watch service: streams, slow clients and progress
+watcher      one watch: its position and its responses
+cluster      MemberList
+maintenance  Status, Alarm, Defragment, Hash, HashKV and MoveLeader
+locks        the Lock service
+elections    the Election service
+lock_queue   the queue of contenders behind both
+keys         conversions of keys, ranges and lease ids
 """

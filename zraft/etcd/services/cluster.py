@@ -1,0 +1,48 @@
+"""The Cluster service: MemberList."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+
+from zraft.etcd.backend import Backend
+from zraft.etcd.call import Call
+from zraft.etcd.messages import Message, pb
+from zraft.protocol.node import NodeStatus
+
+ClientUrls = Callable[[], Mapping[str, str]]
+"""Returns the URL of each member's gateway, by the member's name."""
+
+
+class ClusterService:
+    """The members, as the gateway's own node knows them, also without a leader."""
+
+    def __init__(self, backend: Backend, client_urls: ClientUrls) -> None:
+        self._backend = backend
+        self._client_urls = client_urls
+
+    async def member_list(self, call: Call, request: Message) -> Message:
+        """List voters and learners, in the order of their ids."""
+        backend = self._backend
+        if request.linearizable:
+            await backend.current_revision(call, serializable=False)
+        status, urls = await backend.monitor.status(), self._client_urls()
+        response = pb.MemberListResponse()
+        for member_id, name in sorted((number, name) for name, number in members(status).items()):
+            member = response.members.add(ID=member_id, name=name)
+            member.isLearner = is_learner(status, name)
+            if url := urls.get(name):
+                member.clientURLs.append(url)
+                member.peerURLs.append(url)  # clients expect an HTTP URL, and peers have none
+        return backend.stamp(response, 0)  # like etcd, which reports no revision here
+
+
+def members(status: NodeStatus) -> dict[str, int]:
+    """Return the id of each member in a node's configuration, by name."""
+    names = {*status.voters, *status.outgoing, *status.learners, *status.joining}
+    ids = {peer.name: peer.member_id for peer in status.peers} | {status.name: status.member_id}
+    return {name: int(text, 16) for name, text in ids.items() if name in names}
+
+
+def is_learner(status: NodeStatus, name: str) -> bool:
+    """Return whether a member has no vote."""
+    return name not in status.voters and name not in status.outgoing
