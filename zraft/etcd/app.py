@@ -3,20 +3,31 @@
 from __future__ import annotations
 
 import asyncio
+import ipaddress
+import re
 import traceback
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 from zraft.errors import ZraftError
 from zraft.etcd import grpc, json_api
+from zraft.etcd.auth import Authenticator, Credential
 from zraft.etcd.backend import Backend
+from zraft.etcd.body import BodyReader
 from zraft.etcd.call import Call, Stream
 from zraft.etcd.errors import NO_LEADER, TIMED_OUT, Code, RpcError, translate
 from zraft.etcd.http.connection import Exchange
-from zraft.etcd.limits import MemoryBudget
-from zraft.etcd.methods import Method, unimplemented
+from zraft.etcd.limits import Limits, MemoryBudget
+from zraft.etcd.methods import Access, Method, unimplemented
 
 JSON_PREFIXES = (b"/v3/", b"/v3beta/", b"/v3alpha/")
 TEXT = ((b"content-type", b"text/plain; charset=utf-8"),)
+CALL_BYTES = 4 << 10  # what an open call costs in memory besides its headers and messages
+PUBLIC_REQUEST_BYTES = 4 << 10  # at most, for a method that needs no credential
+
+FROM_BROWSER = Code.PERMISSION_DENIED, "zraft: requests from web pages are refused"
+FOREIGN_HOST = Code.PERMISSION_DENIED, "zraft: without TLS, the Host header must be loopback"
+
+_HOST = re.compile(rb"(?:\[(.*)\]|([^:]*))(?::\d*)?")
 
 Route = Callable[[Exchange, Call], Awaitable[None]]
 
@@ -30,7 +41,11 @@ class Gateway:
         budget: MemoryBudget,
         methods: Sequence[Method],
         routes: Mapping[bytes, Route],
+        authenticator: Authenticator | None = None,
     ) -> None:
+        """Without an `authenticator`, the port is open."""
+        self._auth = authenticator or Authenticator(backend.monitor, Limits(), required=False)
+        methods = [*methods, self._auth.method]
         self._backend = backend
         self._budget = budget
         self._routes = routes
@@ -52,7 +67,9 @@ class Gateway:
             requires_leader=has_leader == b"true",
         )
         try:
-            if headers.get(b"content-type", b"").startswith(grpc.CONTENT_TYPE):
+            if _is_from_web_page(headers):
+                json_api.respond_with_error(exchange, RpcError(*FROM_BROWSER))
+            elif headers.get(b"content-type", b"").startswith(grpc.CONTENT_TYPE):
                 await self._serve_grpc(exchange, call, path)
             elif path in self._routes:
                 await self._routes[path](exchange, call)
@@ -65,62 +82,100 @@ class Gateway:
 
     async def _serve_grpc(self, exchange: Exchange, call: Call, path: bytes) -> None:
         method = self._grpc.get(path)
-        stream = grpc.GrpcStream(exchange, call, method and method.request_type)
-        if method is None:
-            stream.close(unimplemented(path.decode(errors="replace")))
+        if not exchange.connection.has_trailers:
+            exchange.respond(505, TEXT, b"gRPC needs HTTP/2\n")
+        elif method is None:
+            grpc.respond_with_status(exchange, unimplemented(path.decode(errors="replace")))
         else:
-            stream.close(await self._run(method, call, stream))
+            body = BodyReader(exchange, call, is_streaming=method.streaming is not None)
+            max_bytes = _max_bytes(method, exchange.connection.limits.message_bytes)
+            stream = grpc.GrpcStream(exchange, body, method.request_type, max_bytes)
+            stream.close(await self._run(exchange, method, call, stream))
 
     async def _serve_json(self, exchange: Exchange, call: Call, path: bytes) -> None:
         method = self._json.get(path)
-        if method is None:
+        if not exchange.connection.is_encrypted and not _is_loopback(exchange.headers.get(b"host")):
+            json_api.respond_with_error(exchange, RpcError(*FOREIGN_HOST))  # DNS rebinding
+        elif method is None:
             json_api.respond_with_error(exchange, unimplemented(path.decode(errors="replace")))
         elif exchange.method not in {b"POST", b"GET"}:
-            exchange.respond(405, (*TEXT, (b"allow", b"POST")), b"Method Not Allowed\n")
+            exchange.respond(405, (*TEXT, (b"allow", b"GET, POST")), b"Method Not Allowed\n")
         else:
             is_streaming = method.streaming is not None
+            body = BodyReader(exchange, call, is_streaming=is_streaming)
+            max_bytes = _max_bytes(method, exchange.connection.limits.json_bytes)
             stream = json_api.JsonStream(
-                exchange, call, method.request_type, is_streaming=is_streaming
+                exchange, body, method.request_type, max_bytes, is_streaming=is_streaming
             )
-            stream.close(await self._run(method, call, stream))
+            stream.close(await self._run(exchange, method, call, stream))
 
-    async def _run(self, method: Method, call: Call, stream: Stream) -> RpcError | None:
+    async def _run(
+        self, exchange: Exchange, method: Method, call: Call, stream: Stream
+    ) -> RpcError | None:
         """Run a method; return the error with which the call ends."""
         try:
+            call.reserve(CALL_BYTES + sum(len(n) + len(v) for n, v in exchange.headers.items()))
+            credential = await self._auth.admit(exchange, method)
             if call.requires_leader and self._backend.monitor.leader_lost.is_set():
                 return RpcError(*NO_LEADER)
             if method.uses_store:
                 await self._backend.require_level(call)
             if method.unary is None:
-                await self._run_streaming(method, call, stream)
+                await self._run_streaming(method, call, stream, credential)
             elif (request := await stream.receive()) is None:
                 return RpcError(Code.INTERNAL, "grpc: the call has no request")
             else:
+                await self._auth.check_request(exchange, method, credential, request)
                 stream.send(await method.unary(call, request))
         except Exception as error:  # noqa: BLE001  # the client must get a status
             return _as_rpc_error(error)
         return None
 
-    async def _run_streaming(self, method: Method, call: Call, stream: Stream) -> None:
+    async def _run_streaming(
+        self, method: Method, call: Call, stream: Stream, credential: Credential | None
+    ) -> None:
         assert method.streaming is not None
-        if not call.requires_leader:
-            await method.streaming(call, stream)
-            return
         async with asyncio.TaskGroup() as tasks:
-            guard = tasks.create_task(self._fail_without_leader())
+            guards: list[asyncio.Task[None]] = []
+            if call.requires_leader:
+                guards.append(tasks.create_task(self._fail_without_leader()))
+            if credential is not None:
+                guards.append(tasks.create_task(self._auth.fail_when_revoked(credential)))
             await method.streaming(call, stream)
-            guard.cancel()
+            for guard in guards:
+                guard.cancel()
 
     async def _fail_without_leader(self) -> None:
         await self._backend.monitor.leader_lost.wait()
         raise RpcError(*NO_LEADER)
 
 
+def _is_from_web_page(headers: Mapping[bytes, bytes]) -> bool:
+    """Return whether a page made a browser send this. For an image, it sends no `Origin`."""
+    return b"origin" in headers or headers.get(b"sec-fetch-site", b"none") != b"none"
+
+
+def _is_loopback(host: bytes | None) -> bool:
+    """Return whether a `Host` header names this machine. Only browsers are sure to send one."""
+    if not host:
+        return True
+    found = _HOST.fullmatch(host)
+    name = (found[1] or found[2] or b"").decode(errors="replace").lower() if found else ""
+    try:
+        return ipaddress.ip_address(name).is_loopback
+    except ValueError:
+        return name in {"localhost", "localhost."}
+
+
+def _max_bytes(method: Method, limit_bytes: int) -> int:
+    return min(limit_bytes, PUBLIC_REQUEST_BYTES) if method.access is Access.PUBLIC else limit_bytes
+
+
 def _as_rpc_error(error: Exception) -> RpcError:
     while isinstance(error, ExceptionGroup):
         error = error.exceptions[0]
     if isinstance(error, RpcError):
-        return error
+        return RpcError(*error.status)  # without the traceback, which holds the call's memory
     if isinstance(error, ZraftError):  # from an encoder, before anything was sent
         return translate(error)
     traceback.print_exception(error)

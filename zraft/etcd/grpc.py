@@ -8,7 +8,7 @@ from urllib.parse import quote
 
 from google.protobuf.message import DecodeError
 
-from zraft.etcd.call import Call
+from zraft.etcd.body import BodyReader
 from zraft.etcd.errors import Code, RpcError
 from zraft.etcd.http.connection import Exchange
 from zraft.etcd.messages import Message
@@ -32,11 +32,13 @@ def timeout_ms_of(exchange: Exchange) -> int | None:
 class GrpcStream:
     """The messages of one gRPC call. Implements `Stream`."""
 
-    def __init__(self, exchange: Exchange, call: Call, request_type: Message) -> None:
+    def __init__(
+        self, exchange: Exchange, body: BodyReader, request_type: Message, max_bytes: int
+    ) -> None:
         self._exchange = exchange
-        self._call = call
+        self._body = body
         self._request_type = request_type
-        self._buffer = bytearray()
+        self._max_bytes = max_bytes
         self._has_started = False
 
     @property
@@ -50,18 +52,14 @@ class GrpcStream:
 
     async def receive(self) -> Message | None:
         """Return the next request, or None after the last one; RpcError if it is malformed."""
-        buffer = self._buffer
+        buffer = self._body.buffer
         if not await self._fill(PREFIX_BYTES):
             return None
         size_bytes = int.from_bytes(buffer[1:PREFIX_BYTES])
         self._check_size(size_bytes)
-        end = PREFIX_BYTES + size_bytes
-        if len(buffer) < end:
-            self._call.reserve(size_bytes)
-            await self._fill(end)
-            self._call.release(size_bytes)
-        is_compressed, data = buffer[0], bytes(buffer[PREFIX_BYTES:end])
-        del buffer[:end]
+        await self._fill(PREFIX_BYTES + size_bytes)
+        is_compressed = buffer[0]
+        data = self._body.take(PREFIX_BYTES + size_bytes)[PREFIX_BYTES:]
         try:
             return self._request_type.FromString(self._inflate(data) if is_compressed else data)
         except (DecodeError, zlib.error) as error:
@@ -69,26 +67,23 @@ class GrpcStream:
 
     async def _fill(self, size_bytes: int) -> bool:
         """Read until the buffer has that size; return False if the stream ended cleanly before."""
-        while len(self._buffer) < size_bytes:
-            chunk = await self._exchange.read()
-            if not chunk:
-                if self._buffer:
+        while len(self._body.buffer) < size_bytes:
+            if not await self._body.read_more():
+                if self._body.buffer:
                     raise RpcError(Code.INTERNAL, "grpc: the stream ended within a message")
                 return False
-            self._buffer += chunk
         return True
 
     def _check_size(self, size_bytes: int) -> None:
-        limit = self._exchange.connection.limits.message_bytes
-        if size_bytes > limit:
-            text = f"grpc: received message larger than max ({size_bytes} vs. {limit})"
+        if size_bytes > self._max_bytes:
+            text = f"grpc: received message larger than max ({size_bytes} vs. {self._max_bytes})"
             raise RpcError(Code.RESOURCE_EXHAUSTED, text)
 
     def _inflate(self, data: bytes) -> bytes:
         if self._exchange.headers.get(b"grpc-encoding") != b"gzip":
             raise RpcError(Code.UNIMPLEMENTED, "grpc: the only supported compression is gzip")
         inflater = zlib.decompressobj(wbits=16 + zlib.MAX_WBITS)
-        data = inflater.decompress(data, self._exchange.connection.limits.message_bytes + 1)
+        data = inflater.decompress(data, self._max_bytes + 1)
         self._check_size(len(data))
         if not inflater.eof:
             raise zlib.error("the compressed message is incomplete")
@@ -104,13 +99,19 @@ class GrpcStream:
 
     def close(self, error: RpcError | None) -> None:
         """End the call with a status."""
-        status = _OK if error is None else _trailers(error)
         if self._has_started:
-            self._exchange.end(status)
+            self._exchange.end(_trailers(error))
         else:
-            self._exchange.respond(200, (*_HEAD, *status))
+            respond_with_status(self._exchange, error)
 
 
-def _trailers(error: RpcError) -> tuple[tuple[bytes, bytes], ...]:
+def respond_with_status(exchange: Exchange, error: RpcError | None) -> None:
+    """Answer a call with only a status."""
+    exchange.respond(200, (*_HEAD, *_trailers(error)))
+
+
+def _trailers(error: RpcError | None) -> tuple[tuple[bytes, bytes], ...]:
+    if error is None:
+        return _OK
     message = quote(error.message, safe=_PRINTABLE).encode()
     return (b"grpc-status", b"%d" % error.code), (b"grpc-message", message)

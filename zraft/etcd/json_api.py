@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import codecs
 import json
 import re
 from http import HTTPStatus
@@ -10,13 +9,14 @@ from typing import Any
 
 from google.protobuf import json_format
 
-from zraft.etcd.call import Call
+from zraft.etcd.body import BodyReader
 from zraft.etcd.errors import TOO_LARGE, Code, RpcError
 from zraft.etcd.http.connection import Exchange
 from zraft.etcd.messages import Message
 
 HEADERS = ((b"content-type", b"application/json"),)
 MAX_DEPTH = 64  # of nested messages
+MAX_VALUES = 20_000  # in a request; parsing a million would block the gateway for seconds
 
 _STATUS = {
     Code.INVALID_ARGUMENT: 400,
@@ -31,7 +31,7 @@ _STATUS = {
     Code.UNAUTHENTICATED: 401,
 }
 _BASE64 = re.compile(r"([A-Za-z0-9+/]*|[A-Za-z0-9_-]*)(={0,2})")
-_TOKEN = re.compile(r'["{}\\]')
+_TOKEN = re.compile(rb'["{}\\]')
 
 
 def dump(document: object) -> bytes:
@@ -41,6 +41,8 @@ def dump(document: object) -> bytes:
 
 def parse(text: str, request_type: Message) -> Message:
     """Return the request in a JSON text; RpcError if it is none."""
+    if text.count(",") + text.count("{") > MAX_VALUES:  # base64 has neither
+        raise RpcError(*TOO_LARGE)
     try:
         document = json.loads(text)
         _check(document, request_type.DESCRIPTOR, 0)
@@ -82,30 +84,26 @@ def _is_base64(text: str) -> bool:
     return digits % 4 != 1 and padding in {0, -digits % 4}
 
 
-class ObjectSplitter:
-    """Cuts a stream of JSON objects into its objects, in time proportional to its length."""
+class ObjectScanner:
+    """Finds where the first JSON object of a growing buffer ends, reading each byte once."""
 
     def __init__(self) -> None:
-        self.text = ""
-        """What has arrived of the next object."""
         self._position = self._depth = 0
         self._is_in_string = False
 
-    def take(self) -> str | None:
-        """Remove and return the first object, or None while it is incomplete."""
-        while (token := _TOKEN.search(self.text, self._position)) is not None:
+    def find_end(self, buffer: bytearray) -> int | None:
+        """Return the object's length, or None while it is incomplete."""
+        while (token := _TOKEN.search(buffer, self._position)) is not None:
             self._position = token.end()
-            if token[0] == "\\":
+            if token[0] == b"\\":
                 self._position += 1
-            elif token[0] == '"':
+            elif token[0] == b'"':
                 self._is_in_string = not self._is_in_string
             elif not self._is_in_string:
-                self._depth += 1 if token[0] == "{" else -1
+                self._depth += 1 if token[0] == b"{" else -1
                 if self._depth <= 0:
-                    first, self.text = self.text[: token.end()], self.text[token.end() :]
-                    self._position = self._depth = 0
-                    return first
-        self._position = max(self._position, len(self.text))
+                    return token.end()
+        self._position = max(self._position, len(buffer))
         return None
 
 
@@ -113,15 +111,20 @@ class JsonStream:
     """The messages of one call in JSON. Implements `Stream`."""
 
     def __init__(
-        self, exchange: Exchange, call: Call, request_type: Message, *, is_streaming: bool
+        self,
+        exchange: Exchange,
+        body: BodyReader,
+        request_type: Message,
+        max_bytes: int,
+        *,
+        is_streaming: bool,
     ) -> None:
         """`is_streaming`: whether the call may have several responses."""
         self._exchange = exchange
-        self._call = call
+        self._body = body
+        self._max_bytes = max_bytes
         self._request_type = request_type
         self._is_streaming = is_streaming
-        self._decoder = codecs.getincrementaldecoder("utf-8")(errors="replace")
-        self._splitter = ObjectSplitter()
         self._is_first = True
         self._has_started = False
 
@@ -138,24 +141,23 @@ class JsonStream:
         """Return the next request, or None after the last one; RpcError if it is malformed."""
         is_first, self._is_first = self._is_first, False
         text = await self._read_object()
-        if text.strip():
-            return parse(text, self._request_type)
+        if text:
+            return parse(text.decode(errors="replace"), self._request_type)
         return self._request_type() if is_first else None  # an empty body means {}
 
-    async def _read_object(self) -> str:
-        splitter, reserved_bytes = self._splitter, 0
-        while (text := splitter.take()) is None:
-            if len(splitter.text) > self._exchange.connection.limits.json_bytes:
-                raise RpcError(*TOO_LARGE)
-            chunk = await self._exchange.read()
-            if not chunk:
-                text, splitter.text = splitter.text, ""
+    async def _read_object(self) -> bytes:
+        body, scanner = self._body, ObjectScanner()
+        while not body.buffer or body.buffer.isspace():  # a newline begins no message
+            body.take(len(body.buffer))
+            if not await body.read_more():
+                return b""
+        while (end := scanner.find_end(body.buffer)) is None:
+            if len(body.buffer) > self._max_bytes or not await body.read_more():
+                end = len(body.buffer)
                 break
-            self._call.reserve(len(chunk))
-            reserved_bytes += len(chunk)
-            splitter.text += self._decoder.decode(chunk)
-        self._call.release(reserved_bytes)
-        return text
+        if end > self._max_bytes:
+            raise RpcError(*TOO_LARGE)
+        return body.take(end)
 
     def send(self, response: Message) -> None:
         """Queue a response."""

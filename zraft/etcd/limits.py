@@ -8,6 +8,8 @@ from zraft import clock
 from zraft.config import KIB, MIB
 
 STALLED_MS = 2_000  # without reading any of its backlog, until a connection may be closed
+SMALL_BYTES = 64 * KIB
+SMALL_SHARE = 8  # one part in so many of the budget is kept for small reservations
 
 
 class Limits(NamedTuple):
@@ -22,6 +24,26 @@ class Limits(NamedTuple):
     watches: int = 5_000
     memory_bytes: int = 256 * MIB
     resets_per_s: int = 1_000  # of one connection
+    failed_logins_per_s: int = 10  # of one connection
+
+
+class RateCounter:
+    """Counts events in windows of a second, each of which begins with an event."""
+
+    def __init__(self) -> None:
+        self._ends_ms = self._count = 0
+
+    @property
+    def count(self) -> int:
+        """The events of the current window."""
+        return self._count if self._count and clock.now_ms() < self._ends_ms else 0
+
+    def add(self) -> int:
+        """Count an event, and return the new count."""
+        if not self.count:
+            self._ends_ms, self._count = clock.now_ms() + 1000, 0
+        self._count += 1
+        return self._count
 
 
 class Consumer(Protocol):
@@ -30,6 +52,10 @@ class Consumer(Protocol):
     backlog_bytes: int
     drained_ms: int
     """When the client last read something, or the backlog began."""
+
+    def count_backlog(self) -> None:
+        """Bring both up to date."""
+        ...
 
     def abort(self) -> None:
         """Close the connection, and drop its backlog."""
@@ -40,7 +66,7 @@ class MemoryBudget:
     """Counts the bytes of requests being read, responses being built, and responses not yet sent.
 
     When it is exhausted, clients that have stopped reading lose their connections first, so that
-    they cannot starve the others.
+    they cannot starve the others. Until then, small calls use a share that is kept for them.
     """
 
     def __init__(self, limit_bytes: int) -> None:
@@ -50,10 +76,16 @@ class MemoryBudget:
 
     def has_room(self, size_bytes: int) -> bool:
         """Return whether so many more bytes fit, after closing stalled connections if needed."""
-        if self.used_bytes + size_bytes > self.limit_bytes >= size_bytes:
+        most_used_bytes = self.limit_bytes - size_bytes
+        if size_bytes > SMALL_BYTES:
+            most_used_bytes -= self.limit_bytes // SMALL_SHARE
+        if self.used_bytes > most_used_bytes >= 0:
+            behind = [consumer for consumer in self.consumers if consumer.backlog_bytes]
+            for consumer in behind:
+                consumer.count_backlog()
             since_ms = clock.now_ms() - STALLED_MS
-            stalled = [c for c in self.consumers if c.backlog_bytes and c.drained_ms <= since_ms]
+            stalled = [c for c in behind if c.backlog_bytes and c.drained_ms <= since_ms]
             stalled.sort(key=lambda consumer: consumer.backlog_bytes)
-            while stalled and self.used_bytes + size_bytes > self.limit_bytes:
+            while stalled and self.used_bytes > most_used_bytes:
                 stalled.pop().abort()
-        return self.used_bytes + size_bytes <= self.limit_bytes
+        return self.used_bytes <= most_used_bytes

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import stat
+from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
@@ -39,6 +40,8 @@ MAY = {Role.CLIENT: "read and write", Role.READER: "read", Role.ADMIN: "do every
     examples=[
         "zraft key add laptop --role client > prod.zraft",
         "zraft key add ops --role admin > prod.zraft",
+        "zraft key add patroni --etcd-password",
+        "zraft key add kube --etcd-certificate kube.pem",
     ],
 )
 def add(
@@ -48,6 +51,18 @@ def add(
         str,
         typer.Option("--role", metavar="ROLE", help="client, reader, or admin: all commands."),
     ] = "client",
+    etcd_password: Annotated[
+        bool,
+        typer.Option("--etcd-password", help="Print a password for the etcd API instead."),
+    ] = False,
+    etcd_certificate: Annotated[
+        Path | None,
+        typer.Option(
+            "--etcd-certificate",
+            metavar="FILE",
+            help="Accept this client certificate at the etcd API instead.",
+        ),
+    ] = None,
 ) -> int:
     """Create a key and print the file that gives access with it.
 
@@ -64,6 +79,13 @@ def add(
             f'"{printable(label)}" cannot name a key',
             why=f"a label is one word of up to {MAX_LABEL} bytes",
         )
+    if etcd_password and etcd_certificate is not None:
+        raise ControlError(
+            "--etcd-password and --etcd-certificate exclude each other",
+            try_="add two keys, each with its own label",
+        )
+    if etcd_password or etcd_certificate is not None:
+        return add_etcd_credential(run, label, Role(role), etcd_certificate)
     cluster = Cluster.open(run.cluster, run.environ)
     with run.out.working("adding a key"):
         access = add_key(cluster, label, Role(role), run.timeout_ms(TIMEOUT_MS))
@@ -80,6 +102,31 @@ def add(
     run.out.result(document, lambda: run.out.line(text.rstrip("\n")))
     revoke_it = revoke_command(label, run.suffix)
     run.out.message(f"The holder of this file can {MAY[Role(role)]}. To revoke: {revoke_it}")
+    return EXIT_OK
+
+
+def add_etcd_credential(run: Run, label: str, role: Role, certificate: Path | None) -> int:
+    """Authorize a client certificate or, without one, a new password, which is printed once."""
+    from zraft.cluster.control import Cluster
+    from zraft.cluster.provision import etcd_credentials as etcd
+    from zraft.cluster.provision.credentials import revoke_command
+    from zraft.cluster.provision.keyring import add_row
+    from zraft.protocol.node import NewKey
+
+    document = {"schema": "zraft.key.add/1", "ok": True, "label": label, "role": role}
+    if certificate is None:
+        document["password"] = line = etcd.new_password()
+        key = etcd.login_key(etcd.login_of(label, line))
+        holder = f"With this password, the etcd user {label}"
+        make_stdout_private(run)
+    else:
+        key = etcd.certificate_key(etcd.read_certificate(certificate))
+        line, holder = f"added {label} ({role})", "The holder of this certificate's key"
+    cluster = Cluster.open(run.cluster, run.environ)
+    with run.out.working("adding a key"):
+        add_row(cluster, NewKey(key=key, role=role, label=label), run.timeout_ms(TIMEOUT_MS))
+    run.out.result({**document, "key": key}, lambda: run.out.line(line))
+    run.out.message(f"{holder} can {MAY[role]}. To revoke: {revoke_command(label, run.suffix)}")
     return EXIT_OK
 
 

@@ -4,6 +4,7 @@ ports           parsing addresses and choosing free TCP ports
 credentials     join codes and access files
 pasted          parsing those and hosts files after a trip through mail or chat
 keyring         adding, listing and revoking the keys of clients, operators and invitations
+etcd_credentials  passwords and certificates for the etcd API, as rows of the key table
 join            joining this machine to an existing cluster
 join_listener   the temporary listener of a host that is joining
 hosts_file      the hosts file: a static list of machines with pre-generated keys

@@ -46,17 +46,8 @@ def add_key(cluster: ClusterView, label: str, role: Role, timeout_ms: int) -> Ac
         ControlError: the label is taken, or the cluster has no keys: it runs over ipc (exit 2).
         Unavailable: no leader, or not in time (exit 6).
     """
-    known = known_keys(cluster, timeout_ms)
-    if any(key.label == label for key in known.keys):
-        raise ControlError(
-            f'there is a key "{label}" already',
-            why="its file was printed once, and is not kept here",
-            try_=(f"zraft key revoke {label}    then add it again", "zraft key list"),
-        )
     keys = new_key_pair()
-    known = authorize_key(
-        cluster, keys, NewKey(key=keys.public.hex(), role=role, label=label), timeout_ms
-    )
+    known = add_row(cluster, NewKey(key=keys.public.hex(), role=role, label=label), timeout_ms)
     return AccessFile(
         cluster=cluster.name,
         cluster_id=known.cluster_id,
@@ -65,6 +56,22 @@ def add_key(cluster: ClusterView, label: str, role: Role, timeout_ms: int) -> Ac
         secret=keys.secret.hex(),
         index=known.index,
         members=known.members,
+    )
+
+
+def add_row(cluster: ClusterView, new: NewKey, timeout_ms: int) -> Known:
+    """Add a key or an etcd credential under a label that is not taken. Raises as `add_key`."""
+    if any(key.label == new.label for key in known_keys(cluster, timeout_ms).keys):
+        raise ControlError(
+            f'there is a key "{new.label}" already',
+            why="its file was printed once, and is not kept here",
+            try_=(f"zraft key revoke {new.label}    then add it again", "zraft key list"),
+        )
+    return change_keys(
+        cluster,
+        ChangeKeys(add=[new]),
+        lambda known: any(key.key == new.key for key in known.keys),
+        timeout_ms,
     )
 
 

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from abc import ABC, abstractmethod
-from collections import deque
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any
 
 from zraft import clock
-from zraft.etcd.limits import Limits, MemoryBudget
+from zraft.etcd.limits import Limits, MemoryBudget, RateCounter
 
 CONGESTED_BYTES = 256 << 10  # of an exchange's response that the client has not read
+FLUSH_BYTES = 256 << 10  # handed to the socket at a time, so that it can pause us
 
 Headers = Sequence[tuple[bytes, bytes]]
 
@@ -28,7 +28,7 @@ class Exchange(ABC):
         self.path = path
         self.headers = headers
         self.task: asyncio.Task[None] | None = None
-        self.chunks: deque[bytes] = deque()
+        self.unread = bytearray()
         """The part of the request's body that has arrived and was not read yet."""
         self.is_complete = False
         """Whether the whole request has arrived."""
@@ -37,20 +37,22 @@ class Exchange(ABC):
 
     def feed(self, chunk: bytes, *, is_last: bool = False) -> None:
         """Take a part of the request's body."""
-        if chunk:
-            self.chunks.append(chunk)
+        self.unread += chunk
         self.is_complete = is_last
         if self._readable is not None and not self._readable.done():
             self._readable.set_result(None)
 
-    async def read(self) -> bytes:
-        """Return the next part of the request's body; empty at its end."""
-        while not self.chunks:
+    async def read(self, deadline_ms: int | None = None) -> bytes:
+        """Return the next part of the request's body, empty at its end; TimeoutError if late."""
+        while not self.unread:
             if self.is_complete:
                 return b""
             self._readable = self.connection.loop.create_future()
-            await self._readable
-        chunk = self.chunks.popleft()
+            wait_s = None if deadline_ms is None else (deadline_ms - clock.now_ms()) / 1000
+            async with asyncio.timeout(wait_s):
+                await self._readable
+        chunk = bytes(self.unread)
+        self.unread.clear()
         self._on_read(len(chunk))
         return chunk
 
@@ -98,6 +100,8 @@ Application = Callable[[Exchange], Coroutine[Any, Any, None]]
 class Connection(ABC):
     """A client's connection, once its version of HTTP is known."""
 
+    has_trailers: bool
+
     def __init__(
         self,
         transport: asyncio.Transport,
@@ -111,26 +115,65 @@ class Connection(ABC):
         self.budget = budget
         self.is_paused = False
         """Whether the socket takes no more."""
+        self.queued_bytes = 0
+        """Of responses, in front of the socket's buffer."""
+        self.unread_bytes = 0
+        """Of requests. They pile up while the application waits for the client to read."""
         self.backlog_bytes = 0
         self.drained_ms = 0
+        self.failed_logins = RateCounter()
+        tls = transport.get_extra_info("ssl_object")
+        self.is_encrypted = tls is not None
+        self.certificate: bytes | None = tls and tls.getpeercert(binary_form=True)
+        """The client's, as DER, if TLS has verified one."""
+        self.is_closed = False
         self._application = application
+        self._timer: asyncio.TimerHandle | None = None
         budget.consumers.add(self)
 
     def serve(self, exchange: Exchange) -> None:
         """Run the application for a request."""
-        exchange.task = self.loop.create_task(self._application(exchange))
+        exchange.task = self.loop.create_task(self._run(exchange))
 
-    def count_backlog(self, queued_bytes: int = 0) -> None:
-        """Charge the budget for the socket's buffer, and for what is queued in front of it."""
-        backlog_bytes = queued_bytes + self.transport.get_write_buffer_size()
-        if self.transport.is_closing():
-            backlog_bytes = 0
+    async def _run(self, exchange: Exchange) -> None:
+        try:
+            await self._application(exchange)
+        except Exception:
+            self.abort()  # or the client would wait forever
+            raise
+        finally:
+            exchange.task = None  # a cancelled task's traceback would keep the request's memory
+
+    def start_timer(self) -> None:
+        """Abort the connection unless the client does its part in time."""
+        if self._timer is None:
+            self._timer = self.loop.call_later(self.limits.handshake_ms / 1000, self.abort)
+
+    def stop_timer(self) -> None:
+        """Note that the client has done its part."""
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+    def count_backlog(self) -> None:
+        """Charge the budget for what waits for the client to read."""
+        if self.is_closed:
+            return
+        backlog_bytes = (
+            self.queued_bytes + self.unread_bytes + self.transport.get_write_buffer_size()
+        )
         if backlog_bytes == self.backlog_bytes:
             return
         if backlog_bytes < self.backlog_bytes or not self.backlog_bytes:
             self.drained_ms = clock.now_ms()
         self.budget.used_bytes += backlog_bytes - self.backlog_bytes
         self.backlog_bytes = backlog_bytes
+
+    def close(self) -> None:
+        """Close the connection once the socket's buffer is sent, or the client has had its time."""
+        self.transport.close()
+        self.on_closed()
+        self.start_timer()
 
     def abort(self) -> None:
         """Close the connection, and drop what was not sent."""
@@ -139,6 +182,8 @@ class Connection(ABC):
 
     def on_closed(self) -> None:
         """Cancel all exchanges: their client is gone."""
+        self.is_closed = True
+        self.stop_timer()
         self.budget.consumers.discard(self)
         self.budget.used_bytes -= self.backlog_bytes
         self.backlog_bytes = 0

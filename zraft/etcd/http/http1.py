@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from collections import deque
 from http import HTTPStatus
 
 import h11
 
-from zraft.etcd.http.connection import Application, Connection, Exchange, Headers
+from zraft.etcd.http.connection import FLUSH_BYTES, Application, Connection, Exchange, Headers
 from zraft.etcd.limits import Limits, MemoryBudget
 
 MAX_UNREAD_BYTES = 256 << 10  # of a body, or of pipelined requests
@@ -16,6 +17,8 @@ MAX_UNREAD_BYTES = 256 << 10  # of a body, or of pipelined requests
 
 class Http1Connection(Connection):
     """A connection that speaks HTTP/1.1 or 1.0."""
+
+    has_trailers = False
 
     def __init__(
         self,
@@ -26,9 +29,9 @@ class Http1Connection(Connection):
     ) -> None:
         super().__init__(transport, application, limits, budget)
         self.parser = h11.Connection(h11.SERVER, max_incomplete_event_size=limits.header_bytes)
-        self.unread_bytes = 0
+        self._queue: deque[memoryview] = deque()
+        self._is_ending = False  # the last response is queued
         self._exchange: _Exchange | None = None
-        self._head_timer: asyncio.TimerHandle | None = None
         self._socket = transport.get_extra_info("socket")
 
     def exchanges(self) -> list[Exchange]:
@@ -45,17 +48,17 @@ class Http1Connection(Connection):
     def on_resumed(self) -> None:
         """Continue with a client that reads again."""
         super().on_resumed()
-        self.count_backlog()
+        self._flush()
         self._parse()
 
     def on_closed(self) -> None:
         """Cancel the exchange: its client is gone."""
         super().on_closed()
-        self._stop_head_timer()
+        self._queue.clear()
 
     def _parse(self) -> None:
         try:
-            while not self.transport.is_closing() and not self.is_paused and self._next_event():
+            while not (self.is_closed or self._is_ending or self.is_paused) and self._next_event():
                 pass
         except h11.RemoteProtocolError as error:
             self._refuse(error.error_status_hint)
@@ -65,7 +68,13 @@ class Http1Connection(Connection):
         """Handle one event of the parser; return whether another may follow."""
         event = self.parser.next_event()
         if isinstance(event, h11.Request):
-            self._stop_head_timer()
+            self.stop_timer()
+            # h11 checks only a head that arrives in parts.
+            head_bytes = len(event.target) + sum(len(n) + len(v) for n, v in event.headers)
+            if head_bytes > self.limits.header_bytes:
+                raise h11.RemoteProtocolError("the head is too large", error_status_hint=431)
+            if event.method == b"CONNECT":  # any success would make h11 open a tunnel
+                raise h11.RemoteProtocolError("this is no proxy", error_status_hint=501)
             self._exchange = _Exchange(self, event.method, event.target, dict(event.headers))
             if self.parser.they_are_waiting_for_100_continue:
                 self.send(h11.InformationalResponse(status_code=100, headers=[]))
@@ -80,21 +89,18 @@ class Http1Connection(Connection):
             else:
                 self._exchange.feed(b"", is_last=True)
         else:
-            if self._exchange is None and not self._head_timer and self.parser.trailing_data[0]:
-                self._head_timer = self.loop.call_later(self.limits.handshake_ms / 1000, self.abort)
+            if self._exchange is None and self.parser.trailing_data[0]:
+                self.start_timer()
             return False
         return True
 
-    def _stop_head_timer(self) -> None:
-        if self._head_timer is not None:
-            self._head_timer.cancel()
-            self._head_timer = None
-
     def adjust_reading(self) -> None:
         """Read from the socket only while little waits to be handled."""
+        if self.is_closed:
+            return
         is_pipelining = self._exchange is not None and self._exchange.is_complete
         unread_bytes = len(self.parser.trailing_data[0]) if is_pipelining else self.unread_bytes
-        if self.is_paused or unread_bytes > MAX_UNREAD_BYTES:
+        if self.is_paused or self._is_ending or unread_bytes > MAX_UNREAD_BYTES:
             self.transport.pause_reading()
         else:
             self.transport.resume_reading()
@@ -104,18 +110,34 @@ class Http1Connection(Connection):
         if self.parser.our_state in {h11.IDLE, h11.SEND_RESPONSE}:
             headers = [(b"content-length", b"0"), (b"connection", b"close")]
             self.send(_response(status, headers), h11.EndOfMessage())
-        self.transport.close()
-        self.on_closed()
+        self.close()
 
     def send(self, *events: h11.Event) -> None:
         """Write parts of a response to the socket."""
-        if not self.transport.is_closing():
-            self.transport.write(b"".join(self.parser.send(event) or b"" for event in events))
-            self.count_backlog()
+        if not self.is_closed:
+            data = b"".join(self.parser.send(event) or b"" for event in events)
+            self._queue.append(memoryview(data))
+            self.queued_bytes += len(data)
+            self._flush()
+
+    def _flush(self) -> None:
+        """Write in slices, because TLS does not report what it has passed on to the socket."""
+        queue = self._queue
+        while queue and not self.is_paused and not self.transport.is_closing():
+            data = queue.popleft()
+            if len(data) > FLUSH_BYTES:
+                queue.appendleft(data[FLUSH_BYTES:])
+            part = bytes(data[:FLUSH_BYTES])
+            self.queued_bytes -= len(part)
+            self.transport.write(part)
+        self.count_backlog()
+        if self._is_ending and not queue and not self.is_closed:
+            self.close()
 
     def on_response_ended(self) -> None:
         """Prepare for the next request."""
         self._exchange, self.unread_bytes = None, 0
+        self.count_backlog()
         if self.parser.their_state is not h11.SEND_BODY:
             self._next_cycle()
         self._parse()
@@ -124,7 +146,8 @@ class Http1Connection(Connection):
         if self.parser.our_state is h11.DONE and self.parser.their_state is h11.DONE:
             self.parser.start_next_cycle()
         else:
-            self.transport.close()
+            self._is_ending = True
+            self._flush()
 
 
 class _Exchange(Exchange):

@@ -17,20 +17,19 @@ from h2.errors import ErrorCodes
 from h2.exceptions import ProtocolError, StreamClosedError
 from h2.settings import SettingCodes, Settings
 
-from zraft import clock
 from zraft.etcd.http.connection import (
     CONGESTED_BYTES,
+    FLUSH_BYTES,
     Application,
     Connection,
     Exchange,
     Headers,
 )
-from zraft.etcd.limits import Limits, MemoryBudget
+from zraft.etcd.limits import Limits, MemoryBudget, RateCounter
 
 PREFACE = b"PRI "
 STREAM_WINDOW_BYTES = 256 << 10
 CONNECTION_WINDOW_BYTES = 4 << 20
-FLUSH_BYTES = 256 << 10  # handed to the socket at a time, so that it can pause us
 
 # Requests are not validated, because etcd's Go clients send an invalid `:authority`.
 _CONFIGURATION = H2Configuration(
@@ -45,6 +44,8 @@ _CONFIGURATION = H2Configuration(
 class Http2Connection(Connection):
     """A connection that speaks HTTP/2. What one turn of the loop writes leaves together."""
 
+    has_trailers = True
+
     def __init__(
         self,
         transport: asyncio.Transport,
@@ -54,11 +55,10 @@ class Http2Connection(Connection):
     ) -> None:
         super().__init__(transport, application, limits, budget)
         self.h2 = H2Connection(_CONFIGURATION)
-        self.queued_bytes = 0
         self._streams: dict[int, _Stream] = {}
         self._sending: dict[_Stream, None] = {}  # those with something queued, in turn
         self._flush_handle: asyncio.Handle | None = None
-        self._resets_second = self._resets = 0
+        self._resets = RateCounter()
         self.h2.local_settings = Settings(
             client=False,
             initial_values={
@@ -70,6 +70,7 @@ class Http2Connection(Connection):
         self.h2.decoder.max_header_list_size = limits.header_bytes
         self.h2.initiate_connection()
         self.h2.increment_flow_control_window(CONNECTION_WINDOW_BYTES)
+        self.start_timer()  # for the rest of the preface
 
     def exchanges(self) -> list[Exchange]:
         """Return the open streams."""
@@ -79,7 +80,8 @@ class Http2Connection(Connection):
         """Take bytes from the client."""
         try:
             for event in self.h2.receive_data(data):
-                self._handle(event)
+                if not self.is_closed:
+                    self._handle(event)
         except ProtocolError:
             self._close()
         self.flush_soon()
@@ -89,17 +91,23 @@ class Http2Connection(Connection):
         super().on_resumed()
         self.flush_soon()
 
+    def on_closed(self) -> None:
+        """Cancel all streams, and free their memory without waiting for the garbage collector."""
+        super().on_closed()
+        for stream in [*self._streams.values()]:
+            self._forget(stream)
+
     def _handle(self, event: events.Event) -> None:
         if isinstance(event, events.RequestReceived):
-            if not self.transport.is_closing():
-                headers: dict[bytes, bytes] = dict(event.headers)
-                self._streams[event.stream_id] = opened = _Stream(self, event.stream_id, headers)
-                self.serve(opened)
+            headers: dict[bytes, bytes] = dict(event.headers)
+            self._streams[event.stream_id] = opened = _Stream(self, event.stream_id, headers)
+            self.serve(opened)
         elif isinstance(event, events.DataReceived):
             unread_bytes = 0
             if (stream := self._streams.get(event.stream_id)) is not None:
                 stream.feed(event.data)
                 unread_bytes = len(event.data)
+                self.unread_bytes += unread_bytes
             if event.flow_controlled_length > unread_bytes:  # padding, or a stream that has ended
                 self.acknowledge(event.flow_controlled_length - unread_bytes, event.stream_id)
         elif isinstance(event, events.StreamEnded):
@@ -107,28 +115,24 @@ class Http2Connection(Connection):
                 stream.feed(b"", is_last=True)
         elif isinstance(event, events.StreamReset):
             self._on_reset(event.stream_id)
+        elif isinstance(event, events.RemoteSettingsChanged):
+            self.stop_timer()
         elif isinstance(event, events.ConnectionTerminated):
             self._close()
 
     def _on_reset(self, stream_id: int) -> None:
-        stream = self._streams.get(stream_id)
-        if stream is None:
-            return
-        self._forget(stream)
-        assert stream.task is not None
-        stream.task.cancel()
-        second = clock.now_ms() // 1000
-        self._resets = self._resets + 1 if second == self._resets_second else 1
-        self._resets_second = second
-        if self._resets > self.limits.resets_per_s:
+        if (stream := self._streams.get(stream_id)) is not None:
+            self._forget(stream)
+            if stream.task is not None:
+                stream.task.cancel()
+        if self._resets.add() > self.limits.resets_per_s:
             self.h2.close_connection(ErrorCodes.ENHANCE_YOUR_CALM)
             self._close()
 
     def _close(self) -> None:
-        if not self.transport.is_closing():
+        if not self.is_closed:
             self.transport.write(self.h2.data_to_send())
-            self.transport.close()
-        self.on_closed()
+            self.close()
 
     def _forget(self, stream: _Stream) -> None:
         del self._streams[stream.stream_id]
@@ -136,9 +140,10 @@ class Http2Connection(Connection):
         self.queued_bytes -= stream.queued_bytes
         stream.queue.clear()
         stream.queued_bytes, stream.is_closed = 0, True
-        if stream.chunks:
-            self.acknowledge(sum(map(len, stream.chunks)), stream.stream_id)
-            stream.chunks.clear()
+        if stream.unread:
+            self.unread_bytes -= len(stream.unread)
+            self.acknowledge(len(stream.unread), stream.stream_id)
+            stream.unread.clear()
 
     def acknowledge(self, size_bytes: int, stream_id: int) -> None:
         """Widen the client's windows by what was read."""
@@ -177,7 +182,7 @@ class Http2Connection(Connection):
             self.flush_soon()
         if data := self.h2.data_to_send():
             self.transport.write(data)
-        self.count_backlog(self.queued_bytes)
+        self.count_backlog()
 
     def _send(self, stream: _Stream, room_bytes: int) -> int:
         """Frame as much of a stream's response as fits; return how many bytes of body that was."""
@@ -240,6 +245,7 @@ class _Stream(Exchange):
         return self.queued_bytes >= CONGESTED_BYTES or self.connection.is_paused
 
     def _on_read(self, size_bytes: int) -> None:
+        self.connection.unread_bytes -= size_bytes
         self.connection.acknowledge(size_bytes, self.stream_id)
 
     def start(self, status: int, headers: Headers) -> None:

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import socket
+import ssl
 from typing import cast
 
 from zraft.etcd.http.connection import Application, Connection
 from zraft.etcd.http.http1 import Http1Connection
 from zraft.etcd.http.http2 import PREFACE, Http2Connection
 from zraft.etcd.limits import Limits, MemoryBudget
+
+KEEPALIVE_IDLE_S = 60
 
 
 class HttpServer:
@@ -22,11 +25,19 @@ class HttpServer:
         self.transports: set[asyncio.Transport] = set()
         self._server: asyncio.Server | None = None
 
-    async def start(self, listener: socket.socket) -> None:
+    async def start(self, listener: socket.socket, tls: ssl.SSLContext | None = None) -> None:
         """Begin to accept connections on a socket that listens."""
         loop = asyncio.get_running_loop()
+        # Connections inherit these. Keepalives free the slots of clients whose machine is gone.
+        listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEPALIVE_IDLE_S)
         self._server = await loop.create_server(
-            lambda: _Protocol(self), sock=listener, backlog=self.limits.connections
+            lambda: _Protocol(self),
+            sock=listener,
+            backlog=self.limits.connections,
+            ssl=tls,
+            ssl_handshake_timeout=None if tls is None else self.limits.handshake_ms / 1000,
         )
 
     def close(self) -> None:
@@ -70,15 +81,16 @@ class _Protocol(asyncio.Protocol):
             self._connection = kind(
                 self._transport, server.application, server.limits, server.budget
             )
-        self._connection.on_data(data)
+        if not self._connection.is_closed:
+            self._connection.on_data(data)
 
     def pause_writing(self) -> None:
-        assert self._connection is not None
-        self._connection.on_paused()
+        if self._connection is not None and not self._connection.is_closed:
+            self._connection.on_paused()
 
     def resume_writing(self) -> None:
-        assert self._connection is not None
-        self._connection.on_resumed()
+        if self._connection is not None and not self._connection.is_closed:
+            self._connection.on_resumed()
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._timer.cancel()
