@@ -11,6 +11,7 @@ It is a client of its own node, and no node imports it or waits for it.
     grpc        gRPC's framing
     json_api    the JSON form of the API
     methods     the table of methods
+    health      /version, /health, /livez and /readyz
     services/   what the methods do
     backend     reads and writes through the node
     monitor     the node's status, from its control socket
