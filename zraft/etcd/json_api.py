@@ -57,6 +57,7 @@ def _check(document: object, descriptor: Any, depth: int) -> None:
         raise ValueError(f"a {descriptor.name} must be a JSON object")  # noqa: TRY004
     if depth > MAX_DEPTH:
         raise ValueError("the request is nested too deeply")
+    "".join(document).encode()  # a lone surrogate in a name is a SystemError in `json_format`
     for field in descriptor.fields:
         for name in {field.name, field.json_name}.intersection(document):
             values = document[name] if isinstance(document[name], list) else [document[name]]
