@@ -87,7 +87,7 @@ def build(wanted: str) -> None:
                 try_=f"install venv (Debian: sudo apt install python{version}-venv), check that "
                 f"{ROOT} is writable, and repeat the command",
             )
-    target = f"{ROOT}[dev]" if wanted == "dev" else f"{ROOT}[web]"
+    target = f"{ROOT}[dev]" if wanted == "dev" else f"{ROOT}[web,etcd]"
     pip = [str(PYTHON), "-m", "pip", "install", "--disable-pip-version-check", "--no-input"]
     trouble = run([*pip, "--quiet", "--editable", target])
     if trouble is not None:

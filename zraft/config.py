@@ -40,6 +40,8 @@ Bytes = Annotated[int, Meta(ge=1, le=1024 * MIB)]
 RequestBytes = Annotated[int, Meta(ge=4 * KIB, le=MIB - 4 * KIB)]
 SegmentBytes = Annotated[int, Meta(ge=64 * KIB, le=1024 * MIB)]
 BlockBytes = Annotated[int, Meta(ge=4 * KIB, le=16 * MIB)]
+BufferBytes = Annotated[int, Meta(ge=KIB, le=1024 * MIB)]
+Text = Annotated[str, Meta(max_length=1000)]
 
 _SWITCH_WORDS = dict.fromkeys(("true", "yes", "on", "1"), True) | dict.fromkeys(
     ("false", "no", "off", "0"), False
@@ -163,6 +165,25 @@ class Testing(Struct, frozen=True, forbid_unknown_fields=True):
     faults: Literal["allowed", "refused"] = "allowed"
 
 
+class Etcd(Struct, frozen=True, forbid_unknown_fields=True):
+    """The etcd gateways: where they listen, TLS, and the limits of each."""
+
+    listen: Text = ""
+    cert: Text = ""
+    key: Text = ""
+    ca: Text = ""
+    message_bytes: BufferBytes = 2 * MIB
+    json_bytes: BufferBytes = 3 * MIB
+    header_bytes: BufferBytes = 64 * KIB
+    handshake_ms: Millis = 10_000
+    connections: Count = 1_000
+    streams: Count = 5_000
+    watches: Count = 5_000
+    memory_bytes: BufferBytes = 256 * MIB
+    resets_per_s: Count = 1_000
+    failed_logins_per_s: Count = 10
+
+
 class Config(Struct, frozen=True, forbid_unknown_fields=True):
     """All settings. Validated on construction, so every `Config` satisfies all rules."""
 
@@ -178,6 +199,7 @@ class Config(Struct, frozen=True, forbid_unknown_fields=True):
     logging: Logging = field(default_factory=Logging)
     supervisor: Supervisor = field(default_factory=Supervisor)
     testing: Testing = field(default_factory=Testing)
+    etcd: Etcd = field(default_factory=Etcd)
 
     def __post_init__(self) -> None:
         """Refuse values that contradict each other.
@@ -275,6 +297,16 @@ def to_jsonable(config: Config) -> dict[str, dict[str, int | bool | str]]:
     """Return the configuration as plain dicts, section by section, every key."""
     plain: dict[str, dict[str, int | bool | str]] = msgspec.to_builtins(config)
     return plain
+
+
+def to_recorded(config: Config) -> dict[str, dict[str, int | bool | str]]:
+    """Return `to_jsonable` without the `etcd` keys that have their defaults.
+
+    Versions before 0.5.0 reject that section, so a cluster has it only if it uses it.
+    """
+    plain, defaults = to_jsonable(config), Etcd()
+    etcd = {key: one for key, one in plain.pop("etcd").items() if one != getattr(defaults, key)}
+    return plain | ({"etcd": etcd} if etcd else {})
 
 
 def to_toml(config: Config) -> str:

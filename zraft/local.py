@@ -60,6 +60,7 @@ def start(
     directory: str | os.PathLike[str] | None = None,
     settings: GivenSettings | None = None,
     environ: Mapping[str, str] | None = None,
+    etcd: bool = False,
 ) -> LocalCluster:
     """Return a cluster owned by this program. It starts on entering the block, or on first use.
 
@@ -74,11 +75,12 @@ def start(
         directory: where to keep the data across starts; default: a temporary directory.
         settings: what differs from `configs/default.toml`, by section and key.
         environ: instead of the process's environment.
+        etcd: also serve etcd's API, on free ports of loopback; see `LocalCluster.etcd_urls`.
 
     Raises:
         ConfigError: the class cannot be replicated, or the settings are invalid.
     """
-    spec = up_spec(machine, nodes=nodes, directory=directory, settings=settings)
+    spec = up_spec(machine, nodes=nodes, directory=directory, settings=settings, etcd=etcd)
     return LocalCluster(spec, environ)
 
 
@@ -88,6 +90,7 @@ def up_spec(
     nodes: int = 3,
     directory: str | os.PathLike[str] | None = None,
     settings: GivenSettings | None = None,
+    etcd: bool = False,
 ) -> UpSpec:
     """Return what `LocalCluster` needs; arguments and errors are those of `start`."""
     if importing:
@@ -98,12 +101,15 @@ def up_spec(
         )
     found = _resolve_machine(machine)
     where = None if directory is None else Path(directory).absolute()
+    settings = settings or {}
+    if etcd:
+        settings = {**settings, "etcd": {"listen": "0", **settings.get("etcd", {})}}
     return UpSpec(
         name=_name_for(found, where),
         nodes=nodes,
         directory=None if where is None else str(where),
         ephemeral=where is None,
-        settings=_checked_settings(settings or {}, found),
+        settings=_checked_settings(settings, found),
         owned=True,
     )
 
@@ -212,6 +218,21 @@ class LocalCluster:
         """Return a new client for asyncio; see `zraft.AsyncClient`."""
         self.up()
         return AsyncClient(self.name, timeout=timeout, environ=self.environ)
+
+    @property
+    def etcd_urls(self) -> list[str]:
+        """The URL of each node's etcd gateway, in the order of `nodes`.
+
+        Raises:
+            ControlError: the cluster was started without `etcd=True`.
+        """
+        urls = self.up().file.etcd_urls
+        if not urls:
+            raise ControlError(
+                f'cluster "{self.name}" does not serve the etcd API',
+                try_=("zraft.start(etcd=True)", "@pytest.mark.zraft(etcd=True)"),
+            )
+        return urls
 
     def proxy(self, kind: type[Object], **options: Unpack[ProxyOptions]) -> Object:
         """Return `client.proxy(kind)` of a client that ends with the cluster.

@@ -23,7 +23,10 @@ if TYPE_CHECKING:
     from zraft.checked import CheckedCluster
 
 EVENTS = 30
-MARKER = "zraft(machine=None, nodes=3, settings=None): what `zraft_cluster` runs; see zraft.start"
+MARKER = (
+    "zraft(machine=None, nodes=3, settings=None, etcd=False):"
+    " what `zraft_cluster` runs; see zraft.start"
+)
 KEPT = """\
 read its logs:   zraft logs tail -C {0}
 start it again:  zraft cluster up -C {0}
@@ -64,8 +67,8 @@ def zraft_cluster(request: pytest.FixtureRequest) -> Iterator[CheckedCluster]:
 
     marker = request.node.get_closest_marker("zraft")
     options = {} if marker is None else dict(marker.kwargs)
-    if unknown := options.keys() - {"machine", "nodes", "settings"}:
-        takes = "it takes machine, nodes and settings"
+    if unknown := options.keys() - {"machine", "nodes", "settings", "etcd"}:
+        takes = "it takes machine, nodes, settings and etcd"
         pytest.fail(f"pytest.mark.zraft has no argument {min(unknown)!r}: {takes}", pytrace=False)
     nodes = request.config.getoption("--zraft-nodes")
     if nodes is not None:

@@ -14,6 +14,8 @@ It also injects faults and serves the control requests of `zraft.protocol.superv
     disk_retry        retrying writes of that state while the disk fails
     layout            creating and removing a cluster's directories
     creation          crash-safe creation of a cluster, and changes to its address and settings
+    etcd_settings     checking the etcd settings of `up`, and choosing ports
+    gateways          the etcd gateways, which share the fate of their nodes
     members           crash-safe addition, replacement and removal of a member on disk
     member_requests   the requests that make those changes
     inviting          answering a new host's join request, after checking that it is reachable

@@ -176,11 +176,14 @@ class Child:
         os.close(self.pidfd)
 
 
-def spawn(directory: Path, program: NodeProgram, *, parent: int | None) -> Child:
-    """Start a node on its directory.
+def spawn(
+    directory: Path, program: NodeProgram, *, parent: int | None, inherit: tuple[int, ...] = ()
+) -> Child:
+    """Start a node, or its gateway, on its directory.
 
     Args:
         parent: the pid with whose end the node shall end too (`--foreground`), None for never.
+        inherit: descriptors that the process gets.
 
     Raises:
         OSError: the operating system refused.
@@ -199,7 +202,7 @@ def spawn(directory: Path, program: NodeProgram, *, parent: int | None) -> Child
                 stdin=subprocess.DEVNULL,
                 stdout=err,
                 stderr=err,
-                pass_fds=(ready_write,),
+                pass_fds=(ready_write, *inherit),
                 close_fds=True,
                 cwd="/",
                 env=child_environment(os.environ),

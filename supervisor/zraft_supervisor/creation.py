@@ -25,7 +25,7 @@ import msgspec
 from zraft import clock
 from zraft.cluster.provision.ports import free_block
 from zraft.cluster.refusals import DEFAULT_NODES, check_nodes
-from zraft.config import Config, to_jsonable
+from zraft.config import Config, to_recorded
 from zraft.errors import ConfigError, ControlError
 from zraft.protocol.supervisor import Progress, Up
 from zraft.storage.backups import open_backup, seed_member
@@ -86,7 +86,7 @@ def new_cluster(dirs: ClusterDirs, up: Up, environ: Mapping[str, str]) -> Cluste
             MemberRecord(f"n{number}", _random_id(), position=number - 1)
             for number in range(1, nodes + 1)
         ],
-        settings=checked_settings(up.settings or {}),
+        settings=checked_settings({**(up.settings or {}), "etcd": {}}),
         restored_from=up.restore or "",
         http=up.http or "",
     )
@@ -172,7 +172,7 @@ def update_address(
 def checked_settings(settings: Mapping[str, Mapping[str, object]]) -> Settings:
     """Validate settings and fill in the defaults. Raises ConfigError."""
     try:
-        return {**to_jsonable(msgspec.convert(settings, Config))}
+        return {**to_recorded(msgspec.convert(settings, Config))}
     except msgspec.ValidationError as error:
         raise ConfigError("invalid settings", why=str(error)) from error
 
@@ -255,10 +255,13 @@ def _random_id() -> str:
 
 
 def with_settings(up: Up, cluster: ClusterFile, *, alive: bool) -> ClusterFile:
-    """Return the cluster file with the settings in `up`. ControlError if nodes are running."""
+    """Return the cluster file with the settings in `up`. ControlError if nodes are running.
+
+    The `etcd` section is left to `zraft_supervisor.etcd_settings`, here and in `new_cluster`.
+    """
     if up.settings is None:
         return cluster
-    wanted = checked_settings(up.settings)
+    wanted = checked_settings({**up.settings, "etcd": cluster.settings.get("etcd", {})})
     if wanted == cluster.settings:
         return cluster
     if alive:

@@ -38,6 +38,7 @@ from zraft.system.procfs import signal_pidfd
 from zraft.topology.paths import ClusterFile
 from zraft_supervisor import children
 from zraft_supervisor.children import Child, Closed, NodeProgram, Serving, StillRecovering
+from zraft_supervisor.gateways import Gateways
 from zraft_supervisor.process import (
     AskToStop,
     BackedOff,
@@ -98,6 +99,7 @@ class Fleet:
             on_step: is called after each durable step.
         """
         self.nodes: dict[str, SupervisedNode] = {}
+        self.gateways = Gateways(directory, self.nodes, poller, telemetry.emit)
         self.rebuilt = ""  # why `state.json` was rebuilt
         self.restarts = True  # whether the configuration restarts crashed nodes
         self._directory = directory
@@ -151,6 +153,7 @@ class Fleet:
         process = Process.from_record(name, policy, self._random, record)
         node = SupervisedNode(process, self._directory / name, cluster.endpoint(name, "ctl"))
         self.nodes[name] = node
+        self.gateways.configure(cluster)
         return node
 
     def _find_owners(self, directories: list[Path]) -> dict[Path, Owner]:
@@ -226,7 +229,7 @@ class Fleet:
     def next_deadline_ms(self) -> int | None:
         """Return when `run` must be called next, None when only a descriptor can need it."""
         times = [node.process.next_deadline_ms() for node in self.nodes.values()]
-        times.append(self._hold_until_ms)
+        times += [self._hold_until_ms, self.gateways.next_deadline_ms()]
         if any(node.process.state == "starting" for node in self):
             times.append(clock.now_ms() + LOAD_POLL_MS)
         if any(node.process.pausing for node in self.nodes.values()):
@@ -241,6 +244,7 @@ class Fleet:
         """
         for node in self.nodes.values():
             self._observe(node, ready)
+        self.gateways.observe(ready)
 
     def on_timers(self) -> None:
         """Run the timers that are due."""
@@ -288,6 +292,7 @@ class Fleet:
             for node, effect in queue:
                 self._execute(node, effect)
             self._save(recorded)
+        self.gateways.reconcile()
 
     def _save(self, recorded: bool) -> None:
         if not self.nodes:
@@ -499,6 +504,7 @@ class Fleet:
             progress=loading.text,
             progress_mark=loading.mark,
             disk_free_bytes=free_bytes(node.directory),
+            etcd=self.gateways.row(node.name),
         )
 
     def why_failed(self, node: SupervisedNode) -> str:
@@ -516,6 +522,7 @@ class Fleet:
 
     def close(self) -> None:
         """Close all descriptors and sockets. The processes are left alone."""
+        self.gateways.close()
         for node in self:
             if node.child is not None:
                 self._unwatch(node, node.child)

@@ -62,12 +62,15 @@ class PendingOffer:
         self._keys = keys
         self._key = request.key
         self._from = cluster.host
+        settings = msgspec.convert(cluster.settings, dict[str, dict[str, int | bool | str]])
+        etcd = settings.pop("etcd", {})
         self._offer = JoinOffer(
             name=cluster.name,
             cluster_id=cluster.cluster_id,
             base=cluster.base,
-            settings=msgspec.convert(cluster.settings, dict[str, dict[str, int | bool | str]]),
+            settings=settings,
             known=known,
+            etcd=etcd,
         )
         self._context = context
         self._poller = poller

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from zraft import clock
+from zraft.cluster.gateways import gateway_failure
 from zraft.errors import EXIT_DATA, EXIT_LOCKED, ControlError
 from zraft.protocol.node import ControlFailure
 from zraft.protocol.supervisor import (
@@ -145,7 +146,9 @@ class PendingAct:
             return self._result(node, message=f"paused: zraft node resume {node.name}")
         was_running = process.state in {"running", "starting"}
         self._fleet.do(node, process.start())
-        if was_running and process.state == "running":
+        self._fleet.gateways.retry(node.name)
+        is_whole = process.state == "running" and not self._fleet.gateways.is_starting(node.name)
+        if was_running and is_whole:
             return self._result(node, pid=process.pid, message="already running")
         return self._started
 
@@ -211,6 +214,8 @@ class PendingAct:
     def _started(self, target: _Target) -> ActionResult | None:
         process = target.node.process
         match process.state:
+            case "running" if self._fleet.gateways.is_starting(process.name):
+                return None
             case "running" | "paused":
                 return self._result(
                     target.node,
@@ -218,6 +223,7 @@ class PendingAct:
                     pid=process.pid,
                     child=target.node.child,
                     incarnation=process.incarnation,
+                    failure=gateway_failure(process.name, self._fleet.gateways.row(process.name)),
                 )
             case "foreign":
                 return self._result(target.node, failure=foreign(self._fleet, target.node))
@@ -327,6 +333,7 @@ class PendingUp:
             elif node.process.state not in ALIVE:
                 node.process.restart = fleet.restarts
             fleet.do(node, node.process.start())
+            fleet.gateways.retry(node.name)
 
     def poll(self) -> SupervisorReply | None:
         """Return the reply once every node has settled, or on timeout."""
@@ -334,7 +341,11 @@ class PendingUp:
             self.deadline_ms = clock.now_ms() + self._up.timeout_ms
         settled = SETTLED | {"running", "paused"}
         late = clock.now_ms() >= self.deadline_ms
-        if not late and not all(node.process.state in settled for node in self._fleet):
+        waits = any(
+            node.process.state not in settled or self._fleet.gateways.is_starting(node.name)
+            for node in self._fleet
+        )
+        if waits and not late:
             return None
         running = [node.name for node in self._fleet if node.process.state in ALIVE]
         paused = [node.name for node in self._fleet if node.process.state == "paused"]

@@ -76,6 +76,7 @@ from zraft_supervisor import creation
 from zraft_supervisor.children import DEFAULT_PROGRAM, NodeProgram
 from zraft_supervisor.control import ControlSocket, Requester, stopped_meanwhile, stopping
 from zraft_supervisor.disk_retry import DiskRetry
+from zraft_supervisor.etcd_settings import with_etcd
 from zraft_supervisor.faults import FaultRegistry, PendingFault
 from zraft_supervisor.files import read_files
 from zraft_supervisor.fleet import Fleet
@@ -511,6 +512,7 @@ class Supervisor:
                 changed = wanted is not self._cluster
                 if up.http not in {None, wanted.http}:  # no node has to stop for this
                     wanted = msgspec.structs.replace(wanted, http=up.http)
+                wanted = with_etcd(up, wanted, self._fleet.gateways.ports())  # nor for this
                 if wanted is not self._cluster:
                     creation.write_cluster_file(self.dirs.directory, wanted)
                     self._cluster = wanted
@@ -525,6 +527,7 @@ class Supervisor:
         self._listen()
         if created or changed:
             self._fleet.load(self._cluster)
+        self._fleet.gateways.configure(self._cluster)
         if created or fresh:
             self._control.send(requester, Progress(step="created", name=self._cluster.name))
         warnings = [
@@ -537,6 +540,10 @@ class Supervisor:
 
     def _create(self, up: Up) -> ClusterFile:
         cluster = creation.new_cluster(self.dirs, up, self._environ)
+        # Refuse before the host's key is written, so that a refusal leaves no file behind.
+        transport = "tcp" if up.host else cluster.transport
+        planned = msgspec.structs.replace(cluster, transport=transport, host=up.host)
+        cluster = msgspec.structs.replace(cluster, settings=with_etcd(up, planned).settings)
         cluster = creation.with_keys(self.dirs, cluster, up.host, up.port, up.listen)
         self._on_step("before the cluster file")
         creation.write_cluster_file(self.dirs.directory, cluster)

@@ -90,7 +90,7 @@ def test_a_cluster_for_each_test_is_broken_judged_and_gone(pytester: pytest.Pyte
     with home() as place:
         result = run(pytester, place, GOOD, "--zraft-nodes=1", "-Werror::RuntimeWarning")
         result.assert_outcomes(passed=2, errors=1)
-        result.stdout.fnmatch_lines(["*has no argument 'node': it takes machine, nodes and*"])
+        result.stdout.fnmatch_lines(["*has no argument 'node': it takes machine, nodes, se*"])
         assert not any(place.state.iterdir())
 
 

@@ -161,6 +161,7 @@ class ZraftCommand(typer.core.TyperCommand):
         A command with the argument `program` runs what follows `--`, whatever comes before. The
         parser would drop the `--`, and take the first word for another argument that is missing.
         """
+        args = self._with_empty_values(args)
         if "--" not in args or all(one.name != "program" for one in self.params):
             return _parse(super().parse_args, self, ctx, args)
         dashes = args.index("--")
@@ -172,6 +173,24 @@ class ZraftCommand(typer.core.TyperCommand):
             )
         ctx.params["program"] = args[dashes + 1 :]
         return rest
+
+    def _with_empty_values(self, args: list[str]) -> list[str]:
+        """Give "" to each option that lacks its optional value (a metavar in brackets).
+
+        typer has no options with an optional value.
+        """
+        flags = {
+            flag
+            for one in self.params
+            if (one.metavar or "").startswith("[") and (one.metavar or "").endswith("]")
+            for flag in one.opts
+            if flag.startswith("--")
+        }
+        end = args.index("--") if "--" in args else len(args)
+        return [
+            f"{word}=" if word in flags and (at + 1 == end or args[at + 1][:1] == "-") else word
+            for at, word in enumerate(args[:end])
+        ] + args[end:]
 
     def invoke(self, ctx: Any) -> Any:
         """Run the command, and add `-C NAME` to the commands that its errors suggest."""

@@ -21,6 +21,7 @@ import msgspec
 
 from zraft.cluster.conditions import leader_status, unmet
 from zraft.cluster.failures import has_failed, why_not_serving
+from zraft.cluster.gateways import gateway_failure
 from zraft.cluster.readiness import wait_for_level, wait_for_replay
 from zraft.cluster.refusals import check_data_dir, check_nodes, check_platform, check_same
 from zraft.cluster.supervisors.launch import (
@@ -77,6 +78,7 @@ class UpSpec(msgspec.Struct, frozen=True, kw_only=True):
     port: int = 0  # the first of its ports
     listen: str | None = None  # the address to listen on, if it differs from `host`
     http: str | None = None  # the HTTP listen address: HOST:PORT or "off"
+    etcd: dict[str, str] = {}  # `etcd` settings that override the others, as {"listen": "0"}
     timeout_ms: int = DEFAULT_TIMEOUT_MS
 
 
@@ -227,6 +229,7 @@ class UpOperation:
             port=spec.port,
             listen=spec.listen,
             http=spec.http,
+            etcd=spec.etcd,
             timeout_ms=int(spec.timeout_ms),
             extends=self._deadline.is_renewable,
         )
@@ -367,6 +370,15 @@ class UpOperation:
             raise self._some_failed(result, failed)
         if leader is None:
             raise self._no_leader(result, why)
+        for row in reply.rows:
+            if (failure := gateway_failure(row.name, row.etcd)) is not None:
+                raise UpFailed(
+                    failure.message,
+                    result=result,
+                    why=failure.why,
+                    try_=() if self._owned else tuple(failure.try_),
+                    exit_code=failure.exit_code,
+                )
         if not result.already_running:
             self._report("leader", name=leader.name, term=leader.term, elected_ms=result.elected_ms)
         return result

@@ -1,42 +1,79 @@
-"""`python -m zraft.etcd --dir STATE/<cluster> --node n1 --port 2379`: one gateway.
+"""`python -m zraft.etcd`: the etcd gateway of one node. The supervisor starts it.
 
-It writes its URL to stdout when it serves, and ends on SIGTERM or Ctrl-C.
+Use `zraft cluster up --etcd`. The gateway ends when its node does, or on SIGTERM.
 """
 
 from __future__ import annotations
 
 import argparse
 import asyncio
-import signal
+import contextlib
+import os
 import socket
 import sys
 from pathlib import Path
 
-from zraft.etcd.limits import Limits
-from zraft.etcd.process import serving
+from zraft.cluster.gateways import check_gateways
+from zraft.cluster.supervisors.record import recorded_config
+from zraft.errors import EXIT_LOCKED, ConfigError, SupervisorError, ZraftError, say_last_words
+from zraft.storage.directory import lock
+from zraft.system.signals import reset_inherited
 from zraft.topology.addresses import host_and_port
+from zraft.topology.paths import ClusterFile, read_cluster
+from zraft.transport.listeners import raise_limit
 
 
-async def _serve(directory: Path, node: str, listener: socket.socket) -> None:
-    stopped = asyncio.Event()
-    for number in (signal.SIGTERM, signal.SIGINT):
-        asyncio.get_running_loop().add_signal_handler(number, stopped.set)
-    async with serving(directory, node, listener, Limits()):
-        sys.stdout.write(f"http://{host_and_port(*listener.getsockname()[:2])}\n")
-        sys.stdout.flush()
-        await stopped.wait()
-
-
-def main() -> None:
-    """Serve until a signal comes."""
+def main() -> int:
+    """Serve until the node ends; return the exit code."""
+    reset_inherited()
     parser = argparse.ArgumentParser(prog="python -m zraft.etcd", description=__doc__)
-    parser.add_argument("--dir", type=Path, required=True)
-    parser.add_argument("--node", required=True)
-    parser.add_argument("--port", type=int, default=0)
+    parser.add_argument("--dir", type=Path, required=True, help="STATE/CLUSTER/supervisor/etcd-n1")
+    parser.add_argument("--node", required=True, help="the node's name")
+    parser.add_argument("--node-fd", type=int, required=True, help="a pidfd of the node")
+    parser.add_argument("--ready-fd", type=int, required=True, help="gets a line when it serves")
     arguments = parser.parse_args()
-    with socket.create_server(("127.0.0.1", arguments.port)) as listener:
-        asyncio.run(_serve(arguments.dir, arguments.node, listener))
+    directory = arguments.dir.parents[1]
+    try:
+        lock(arguments.dir)
+        file = read_cluster(directory)
+        if not file.etcd_listen:
+            raise ConfigError("this cluster has no etcd API", try_="zraft cluster up --etcd")
+        check_gateways(file, recorded_config(file))
+        raise_limit()
+        with _listen(*file.etcd_address(arguments.node)) as listener:
+            asyncio.run(_serve(directory, file, listener, arguments))
+    except ZraftError as error:
+        say_last_words(f"{error}\n")
+        return error.exit_code
+    return 0
+
+
+def _listen(host: str, port: int) -> socket.socket:
+    family = socket.AF_INET6 if ":" in host else socket.AF_INET
+    try:
+        return socket.create_server((host, port), family=family, dualstack_ipv6=host == "::")
+    except (OSError, OverflowError) as error:
+        raise SupervisorError(
+            f"the etcd API cannot listen on {host_and_port(host, port)}",
+            why=str(error),
+            try_="zraft cluster up --etcd 0    moves it to free ports",
+            exit_code=EXIT_LOCKED,
+        ) from error
+
+
+async def _serve(
+    directory: Path, file: ClusterFile, listener: socket.socket, arguments: argparse.Namespace
+) -> None:
+    from zraft.etcd.process import serving  # needs the extra, which was checked by now
+
+    # Exit at once, as the node did: the clients of unanswered calls see the connection close.
+    asyncio.get_running_loop().add_reader(arguments.node_fd, os._exit, 0)
+    async with serving(directory, file, arguments.node, listener):
+        with contextlib.suppress(BrokenPipeError):  # the supervisor has gone
+            os.write(arguments.ready_fd, b"{}\n")
+        os.close(arguments.ready_fd)
+        await asyncio.Event().wait()
 
 
 if __name__ == "__main__":
-    main()
+    sys.exit(main())

@@ -11,21 +11,23 @@ from pathlib import Path
 from zraft.client.aio.client import AsyncClient
 from zraft.client.discovery import DiscoveredCluster
 from zraft.client.nodes import Member
+from zraft.cluster.supervisors.record import recorded_config
 from zraft.etcd.app import Gateway
 from zraft.etcd.backend import Backend
 from zraft.etcd.http.server import HttpServer
 from zraft.etcd.limits import Limits, MemoryBudget
 from zraft.etcd.methods import make_methods
 from zraft.etcd.monitor import NodeMonitor
-from zraft.topology.paths import read_cluster, read_keys
+from zraft.topology.paths import ClusterFile, read_keys
 
 
 @asynccontextmanager
 async def serving(
-    directory: Path, node: str, listener: socket.socket, limits: Limits
+    directory: Path, file: ClusterFile, node: str, listener: socket.socket
 ) -> AsyncIterator[HttpServer]:
     """Serve etcd's API on a listening socket, for one node of the cluster in `directory`."""
-    file = read_cluster(directory)
+    settings = recorded_config(file).etcd
+    limits = Limits(*(getattr(settings, name) for name in Limits._fields))
     member = Member(file.member_id(node), node, file.endpoint(node, "client"))
     found = DiscoveredCluster([member], file.cluster_bytes, read_keys(directory, file))
     async with AsyncExitStack() as stack:

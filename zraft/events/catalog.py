@@ -426,6 +426,31 @@ EVENTS: dict[str, EventSpec] = {
         "The nodes are not affected. It is restarted after `delay_ms`; if that is null, only after"
         " you change its settings. `text` is its last output.",
     ),
+    "gateway.started": _log(
+        "info",
+        "name child_pid url",
+        "the etcd gateway of {name} serves {url} as pid {child_pid}",
+        "The supervisor starts a node's gateway when the node is ready.",
+    ),
+    "gateway.adopted": _log(
+        "info",
+        "name child_pid url",
+        "adopted the etcd gateway of {name}, pid {child_pid}",
+        "An earlier supervisor started it.",
+    ),
+    "gateway.stopped": _log(
+        "info",
+        "name child_pid",
+        "the etcd gateway of {name} stopped",
+        "Its node has ended, or the `etcd` settings have changed.",
+    ),
+    "gateway.exited": _log(
+        "warning",
+        "name child_pid exit_code delay_ms text",
+        "the etcd gateway of {name} exited unexpectedly: {text}",
+        "Its node is not affected. It is restarted after `delay_ms`; if that is null, only by"
+        " `node start` or `cluster up`. `text` is its last output.",
+    ),
     "process.foreign": _log(
         "error",
         "name holder_pid",

@@ -62,6 +62,16 @@ class LastExit(msgspec.Struct, frozen=True, kw_only=True):
     stderr_tail: str = ""  # what this process wrote to its err file, at most the last 2 KiB
 
 
+class GatewayRow(msgspec.Struct, frozen=True, kw_only=True):
+    """The status of a node's etcd gateway."""
+
+    url: str
+    state: ProcessState
+    pid: int | None = None
+    restarts: int = 0  # after crashes, by this supervisor
+    message: str = ""  # why its last process failed
+
+
 class NodeRow(msgspec.Struct, frozen=True, kw_only=True):
     """The status of a node's process as the supervisor sees it, without any Raft state."""
 
@@ -79,6 +89,7 @@ class NodeRow(msgspec.Struct, frozen=True, kw_only=True):
     progress: str = ""  # while it loads its data: "loading its snapshot, 40 %"
     progress_mark: int = 0  # increases while loading advances
     disk_free_bytes: int | None = None  # on the disk of its directory; None if unknown
+    etcd: GatewayRow | None = None  # None: its host has no gateways
 
     @property
     def disk_is_full(self) -> bool:
@@ -155,6 +166,7 @@ class Up(msgspec.Struct, tag="up", frozen=True, kw_only=True):
     port: int = 0  # the first port; 0: as recorded, or a free one
     listen: str | None = None  # where to listen, if not at `host`; None: as it is recorded
     http: str | None = None  # HOST:PORT or "off"; None: as it is recorded
+    etcd: dict[str, str] = {}  # `etcd` settings that override the others
     timeout_ms: int = 30_000
     extends: bool = False  # the timeout does not run while a node loads its data
 
@@ -406,6 +418,7 @@ class JoinOffer(msgspec.Struct, tag="join-offer", frozen=True, kw_only=True):
     base: list[tuple[str, int]]
     settings: dict[str, dict[str, int | bool | str]]
     known: Known
+    etcd: dict[str, int | bool | str] = {}  # apart from `settings`, so that 0.4.3 ignores them
 
 
 class FileEntry(msgspec.Struct, frozen=True, array_like=True):

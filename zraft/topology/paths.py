@@ -4,6 +4,7 @@
     STATE/<cluster>/{host.key,known.json}               with tcp: see `keys` and `addresses`
     STATE/<cluster>/names.json                          resolved names: `zraft.topology.hostnames`
     STATE/<cluster>/supervisor/{lock,state.json,log.jsonl,err}
+    STATE/<cluster>/supervisor/etcd-n1/{lock,err}       a node's etcd gateway
     STATE/<cluster>/n1/{member.json,boot.json,lock,node.json,exit.json,wal/,
                         log.jsonl,trace.jsonl,err}
     STATE/<cluster>/n1.{removed,quarantine}-<member id> a former member's data
@@ -36,6 +37,7 @@ from zraft.topology.addresses import (
     EndpointKind,
     KnownMember,
     NodeAddress,
+    host_and_port,
     read_known,
     tcp_endpoint,
 )
@@ -49,6 +51,8 @@ Readers reject any other key, so a file with one needs the next number. A file w
 this number, so that older programs on the same machine can read it and a host can be downgraded
 until the level rises.
 """
+ETCD_FORMAT = 2
+"""The format of a file with `etcd` settings."""
 DEFAULT_CLUSTER = "default"
 LOOPBACK = "127.0.0.1"
 ALL_INTERFACES = frozenset({"", "0.0.0.0", "::"})
@@ -243,9 +247,68 @@ class ClusterFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
             return endpoint
         return tcp_endpoint(self.listen, int(endpoint.rpartition(":")[2]))
 
+    @property
+    def etcd_listen(self) -> tuple[str, int] | None:
+        """The address and first port of this host's etcd gateways; None if it has none.
+
+        Raises:
+            ConfigError: the setting was edited, and is not ADDR:PORT.
+        """
+        text = str(self.settings.get("etcd", {}).get("listen", ""))
+        if not text:
+            return None
+        found = re.fullmatch(r"\[?([0-9a-f.:]+)\]?:([0-9]{1,5})", text)
+        if found is None:
+            raise ConfigError(
+                f'etcd.listen in cluster.toml of "{self.name}" is not ADDR:PORT',
+                try_="undo the last change to that file",
+            )
+        shares_machine = found[1] == LOOPBACK and is_loopback(self.host)  # see `loopback_of`
+        return self.host if shares_machine else found[1], int(found[2])
+
+    @property
+    def etcd_is_local(self) -> bool:
+        """Whether only this machine can reach its etcd gateways."""
+        return self.etcd_listen is None or is_loopback(self.etcd_listen[0])
+
+    def etcd_address(self, name: str) -> tuple[str, int]:
+        """Return where the etcd gateway of a node of this host listens."""
+        assert self.etcd_listen is not None, "it has no gateways"
+        host, first_port = self.etcd_listen
+        return host, first_port + self.address(name).slot
+
+    def etcd_url(self, name: str) -> str:
+        """Return the URL of a member's etcd gateway; empty if there is none within reach.
+
+        All hosts are taken to have the same first port, which a host adopts when it joins.
+        """
+        remote = self.remote(name)
+        if self.etcd_listen is None or (remote is None and self.member(name) is None):
+            return ""
+        if remote is None:
+            host, port = self.etcd_address(name)
+            if host in ALL_INTERFACES:
+                host = self.host or LOOPBACK
+        elif self.etcd_is_local and not is_loopback(remote.host):
+            return ""
+        else:
+            host, port = remote.host, self.etcd_listen[1] + NodeAddress.parse(remote.address).slot
+        scheme = "https" if self.settings["etcd"].get("cert") else "http"
+        return f"{scheme}://{host_and_port(host, port)}"
+
+    @property
+    def etcd_urls(self) -> list[str]:
+        """The URLs of all etcd gateways within reach, whether or not they run."""
+        return [url for name in self.names if (url := self.etcd_url(name))]
+
     def supervisor_endpoint(self) -> str:
         """Return the endpoint of the supervisor's control socket."""
         return f"ipc://{self.socket_dir}/s.ctl"
+
+
+def is_loopback(host: str) -> bool:
+    """Return whether a host is a loopback address in canonical form; a name is not."""
+    return host == "::1" or re.fullmatch(r"127(\.[0-9]{1,3}){3}", host) is not None
 
 
 def loopback_of(host: str) -> str:
@@ -338,10 +401,10 @@ def read_cluster_file(directory: Path) -> ClusterFile:
         raise StorageError(f"{path} cannot be read", why=str(error)) from error
     try:
         fields = tomllib.loads(text)
-        if isinstance(fields.get("format"), int) and fields["format"] > FORMAT:
+        if isinstance(fields.get("format"), int) and fields["format"] > ETCD_FORMAT:
             raise ForeignDataError(
                 f"{path} has format {fields['format']}",
-                why=f"this zraft reads formats up to {FORMAT}",
+                why=f"this zraft reads formats up to {ETCD_FORMAT}",
                 try_="use the newer version of zraft that wrote it",
             )
         return msgspec.convert(fields, ClusterFile)
@@ -361,6 +424,7 @@ def render_cluster_file(cluster: ClusterFile) -> str:
     plain = msgspec.to_builtins(cluster)
     members, settings, former = (plain.pop(key) for key in ("members", "settings", "former"))
     del plain["elsewhere"], plain["numbers"]  # stored in other files
+    plain["format"] = ETCD_FORMAT if "etcd" in settings else FORMAT
     newer = {"host", "key", "http", "birth", "listen"}  # versions before 0.3.0 do not know them
     plain = {key: value for key, value in plain.items() if value or key not in newer}
     lines = [

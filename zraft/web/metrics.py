@@ -180,6 +180,13 @@ class HostCollector(Collector):
         for name, row in host.rows.items():
             restarts.add_metric((self._cluster, name), row.restarts)
         yield restarts
+        gateways = {name: row.etcd for name, row in host.rows.items() if row.etcd is not None}
+        if gateways:
+            yield self._gauge(
+                "zraft_etcd_gateway_up",
+                "Whether the node's etcd gateway runs, and is not paused.",
+                ((name, gateway.state == "running") for name, gateway in gateways.items()),
+            )
         yield self._gauge(
             "zraft_server_heartbeat_interval_seconds",
             "The configured heartbeat interval, which alerts use as their unit of time.",

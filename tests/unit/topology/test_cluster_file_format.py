@@ -4,7 +4,7 @@ import msgspec
 import pytest
 
 from zraft.cluster.supervisors.record import recorded_config
-from zraft.config import Config, to_jsonable
+from zraft.config import Config, Etcd, to_jsonable, to_recorded
 from zraft.errors import ConfigError, ForeignDataError
 from zraft.topology.paths import (
     FORMAT,
@@ -36,7 +36,12 @@ KEYS_OF_FORMAT = {
         logging.rotate_files supervisor.restart supervisor.backoff_min_ms supervisor.backoff_max_ms
         supervisor.crash_limit supervisor.crash_window_s supervisor.healthy_after_s
         supervisor.start_timeout_s supervisor.stop_timeout_s testing.faults
-    """
+    """,
+    2: """
+        etcd.listen etcd.cert etcd.key etcd.ca etcd.message_bytes
+        etcd.json_bytes etcd.header_bytes etcd.handshake_ms etcd.connections etcd.streams
+        etcd.watches etcd.memory_bytes etcd.resets_per_s etcd.failed_logins_per_s
+    """,
 }
 CLUSTER = ClusterFile(FORMAT, "c", "0" * 16, "ipc", "/run", 0, False)
 
@@ -50,7 +55,16 @@ def test_a_new_key_needs_a_new_format():
         **{f"{section}.": values for section, values in to_jsonable(Config()).items()},
     }
     keys = {prefix + key for prefix, names in sections.items() for key in names}
-    assert keys == {*KEYS_OF_FORMAT[FORMAT].split()}
+    assert keys == {key for added in KEYS_OF_FORMAT.values() for key in added.split()}
+
+
+@pytest.mark.parametrize(("etcd", "number"), [(Etcd(), 1), (Etcd(listen="127.0.0.1:2379"), 2)])
+def test_only_a_cluster_with_etcd_settings_has_their_format(tmp_path, etcd, number):
+    cluster = msgspec.structs.replace(CLUSTER, settings=to_recorded(Config(etcd=etcd)))
+    (tmp_path / "cluster.toml").write_text(render_cluster_file(cluster))
+    read = read_cluster_file(tmp_path)
+    assert (read.format, "etcd" in read.settings) == (number, number == 2)
+    assert recorded_config(read).etcd == etcd
 
 
 def test_an_unknown_field_points_to_a_newer_version(tmp_path):

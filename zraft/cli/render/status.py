@@ -203,6 +203,7 @@ def _verdict(document: Mapping[str, Any]) -> str:
         return "no_quorum"
     sound = document["agree"] and not document["faults"] and document["state"]["equal"]
     whole = all(node["up"] and not node["disk_full"] for node in nodes)
+    whole &= all(node["etcd"]["state"] == "running" for node in nodes if node["etcd"])
     hindered = document["contact"]["apart"] or document["store"]["full"]
     return "ok" if sound and whole and not hindered else "degraded"
 
@@ -238,6 +239,7 @@ def _node(
         "progress": (row.progress or None) if row else None,
         "disk_free_bytes": row.disk_free_bytes if row else None,
         "disk_full": row is not None and row.disk_is_full,
+        "etcd": msgspec.to_builtins(row.etcd) if row else None,
         "last_exit": msgspec.to_builtins(last_exit) if last_exit and not status else None,
         "member_id": status.member_id if status else None,
         "removed": status.removed if status else None,
@@ -447,6 +449,9 @@ def print_status(document: Mapping[str, Any], out: Output) -> None:
         if node["up"] and node["member"] == "none" and not node["removed"]:
             command = f"zraft node add {node['name']} -C {document['cluster']}"
             out.line(f"joining {node['name']} is not a member yet; to finish adding it: {command}")
+    for node in document["nodes"]:
+        if node["etcd"]:
+            out.line(gateway_text(node["name"], node["etcd"]))
     if document["weak_spot"]:
         out.line(f"hosts   {document['weak_spot']}")
     if (text := state_text(document["state"])) is not None:
@@ -463,6 +468,18 @@ def print_status(document: Mapping[str, Any], out: Output) -> None:
         out.line(text)
     for node in document["nodes"]:
         _print_stderr(node, out)
+
+
+def gateway_text(name: str, gateway: Mapping[str, Any]) -> str:
+    """Return the line about a node's etcd gateway."""
+    facts = [gateway["state"]]
+    if gateway["pid"]:
+        facts.append(f"pid {gateway['pid']}")
+    if gateway["restarts"]:
+        facts.append(plural(gateway["restarts"], "restart"))
+    if gateway["message"]:
+        facts.append(printable(gateway["message"].splitlines()[0]))
+    return f"etcd    {name} {gateway['url']} {', '.join(facts)}"
 
 
 def print_nodes(nodes: Sequence[Mapping[str, Any]], out: Output) -> None:

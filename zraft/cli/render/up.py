@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 from zraft.cli.options import Run
 from zraft.cli.output import Output, join_and, plural
 from zraft.inputs.text import quoted
+from zraft.topology.addresses import host_and_port
 from zraft.topology.paths import ClusterFile
 
 if TYPE_CHECKING:
@@ -51,6 +52,7 @@ def up_document(result: UpResult, file: ClusterFile, invitation: str) -> dict[st
         "warnings": result.warnings,
         "host": file.host or None,
         "http": file.http_address or None,
+        "etcd_urls": file.etcd_urls,
         "join": invitation or None,
     }
 
@@ -70,6 +72,8 @@ def print_up(run: Run, result: UpResult, invitation: str) -> None:
         layout = _layout(result, file, is_joinable=is_joinable)
         out.line(f'{verb} cluster "{result.name}" ({count}{layout})')
         _print_started(out, result, is_joinable=is_joinable)
+    if file.etcd_listen and file.members:
+        out.line(f"  {out.paint('✓', 'green')} {_etcd_text(file)}")
     if result.left_paused:
         paused = " ".join(result.left_paused)
         out.line(f"  {paused} still paused; continue: zraft node resume {paused}{run.suffix}")
@@ -79,6 +83,21 @@ def print_up(run: Run, result: UpResult, invitation: str) -> None:
         _print_invitation(run, result, invitation)
     else:
         _print_next(run, result, file)
+
+
+def _etcd_text(file: ClusterFile) -> str:
+    """Return where this host serves the etcd API, and who can use it."""
+    from zraft.cluster.gateways import needs_credentials
+    from zraft.cluster.supervisors.record import recorded_config
+
+    first, *others = sorted(file.etcd_address(member.name) for member in file.members)
+    where = host_and_port(*first) + (f"-{others[-1][1]}" if others else "")
+    settings = recorded_config(file).etcd
+    who = "every user of this machine can read and write there"
+    if needs_credentials(file, settings):
+        reach = "this machine" if file.etcd_is_local else "other machines"
+        who = f"{reach} can connect, with credentials: zraft key add NAME --etcd-password"
+    return f"etcd API at {where}{' (TLS)' if settings.cert else ''}; {who}"
 
 
 def _layout(result: UpResult, file: ClusterFile, *, is_joinable: bool) -> str:

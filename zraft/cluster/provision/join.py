@@ -20,6 +20,7 @@ import msgspec
 from zraft import clock
 from zraft.cluster.conditions import Statuses, leader_status, unmet
 from zraft.cluster.control import Cluster
+from zraft.cluster.gateways import settings_for_host
 from zraft.cluster.leadership import NOT_LEADER
 from zraft.cluster.provision.credentials import JoinCode
 from zraft.cluster.provision.join_listener import JoinListener
@@ -356,6 +357,8 @@ class JoinOperation:
             key=keys.public.hex(),
             birth=[(one, f"{number:016x}") for one, number in offer.base],
         )
+        if offer.etcd:
+            file.settings["etcd"] = settings_for_host(offer.etcd, file)
         with DiskStep("write", directory):
             replace_file(OS_FILES, directory / KNOWN_FILE, msgspec.json.encode(offer.known))
             update_cached_ips(directory, {n: [at] for n, at in self._ips.items() if is_hostname(n)})

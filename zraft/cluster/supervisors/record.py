@@ -14,6 +14,7 @@ from typing import NamedTuple
 import msgspec
 
 from zraft import clock
+from zraft.cluster.gateways import gateway_row
 from zraft.cluster.supervisors.ownership import Owner, find_owner, last_exit_noted, read_load_state
 from zraft.config import Config
 from zraft.errors import ConfigError, ForeignDataError, StorageError, ZraftError
@@ -119,8 +120,9 @@ def rows_without_supervisor(directory: Path, cluster: ClusterFile) -> dict[str, 
         state = None
     records = state.nodes if state is not None else {}
     return {
-        member.name: row_without_supervisor(
-            member.name, directory / member.name, records.get(member.name)
+        member.name: msgspec.structs.replace(
+            row_without_supervisor(member.name, directory / member.name, records.get(member.name)),
+            etcd=gateway_row(directory, cluster, member.name),
         )
         for member in cluster.members
     }

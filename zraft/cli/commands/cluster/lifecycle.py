@@ -53,6 +53,7 @@ def short_status(name: str, environ: Mapping[str, str]) -> str:
     examples=[
         "zraft cluster status",
         "zraft cluster status --field leader",
+        "zraft cluster status --etcd-urls",
         "zraft cluster status --json | jq '.nodes[] | select(.up|not).name'",
         "zraft cluster status --exit-code -q || echo degraded",
     ],
@@ -66,12 +67,17 @@ def status(
         ),
     ] = False,
     watch: Annotated[bool, typer.Option("--watch", help="Repeat every second.")] = False,
+    etcd_urls: Annotated[
+        bool, typer.Option("--etcd-urls", help="Print only the etcd API's URLs, with commas.")
+    ] = False,
 ) -> int:
     """Show the state of every node, and where nodes disagree."""
     from zraft.cli.render.status import observe, print_status
     from zraft.cluster.control import Cluster
 
     cluster = Cluster.open(run.cluster, run.environ)
+    if etcd_urls:
+        return _print_etcd_urls(run, cluster.file.etcd_urls)
     while True:
         document = observe(cluster, run.timeout_ms(1_000))
         if watch and not run.out.machine and run.out.color:
@@ -90,6 +96,17 @@ def status(
         )
     if exit_code:
         return {"degraded": EXIT_DEGRADED, "no_quorum": EXIT_NO_QUORUM}.get(document["status"], 0)
+    return EXIT_OK
+
+
+def _print_etcd_urls(run: Run, urls: list[str]) -> int:
+    if not urls:
+        raise NotRunning(
+            f'cluster "{run.cluster}" does not serve the etcd API',
+            try_=f"zraft cluster up --etcd{run.suffix}",
+        )
+    document = {"schema": "zraft.cluster.etcd-urls/1", "ok": True, "etcd_urls": urls}
+    run.out.result(document, lambda: run.out.line(",".join(urls)))
     return EXIT_OK
 
 

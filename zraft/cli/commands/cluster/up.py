@@ -7,7 +7,9 @@ parameter to `up`, and use the field in `_make_spec`.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import re
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Literal, NamedTuple
 
@@ -21,7 +23,7 @@ from zraft.cli.render.up import print_up, show_progress, up_document
 from zraft.errors import ControlError, NotRunning, Unavailable
 
 if TYPE_CHECKING:
-    from zraft.cluster.control import UpResult, UpSpec
+    from zraft.cluster.control import Settings, UpResult, UpSpec
 
 INVITE_TIMEOUT_MS = 10_000
 
@@ -64,6 +66,26 @@ Http = Annotated[
         metavar="[ADDR:]PORT",
         help="Address for /live, /ready and /metrics, or off (default: 127.0.0.1 with tcp).",
     ),
+]
+Etcd = Annotated[
+    str | None,
+    typer.Option(
+        "--etcd",
+        metavar="[[ADDR:]PORT]",
+        help="Serve etcd's API, one port per node (default: 127.0.0.1:2379; 0: free ports; off).",
+    ),
+]
+EtcdCert = Annotated[
+    Path | None,
+    typer.Option("--etcd-cert", metavar="FILE", help="Serve it over TLS, with this certificate."),
+]
+EtcdKey = Annotated[
+    Path | None,
+    typer.Option("--etcd-key", metavar="FILE", help="The private key of that certificate."),
+]
+EtcdCa = Annotated[
+    Path | None,
+    typer.Option("--etcd-ca", metavar="FILE", help="Verify client certificates against this CA."),
 ]
 Hosts = Annotated[
     Path | None,
@@ -116,6 +138,8 @@ class UpFlags(NamedTuple):
     no_restart: bool
     ephemeral: bool
     faults: bool | None
+    etcd: str | None
+    etcd_files: Mapping[str, Path | None]  # by setting
 
 
 @command(
@@ -125,6 +149,7 @@ class UpFlags(NamedTuple):
         "zraft cluster up -n 5",
         "zraft cluster up -C exp1 -n 3 --ephemeral",
         "zraft cluster up -n 5 --dashboard",
+        "zraft cluster up -n 3 --etcd",
         "zraft cluster up --config configs/classroom.toml",
         "zraft cluster up --host 10.0.0.1",
         "zraft cluster up -C bank -n 3 --state-machine examples.bank:Bank",
@@ -147,6 +172,10 @@ def up(
     no_restart: NoRestart = False,
     ephemeral: Ephemeral = False,
     faults: Faults = None,
+    etcd: Etcd = None,
+    etcd_cert: EtcdCert = None,
+    etcd_key: EtcdKey = None,
+    etcd_ca: EtcdCa = None,
 ) -> int:
     """Start a cluster and wait until it has a leader. Create the cluster if there is none.
 
@@ -168,6 +197,8 @@ def up(
         no_restart=no_restart,
         ephemeral=ephemeral,
         faults=faults,
+        etcd=etcd,
+        etcd_files={"cert": etcd_cert, "key": etcd_key, "ca": etcd_ca},
     )
     return _up(run, flags)
 
@@ -236,17 +267,37 @@ def _http_address(run: Run, flags: UpFlags) -> str | None:
     return dashboard_address(run, http)
 
 
+def _etcd_overrides(run: Run, flags: UpFlags, settings: Settings | None) -> dict[str, str]:
+    """Return the `etcd` settings that the flags give, with absolute paths."""
+    from zraft.cluster.gateways import DEFAULT_LISTEN
+
+    if flags.etcd is not None and flags.etcd.strip().lower() == "off":
+        return dict.fromkeys(("listen", *flags.etcd_files), "")
+    recorded: Mapping[str, object] = {}
+    with suppress(NotRunning):
+        recorded = run.cluster_file().settings.get("etcd", {})
+    given = {} if settings is None else settings["etcd"]
+    paths = {key: path or given.get(key) for key, path in flags.etcd_files.items()}
+    overrides = {key: str(Path(str(path)).absolute()) for key, path in paths.items() if path}
+    if flags.etcd is not None or any(flags.etcd_files.values()):
+        listen = flags.etcd or given.get("listen") or recorded.get("listen") or DEFAULT_LISTEN
+        overrides["listen"] = re.sub(r"(?i)^localhost:", "", str(listen))
+    return overrides
+
+
 def _make_spec(run: Run, flags: UpFlags, host: str, port: int, listen: str | None) -> UpSpec:
     from zraft.cli.commands.config import cluster_settings
     from zraft.cluster.control import UpSpec
 
+    settings = cluster_settings(run, flags.file, flags.faults, flags.machine)
     return UpSpec(
         name=run.cluster,
         nodes=flags.nodes,
         directory=flags.directory,
         transport=_parse_transport(flags.transport),
         http=_http_address(run, flags),
-        settings=cluster_settings(run, flags.file, flags.faults, flags.machine),
+        settings=settings,
+        etcd=_etcd_overrides(run, flags, settings),
         ephemeral=flags.ephemeral,
         foreground=flags.foreground,
         restart=False if flags.no_restart else None,

@@ -1,0 +1,256 @@
+"""The etcd gateways of this host: one process beside each node, which shares that node's fate.
+
+Clients spread their calls over all open ports, so a port must be open only while its node serves.
+A gateway starts when its node is ready, is paused and resumed with it, and ends with it. It holds a
+pidfd of the node, so it also does that while no supervisor runs; the next supervisor finds it by
+its lock. Its desired state follows from that of the node, so nothing is recorded for it. It has
+no state to lose, so it is simply killed.
+"""
+
+from __future__ import annotations
+
+import select
+import signal
+import sys
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Protocol
+
+import zmq
+
+from zraft import clock
+from zraft.cluster.gateways import GATEWAY_PROGRAM, find_gateway, gateway_dir
+from zraft.cluster.supervisors.ownership import Owner
+from zraft.errors import EXIT_CONFIG
+from zraft.events.spec import EventReporter
+from zraft.protocol.supervisor import GatewayRow, LastExit, ProcessState
+from zraft.storage.files import PRIVATE_DIRECTORY
+from zraft.topology.paths import ClusterFile
+from zraft_supervisor import children
+from zraft_supervisor.children import Child, NodeProgram, Serving
+from zraft_supervisor.process import Process
+
+KILL_WAIT_MS = 1_000
+
+
+class Node(Protocol):
+    """What a gateway follows of its node."""
+
+    process: Process
+    child: Child | None
+
+
+@dataclass(slots=True)
+class _Gateway:
+    """One node's gateway: its process, or the time of its next start (None: never)."""
+
+    url: str
+    port: int
+    child: Child | None = None
+    is_ready: bool = False
+    is_paused: bool = False
+    start_ms: int | None = 0
+    delay_ms: int = 0  # the last back-off
+    restarts: int = 0
+    failure: str = ""  # why its last process ended, until the next one is ready
+
+    @property
+    def state(self) -> ProcessState:
+        if self.child is not None:
+            return "paused" if self.is_paused else "running" if self.is_ready else "starting"
+        if self.failure:
+            return "fatal" if self.start_ms is None else "backoff"
+        return "down"
+
+    def forget_failure(self) -> None:
+        self.start_ms, self.delay_ms, self.failure = 0, 0, ""
+
+
+class Gateways:
+    """Starts, pauses, restarts and stops the gateways, as their nodes require."""
+
+    def __init__(
+        self, directory: Path, nodes: Mapping[str, Node], poller: zmq.Poller, report: EventReporter
+    ) -> None:
+        """`directory` is the cluster's; `nodes` is the fleet's own table, which changes."""
+        self._directory = directory
+        self._nodes = nodes
+        self._poller = poller
+        self._report = report
+        self._settings: Mapping[str, object] = {}
+        self._gateways: dict[str, _Gateway] = {}
+
+    def configure(self, cluster: ClusterFile) -> None:
+        """Follow the cluster file: adopt gateways that run, and stop those that it outdates."""
+        settings = cluster.settings.get("etcd", {})
+        urls = {member.name: cluster.etcd_url(member.name) for member in cluster.members}
+        for name, gateway in [*self._gateways.items()]:
+            if settings != self._settings or urls.get(name) != gateway.url:
+                self._stop(name, self._gateways.pop(name))
+        self._settings = settings
+        for name, url in urls.items():
+            if url and name not in self._gateways:
+                self._gateways[name] = _Gateway(url, cluster.etcd_address(name)[1])
+                self._adopt(name, self._gateways[name])
+
+    def retry(self, name: str) -> None:
+        """Start a node's gateway at once if it has failed."""
+        if name in self._gateways:
+            self._gateways[name].forget_failure()
+
+    def close(self) -> None:
+        """Close all descriptors. The processes are left alone."""
+        for gateway in self._gateways.values():
+            self._unwatch(gateway)
+
+    # --------------------------------------------------------------------------------- queries
+
+    def ports(self) -> set[int]:
+        """Return the ports of the gateways that have a process."""
+        return {gateway.port for gateway in self._gateways.values() if gateway.child is not None}
+
+    def is_starting(self, name: str) -> bool:
+        """Return whether a running node's gateway neither listens nor has failed yet."""
+        gateway = self._gateways.get(name)
+        return gateway is not None and self._serves(name) and gateway.state in {"down", "starting"}
+
+    def row(self, name: str) -> GatewayRow | None:
+        """Return the status of a node's gateway; None if the cluster has no gateways."""
+        gateway = self._gateways.get(name)
+        if gateway is None:
+            return None
+        return GatewayRow(
+            url=gateway.url,
+            state=gateway.state,
+            pid=None if gateway.child is None else gateway.child.pid,
+            restarts=gateway.restarts,
+            message=gateway.failure,
+        )
+
+    def _serves(self, name: str) -> bool:
+        node = self._nodes.get(name)
+        return node is not None and (node.process.state, node.process.desired) == ("running", "up")
+
+    def _is_alive(self, name: str) -> bool:
+        """Return whether the node has a process that is past its start."""
+        node = self._nodes.get(name)
+        return node is not None and node.process.state in {"running", "paused", "stopping"}
+
+    # ------------------------------------------------------------------------------ event loop
+
+    def next_deadline_ms(self) -> int | None:
+        """Return when the next gateway starts."""
+        times = [
+            gateway.start_ms
+            for name, gateway in self._gateways.items()
+            if gateway.child is None and gateway.start_ms is not None and self._serves(name)
+        ]
+        return min(times, default=None)
+
+    def observe(self, ready: set[int]) -> None:
+        """Handle readiness and exits. Call it after the nodes' events of the same poll."""
+        for name, gateway in self._gateways.items():
+            child = gateway.child
+            if child is not None and (fd := child.ready_fd) is not None and fd in ready:
+                if any(isinstance(event, Serving) for event in child.read_ready()):
+                    gateway.is_ready, gateway.failure = True, ""
+                    self._report("gateway.started", name=name, child_pid=child.pid, url=gateway.url)
+                if child.ready_fd is None:
+                    self._poller.unregister(fd)
+            if child is not None and child.pidfd in ready and self._is_alive(name):
+                last = child.reap()
+                if last is not None:
+                    self._unwatch(gateway)
+                    self._on_crash(name, gateway, last, clock.now_ms() - child.spawned_ms)
+
+    def reconcile(self) -> None:
+        """Bring each gateway to the state of its node."""
+        for name, gateway in self._gateways.items():
+            if not self._is_alive(name):
+                self._stop(name, gateway)
+                continue
+            is_due = gateway.start_ms is not None and gateway.start_ms <= clock.now_ms()
+            if gateway.child is None and is_due and self._serves(name):
+                self._start(name, gateway)
+            pauses = self._nodes[name].process.desired == "paused"
+            if gateway.child is not None and gateway.is_paused != pauses:
+                gateway.child.send(signal.SIGSTOP if pauses else signal.SIGCONT)
+                gateway.is_paused = pauses
+
+    # ------------------------------------------------------------------------------- processes
+
+    def _start(self, name: str, gateway: _Gateway) -> None:
+        if self._adopt(name, gateway):  # an earlier supervisor had just spawned it
+            return
+        node = self._nodes[name].child
+        assert node is not None, "it serves"
+        gateway.restarts += bool(gateway.failure)
+        words = (sys.executable, "-P", "-m", GATEWAY_PROGRAM, "--node", name)
+        program = NodeProgram((*words, "--node-fd", str(node.pidfd)), GATEWAY_PROGRAM)
+        directory = gateway_dir(self._directory, name)
+        try:
+            directory.mkdir(mode=PRIVATE_DIRECTORY, exist_ok=True)
+            child = children.spawn(directory, program, parent=None, inherit=(node.pidfd,))
+        except OSError as error:  # a full disk, too many processes: as if it had crashed
+            self._on_crash(name, gateway, LastExit(pid=0, stderr_tail=str(error)), 0)
+        else:
+            self._watch(gateway, child)
+
+    def _adopt(self, name: str, gateway: _Gateway) -> bool:
+        found = find_gateway(self._directory, name)
+        if found is None:
+            return False
+        pid, stat = found
+        owner = Owner("ours", pid, stat.start_ticks)
+        child = children.adopt(gateway_dir(self._directory, name), owner)
+        if child is None:
+            return False
+        self._watch(gateway, child)
+        gateway.is_ready, gateway.is_paused, gateway.failure = True, stat.stopped, ""
+        self._report("gateway.adopted", name=name, child_pid=pid, url=gateway.url)
+        return True
+
+    def _on_crash(self, name: str, gateway: _Gateway, last: LastExit, uptime_ms: int) -> None:
+        policy = self._nodes[name].process.policy
+        doubled_ms = 0 if uptime_ms >= policy.healthy_after_ms else 2 * gateway.delay_ms
+        gateway.delay_ms = min(max(doubled_ms, policy.backoff_min_ms), policy.backoff_max_ms)
+        is_final = last.code == EXIT_CONFIG  # a port that is in use may become free
+        gateway.start_ms = None if is_final else clock.now_ms() + gateway.delay_ms
+        how = last.signal or ("it ended" if last.code is None else f"exit code {last.code}")
+        gateway.failure = last.stderr_tail or how
+        self._report(
+            "gateway.exited",
+            name=name,
+            child_pid=last.pid,
+            exit_code=last.code,
+            delay_ms=None if is_final else gateway.delay_ms,
+            text=gateway.failure,
+        )
+
+    def _stop(self, name: str, gateway: _Gateway) -> None:
+        """Kill the process and wait for it, so that its port is closed when a request returns."""
+        child = gateway.child
+        if child is not None:
+            child.send(signal.SIGKILL)
+            exited = select.poll()
+            exited.register(child.pidfd, select.POLLIN)
+            exited.poll(KILL_WAIT_MS)
+            child.reap()
+            self._unwatch(gateway)
+            self._report("gateway.stopped", name=name, child_pid=child.pid)
+        gateway.forget_failure()
+
+    def _watch(self, gateway: _Gateway, child: Child) -> None:
+        gateway.child, gateway.is_ready, gateway.is_paused = child, False, False
+        self._poller.register(child.pidfd, zmq.POLLIN)
+        if child.ready_fd is not None:
+            self._poller.register(child.ready_fd, zmq.POLLIN)
+
+    def _unwatch(self, gateway: _Gateway) -> None:
+        child, gateway.child = gateway.child, None
+        if child is not None:
+            self._poller.unregister(child.pidfd)
+            if child.ready_fd is not None:
+                self._poller.unregister(child.ready_fd)
+            child.close()

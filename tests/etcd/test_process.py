@@ -1,0 +1,168 @@
+"""A gateway is a process beside its node, and shares that node's fate."""
+
+import json
+import os
+import signal
+import socket
+import subprocess
+import sys
+from urllib.parse import urlsplit
+from urllib.request import ProxyHandler, build_opener
+
+import pytest
+
+import zraft
+from tests.cluster.harness import NAME, live_cluster, wait_until
+from tests.etcd.gateways import etcd_cluster
+from zraft.cluster.gateways import find_gateway
+from zraft.cluster.supervisors.record import find_supervisor
+from zraft.errors import ConfigError
+from zraft.system import procfs
+
+
+def put(url):
+    body = b'{"key": "aw==", "value": "dg=="}'
+    with build_opener(ProxyHandler({})).open(f"{url}/v3/kv/put", body, timeout=20) as answer:
+        return int(json.load(answer)["header"]["revision"])
+
+
+def is_open(url):
+    with socket.socket() as probe:
+        return probe.connect_ex((urlsplit(url).hostname, urlsplit(url).port)) == 0
+
+
+def cli(live, *words):
+    command = [sys.executable, "-m", "zraft", *words, "-C", NAME]
+    return subprocess.run(command, env=live.environ, capture_output=True, text=True, check=False)
+
+
+def gateway(live, name):
+    return live.cluster.table()[name].etcd
+
+
+def until(what, holds):
+    wait_until(what, lambda: holds() or None, timeout_ms=20_000)
+
+
+def act(live, action, name):
+    (result,) = live.cluster.act(action, [name])
+    assert result.failure is None
+
+
+def kill_supervisor(live):
+    os.kill(find_supervisor(live.directory).pid, signal.SIGKILL)
+    until("the supervisor has ended", lambda: find_supervisor(live.directory) is None)
+
+
+def test_it_pauses_dies_and_returns_with_its_node():
+    with etcd_cluster(3) as (live, urls):
+        follower = min({*urls} - {live.leader()})
+        others = [url for name, url in urls.items() if name != follower]
+        assert all(map(put, urls.values()))
+
+        pid = gateway(live, follower).pid
+        act(live, "pause", follower)
+        until("it is paused", lambda: procfs.read_stat(pid).stopped)
+        assert all(map(put, others))
+        act(live, "resume", follower)
+        assert put(urls[follower])
+
+        act(live, "kill", follower)
+        assert not is_open(urls[follower])
+        assert all(map(put, others))
+        act(live, "start", follower)
+        assert put(urls[follower])
+        act(live, "restart", follower)
+        assert put(urls[follower])
+        assert not live.events("supervisor", "gateway.exited")
+
+
+@pytest.mark.thorough
+def test_it_is_restarted_after_a_crash_and_outlives_the_supervisor():
+    with etcd_cluster() as (live, urls):
+        os.kill(gateway(live, "n1").pid, signal.SIGKILL)
+        until("it is back", lambda: (one := gateway(live, "n1")).restarts and not one.message)
+        pid, node_pid = gateway(live, "n1").pid, live.status("n1").pid
+
+        kill_supervisor(live)
+        assert put(urls["n1"])
+        live.bring_up()
+        assert gateway(live, "n1").pid == pid
+
+        kill_supervisor(live)
+        os.kill(node_pid, signal.SIGKILL)
+        until("it has ended with its node", lambda: not is_open(urls["n1"]))
+        live.bring_up()
+        assert put(urls["n1"])
+
+        act(live, "pause", "n1")  # a paused gateway cannot notice the end of its node
+        pid, node_pid = gateway(live, "n1").pid, live.cluster.table()["n1"].pid
+        kill_supervisor(live)
+        os.kill(node_pid, signal.SIGKILL)
+        until("the node has ended", lambda: live.cluster.table()["n1"].pid is None)
+        act(live, "restart", "n1")
+        assert find_gateway(live.directory, "n1")[0] != pid
+        assert put(urls["n1"])
+
+
+@pytest.mark.thorough
+def test_up_turns_it_on_and_off_while_the_nodes_run():
+    with live_cluster(1) as live, socket.create_server(("127.0.0.1", 0)) as busy:
+        pid = live.status("n1").pid
+        assert cli(live, "cluster", "status", "--etcd-urls").returncode == 3
+        for words, code, text in (
+            ([str(busy.getsockname()[1])], 75, "--etcd 0"),
+            (["0.0.0.0:0"], 78, "without TLS"),
+            (["0.0.0.0:0", "--etcd-cert", "c", "--etcd-key", "k"], 78, "over tcp"),
+            (["0", "--etcd-cert", "c", "--etcd-key", "k"], 78, "cannot use"),
+            (["nonsense"], 2, "not a valid listen address"),
+        ):
+            refused = cli(live, "cluster", "up", "--etcd", *words)
+            assert (refused.returncode, text in refused.stderr) == (code, True), refused.stderr
+
+        assert "every user of this machine" in cli(live, "cluster", "up", "--etcd", "0").stdout
+        url = cli(live, "cluster", "status", "--etcd-urls").stdout.strip()
+        assert put(url)
+        assert cli(live, "cluster", "up", "--etcd").returncode == 0  # keeps its ports
+        assert f"etcd    n1 {url} running" in cli(live, "cluster", "status").stdout
+
+        assert cli(live, "cluster", "up", "--etcd", "off").returncode == 0
+        assert not is_open(url)
+        assert live.status("n1").pid == pid
+        assert "format = 1" in (live.directory / "cluster.toml").read_text()
+
+
+@pytest.mark.thorough
+def test_a_gateway_that_cannot_start_fails_the_start_of_its_node():
+    with etcd_cluster() as (live, urls):
+        act(live, "stop", "n1")
+        with socket.create_server(("127.0.0.1", urlsplit(urls["n1"]).port)):
+            (result,) = live.cluster.act("start", ["n1"])
+            assert "cannot listen" in result.failure.why
+        until("it has its port", lambda: gateway(live, "n1").state == "running")
+
+        path = live.directory / "cluster.toml"
+        path.write_text(path.read_text().replace('listen = "127.0.0.1:', 'listen = "0.0.0.0:'))
+        (result,) = live.cluster.act("restart", ["n1"])
+        assert (result.failure.exit_code, "without TLS" in result.failure.why) == (78, True)
+
+
+@pytest.mark.thorough
+def test_a_host_that_joined_has_a_gateway():
+    from tests.cluster.machines import spread_cluster
+
+    with spread_cluster(2, {"etcd": {"listen": "0"}}, {}) as live:
+        here, there = (sorted(host.file.etcd_urls) for host in live.hosts)
+        assert here == there
+        assert len({*here}) == 2
+        assert all(map(put, here))
+
+
+def test_a_program_starts_gateways(tmp_path):
+    environ = {**os.environ, "ZRAFT_HOME": str(tmp_path)}
+    with zraft.start(nodes=1, etcd=True, environ=environ) as cluster:
+        (url,) = cluster.etcd_urls
+        assert put(url)
+    assert not is_open(url)
+    with pytest.raises(ConfigError, match="needs the key-value store"):
+        zraft.start("examples.bank:Bank", etcd=True, environ=environ).up()

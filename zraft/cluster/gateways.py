@@ -1,0 +1,145 @@
+"""The etcd gateways of a cluster: the rules for their settings, and finding their processes.
+
+`cluster up` applies the rules before it records the settings. Each gateway applies them again,
+because the cluster file can be edited.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from importlib.util import find_spec
+from pathlib import Path
+
+from zraft.config import BUILT_IN_MACHINE, Config, Etcd
+from zraft.errors import EXIT_CONFIG, ConfigError
+from zraft.inputs.text import install_hint, printable
+from zraft.protocol.node import ControlFailure
+from zraft.protocol.supervisor import GatewayRow
+from zraft.storage.directory import LOCK_FILE, lock_holder
+from zraft.system import procfs
+from zraft.topology.addresses import host_and_port
+from zraft.topology.hostnames import is_hostname
+from zraft.topology.paths import ALL_INTERFACES, LOOPBACK, ClusterFile, is_loopback
+
+GATEWAY_PROGRAM = "zraft.etcd"
+DEFAULT_LISTEN = "127.0.0.1:2379"
+
+
+def gateway_dir(directory: Path, name: str) -> Path:
+    """Return the directory with the `lock` and the `err` file of a node's gateway."""
+    return directory / "supervisor" / f"etcd-{name}"
+
+
+def find_gateway(directory: Path, name: str) -> tuple[int, procfs.ProcessStat] | None:
+    """Return the pid and state of a node's gateway; None if no gateway holds the lock."""
+    pid = lock_holder(gateway_dir(directory, name) / LOCK_FILE)
+    stat = None if pid is None else procfs.read_stat(pid)
+    if pid is None or stat is None or GATEWAY_PROGRAM not in procfs.read_command(pid):
+        return None
+    return pid, stat
+
+
+def gateway_row(directory: Path, cluster: ClusterFile, name: str) -> GatewayRow | None:
+    """Return the status of a node's gateway as its lock shows it; None if there are no gateways."""
+    url = cluster.etcd_url(name)
+    if not url:
+        return None
+    found = find_gateway(directory, name)
+    if found is None:
+        return GatewayRow(url=url, state="down")
+    pid, stat = found
+    return GatewayRow(url=url, state="paused" if stat.stopped else "running", pid=pid)
+
+
+def gateway_failure(name: str, row: GatewayRow | None) -> ControlFailure | None:
+    """Return the error for a node whose gateway has failed; None if it has not."""
+    if row is None or row.state not in {"backoff", "fatal"}:
+        return None
+    return ControlFailure(
+        "supervisor",
+        f"{name} runs, but its etcd gateway did not start",
+        why=row.message,
+        try_=[f"zraft node start {name}    tries again", "zraft cluster up --etcd off"],
+        exit_code=EXIT_CONFIG if row.state == "fatal" else 1,
+    )
+
+
+def settings_for_host(offered: Mapping[str, object], cluster: ClusterFile) -> dict[str, object]:
+    """Return the `etcd` settings of a host that joins: the inviter's, with its own address."""
+    given, _, port = str(offered.get("listen", "")).rpartition(":")
+    host = given.strip("[]")
+    if host in ALL_INTERFACES:
+        return {**offered}
+    if is_loopback(host):
+        host = LOOPBACK
+    else:  # where its nodes listen
+        host = cluster.listen or ("0.0.0.0" if is_hostname(cluster.host) else cluster.host)
+    return {**offered, "listen": host_and_port(host, int(port))}
+
+
+def needs_credentials(cluster: ClusterFile, settings: Etcd) -> bool:
+    """Return whether the gateways serve only clients that authenticate.
+
+    On loopback they do wherever they can: with TLS, and the table of keys of a cluster over tcp.
+    """
+    return not cluster.etcd_is_local or (bool(settings.cert) and cluster.transport == "tcp")
+
+
+def check_gateways(cluster: ClusterFile, config: Config) -> None:
+    """Refuse gateways that could not run, or would be unsafe: ConfigError (exit 78)."""
+    settings = config.etcd
+    if config.machine.name != BUILT_IN_MACHINE:
+        raise ConfigError(
+            "the etcd API needs the key-value store",
+            why=f'cluster "{cluster.name}" replicates {config.machine.name}',
+            try_="zraft cluster up -C NAME --etcd    makes another cluster, with the store",
+        )
+    if not all(map(_is_installed, ("h2", "h11", "google.protobuf"))):
+        raise ConfigError(
+            "this zraft was installed without its etcd part",
+            why="the gateways need h2, h11 and protobuf",
+            try_=install_hint("etcd"),
+        )
+    if not cluster.etcd_is_local and not settings.cert:
+        raise ConfigError(
+            f"the etcd API cannot listen on {settings.listen} without TLS",
+            why="other machines can reach that address, and clients send their credentials to it",
+            try_=("add --etcd-cert FILE --etcd-key FILE", "or listen on loopback: --etcd PORT"),
+        )
+    if needs_credentials(cluster, settings) and cluster.transport != "tcp":
+        raise ConfigError(
+            f"the etcd API on {settings.listen} needs credentials, and so a cluster over tcp",
+            why=f'only such a cluster has a table of keys, and "{cluster.name}" uses ipc',
+            try_="add --host ADDR, or --transport tcp for a new cluster",
+        )
+    if settings.cert or settings.key or settings.ca:
+        _check_tls(settings)
+
+
+def _is_installed(module: str) -> bool:
+    try:
+        return find_spec(module) is not None
+    except ModuleNotFoundError:  # its parent package is missing
+        return False
+
+
+def _check_tls(settings: Etcd) -> None:
+    import ssl  # few commands need it
+
+    if not (settings.cert and settings.key):
+        raise ConfigError(
+            "TLS for the etcd API needs a certificate and its key",
+            try_="give both --etcd-cert FILE and --etcd-key FILE",
+        )
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    files = f"{settings.cert} and {settings.key}"
+    try:
+        context.load_cert_chain(settings.cert, settings.key, password="")  # never prompt
+        if files := settings.ca:
+            context.load_verify_locations(files)
+    except (OSError, ValueError) as error:
+        raise ConfigError(
+            f"the etcd API cannot use {printable(files)}",
+            why=str(error),
+            try_="give PEM files: a certificate, its key without a passphrase, and a CA bundle",
+        ) from error
