@@ -6,6 +6,7 @@ import asyncio
 import socket
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
 from pathlib import Path
 
 from zraft.client.aio.client import AsyncClient
@@ -14,11 +15,12 @@ from zraft.client.nodes import Member
 from zraft.cluster.supervisors.record import recorded_config
 from zraft.etcd.app import Gateway
 from zraft.etcd.backend import Backend
+from zraft.etcd.health import make_routes
 from zraft.etcd.http.server import HttpServer
 from zraft.etcd.limits import Limits, MemoryBudget
 from zraft.etcd.methods import make_methods
 from zraft.etcd.monitor import NodeMonitor
-from zraft.topology.paths import ClusterFile, read_keys
+from zraft.topology.paths import ClusterFile, read_cluster, read_keys
 
 
 @asynccontextmanager
@@ -39,8 +41,15 @@ async def serving(
             client, monitor, cluster_id=int(file.cluster_id, 16), member_id=member.key
         )
         budget = MemoryBudget(limits.memory_bytes)
-        gateway = Gateway(backend, budget, make_methods(backend, limits), {})
+        methods = make_methods(backend, limits, partial(_client_urls, directory))
+        gateway = Gateway(backend, budget, methods, make_routes(backend))
         server = HttpServer(gateway, limits, budget)
         stack.callback(server.close)
         await server.start(listener)
         yield server
+
+
+def _client_urls(directory: Path) -> dict[str, str]:
+    """Return the members' URLs from the current files, because members come and go."""
+    file = read_cluster(directory)
+    return {name: url for name in file.names if (url := file.etcd_url(name))}
