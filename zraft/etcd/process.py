@@ -29,6 +29,7 @@ async def serving(
 ) -> AsyncIterator[HttpServer]:
     """Serve etcd's API on a listening socket, for one node of the cluster in `directory`."""
     settings = recorded_config(file).etcd
+    assert not settings.cert, "it serves only plain HTTP on loopback"
     limits = Limits(*(getattr(settings, name) for name in Limits._fields))
     member = Member(file.member_id(node), node, file.endpoint(node, "client"))
     found = DiscoveredCluster([member], file.cluster_bytes, read_keys(directory, file))
