@@ -12,8 +12,10 @@ from pathlib import Path
 from zraft.client.aio.client import AsyncClient
 from zraft.client.discovery import DiscoveredCluster
 from zraft.client.nodes import Member
+from zraft.cluster.gateways import needs_credentials
 from zraft.cluster.supervisors.record import recorded_config
 from zraft.etcd.app import Gateway
+from zraft.etcd.auth import Authenticator, make_tls
 from zraft.etcd.backend import Backend
 from zraft.etcd.health import make_routes
 from zraft.etcd.http.server import HttpServer
@@ -29,7 +31,6 @@ async def serving(
 ) -> AsyncIterator[HttpServer]:
     """Serve etcd's API on a listening socket, for one node of the cluster in `directory`."""
     settings = recorded_config(file).etcd
-    assert not settings.cert, "it serves only plain HTTP on loopback"
     limits = Limits(*(getattr(settings, name) for name in Limits._fields))
     member = Member(file.member_id(node), node, file.endpoint(node, "client"))
     found = DiscoveredCluster([member], file.cluster_bytes, read_keys(directory, file))
@@ -43,10 +44,13 @@ async def serving(
         )
         budget = MemoryBudget(limits.memory_bytes)
         methods = make_methods(backend, limits, partial(_client_urls, directory))
-        gateway = Gateway(backend, budget, methods, make_routes(backend))
+        auth = Authenticator(monitor, limits, required=needs_credentials(file, settings))
+        stack.callback(asyncio.create_task(auth.run()).cancel)
+        gateway = Gateway(backend, budget, methods, make_routes(backend), authenticator=auth)
         server = HttpServer(gateway, limits, budget)
         stack.callback(server.close)
-        await server.start(listener)
+        tls = make_tls(settings.cert, settings.key, settings.ca) if settings.cert else None
+        await server.start(listener, tls)
         yield server
 
 
