@@ -118,6 +118,21 @@ def test_transactions_watches_locks_and_queues_hold(place: Path) -> None:
     assert "lost" in broken_by(job, replace(job, status="fail"))
 
 
+@pytest.mark.thorough
+@pytest.mark.parametrize(
+    ("workload", "verdict"), [("register", "linearizable"), ("txn", "consistent")]
+)
+def test_histories_through_the_etcd_gateways_hold(place: Path, workload: str, verdict: str) -> None:
+    """While nodes are killed, which closes their gateways' ports."""
+    words = f"--etcd --workload {workload} --nemesis kill --time 6s -n 3 --json"
+    arguments, environ = command(place, *words.split())
+    done = subprocess.run(arguments, env=environ, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    document = json.loads(done.stdout)
+    assert document["check"]["verdict"] == verdict
+    assert '"no connection"' in (Path(document["directory"]) / "history.jsonl").read_text()
+
+
 def check_one_at_a_time(history: list[Operation]) -> None:
     """A process id is used again only after its operation ended, and never after an unknown one."""
     free_ns: dict[str | int, int | None] = {}

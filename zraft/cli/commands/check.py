@@ -83,6 +83,12 @@ Workload = Annotated[
         "lock: take locks; queue: put and take jobs; mixed: the last four together.",
     ),
 ]
+Etcd = Annotated[
+    bool,
+    typer.Option(
+        "--etcd", help="Send the workload through the etcd gateways: register, txn or watch."
+    ),
+]
 OutDirectory = Annotated[
     Path, typer.Option("--out", metavar="DIR", help="Save the run below this directory.")
 ]
@@ -237,6 +243,7 @@ def _write_file(out: Output, result: CheckResult | StoreResult, history: ParsedH
     examples=[
         "zraft check run --nemesis kill,pause --time 20s --clients 8 --seed 7",
         "zraft check run --workload watch --nemesis kill,membership --clients 50",
+        "zraft check run --etcd --workload txn",
         "zraft check run --nemesis none --time 5s",
     ],
 )
@@ -250,6 +257,7 @@ def run(
     nodes: Nodes = 5,
     workload: Workload = "register",
     out: OutDirectory = Path("runs"),
+    etcd: Etcd = False,
 ) -> int:
     """Inject faults into a temporary cluster, and check what its clients saw.
 
@@ -259,13 +267,20 @@ def run(
     """
     import secrets
 
+    from zraft.testing.live.directory import make_directory
     from zraft.testing.live.nemesis import parse_nemeses
-    from zraft.testing.live.runner import RunSpec, make_directory, run_check
+    from zraft.testing.live.runner import RunSpec, run_check
     from zraft.testing.live.workloads import WORKLOADS
 
     if workload not in WORKLOADS:
         raise usage_error(
             f'--workload: no workload "{printable(workload)}"', tuple(WORKLOADS), workload
+        )
+    if etcd and WORKLOADS[workload].etcd_module is None:
+        raise ControlError(
+            f'the workload "{workload}" cannot go through etcd\'s API',
+            why="it uses the locks or queues of zraft's own client",
+            try_=tuple(f"--etcd --workload {n}" for n, w in WORKLOADS.items() if w.etcd_module),
         )
     spec = RunSpec(
         nemeses=parse_nemeses(nemesis),
@@ -275,8 +290,9 @@ def run(
         nodes=nodes,
         keys=keys,
         workload=workload,
+        etcd=etcd,
     )
-    directory = make_directory(out, spec, _stamp())
+    directory = make_directory(out, workload, spec.seed)
     run.out.message(f"{_describe(spec)}, saved in {printable(str(directory))}")
     with exit_on_signals():  # a run stops its cluster at the end
         result = run_check(spec, directory, run.environ, lambda step: _show_step(run.out, step))
@@ -284,19 +300,11 @@ def run(
     return _exit_code(result)
 
 
-def _stamp() -> str:
-    from datetime import datetime
-
-    from zraft import clock
-
-    local = datetime.fromtimestamp(clock.wall_time_ns() / 1e9).astimezone()
-    return f"{local:%Y-%m-%dT%H-%M-%S}"
-
-
 def _describe(spec: RunSpec) -> str:
     faults = ", ".join(spec.nemeses) or "no faults"
+    clients = plural(spec.clients, "etcd client" if spec.etcd else "client")
     return (
-        f"check run: {plural(spec.nodes, 'node')}, {plural(spec.clients, 'client')}, {faults}, "
+        f"check run: {plural(spec.nodes, 'node')}, {clients}, {faults}, "
         f"{spec.time_ms / 1000:g}s, seed {spec.seed}"
     )
 

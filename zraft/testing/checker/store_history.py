@@ -17,7 +17,8 @@ revision. Each value is written once, so that it identifies its writer.
 
 A *watch* line is one response to a watcher: all changes of keys with the prefix after revision
 `after`, up to and including `through`. A deleted key has a null value, and version 0. `newest` is
-the store's revision at the node that answered. A *lease* line is a grant or a renewal.
+the store's revision at the node that answered, or 0 if the response does not tell. A *lease* line
+is a grant or a renewal.
 
 A *lock* line is one time that a client held the lock `name`: it got `token` at `return`, and could
 rely on it until `until`. Its `status` is that of a write that checked the token, and `wrote` that

@@ -6,6 +6,12 @@ drivers      starts, monitors and stops the load processes
 load         the load process for single-key operations
 store_load   the load process for transactions and watches
 recipe_load  its clients for locks and queues
+store        its access to the store, through zraft's client
+etcd_store   the same through the etcd gateways
+etcd_load    the load process for single-key operations through the gateways
+etcd_client  a client of etcd's JSON API that tells failures from unknown outcomes
+schedule     when faults begin and end; `zraft run` uses it too
+directory    the directory that remains of a run
 nemesis      process and link faults, and the registry of all fault kinds
 operations   administrative operations as faults: membership, transfers, snapshots
 target       the cluster under test, and the choice of victims

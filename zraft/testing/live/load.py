@@ -29,7 +29,7 @@ import msgspec
 from zraft import clock
 from zraft.client.pending import Finished
 from zraft.client.sync.client import Client
-from zraft.errors import RequestError
+from zraft.errors import RequestError, ZraftError
 from zraft.machine.kv.commands import encode_cas, encode_delete, encode_get, encode_incr, encode_put
 from zraft.machine.kv.results import (
     decode_cas_result,
@@ -73,6 +73,7 @@ class LoadSpec(msgspec.Struct, frozen=True, kw_only=True):
     watchers: list[int] = []
     holders: list[int] = []
     workers: list[int] = []
+    etcd_urls: dict[str, str] = {}  # by node; with them, the clients use the gateways
 
 
 class Counts(msgspec.Struct, kw_only=True):
@@ -108,63 +109,25 @@ class PendingOperation:
     key: str
     expected: str | None
     value: str | None
+    node: str | None  # the only node to ask
     invoke_ns: int
 
 
-class RegisterLoad:
-    """All clients of one process."""
+class RegisterClients:
+    """Draws the operations of one process's clients, and records how they ended."""
 
-    def __init__(self, spec: LoadSpec, client: Client, history: HistoryWriter) -> None:
+    def __init__(self, spec: LoadSpec, history: HistoryWriter) -> None:
         self.counts = Counts()
-        self._spec = spec
-        self._client = client
-        self._history = history
-        self._seen: dict[str, str | None] = {}  # the last value seen for each key
-        self._in_flight: dict[int, PendingOperation] = {}
-        now_ms = clock.now_ms()
-        self._callers = [
-            LoadClient(number, random.Random(f"{spec.seed}/{number}"), now_ms)
+        self.callers = [
+            LoadClient(number, random.Random(f"{spec.seed}/{number}"), clock.now_ms())
             for number in spec.clients
         ]
-        self._idle = list(self._callers)
+        self._spec = spec
+        self._history = history
+        self._seen: dict[str, str | None] = {}  # the last value seen for each key
 
-    def run(self) -> None:
-        """Run until stdin closes, then until every operation has finished."""
-        stdin = select.poll()
-        stdin.register(STDIN, select.POLLIN)
-        report_ms = clock.now_ms()
-        stopping = False
-        while not stopping or self._in_flight:
-            now_ms = clock.now_ms()
-            if now_ms >= report_ms:
-                self._report()
-                report_ms = now_ms + REPORT_EVERY_MS
-            if not stopping:
-                self._begin_due(now_ms)
-            wait_ms = self._wait_ms(now_ms, report_ms)
-            if stdin.poll(0 if self._in_flight else wait_ms):
-                stopping = True
-            for finished in self._client.wait(timeout=wait_ms / 1000):
-                self._end(finished)
-        self._report()
-
-    def _wait_ms(self, now_ms: int, report_ms: int) -> int:
-        due_ms = min((caller.due_ms for caller in self._idle), default=report_ms)
-        return max(0, min(due_ms, report_ms) - now_ms)
-
-    def _report(self) -> None:
-        self._history.flush()
-        with contextlib.suppress(BrokenPipeError):  # the run was killed; stdin is closed too
-            os.write(STDOUT, msgspec.json.encode(self.counts) + b"\n")
-
-    def _begin_due(self, now_ms: int) -> None:
-        due = [caller for caller in self._idle if caller.due_ms <= now_ms]
-        self._idle = [caller for caller in self._idle if caller.due_ms > now_ms]
-        for caller in due:
-            caller.due_ms = now_ms + self._spec.interval_ms
-            self._begin(caller)
-
-    def _begin(self, caller: LoadClient) -> None:
+    def draw(self, caller: LoadClient) -> PendingOperation:
+        """Return a client's next operation, which begins now."""
         rng = caller.rng
         kinds, weights = zip(*MIX, strict=True)
         kind: Kind = rng.choices(kinds, weights)[0]
@@ -177,48 +140,45 @@ class RegisterLoad:
             value = f"{caller.number}.{caller.written}"
         if kind == "cas":
             expected = self._seen.get(key)
-        call = PendingOperation(caller, kind, key, expected, value, clock.monotonic_ns())
-        request_id = self._client.submit(
-            _encode(call),
-            Consistency.LINEARIZABLE if kind == "get" else Consistency.WRITE,
-            timeout=self._spec.timeout_ms / 1000,
-            at=node,
+        return PendingOperation(caller, kind, key, expected, value, node, clock.monotonic_ns())
+
+    def record(self, call: PendingOperation, output: Value | None, note: dict[str, Any]) -> None:
+        """Record an operation that succeeded."""
+        self._learn(call, output)
+        self._write(call, "ok", output, note)
+
+    def record_failure(self, call: PendingOperation, error: ZraftError, via: str | None) -> None:
+        """Record an operation that failed, or whose outcome is unknown."""
+        is_unknown = isinstance(error, RequestError) and error.maybe_applied and call.op != "get"
+        self._write(
+            call, "unknown" if is_unknown else "fail", None, {"error": error.what, "via": via}
         )
-        self._in_flight[request_id] = call
+        call.caller.incarnation += is_unknown
 
-    def _end(self, finished: Finished) -> None:
-        """Record how an operation ended."""
-        call = self._in_flight.pop(finished.request_id)
-        caller = call.caller
-        self._idle.append(caller)
-        fields: dict[str, Any] = {
-            "process": caller.process,
-            "op": call.op,
-            "key": call.key,
-            "expected": call.expected,
-            "value": call.value,
-            "invoke_ns": call.invoke_ns,
-        }
-        outcome = finished.outcome
-        if isinstance(outcome, Reply):
-            fields |= {"output": _decode(call, outcome.body), "note": self._note(outcome)}
-            self._learn(call, fields["output"])
-            status: Status = "ok"
-        elif isinstance(outcome, RequestError) and outcome.maybe_applied and call.op != "get":
-            status = "unknown"
-            caller.incarnation += 1
-        else:
-            fields["note"] = {"error": str(outcome.what), "via": finished.via}
-            status = "fail"
+    def report(self) -> None:
+        """Flush the history and print the counts."""
+        self._history.flush()
+        with contextlib.suppress(BrokenPipeError):  # the run was killed; stdin is closed too
+            os.write(STDOUT, msgspec.json.encode(self.counts) + b"\n")
+
+    def _write(
+        self, call: PendingOperation, status: Status, output: Value | None, note: dict[str, Any]
+    ) -> None:
         setattr(self.counts, status, getattr(self.counts, status) + 1)
-        if status != "unknown":
-            fields["return_ns"] = clock.monotonic_ns()
-        self._history.write(Operation(status=status, **fields))
-
-    def _note(self, reply: Reply) -> dict[str, Any]:
-        member = self._client.core.nodes.of_member(reply.member_id)
-        node = "" if member is None else member.name
-        return {"node": node, "index": reply.index, "term": reply.term}
+        self._history.write(
+            Operation(
+                process=call.caller.process,
+                op=call.op,
+                key=call.key,
+                expected=call.expected,
+                value=call.value,
+                output=output,
+                invoke_ns=call.invoke_ns,
+                return_ns=None if status == "unknown" else clock.monotonic_ns(),
+                status=status,
+                note=note,
+            )
+        )
 
     def _learn(self, call: PendingOperation, output: Value | None) -> None:
         """Remember a key's value, so that a later cas can succeed."""
@@ -231,6 +191,73 @@ class RegisterLoad:
             self._seen[call.key] = None
         else:
             self._seen[call.key] = call.value
+
+
+class RegisterLoad:
+    """Runs all clients of one process through zraft's client."""
+
+    def __init__(self, spec: LoadSpec, client: Client, history: HistoryWriter) -> None:
+        self._spec = spec
+        self._client = client
+        self._clients = RegisterClients(spec, history)
+        self._in_flight: dict[int, PendingOperation] = {}
+        self._idle = list(self._clients.callers)
+
+    def run(self) -> None:
+        """Run until stdin closes, then until every operation has finished."""
+        stdin = select.poll()
+        stdin.register(STDIN, select.POLLIN)
+        report_ms = clock.now_ms()
+        stopping = False
+        while not stopping or self._in_flight:
+            now_ms = clock.now_ms()
+            if now_ms >= report_ms:
+                self._clients.report()
+                report_ms = now_ms + REPORT_EVERY_MS
+            if not stopping:
+                self._begin_due(now_ms)
+            wait_ms = self._wait_ms(now_ms, report_ms)
+            if stdin.poll(0 if self._in_flight else wait_ms):
+                stopping = True
+            for finished in self._client.wait(timeout=wait_ms / 1000):
+                self._end(finished)
+        self._clients.report()
+
+    def _wait_ms(self, now_ms: int, report_ms: int) -> int:
+        due_ms = min((caller.due_ms for caller in self._idle), default=report_ms)
+        return max(0, min(due_ms, report_ms) - now_ms)
+
+    def _begin_due(self, now_ms: int) -> None:
+        due = [caller for caller in self._idle if caller.due_ms <= now_ms]
+        self._idle = [caller for caller in self._idle if caller.due_ms > now_ms]
+        for caller in due:
+            caller.due_ms = now_ms + self._spec.interval_ms
+            self._begin(caller)
+
+    def _begin(self, caller: LoadClient) -> None:
+        call = self._clients.draw(caller)
+        request_id = self._client.submit(
+            _encode(call),
+            Consistency.LINEARIZABLE if call.op == "get" else Consistency.WRITE,
+            timeout=self._spec.timeout_ms / 1000,
+            at=call.node,
+        )
+        self._in_flight[request_id] = call
+
+    def _end(self, finished: Finished) -> None:
+        """Record how an operation ended."""
+        call = self._in_flight.pop(finished.request_id)
+        self._idle.append(call.caller)
+        outcome = finished.outcome
+        if isinstance(outcome, Reply):
+            self._clients.record(call, _decode(call, outcome.body), self._note(outcome))
+        else:
+            self._clients.record_failure(call, outcome, finished.via)
+
+    def _note(self, reply: Reply) -> dict[str, Any]:
+        member = self._client.core.nodes.of_member(reply.member_id)
+        node = "" if member is None else member.name
+        return {"node": node, "index": reply.index, "term": reply.term}
 
 
 def _encode(call: PendingOperation) -> bytes:

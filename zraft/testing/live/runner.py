@@ -32,11 +32,12 @@ from zraft.cluster.conditions import leadership, members
 from zraft.cluster.control import Cluster, UpSpec
 from zraft.errors import RequestError, Unavailable
 from zraft.testing.checker.linearizability import CheckResult
+from zraft.testing.live.directory import keep_logs
 from zraft.testing.live.drivers import Drivers
 from zraft.testing.live.load import Counts, LoadSpec
-from zraft.testing.live.nemesis import NEMESES, OVERLAPPING, Nemesis
 from zraft.testing.live.resources import Resources, grown
-from zraft.testing.live.target import InjectedFault, TargetCluster
+from zraft.testing.live.schedule import FaultSchedule
+from zraft.testing.live.target import TargetCluster
 from zraft.testing.live.workloads import WORKLOADS, Verdict
 
 NAME = "check"
@@ -47,7 +48,6 @@ OPERATION_MS = 800
 SETTLE_MS = 1_000  # of traffic after everything was healed
 RECOVERY_MS = 30_000
 REPORT_EVERY_MS = 2_000
-STEP_MS = (100, 900)  # between two faults
 ENOUGH_EVERY_MS = 6_000  # at least one fault per this time, shared among the kinds
 CRASHED = " crashed: "
 
@@ -63,6 +63,7 @@ class RunSpec(msgspec.Struct, frozen=True, kw_only=True):
     keys: int = 12
     interval_ms: int = 5
     workload: str = "register"
+    etcd: bool = False  # the clients use the etcd gateways
 
 
 @dataclass(slots=True)
@@ -156,24 +157,16 @@ def _own_cluster(
     variables = {key: value for key, value in environ.items() if not key.startswith("ZRAFT_")}
     variables |= {"ZRAFT_HOME": str(home), "XDG_RUNTIME_DIR": str(sockets)}
     try:
-        Cluster.up(UpSpec(name=NAME, nodes=spec.nodes, owned=True), variables)
+        etcd = {"listen": "127.0.0.1:0"} if spec.etcd else {}
+        Cluster.up(UpSpec(name=NAME, nodes=spec.nodes, etcd=etcd, owned=True), variables)
         yield Cluster.open(NAME, variables), variables
     finally:
         try:
             if (home / NAME / "cluster.toml").exists():
                 Cluster.open(NAME, variables).down()
         finally:
-            _keep_logs(home / NAME, directory / "logs")
+            keep_logs(home / NAME, directory)
             shutil.rmtree(base, ignore_errors=True)
-
-
-def _keep_logs(source: Path, target: Path) -> None:
-    for path in sorted(source.glob("*/*")):
-        is_log = path.name.startswith(("log.jsonl", "trace.jsonl"))
-        if is_log or (path.name == "err" and path.stat().st_size):
-            folder = target / path.parent.name
-            folder.mkdir(parents=True, exist_ok=True)
-            shutil.move(path, folder / path.name)
 
 
 class _Run:
@@ -188,7 +181,6 @@ class _Run:
         tell: Callable[[RunProgress], None],
     ) -> None:
         self.counts = Counts()
-        self.faults: Counter[str] = Counter()
         self.terms: set[int] = set()
         self.crashes: list[str] = []
         self._spec = spec
@@ -198,8 +190,8 @@ class _Run:
         self._report = tell
         self._workload = WORKLOADS[spec.workload]
         self._target = TargetCluster(cluster, random.Random(spec.seed))
-        self._nemeses: dict[str, Nemesis] = {kind: NEMESES[kind]() for kind in spec.nemeses}
-        self._active: list[InjectedFault] = []
+        self._schedule = FaultSchedule(self._target, spec.nemeses, directory)
+        self.faults = self._schedule.counts
         self._began_ms = clock.now_ms()
         self._reported_ms = 0
         self._ok_after_heal = 0
@@ -211,7 +203,9 @@ class _Run:
 
     def work(self) -> None:
         """Run the load and the faults, heal the cluster, and do the final reads."""
-        drivers = Drivers(self._workload.module, self._load_specs(), self._variables)
+        module = self._workload.etcd_module if self._spec.etcd else self._workload.module
+        assert module is not None, "the command refuses such a workload"
+        drivers = Drivers(module, self._load_specs(), self._variables)
         try:
             drivers.wait_for_traffic()
             self._resources = self._measure()
@@ -242,6 +236,7 @@ class _Run:
         if roles.clients:  # each process with writers needs a witness: see `store_load`
             missing = PROCESSES - len(roles.watchers)
             roles.watchers.extend(range(spec.clients, spec.clients + missing))
+        urls = {name: self._cluster.file.etcd_url(name) for name in self._target.names}
         specs = [
             LoadSpec(
                 cluster=NAME,
@@ -255,6 +250,7 @@ class _Run:
                 interval_ms=interval_ms,
                 timeout_ms=OPERATION_MS,
                 path=str(self._directory / f"clients-{number}.jsonl"),
+                etcd_urls=urls if spec.etcd else {},
             )
             for number in range(PROCESSES)
         ]
@@ -262,39 +258,16 @@ class _Run:
 
     def _run_faults(self, drivers: Drivers) -> None:
         """Inject faults until the time is up."""
-        rng = self._target.rng
         end_ms = self._began_ms + self._spec.time_ms
         while (now_ms := clock.now_ms()) < end_ms:
-            self._undo_due(now_ms)
+            self._schedule.undo_due(now_ms)
             self.counts = drivers.counts
-            kinds = [kind for kind in self._nemeses if not self._is_active(kind)]
-            if kinds:
-                self._inject(rng.choice(kinds))
-            elif now_ms >= self._reported_ms + REPORT_EVERY_MS:
-                self._reported_ms = now_ms
-                self._report(self.progress(None))
+            fault = self._schedule.inject()
+            if fault is not None or now_ms >= self._reported_ms + REPORT_EVERY_MS:
+                self._reported_ms = clock.now_ms()
+                self._report(self.progress(None if fault is None else fault.what))
             self._note_term()
-            drivers.watch(max(1, min(rng.randint(*STEP_MS), end_ms - clock.now_ms())))
-
-    def _is_active(self, kind: str) -> bool:
-        """Return whether a kind must wait. Link faults do; kills and pauses may overlap."""
-        return kind not in OVERLAPPING and any(strike.kind == kind for strike in self._active)
-
-    def _inject(self, kind: str) -> None:
-        strike = self._nemeses[kind].strike(self._target)
-        if strike is not None:
-            self._active.append(strike)
-            self._reported_ms = clock.now_ms()
-            self._report(self.progress(strike.what))
-
-    def _undo_due(self, now_ms: int) -> None:
-        for strike in [strike for strike in self._active if strike.until_ms <= now_ms]:
-            self._active.remove(strike)
-            self._nemeses[strike.kind].undo(self._target, strike)
-            if strike.hits != 0:
-                self.faults[strike.kind] += 1
-            with open(self._directory / "faults.jsonl", "ab") as file:
-                file.write(msgspec.json.encode(strike) + b"\n")
+            drivers.watch(max(1, min(self._schedule.next_step_ms(), end_ms - clock.now_ms())))
 
     def _note_term(self) -> None:
         statuses = self._cluster.statuses(timeout_ms=200)
@@ -303,8 +276,8 @@ class _Run:
     def _heal(self, drivers: Drivers) -> None:
         """End all faults; return when every node runs and there is a leader."""
         end_ms = clock.now_ms() + RECOVERY_MS
-        while self._active:
-            self._undo_due(clock.now_ms())
+        while self._schedule.active:
+            self._schedule.undo_due(clock.now_ms())
             drivers.watch(50)
         while broken := [n for n, row in self._cluster.table().items() if row.state != "running"]:
             if clock.now_ms() >= end_ms:
@@ -359,14 +332,3 @@ class _Run:
         if not self._ok_after_heal:
             found.append("no operation succeeded after everything was healed")
         return found
-
-
-def make_directory(root: Path, spec: RunSpec, stamp: str) -> Path:
-    """Create and return a new run directory, `runs/<stamp>-<workload>-<seed>`."""
-    root.mkdir(parents=True, exist_ok=True)
-    for number in range(1000):
-        path = root / f"{stamp}-{spec.workload}-{spec.seed}{f'-{number}' if number else ''}"
-        with contextlib.suppress(FileExistsError):
-            path.mkdir()
-            return path.resolve()
-    raise AssertionError("a thousand runs of one minute")

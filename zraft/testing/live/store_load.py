@@ -2,7 +2,7 @@
 
     python -m zraft.testing.live.store_load SPEC          SPEC: a LoadSpec as JSON
 
-It uses the public API: each client is an `AsyncClient`, all in one event loop. Writers run
+Each client has an `AsyncClient`, or a client of the etcd gateways, in one event loop. Writers run
 multi-key transactions, read current and historical values, hold leases, and occasionally compact
 the store. Some watchers disconnect and later resume, or use a single node. The first watcher, the
 witness, covers all keys from the first revision, because only watch events reveal the outcome of an
@@ -28,12 +28,10 @@ from typing import BinaryIO
 import msgspec
 from msgspec.structs import replace
 
-import zraft
 from zraft import clock
 from zraft.errors import Compacted, InvalidCommand, RequestError
-from zraft.machine.kv.results import ChangesResult
 from zraft.testing.checker.store_history import Lease, Line, WatchResponse, encode_line
-from zraft.testing.kv_workload import PREFIX, TxnGenerator, encode, item_of, with_answer
+from zraft.testing.kv_workload import PREFIX, TxnGenerator
 from zraft.testing.live.load import (
     CHANCE_OWN_NODE,
     REPORT_EVERY_MS,
@@ -43,6 +41,7 @@ from zraft.testing.live.load import (
     LoadSpec,
 )
 from zraft.testing.live.recipe_load import LockUser, PausingClient, QueueUser, outcome_of
+from zraft.testing.live.store import Changes, NativeStore, Store
 from zraft.testing.rng import RandomStream
 
 TTL_MS = (300, 1500)
@@ -51,7 +50,7 @@ CHANCE_RENEW = 0.05
 COMPACT_EVERY_MS = 4_000
 CHANCE_LEAVE = 0.02  # per response, that a watcher disconnects
 AWAY_MS = 500
-SINGLE_NODE_TIMEOUT_S = 1.0  # the timeout of a watcher that uses a single node
+RETRY_S = 0.02
 
 
 class StoreHistoryWriter:
@@ -82,12 +81,11 @@ class TxnClient:
     """A client with one request at a time. It takes a new name after an unknown outcome."""
 
     def __init__(
-        self, spec: LoadSpec, number: int, client: zraft.AsyncClient, recorder: StoreHistoryWriter
+        self, spec: LoadSpec, number: int, store: Store, recorder: StoreHistoryWriter
     ) -> None:
         self._spec = spec
         self._number = number
-        self._kv = client.kv
-        self._client = client
+        self._store = store
         self._recorder = recorder
         self._draws = RandomStream(spec.seed, f"writer {number}")
         self._user = TxnGenerator(self._draws, number, spec.keys)
@@ -110,7 +108,7 @@ class TxnClient:
 
     async def _compact(self) -> None:
         with contextlib.suppress(RequestError):  # already compacted, or the cluster is unavailable
-            await self._kv.compact(self._compact_at)
+            await self._store.compact(self._compact_at)
         self._compact_at = self._recorder.witnessed
         self._compact_ms = clock.now_ms() + COMPACT_EVERY_MS
 
@@ -119,7 +117,7 @@ class TxnClient:
         draws = self._draws
         node = draws.pick(self._spec.nodes) if draws.chance(CHANCE_OWN_NODE) else None
         try:
-            answer = await self._client.call(*encode(txn), at=node)
+            txn = await self._store.execute(txn, node)
         except RequestError as error:
             note: dict[str, object] = {"error": error.what, "why": error.why}
             if outcome_of(error) == "unknown":
@@ -131,8 +129,6 @@ class TxnClient:
                 ended_ns = clock.monotonic_ns()
                 self._recorder.write(replace(txn, status="fail", return_ns=ended_ns, note=note))
             return
-        note = {"node": answer.node, "index": answer.index, "term": answer.term}
-        txn = replace(with_answer(txn, answer.body, clock.monotonic_ns()), note=note)
         self._user.learn(txn)
         self._recorder.written = max(self._recorder.written, txn.revision)
         self._recorder.write(txn)
@@ -142,9 +138,8 @@ class TxnClient:
         lease, invoke_ns = self._user.lease, clock.monotonic_ns()
         try:
             if not lease:
-                self._ttl_ms = self._draws.between(*TTL_MS)
-                lease = (await self._kv.grant(self._ttl_ms / 1000)).lease
-            elif (await self._kv.renew(lease)).over:
+                lease, self._ttl_ms = await self._store.grant(self._draws.between(*TTL_MS))
+            elif not await self._store.renew(lease):
                 self._user.lease = 0
                 return
         except RequestError:
@@ -167,11 +162,11 @@ class WatchClient:
     """A client that watches a prefix. After a `Compacted` error it restarts under a new name."""
 
     def __init__(
-        self, spec: LoadSpec, number: int, client: zraft.AsyncClient, recorder: StoreHistoryWriter
+        self, spec: LoadSpec, number: int, store: Store, recorder: StoreHistoryWriter
     ) -> None:
         self._spec = spec
         self._number = number
-        self._kv = client.kv
+        self._store = store
         self._recorder = recorder
         self._draws = RandomStream(spec.seed, f"watcher {number}")
         self._incarnation = 0
@@ -187,26 +182,21 @@ class WatchClient:
         """Watch until `last` is set and all events up to that revision have arrived."""
         while not (last.done() and self._through is not None and self._through >= last.result()):
             draws = self._draws
-            alone = draws.chance(CHANCE_OWN_NODE)
-            changes = self._kv.changes(
-                self._prefix,
-                from_revision=None if self._through is None else self._through + 1,
-                at=draws.pick(self._spec.nodes) if alone else None,
-                timeout=SINGLE_NODE_TIMEOUT_S if alone else None,
-            )
+            node = draws.pick(self._spec.nodes) if draws.chance(CHANCE_OWN_NODE) else None
+            changes = self._store.watch(self._prefix, self._through, node)
             try:
-                await self._listen(changes, last)
+                async with contextlib.aclosing(changes):
+                    await self._listen(changes, last)
             except Compacted as error:
                 self._incarnation += 1
                 self._through = error.oldest - 1
             except RequestError:
+                await asyncio.sleep(RETRY_S)
                 continue  # resume at the same revision, perhaps on another node
             if not last.done():
                 await asyncio.sleep(draws.below(AWAY_MS) / 1000)
 
-    async def _listen(
-        self, changes: AsyncIterator[ChangesResult], last: asyncio.Future[int]
-    ) -> None:
+    async def _listen(self, changes: AsyncIterator[Changes], last: asyncio.Future[int]) -> None:
         invoke_ns = clock.monotonic_ns()
         while True:
             response = await anext(changes)
@@ -216,17 +206,15 @@ class WatchClient:
                     prefix=self._prefix,
                     after=response.through if self._through is None else self._through,
                     through=response.through,
-                    newest=response.revision,
-                    events=[item_of(event) for event in response.events],
+                    newest=response.newest,
+                    events=response.events,
                     invoke_ns=invoke_ns,
                     return_ns=clock.monotonic_ns(),
-                    note={"node": response.node, "index": response.index, "term": response.term},
+                    note=response.note,
                 )
             )
             self._through = response.through
-            if (
-                not response.events and response.through == response.revision
-            ):  # that ends a subscription
+            if not response.events and response.through == response.newest:  # a subscription ends
                 invoke_ns = clock.monotonic_ns()
             if self._is_witness:
                 self._recorder.witnessed = response.through
@@ -248,13 +236,20 @@ async def run(spec: LoadSpec, recorder: StoreHistoryWriter) -> None:
             clients.push_async_callback(one.close)
             return one
 
+        async def store(number: int) -> Store:
+            return (
+                _etcd_store(spec, number, clients)
+                if spec.etcd_urls
+                else NativeStore(await client())
+            )
+
         reporting = tasks.create_task(_report_periodically(recorder))
         watching = [
-            tasks.create_task(WatchClient(spec, number, await client(), recorder).work(last))
+            tasks.create_task(WatchClient(spec, number, await store(number), recorder).work(last))
             for number in spec.watchers
         ]
         writing = [
-            tasks.create_task(TxnClient(spec, number, await client(), recorder).work(stop))
+            tasks.create_task(TxnClient(spec, number, await store(number), recorder).work(stop))
             for number in spec.clients
         ]
         for number in (*spec.holders, *spec.workers):
@@ -268,6 +263,15 @@ async def run(spec: LoadSpec, recorder: StoreHistoryWriter) -> None:
         await asyncio.gather(*watching)
         reporting.cancel()
     recorder.tell()
+
+
+def _etcd_store(spec: LoadSpec, number: int, clients: AsyncExitStack) -> Store:
+    from zraft.testing.live.etcd_client import EtcdClient  # needs the extra `etcd`
+    from zraft.testing.live.etcd_store import EtcdStore
+
+    client = EtcdClient(spec.etcd_urls, number, spec.timeout_ms)
+    clients.callback(client.close)
+    return EtcdStore(client)
 
 
 async def _report_periodically(recorder: StoreHistoryWriter) -> None:

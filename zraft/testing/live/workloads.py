@@ -28,6 +28,7 @@ from zraft.testing.live.recipe_load import QUEUE
 
 CHECK_TIMEOUT_MS = 300_000
 CLAIMS_END_S = 10.0
+ETCD_LOAD = "zraft.testing.live.etcd_load"  # not imported here: it needs the extra `etcd`
 
 Verdict = CheckResult | StoreResult
 
@@ -53,6 +54,8 @@ class Workload(NamedTuple):
     working: int = 0
     enough_per_s: int = 20
     """Required successes per second. Holding a lock or doing a job takes several requests."""
+    etcd_module: str | None = None
+    """The load program that uses the etcd gateways, if etcd's API can express the workload."""
 
     def deal(self, clients: int) -> Roles:
         """Assign roles to `clients` clients; those without a special role write."""
@@ -143,9 +146,19 @@ def _check_store(path: Path) -> StoreResult:
 
 
 WORKLOADS = {
-    "register": Workload(load.__name__, [_last_of_registers], _check_registers),
-    "txn": Workload(store_load.__name__, [_last_of_store], _check_store),
-    "watch": Workload(store_load.__name__, [_last_of_store], _check_store, watching=75),
+    "register": Workload(
+        load.__name__, [_last_of_registers], _check_registers, etcd_module=ETCD_LOAD
+    ),
+    "txn": Workload(
+        store_load.__name__, [_last_of_store], _check_store, etcd_module=store_load.__name__
+    ),
+    "watch": Workload(
+        store_load.__name__,
+        [_last_of_store],
+        _check_store,
+        watching=75,
+        etcd_module=store_load.__name__,
+    ),
     "lock": Workload(store_load.__name__, [], _check_store, holding=100, enough_per_s=5),
     "queue": Workload(
         store_load.__name__, [_last_of_queue], _check_store, working=100, enough_per_s=5

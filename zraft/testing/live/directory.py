@@ -1,0 +1,33 @@
+"""The directory that remains of a run. `zraft dashboard export --from` reads it."""
+
+from __future__ import annotations
+
+import contextlib
+import shutil
+from datetime import datetime
+from pathlib import Path
+
+from zraft import clock
+
+
+def make_directory(root: Path, title: str, seed: int) -> Path:
+    """Create and return a new run directory, `<root>/<local time>-<title>-<seed>`."""
+    root.mkdir(parents=True, exist_ok=True)
+    now = datetime.fromtimestamp(clock.wall_time_ns() / 1e9).astimezone()
+    for number in range(1000):
+        path = root / f"{now:%Y-%m-%dT%H-%M-%S}-{title}-{seed}{f'-{number}' if number else ''}"
+        with contextlib.suppress(FileExistsError):
+            path.mkdir()
+            return path.resolve()
+    raise AssertionError("a thousand runs in one second")
+
+
+def keep_logs(cluster_directory: Path, directory: Path) -> None:
+    """Copy the logs of a cluster's processes into a run directory."""
+    for path in sorted(cluster_directory.glob("*/*")):
+        with contextlib.suppress(FileNotFoundError):  # a running node has rotated it
+            is_log = path.name.startswith(("log.jsonl", "trace.jsonl"))
+            if is_log or (path.name == "err" and path.stat().st_size):
+                folder = directory / "logs" / path.parent.name
+                folder.mkdir(parents=True, exist_ok=True)
+                shutil.copy2(path, folder / path.name)

@@ -1,0 +1,59 @@
+"""When faults begin and end, in `zraft check run` and `zraft run`."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from pathlib import Path
+
+import msgspec
+
+from zraft.testing.live.nemesis import NEMESES, OVERLAPPING
+from zraft.testing.live.target import InjectedFault, TargetCluster
+
+FAULTS = "faults.jsonl"
+STEP_MS = (100, 900)  # between two faults
+
+
+class FaultSchedule:
+    """Injects random faults, reverts them, and lists them in a run's directory. It never waits."""
+
+    def __init__(self, target: TargetCluster, kinds: Sequence[str], directory: Path) -> None:
+        self.counts: Counter[str] = Counter()
+        """The faults that are over and had an effect, by kind."""
+        self.active: list[InjectedFault] = []
+        self._target = target
+        self._nemeses = {kind: NEMESES[kind]() for kind in kinds}
+        self._path = directory / FAULTS
+
+    def next_step_ms(self) -> int:
+        """Draw the time until the next fault."""
+        return self._target.rng.randint(*STEP_MS)
+
+    def inject(self) -> InjectedFault | None:
+        """Inject one fault; return None if every kind must wait, or there was no victim."""
+        waiting = {fault.kind for fault in self.active} - OVERLAPPING
+        kinds = [kind for kind in self._nemeses if kind not in waiting]
+        if not kinds:
+            return None
+        fault = self._nemeses[self._target.rng.choice(kinds)].strike(self._target)
+        if fault is not None:
+            self.active.append(fault)
+        return fault
+
+    def undo_due(self, now_ms: int) -> None:
+        """Revert the faults whose time is up."""
+        self._undo([fault for fault in self.active if fault.until_ms <= now_ms])
+
+    def undo_all(self) -> None:
+        """Revert all faults. Killed and paused nodes still return only after their time."""
+        self._undo([*self.active])
+
+    def _undo(self, faults: list[InjectedFault]) -> None:
+        for fault in faults:
+            self.active.remove(fault)
+            self._nemeses[fault.kind].undo(self._target, fault)
+            if fault.hits != 0:
+                self.counts[fault.kind] += 1
+            with self._path.open("ab") as file:
+                file.write(msgspec.json.encode(fault) + b"\n")
