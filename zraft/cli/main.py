@@ -31,7 +31,7 @@ zraft {__version__}: Raft with real processes. Start a cluster, then kill its le
             restart add remove replace inspect   logs    tail wait   config  init validate show
   fault     partition isolate delay drop heal    check   run file    bench   run failover
   snapshot  take list show    sim  run replay    backup  save verify restore
-Help: zraft help cluster   Learn: zraft lab next   More: lock elect trace explain key host doctor
+Help: zraft help cluster  Learn: zraft lab next  More: run lock elect trace explain key host doctor
 """
 
 NOUNS = (
@@ -53,7 +53,7 @@ NOUNS = (
     "config",
     "completion",
 )
-VERBS = ("lock", "elect", "trace", "explain", "doctor", "version")
+VERBS = ("lock", "elect", "run", "trace", "explain", "doctor", "version")
 """Commands without a noun."""
 MODULES = {
     "cluster": ("cluster.up", "cluster.lifecycle", "cluster.restart", "cluster.join"),

@@ -38,7 +38,8 @@ def texts(environ: dict[str, str], *typed: str) -> list[str]:
 
 def test_nouns_verbs_and_flags_come_from_the_command_tree(environ: dict[str, str]) -> None:
     """All of them, by their beginnings."""
-    assert texts(environ, "") == [*NOUNS, "lock", "elect", "trace", "explain", "doctor", "version"]
+    verbs = ["lock", "elect", "run", "trace", "explain", "doctor", "version"]
+    assert texts(environ, "") == [*NOUNS, *verbs]
     assert texts(environ, "clus") == ["cluster"]
     assert {"up", "down", "status"} <= set(texts(environ, "cluster", ""))
     assert texts(environ, "cluster", "up", "--state") == ["--state-machine"]

@@ -9,6 +9,7 @@ logs         the merged logs of all processes
 trace        the path of one request through all nodes
 fault        inject network faults and crashes
 check        check a history, or a cluster under faults, for linearizability
+run          run a command against a temporary cluster under faults
 sim          run the deterministic simulator
 bench        measure throughput, latency and failover time
 snapshot     take, list and show snapshots

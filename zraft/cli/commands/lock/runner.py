@@ -42,7 +42,7 @@ FOR_THE_GROUP = ENDING | SUSPENDING | {signal.SIGCONT, signal.SIGWINCH}
 HANDLED_SIGNALS = signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}
 POLL_S = 0.1  # to notice a lost lock; also, timers stop while a machine is suspended
 
-_SI_KERNEL = 0x80  # in si_code: sent by the terminal or a timer, not by a process
+SI_KERNEL = 0x80  # in si_code: sent by the terminal or a timer, not by a process
 
 
 class ExitStatus(NamedTuple):
@@ -165,7 +165,7 @@ class _Supervision:
         return left_s if self._is_stopping else spare_s
 
     def _forward(self, info: signal.struct_siginfo) -> None:
-        number, is_from_kernel = info.si_signo, info.si_code == _SI_KERNEL
+        number, is_from_kernel = info.si_signo, info.si_code == SI_KERNEL
         is_own = info.si_pid == os.getpid() or (number == signal.SIGALRM and is_from_kernel)
         if is_own or number == signal.SIGCHLD:
             return

@@ -1,0 +1,125 @@
+"""`zraft run` with real processes: the command's streams and exit code, and what is left."""
+
+import json
+import os
+import pty
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.cluster.harness import wait_until
+from tests.cluster.test_check_run import place, processes_in  # noqa: F401
+from zraft.cli.commands.recordings import of_check
+from zraft.cli.main import main
+
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+
+WAITS = [sys.executable, "-c", "import signal; print('ready', flush=True); signal.pause()"]
+OUTLIVES_FAULTS = """
+import glob, sys, time, zraft
+with zraft.Client(timeout=30) as client:
+    client.kv.put("said", input())
+    print(client.kv.get("said").decode())
+while not glob.glob("runs/*/faults.jsonl"):
+    time.sleep(0.05)
+sys.exit(42)
+"""
+
+
+@pytest.fixture
+def zraft_run(place):  # noqa: F811
+    """Give a function that starts `zraft run`; afterwards nothing of a cluster is left."""
+    home, sockets = place / "h", place / "r"
+    sockets.mkdir(mode=0o700)
+    places = {"TMPDIR": str(place), "ZRAFT_HOME": str(home), "XDG_RUNTIME_DIR": str(sockets)}
+
+    def start(*words, through=(), **options):
+        pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
+        return subprocess.Popen(
+            [*through, sys.executable, "-m", "zraft", "run", *words],
+            env=os.environ | places,
+            cwd=place,
+            text=True,
+            **pipes | options,
+        )
+
+    yield start
+    wait_until("nothing runs", lambda: not processes_in(place) or None, timeout_ms=10_000)
+    assert [*place.rglob("cluster.toml")] == []
+
+
+def test_the_command_finds_the_cluster_and_keeps_its_streams_and_exit_code(zraft_run):
+    words = "--nemesis kill --seed 5 --json --".split()
+    process = zraft_run(*words, sys.executable, "-c", OUTLIVES_FAULTS)
+    stdout, stderr = process.communicate("hello\n")
+    assert (process.returncode, stdout) == (42, "hello\n"), stderr
+    summary = json.loads(stderr)
+    assert (summary["exit"], summary["seed"]) == (42, 5)
+    assert summary["faults"]["kill"] >= 1
+    recording = of_check(Path(summary["directory"]), None)
+    assert recording.names == ["n1", "n2", "n3"]
+    assert "process.exited" in {event["event"] for event in recording.events}
+
+
+def test_each_etcd_endpoint_serves(zraft_run):
+    script = """
+import os, urllib.request
+direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+for url in os.environ["ETCDCTL_ENDPOINTS"].split(","):
+    print(direct.open(url + "/v3/kv/put", b'{"key": "YQ=="}').status)
+"""
+    stdout, stderr = zraft_run("--etcd", "-n2", "--", sys.executable, "-c", script).communicate()
+    assert stdout.split() == ["200", "200"], stderr
+
+
+def test_sigterm_reaches_the_command_and_the_recording_is_kept(zraft_run):
+    process = zraft_run("-n1", "--seed", "3", "--", *WAITS)
+    assert process.stdout.readline() == "ready\n"
+    process.terminate()
+    _, stderr = process.communicate()
+    assert process.returncode == 128 + signal.SIGTERM
+    assert "exit code 143, seed 3" in stderr
+    assert (Path(stderr.split()[-1]) / "logs" / "n1" / "log.jsonl").exists()
+
+
+@pytest.mark.thorough
+def test_the_command_reads_the_terminal_and_ctrl_c_ends_it(zraft_run):
+    keyboard, terminal = pty.openpty()
+    script = "read line </dev/tty; echo $line; exec sleep 600"
+    through = ["setsid", "--ctty", "env", "--default-signal=INT"]
+    process = zraft_run("-n1", "--", "sh", "-c", script, through=through, stdin=terminal)
+    os.write(keyboard, b"typed\n")
+    assert process.stdout.readline() == "typed\n"
+    os.write(keyboard, b"\x03")
+    _, stderr = process.communicate()
+    os.close(keyboard)
+    os.close(terminal)
+    assert process.returncode == 130
+    assert "recording: " in stderr
+
+
+@pytest.mark.thorough
+def test_a_command_that_cannot_be_started_gives_126(zraft_run, tmp_path):
+    script = tmp_path / "script"
+    script.write_text("#!/no/such/interpreter\n")
+    script.chmod(0o755)
+    process = zraft_run("-n1", "--", str(script))
+    assert "its interpreter is missing" in process.communicate()[1]
+    assert process.returncode == 126
+
+
+@pytest.mark.parametrize(
+    ("words", "message"),
+    [
+        ("", "needs a command"),
+        ("-- no-such-program", "there is no command"),
+        ("-n1 --nemesis partition -- true", "not possible with one node"),
+    ],
+)
+def test_bad_arguments_start_nothing(words, message, tmp_path, capsys):
+    assert main(["run", "--out", str(tmp_path), *words.split()]) == 2
+    assert message in capsys.readouterr().err
+    assert [*tmp_path.iterdir()] == []
