@@ -16,6 +16,7 @@ SEEDS = range(int(os.environ.get("ZRAFT_ETCD_SEEDS", "2")))
 KEYS = [b"a", b"a\0", b"ab", b"b", b"b/1", b"b/2", b"b/3", b"c", b"\xff", b"\xff\xff"]
 LEASES = [1, 2, -3]
 MARKER = b"b/end"
+DUPLICATE = (3, "etcdserver: duplicate key given in txn request")
 
 
 class Requests:
@@ -39,7 +40,7 @@ class Requests:
         return self.random.choice([b"", b"1", b"2", b"3"]) * (300_000 if self.chance(0.3) else 1)
 
     def some_revision(self):
-        return self.revision + self.random.randint(-12, 1)
+        return max(0, self.revision + self.random.randint(-12, 1))
 
     def lease(self):
         return self.random.choice(LEASES) if self.chance(0.25) else 0
@@ -111,7 +112,7 @@ class Requests:
             lambda: pb.LeaseKeepAliveRequest(ID=lease): 1,
             lambda: pb.LeaseTimeToLiveRequest(ID=lease, keys=self.chance(0.7)): 2,
             pb.LeaseLeasesRequest: 1,
-            lambda: pb.CompactionRequest(revision=max(1, self.some_revision())): 1,
+            lambda: pb.CompactionRequest(revision=max(2, self.some_revision())): 1,
         }
         return self.random.choices([*makers], [*makers.values()])[0]()
 
@@ -133,9 +134,13 @@ def outcome(client, request):
     return response
 
 
-def is_nested(request):
+def may_hide_a_duplicate(request):
+    """etcd overlooks some duplicate keys in nested txns, and all in deletes without an end."""
     branches = [*getattr(request, "success", ()), *getattr(request, "failure", ())]
-    return any(operation.HasField("request_txn") for operation in branches)
+    return any(
+        one.HasField("request_txn") or one.request_delete_range.range_end == b"\0"
+        for one in branches
+    )
 
 
 def short(message):
@@ -168,6 +173,8 @@ def test_answers_and_events_are_those_of_etcd(seed):
             create = pb.WatchCreateRequest(key=b"ab", range_end=b"\0", prev_kv=True)
             watch.send(pb.WatchRequest(create_request=create))
             assert watch.receive().created
+        first = pb.CompactionRequest(revision=1)
+        assert outcome(ours, first) == outcome(theirs, first)
         for step in range(500):
             request = requests.next()
             if isinstance(request, pb.CompactionRequest) or step % 20 == 0:
@@ -175,11 +182,8 @@ def test_answers_and_events_are_those_of_etcd(seed):
                 is_same = found == expected
                 assert is_same, f"{short(found)}\ninstead of\n{short(expected)}"
             found = outcome(ours, request)
-            if is_nested(request) and found == (
-                3,
-                "etcdserver: duplicate key given in txn request",
-            ):
-                continue  # etcd overlooks some of these
+            if found == DUPLICATE and may_hide_a_duplicate(request):
+                continue
             expected = outcome(theirs, request)
             is_same = found == expected
             assert is_same, f"{short(request)}\ngave\n{short(found)}\ninstead of\n{short(expected)}"

@@ -9,9 +9,16 @@ from zraft.etcd.messages import Message, pb
 from zraft.etcd.services.keys import fill
 from zraft.etcd.services.ranges import select
 from zraft.etcd.services.txn import put_operation, run_txn
-from zraft.machine.kv.commands import encode_compact, encode_lease_query, encode_put, encode_set
+from zraft.machine.kv.commands import (
+    encode_compact,
+    encode_get,
+    encode_lease_query,
+    encode_put,
+    encode_set,
+)
 from zraft.machine.kv.results import (
     decode_compact_result,
+    decode_get_result,
     decode_lease_facts,
     decode_put_result,
     decode_set_result,
@@ -72,9 +79,12 @@ class KvService:
         """Drop the history before a revision."""
         if request.revision <= 0:
             raise RpcError(*COMPACTED)
-        command = encode_compact(request.revision)
-        result = await self._backend.write(call, command, decode_compact_result)
-        return self._backend.stamp(pb.CompactionResponse(), result.revision)
+        backend, response = self._backend, pb.CompactionResponse()
+        if request.revision == 1:  # a new store's history begins there, so it would refuse
+            first = await backend.read(call, encode_get(b"\0", 1), decode_get_result)
+            return backend.stamp(response, first.revision)
+        result = await backend.write(call, encode_compact(request.revision), decode_compact_result)
+        return backend.stamp(response, result.revision)
 
 
 def _reserve(call: Call, request: Message) -> None:
