@@ -135,6 +135,10 @@ class RenewalBatcher:
         """Return when the next batch is due."""
         return self._merged_ms + GATHER_MS if self._held else FAR_MS
 
+    def is_renewal(self, request: Request) -> bool:
+        """Return whether a write only renews a lease, so that it is safe to repeat."""
+        return self._machine is not None and _is_renewal(request, self._machine)
+
     def hold(self, writes: list[Ticket]) -> list[Ticket]:
         """Hold the renewals among `writes` for the next batch; return the other writes."""
         machine = self._machine

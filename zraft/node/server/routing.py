@@ -84,6 +84,7 @@ class RequestRouter:
         self._forwarded: dict[int, Ticket] = {}
         self._parked: dict[int, Ticket] = {}
         self._next_key = 1  # for forwarded and parked requests
+        self._known_leader = NOBODY  # the last one, which stays through an election
         self._failed_writes = 0
         self._retry_ms = FAR_MS  # when to try again to reach a known leader
 
@@ -360,7 +361,27 @@ class RequestRouter:
         self.reading.on_ready(ready)
         if ready.aborted_reads:  # they had no effect, so they can go to the next leader
             self._park(self.reading.aborted(ready), now_ms)
+        if self._raft.leader_id not in (NOBODY, self._known_leader):
+            self._known_leader = self._raft.leader_id
+            self._shorten_forwarded(now_ms)
         self.retry(now_ms)
+
+    def _shorten_forwarded(self, now_ms: int) -> None:
+        """Give former leaders only a little longer to answer the requests that can be retried.
+
+        An isolated one never answers, and its connection stays up. Other writes keep their
+        deadline, because for their clients a late answer is better than an unknown outcome.
+        """
+        deadline_ms = now_ms + self._limits.park_ms
+        for ticket in self._forwarded.values():
+            request = ticket.request
+            is_write = request.consistency == Consistency.WRITE
+            can_retry = not is_write or request.session or self._renewals.is_renewal(request)
+            is_stranded = ticket.leader != self._known_leader and ticket.deadline_ms > deadline_ms
+            if is_stranded and can_retry:
+                self._deadlines.remove(ticket)
+                ticket.deadline_ms = deadline_ms
+                self._deadlines.add(ticket)
 
     def on_entry(self, index: int, outcome: Outcome) -> None:
         """Answer the requests that wait for this index, whose entry was applied."""

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import cast
 
 from tests.support.server_bench import ServerBench
-from zraft.core.model import Role
-from zraft.machine.kv.commands import encode_get, encode_put
+from zraft.core.model import Role, Settings
+from zraft.machine.kv.commands import encode_get, encode_put, encode_renew
 from zraft.node.server.ports import Limits
 from zraft.protocol.client import Code, Consistency, Flag
 
@@ -196,6 +196,20 @@ def test_forwarded_write_is_unknown_when_the_connection_to_the_leader_is_lost() 
     assert bench.answers[read] == []
     bench.run_for(2000)
     assert bench.only_answer(read).code == Code.OK
+
+
+def test_repeatable_writes_do_not_wait_for_an_isolated_leader() -> None:
+    """Once there is a new leader, their clients may retry. Other writes keep their deadline."""
+    bench = ServerBench(3, settings=Settings(level=5))
+    bench.run_for(1000)
+    leader, follower = bench.leader(), bench.follower()
+    named = bench.request(follower, encode_put(b"k", b"v"), named=(7, 1, 1), deadline_ms=9000)
+    renewal = bench.request(follower, encode_renew([7]), deadline_ms=9000)
+    plain = bench.request(follower, encode_put(b"k", b"v"), deadline_ms=9000)
+    bench.cut, bench.forwards = {leader}, []
+    bench.run_for(2000)
+    assert [bench.only_answer(one).code for one in (named, renewal)] == [Code.UNKNOWN] * 2
+    assert bench.answers[plain] == []
 
 
 def test_poison_command_is_a_replicated_error_and_applied_index_moves_on() -> None:
