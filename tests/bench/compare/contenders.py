@@ -37,6 +37,7 @@ class Sample(msgspec.Struct, frozen=True, array_like=True):
     p99_ms: float
     nodes_us: float  # of all nodes together
     generator_us: float
+    gateway_us: float = 0  # of all etcd gateways together
 
 
 Measure = Callable[[Load], Sample]

@@ -21,6 +21,7 @@ from zraft.bench.generator import Histogram, Load
 from zraft.errors import Unavailable
 
 INSTALL = "apt install etcd-server nghttp2-client"
+WARM_UP_MS = 300
 
 
 def version() -> str | None:
@@ -64,8 +65,8 @@ def contender(place: Place) -> Iterator[Measure]:
         leader = wait_until(
             "etcd has a leader", lambda: next(filter(_leads, clients), None), timeout_ms=STEP_MS
         )
-        _measure(place, leader, pids, Load(duration_ms=300))
-        yield lambda load: _measure(place, leader, pids, load)
+        measure(place, leader, pids, Load(duration_ms=WARM_UP_MS))
+        yield lambda load: measure(place, leader, pids, load)
 
 
 def _status(url: str) -> Answer:
@@ -81,7 +82,8 @@ def _leads(url: str) -> bool:
     return bool(status.get("leader") == status["header"]["member_id"])
 
 
-def _measure(place: Place, url: str, pids: list[int], load: Load) -> Sample:
+def measure(place: Place, url: str, pids: list[int], load: Load) -> Sample:
+    """Send a load to a server of etcd's API, whose nodes are these processes."""
     assert load.duration_ms is not None
     directory = place.make("h2load")
     body, log = directory / "body", directory / "log"
@@ -104,5 +106,5 @@ def _measure(place: Place, url: str, pids: list[int], load: Load) -> Sample:
     else:
         done = int(_status(url)["header"]["revision"]) - revision
     if not 0 < len(latencies) <= done:
-        raise Unavailable(f"etcd carried out {done} of {len(latencies)} requests", why=summary)
+        raise Unavailable(f"{url} carried out {done} of {len(latencies)} requests", why=summary)
     return sample(latencies, load.duration_ms / 1000, nodes_s, generator_s)

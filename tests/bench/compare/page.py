@@ -19,6 +19,8 @@ from zraft.bench.plot import Chart, figure, svg
 NOISE = 0.1  # smaller differences are not significant
 FAILOVER_AIMS_MS = {50: 40, 95: 150}  # by percentile
 STARTUP_AIM = 2.0
+GATEWAY_CPU_AIM = 1.2  # times that of the nodes
+GATEWAY_IDLE_AIM_MB = 50
 AXES = {"nodes": "nodes", "sizes": "bytes per value", "keys": "keys"}
 """The parts that have a chart, and the label of its x axis."""
 
@@ -42,6 +44,7 @@ AIMS = (
     Aim("etcd", "peers", "writes × 64", "etcd", 2),
     Aim("etcd", "peers", "writes × 128", "etcd", 2),
     Aim("etcd", "peers", "reads × 128", "etcd", 1.2),
+    Aim("etcd, through the gateway", "gateway", "writes × 64", "etcd", None),
     Aim("PySyncObj at its best", "peers", "writes × 64", "PySyncObj", 7),
     Aim("PySyncObj at its best", "peers", "writes × 1000", "PySyncObj", 1.2),
     Aim("the bare loop", "peers", "writes × 64", "bare loop", 0.5),
@@ -108,9 +111,22 @@ def _time_aims(results: Mapping[str, Result]) -> Iterator[list[str]]:
         yield [*row, f"**{ratio:.2f}×**", _verdict(ratio <= STARTUP_AIM)]
 
 
+def _gateway_aims(result: Result) -> Iterator[list[str]]:
+    if not result.samples:
+        return
+    ratios = [one.gateway_us / one.nodes_us for one in result.samples["writes × 64"]["zraft"]]
+    ratio, idle_mb = median(ratios), max(result.idle_mb)
+    row = ["writes × 64, CPU of the gateway", "the nodes", f"≤ {GATEWAY_CPU_AIM:g}×"]
+    measured = f"**{ratio:.2f}×** ({min(ratios):.2f}–{max(ratios):.2f})"
+    yield [*row, measured, _verdict(ratio <= GATEWAY_CPU_AIM)]
+    row = ["memory of an idle gateway", "", f"≤ {GATEWAY_IDLE_AIM_MB} MB"]
+    yield [*row, f"**{idle_mb:.0f} MB**", _verdict(idle_mb <= GATEWAY_IDLE_AIM_MB)]
+
+
 def aims(results: Mapping[str, Result]) -> str:
     """Return the table of all aims."""
     rows = [*(aim_row(aim, results) for aim in AIMS), *_time_aims(results)]
+    rows += _gateway_aims(results.get("gateway", Result()))
     return _table(["measure", "against", "aim", "measured (range of rounds)", "verdict"], rows)
 
 
@@ -125,12 +141,17 @@ def section(part: str, result: Result) -> str:
     else:
         columns = ["load", AXES.get(part, "contender"), "per second", "p50, ms", "p99, ms"]
         columns += ["CPU of nodes, µs", "of generator, µs"]
+        fields = [field for field in Sample.__struct_fields__ if field != "gateway_us"]
+        if part == "gateway":
+            columns.append("of gateways, µs")
+            fields.append("gateway_us")
         rows = [
-            [load, name, *(figure(_median(found, field)) for field in Sample.__struct_fields__)]
+            [load, name, *(figure(_median(found, field)) for field in fields)]
             for load, contenders in result.samples.items()
             for name, found in contenders.items()
         ]
-    notes = textwrap.fill(" ".join(result.notes), 120, break_on_hyphens=False)
+    idle = [f"An idle gateway takes {max(result.idle_mb):.0f} MB."] if result.idle_mb else []
+    notes = textwrap.fill(" ".join(idle + result.notes), 120, break_on_hyphens=False)
     return f"{_table(columns, rows)}\n\n{notes}"
 
 

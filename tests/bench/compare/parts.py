@@ -19,6 +19,7 @@ from msgspec.structs import astuple, replace
 from tests.bench.bars import type_command
 from tests.bench.command import tell
 from tests.bench.compare import etcd, syncobj
+from tests.bench.compare import gateway as gateways
 from tests.bench.compare.contenders import (
     NODES,
     ROOT,
@@ -59,6 +60,7 @@ class Result(msgspec.Struct, kw_only=True, omit_defaults=True):
 
     samples: Samples = msgspec.field(default_factory=dict)
     times_ms: dict[str, list[float]] = msgspec.field(default_factory=dict)
+    idle_mb: list[float] = msgspec.field(default_factory=list)  # of each etcd gateway
     notes: list[str] = msgspec.field(default_factory=list)  # command, machine, versions
 
 
@@ -142,6 +144,17 @@ def peers(plan: Plan) -> Result:
     return replace(alternate(plan, entrants), notes=notes)
 
 
+def gateway(plan: Plan) -> Result:
+    """zraft's etcd gateway and etcd, under the same h2load."""
+    if not (versions := etcd.version()):
+        return Result(notes=[f"etcd or h2load is missing: `{etcd.INSTALL}`."])
+    loads = writes(1, 64) | reads(1, 64)
+    result = alternate(
+        plan, [("zraft", gateways.contender, loads), ("etcd", etcd.contender, loads)]
+    )
+    return replace(result, idle_mb=gateways.idle_mb(plan.place), notes=[f"{versions}."])
+
+
 def nodes(plan: Plan) -> Result:
     """Clusters of 1 to 9 nodes."""
     return alternate(
@@ -199,7 +212,8 @@ def startup(plan: Plan) -> Result:
 
 
 PARTS: dict[str, Callable[[Plan], Result]] = {
-    part.__name__: part for part in (before, peers, cost, nodes, sizes, keys, failover, startup)
+    part.__name__: part
+    for part in (before, peers, gateway, cost, nodes, sizes, keys, failover, startup)
 }
 PAGE_PARTS = [name for name in PARTS if name not in {"before", "cost"}]
 """The parts that describe this checkout. Comparisons with other commits are only printed."""

@@ -43,6 +43,18 @@ def test_a_cost_has_to_stay_below_its_bound() -> None:
     assert verdict({"zraft": [8], "other": [10]}, 1.1, is_cost=True) == "met"
 
 
+@pytest.mark.parametrize(
+    ("gateway_us", "idle_mb", "verdicts"),
+    [(120, 51, ["met", "**open**"]), (121, 50, ["**open**", "met"])],
+)
+def test_the_gateway_is_judged_by_the_cpu_of_the_nodes_and_its_largest_memory(
+    gateway_us: float, idle_mb: float, verdicts: list[str]
+) -> None:
+    samples = {"writes × 64": {"zraft": [Sample(1, 1, 1, 100, 1, gateway_us)]}}
+    rows = page.aims({"gateway": Result(samples=samples, idle_mb=[30, idle_mb])}).splitlines()
+    assert [row.split(" | ")[-1].removesuffix(" |") for row in rows[-2:]] == verdicts
+
+
 def test_every_other_round_reverses_the_order(tmp_path: Path) -> None:
     """So a machine that slows down favours nobody."""
     turns = iter(range(4))
