@@ -124,6 +124,8 @@ def test_up_turns_it_on_and_off_while_the_nodes_run():
         url = cli(live, "cluster", "status", "--etcd-urls").stdout.strip()
         assert put(url)
         assert cli(live, "cluster", "up", "--etcd").returncode == 0  # keeps its ports
+        (live.home / "empty.toml").touch()
+        assert cli(live, "cluster", "up", "--config", live.home / "empty.toml").returncode == 0
         assert f"etcd    n1 {url} running" in cli(live, "cluster", "status").stdout
 
         assert cli(live, "cluster", "up", "--etcd", "off").returncode == 0

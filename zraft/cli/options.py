@@ -161,7 +161,7 @@ class ZraftCommand(typer.core.TyperCommand):
         A command with the argument `program` runs what follows `--`, whatever comes before. The
         parser would drop the `--`, and take the first word for another argument that is missing.
         """
-        args = self._with_empty_values(args)
+        args = self.with_empty_values(args)
         if "--" not in args or all(one.name != "program" for one in self.params):
             return _parse(super().parse_args, self, ctx, args)
         dashes = args.index("--")
@@ -174,7 +174,7 @@ class ZraftCommand(typer.core.TyperCommand):
         ctx.params["program"] = args[dashes + 1 :]
         return rest
 
-    def _with_empty_values(self, args: list[str]) -> list[str]:
+    def with_empty_values(self, args: list[str]) -> list[str]:
         """Give "" to each option that lacks its optional value (a metavar in brackets).
 
         typer has no options with an optional value.

@@ -68,6 +68,8 @@ def check(quote: Quote) -> None:
         context = command.context_class(command, info_name="zraft")
         if hasattr(command, "with_verb"):
             words = command.with_verb(words)
+        if hasattr(command, "with_empty_values"):
+            words = command.with_empty_values(words)
         options, words, _ = command.make_parser(context).parse_args(list(words))
         if not hasattr(command, "get_command") or not words:
             break

@@ -13,7 +13,7 @@ from zraft.cli.output import Output
 from zraft.cli.render.status import print_status, status_document
 from zraft.cli.render.voters import may_fail, weak_spot
 from zraft.protocol.node import FaultRule, FaultStatus, NodeStatus, PeerStatus
-from zraft.protocol.supervisor import LastExit, NodeRow
+from zraft.protocol.supervisor import GatewayRow, LastExit, NodeRow
 
 NAMES = ["n1", "n2", "n3", "n4", "n5"]
 BASE = NodeStatus(
@@ -444,3 +444,13 @@ def test_a_node_that_refuses_clients_is_named_while_it_is_full(open_, refused, w
     }
     text = shown(document({"n2": answer("n2", counters=counters)}))
     assert ("clients too many on n2 (limit 84)" in text) == warns
+
+
+def test_a_failed_gateway_degrades_the_cluster() -> None:
+    url = "http://127.0.0.1:2379"
+    running = GatewayRow(url=url, state="running", pid=7)
+    assert document(rows={"n1": row("n1", etcd=running)})["status"] == "ok"
+    failed = GatewayRow(url=url, state="backoff", restarts=2, message="port in use\nwhy: …")
+    doc = document(rows={"n1": row("n1", etcd=failed)})
+    assert (doc["status"], doc["nodes"][0]["etcd"]["url"]) == ("degraded", url)
+    assert f"etcd    n1 {url} backoff, 2 restarts, port in use\n" in shown(doc)

@@ -19,7 +19,7 @@ from zraft.machine.kv.commands import encode_put
 from zraft.machine.kv.describe import entry_text
 from zraft.protocol.entries import EntryCodec
 from zraft.protocol.node import NodeStatus, PeerStatus
-from zraft.protocol.supervisor import Desired, NodeRow
+from zraft.protocol.supervisor import Desired, GatewayRow, NodeRow
 from zraft.web import health
 from zraft.web.app import is_ours
 from zraft.web.feed import Feed
@@ -67,6 +67,15 @@ def test_a_host_is_ready_when_every_node_that_should_run_can_serve() -> None:
     assert health.ready(host(leads, None)) == (False, {"n1": "ready", "n2": "does not answer"})
     assert health.ready(host(leads, None, desired=["up", "down"])) == (True, {"n1": "ready"})
     assert not health.ready(host(None, desired=["down"])).good, "somebody has to serve"
+
+
+def test_metrics_show_which_gateways_run() -> None:
+    sample = host(None, None)
+    for name, state in (("n1", "running"), ("n2", "paused")):
+        gateway = GatewayRow(url="http://127.0.0.1:2379", state=state)
+        sample.rows[name] = msgspec.structs.replace(sample.rows[name], etcd=gateway)
+    (up,) = (one for one in HostCollector(sample).collect() if one.name == "zraft_etcd_gateway_up")
+    assert {one.labels["node"]: one.value for one in up.samples} == {"n1": 1, "n2": 0}
 
 
 def test_metrics_are_what_prometheus_can_read() -> None:

@@ -268,7 +268,11 @@ def _http_address(run: Run, flags: UpFlags) -> str | None:
 
 
 def _etcd_overrides(run: Run, flags: UpFlags, settings: Settings | None) -> dict[str, str]:
-    """Return the `etcd` settings that the flags give, with absolute paths."""
+    """Return the `etcd` settings that the flags give, with absolute paths.
+
+    Settings without `etcd.listen` keep the recorded address and TLS files: only `--etcd off` closes
+    the ports.
+    """
     from zraft.cluster.gateways import DEFAULT_LISTEN
 
     if flags.etcd is not None and flags.etcd.strip().lower() == "off":
@@ -276,11 +280,13 @@ def _etcd_overrides(run: Run, flags: UpFlags, settings: Settings | None) -> dict
     recorded: Mapping[str, object] = {}
     with suppress(NotRunning):
         recorded = run.cluster_file().settings.get("etcd", {})
-    given = {} if settings is None else settings["etcd"]
+    given: Mapping[str, object] = {} if settings is None else settings["etcd"]
+    if not given.get("listen"):
+        given = {**recorded, **{key: value for key, value in given.items() if value}}
     paths = {key: path or given.get(key) for key, path in flags.etcd_files.items()}
     overrides = {key: str(Path(str(path)).absolute()) for key, path in paths.items() if path}
-    if flags.etcd is not None or any(flags.etcd_files.values()):
-        listen = flags.etcd or given.get("listen") or recorded.get("listen") or DEFAULT_LISTEN
+    is_wanted = flags.etcd is not None or any(flags.etcd_files.values())
+    if listen := flags.etcd or given.get("listen") or (DEFAULT_LISTEN if is_wanted else ""):
         overrides["listen"] = re.sub(r"(?i)^localhost:", "", str(listen))
     return overrides
 
