@@ -37,7 +37,7 @@ from zraft.testing.live.drivers import Drivers
 from zraft.testing.live.load import Counts, LoadSpec
 from zraft.testing.live.resources import Resources, grown
 from zraft.testing.live.schedule import FaultSchedule
-from zraft.testing.live.target import TargetCluster
+from zraft.testing.live.target import TargetCluster, is_up
 from zraft.testing.live.workloads import WORKLOADS, Verdict
 
 NAME = "check"
@@ -279,7 +279,7 @@ class _Run:
         while self._schedule.active:
             self._schedule.undo_due(clock.now_ms())
             drivers.watch(50)
-        while broken := [n for n, row in self._cluster.table().items() if row.state != "running"]:
+        while broken := [n for n, row in self._cluster.table().items() if not is_up(row)]:
             if clock.now_ms() >= end_ms:
                 raise Unavailable(
                     f"{', '.join(broken)} did not come back in {RECOVERY_MS // 1000} s",
@@ -307,6 +307,8 @@ class _Run:
             if end is not None and not end.expected:
                 how = end.signal or f"exit code {end.code}"
                 self.crashes.append(f"{name}{CRASHED}{how}; {end.stderr_tail}".rstrip("; \n"))
+            if row.etcd is not None and row.etcd.restarts:
+                self.crashes.append(f"the etcd gateway of {name} failed: {row.etcd.message}")
         with contextlib.suppress(RequestError):
             statuses = self._cluster.wait_for(["converged"], timeout_ms=10_000).statuses
             found = leadership(statuses)
@@ -321,6 +323,8 @@ class _Run:
         spec = self._spec
         found = []
         enough = self._workload.enough_per_s * spec.time_ms // 1000
+        if spec.etcd:  # its clients wait out a timeout at each paused or isolated gateway
+            enough //= 2
         if self.counts.ok < enough:
             found.append(
                 f"only {self.counts.ok} operations succeeded; a run needs at least {enough}"

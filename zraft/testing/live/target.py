@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from zraft.cluster.conditions import leadership
 from zraft.cluster.control import Cluster
+from zraft.protocol.supervisor import NodeRow
 
 ASK_MS = 300
 
@@ -21,6 +22,11 @@ class InjectedFault:
     began_ns: int
     until_ms: int  # CLOCK_BOOTTIME
     hits: int | None = None
+
+
+def is_up(row: NodeRow) -> bool:
+    """Return whether a node runs, and its etcd gateway too if it has one. That starts later."""
+    return row.state == "running" and (row.etcd is None or row.etcd.state == "running")
 
 
 class TargetCluster:
@@ -43,7 +49,7 @@ class TargetCluster:
         there is no limit.
         """
         rows = self.cluster.table()
-        running = [name for name in self.names if name in rows and rows[name].state == "running"]
+        running = [name for name in self.names if name in rows and is_up(rows[name])]
         limit = len(self.names) if self.rng.random() < 0.125 else (len(self.names) - 1) // 2
         if not running or len(self.names) - len(running) >= limit:
             return None
