@@ -12,6 +12,8 @@ from zraft.etcd.call import Call
 from zraft.etcd.errors import NO_LEADER, RpcError
 from zraft.etcd.http.connection import Exchange
 from zraft.etcd.services.maintenance import VERSION, is_full
+from zraft.machine.kv.commands import encode_get
+from zraft.machine.kv.results import decode_get_result
 
 CLUSTER_VERSION = "3.5.0"  # etcd's never has a patch number
 JSON = ((b"content-type", b"application/json"),)
@@ -79,7 +81,7 @@ async def _probe(checks: Mapping[str, Check], exchange: Exchange, call: Call) ->
 
 
 async def _read_locally(backend: Backend, call: Call) -> None:
-    await backend.current_revision(call)
+    await backend.read_local(call, encode_get(b"\0"), decode_get_result)
 
 
 async def _read(backend: Backend, call: Call) -> None:
