@@ -27,6 +27,7 @@ NO_ALARMS = (
     "zraft has one alarm, and raises it itself while the store is full: use zraft cluster status",
 )
 
+_EMPTY_CHECKSUM = 1  # JSON leaves out a field that is 0
 _ITEM_HEAD = struct.Struct(">6Q")
 
 
@@ -87,7 +88,7 @@ class MaintenanceService:
 
     async def _checksum(self, call: Call, revision: int) -> tuple[int, int]:
         """Return the CRC-32 of all items at a revision, and the store's current revision."""
-        checksum = current = 0
+        checksum, current = _EMPTY_CHECKSUM, 0
         found = pages(self._backend, call, Range(b"\0", b""), revision, serializable=True)
         async for page, _ in found:
             current = current or page.revision
