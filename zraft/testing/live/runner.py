@@ -308,7 +308,9 @@ class _Run:
                 how = end.signal or f"exit code {end.code}"
                 self.crashes.append(f"{name}{CRASHED}{how}; {end.stderr_tail}".rstrip("; \n"))
             if row.etcd is not None and row.etcd.restarts:
-                self.crashes.append(f"the etcd gateway of {name} failed: {row.etcd.message}")
+                self.crashes.append(
+                    f"the etcd gateway of {name} failed; see gateway.exited in logs"
+                )
         with contextlib.suppress(RequestError):
             statuses = self._cluster.wait_for(["converged"], timeout_ms=10_000).statuses
             found = leadership(statuses)
