@@ -134,7 +134,8 @@ def frame(message, *, compressed=False):
 
 
 def open_call(client, stream_id, path="/t/All"):
-    head = {":method": "POST", ":scheme": "http", ":authority": "localhost", ":path": path}
+    head = {":method": "POST", ":scheme": "http", ":path": path}
+    head[":authority"] = "#initially=[127.0.0.1:2379]"  # invalid, as from etcd's Go client 3.5.0
     head |= {"content-type": "application/grpc", "grpc-encoding": "gzip"}
     client.send_headers(stream_id, head.items())
 
@@ -264,6 +265,23 @@ def test_pipelined_requests_are_answered_in_order(messages, cuts):
     answers = serve(Http1Connection, data, cuts).split(b"HTTP/1.1 200 OK")[1:]
     bodies = [json.loads(answer.partition(b"\r\n\r\n")[2]) for answer in answers]
     assert bodies == [as_json(message) for message, _ in messages]
+
+
+@pytest.mark.parametrize(
+    ("sent", "status", "body"),
+    [
+        (post(b"/v3beta/one", b""), 200, b"{}"),
+        (post(b"/v3/one", b'{"lease":7}').replace(b"POST", b"GET"), 200, b'{"lease":"7"}'),
+        (post(b"/v3/one", b'{"prevKv":true,"lease":"0"}'), 200, b'{"prev_kv":true}'),
+        (post(b"/v3/one", b"[]"), 400, b'"code":3,"message":"a PutRequest must be a JSON object"}'),
+        (post(b"/v3/all", b"").replace(b"Host", b"Upgrade: websocket\r\nHost"), 501, b'gRPC"}'),
+    ],
+    ids=["empty body", "GET", "spellings", "error", "WebSocket"],
+)
+def test_json_has_the_forms_of_etcd(sent, status, body):
+    answer = serve(Http1Connection, sent)
+    assert answer.startswith(b"HTTP/1.1 %d" % status)
+    assert answer.endswith(body)
 
 
 heads = st.tuples(

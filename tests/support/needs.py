@@ -67,6 +67,7 @@ NEEDS = {
     "systemd": Need(partial(on_path, "systemd-analyze"), "apt install systemd"),
     "etcd": Need(partial(on_path, "etcd"), "apt install etcd-server"),
     "etcdctl": Need(partial(on_path, "etcdctl"), "apt install etcd-client"),
+    "openssl": Need(partial(on_path, "openssl"), "apt install openssl"),
     "strace": Need(can_trace, "apt install strace; sysctl -w kernel.yama.ptrace_scope=0"),
     "nft": Need(partial(on_path, "nft"), "apt install nftables"),
     "promtool": Need(partial(on_path, "promtool"), "apt install prometheus"),

@@ -26,6 +26,7 @@ PUBLIC_REQUEST_BYTES = 4 << 10  # at most, for a method that needs no credential
 
 FROM_BROWSER = Code.PERMISSION_DENIED, "zraft: requests from web pages are refused"
 FOREIGN_HOST = Code.PERMISSION_DENIED, "zraft: without TLS, the Host header must be loopback"
+NO_WEBSOCKET = Code.UNIMPLEMENTED, "zraft does not implement WebSocket: use POST, or gRPC"
 
 _HOST = re.compile(rb"(?:\[(.*)\]|([^:]*))(?::\d*)?")
 
@@ -72,13 +73,21 @@ class Gateway:
             elif headers.get(b"content-type", b"").startswith(grpc.CONTENT_TYPE):
                 await self._serve_grpc(exchange, call, path)
             elif path in self._routes:
-                await self._routes[path](exchange, call)
+                await self._serve_route(exchange, call, path)
             elif path.startswith(JSON_PREFIXES):
                 await self._serve_json(exchange, call, path)
             else:
                 exchange.respond(404, TEXT, b"Not Found\n")
         finally:
             call.release()
+
+    async def _serve_route(self, exchange: Exchange, call: Call, path: bytes) -> None:
+        try:
+            call.reserve(_memory_bytes(exchange))
+        except RpcError as error:
+            json_api.respond_with_error(exchange, error)
+        else:
+            await self._routes[path](exchange, call)
 
     async def _serve_grpc(self, exchange: Exchange, call: Call, path: bytes) -> None:
         method = self._grpc.get(path)
@@ -98,6 +107,8 @@ class Gateway:
             json_api.respond_with_error(exchange, RpcError(*FOREIGN_HOST))  # DNS rebinding
         elif method is None:
             json_api.respond_with_error(exchange, unimplemented(path.decode(errors="replace")))
+        elif exchange.headers.get(b"upgrade", b"").lower() == b"websocket":
+            json_api.respond_with_error(exchange, RpcError(*NO_WEBSOCKET))
         elif exchange.method not in {b"POST", b"GET"}:
             exchange.respond(405, (*TEXT, (b"allow", b"GET, POST")), b"Method Not Allowed\n")
         else:
@@ -114,7 +125,7 @@ class Gateway:
     ) -> RpcError | None:
         """Run a method; return the error with which the call ends."""
         try:
-            call.reserve(CALL_BYTES + sum(len(n) + len(v) for n, v in exchange.headers.items()))
+            call.reserve(_memory_bytes(exchange))
             credential = await self._auth.admit(exchange, method)
             if call.requires_leader and self._backend.monitor.leader_lost.is_set():
                 return RpcError(*NO_LEADER)
@@ -165,6 +176,10 @@ def _is_loopback(host: bytes | None) -> bool:
         return ipaddress.ip_address(name).is_loopback
     except ValueError:
         return name in {"localhost", "localhost."}
+
+
+def _memory_bytes(exchange: Exchange) -> int:
+    return CALL_BYTES + sum(len(name) + len(value) for name, value in exchange.headers.items())
 
 
 def _max_bytes(method: Method, limit_bytes: int) -> int:

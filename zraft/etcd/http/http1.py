@@ -85,11 +85,13 @@ class Http1Connection(Connection):
                 self._exchange.feed(bytes(event.data))
         elif isinstance(event, h11.EndOfMessage):
             if self._exchange is None:
+                self.stop_timer()
                 self._next_cycle()
             else:
                 self._exchange.feed(b"", is_last=True)
         else:
-            if self._exchange is None and self.parser.trailing_data[0]:
+            is_dropping = self.parser.their_state is h11.SEND_BODY
+            if self._exchange is None and (is_dropping or self.parser.trailing_data[0]):
                 self.start_timer()
             return False
         return True
