@@ -201,6 +201,20 @@ def test_json_takes_the_token_as_authorization_and_any_host(port):
         assert "etcdserver" in json.load(connection.getresponse())
 
 
+def test_a_response_larger_than_the_buffers_arrives_whole(port, client):
+    token, value = log_in(client, "client", port.passwords["client"]), bytes(range(256)) * 4096
+    for number in range(6):
+        client.call(pb.PutRequest(key=b"big/%d" % number, value=value), token=token)
+    address = port.url.removeprefix("https://")
+    with closing(http.client.HTTPSConnection(address, context=tls_of(port))) as connection:
+        for wish in ("keep-alive", "close"):
+            body = '{"key":"YmlnLw==","range_end":"YmlnMA=="}'
+            headers = {"Authorization": token, "Connection": wish}
+            connection.request("POST", "/v3/kv/range", body, headers)
+            items = json.load(connection.getresponse())["kvs"]
+            assert [base64.b64decode(item["value"]) for item in items] == [value] * 6
+
+
 def test_the_port_does_not_speak_plain_http(port):
     with pytest.raises(ConnectionError), GrpcClient(port.url) as plain:
         plain.call(pb.MemberListRequest())
