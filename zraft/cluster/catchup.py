@@ -54,7 +54,7 @@ def wait_caught_up(
         goal = leader.commit if goal is None else goal
         for result in results:
             status = statuses.get(result.name)
-            if status is not None and status.leader == leader.name and status.applied >= goal:
+            if status is not None and _follows(status, leader) and status.applied >= goal:
                 reached.setdefault(result.name, status)
         behind = [result.name for result in results if result.name not in reached]
         if behind and all(statuses.get(name) is None for name in behind):
@@ -68,6 +68,18 @@ def wait_caught_up(
         _caught_up(result.name, seen.get(result.name), reached.get(result.name), goal or 0)
         for result in results
     ]
+
+
+def _follows(status: NodeStatus, leader: NodeStatus) -> bool:
+    """Return whether a node follows the leader, and the leader has accepted a message from it.
+
+    A node with an outdated directory may receive heartbeats before it learns that it is refused.
+    """
+    if status.name == leader.name:
+        return True
+    contacts = [peer.contact_ms for peer in leader.peers if peer.name == status.name]
+    is_accepted = any(ms is not None and ms <= status.uptime_ms for ms in contacts)
+    return status.leader == leader.name and is_accepted
 
 
 def with_late_failures(

@@ -147,7 +147,7 @@ def describe_command(body: bytes) -> str:
         case Set():
             return _operation(command)
         case Grant():
-            return f"begin a lease for {format_ms(command.ttl_ms)}"
+            return f"grant a lease for {format_ms(command.ttl_ms)}"
         case Revoke():
             return f"revoke lease {command.lease:x}"
         case Renew() | Expire():

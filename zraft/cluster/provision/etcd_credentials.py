@@ -2,7 +2,7 @@
 
 A row's key is a SHA-256 digest: of a name and password, or of a certificate. Every role can read
 the table, so a digest must never serve as a credential. It does not work as a CURVE key either,
-because nobody knows a secret key for it. Passwords are random, so a slow hash would add nothing.
+because no secret key exists for it. Passwords are random, so a slow hash would add nothing.
 """
 
 from __future__ import annotations

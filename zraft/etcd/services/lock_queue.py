@@ -21,7 +21,7 @@ from zraft.etcd.services.kv import MAX_WRITE_BYTES, KvService
 from zraft.etcd.services.leases import LeaseService
 from zraft.etcd.services.watcher import Watcher
 
-DEFAULT_TTL_S = 60  # of the lease of a contender that brings none; nobody renews it
+DEFAULT_TTL_S = 60  # of the lease of a contender that brings none; never renewed
 RETRY_S = 0.1
 
 DEADLINE_EXCEEDED = Code.DEADLINE_EXCEEDED, "context deadline exceeded"

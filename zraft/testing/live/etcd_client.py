@@ -22,7 +22,9 @@ from zraft.errors import InvalidCommand, OutcomeUnknown, RequestError, Unavailab
 Json = dict[str, Any]
 
 READ_BYTES = 1 << 16
-PATIENCE = 1.5  # times the timeout that the gateway is told, so that its own verdict can arrive
+TIMEOUT_FACTOR = (
+    1.5  # times the timeout that the gateway is told, so that its own verdict can arrive
+)
 
 _NOT_AVAILABLE = {"etcdserver: no leader", "etcdserver: not capable"}
 _RESOURCE_EXHAUSTED = 8
@@ -111,7 +113,7 @@ class EtcdClient:
         connection.post(path, headers, msgspec.json.encode(request))
         body = b""
         try:
-            async with asyncio.timeout(PATIENCE * self._timeout_ms / 1000):
+            async with asyncio.timeout(TIMEOUT_FACTOR * self._timeout_ms / 1000):
                 while part := await connection.read():
                     body += part
         except _LOST as error:

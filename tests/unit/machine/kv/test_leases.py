@@ -224,7 +224,7 @@ def test_leases_are_due_in_the_order_of_their_last_renewal(store):
 
 
 def test_node_inspect_spells_out_the_commands() -> None:
-    assert describe_command(encode_grant(1000)) == "begin a lease for 1.0s"
+    assert describe_command(encode_grant(1000)) == "grant a lease for 1.0s"
     assert describe_command(encode_set(Set(b"a", b"1", 7))) == "put a=1 with lease 7"
     assert describe_command(encode_renew([7, 8])) == "renew 7 8"
     assert describe_command(encode_expire([7])) == "expire 7"
