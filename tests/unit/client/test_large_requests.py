@@ -1,0 +1,48 @@
+"""A client sends more than 1 MiB only at level 5, because older nodes would cut the connection."""
+
+import pytest
+
+from tests.support.kv_store import Store
+from zraft import InvalidCommand, KvClient, TooLargeError
+from zraft.client.results import CallResult
+from zraft.protocol.client import Consistency
+
+LARGE = bytes(1536 << 10)
+
+
+class Caller:
+    """Serves requests from a store at a level; None stands for a node of 0.4.3."""
+
+    timeout = 0.2
+
+    def __init__(self, level, *, rises_to=None):
+        self.store, self.is_old, self.rises_to = Store(level or 4), level is None, rises_to
+        self.writes = 0
+
+    def call(self, body, consistency, **_):
+        if consistency is Consistency.WRITE:
+            self.writes += 1
+            return CallResult(self.store.apply(body))
+        if self.is_old:
+            raise InvalidCommand("the query was refused")
+        return CallResult(self.store.query(body))
+
+    def sleep(self, _seconds):
+        self.store.kv.level = self.rises_to or self.store.kv.level
+
+    def note_revision(self, _revision):
+        pass
+
+
+@pytest.mark.parametrize("level", [None, 4])
+def test_a_large_write_is_not_sent_below_level_5(level):
+    caller = Caller(level)
+    with pytest.raises(TooLargeError, match="nothing was sent"):
+        KvClient(caller).put("k", LARGE)
+    assert caller.writes == 0
+
+
+def test_a_large_write_waits_for_a_new_cluster_to_raise_its_level():
+    caller = Caller(4, rises_to=5)
+    KvClient(caller).put("k", LARGE, timeout=60)
+    assert caller.store.get(b"k").value == LARGE
