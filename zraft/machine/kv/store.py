@@ -317,7 +317,7 @@ class KV:
             raise CommandError(refusals.NOT_A_WATCH)
         return watch
 
-    def news(self, watch: Watch) -> bytes | None:
+    def changes(self, watch: Watch) -> bytes | None:
         """Return the next page of changes, or None if there are none."""
         if watch.after >= self._revision:
             return None

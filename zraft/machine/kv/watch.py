@@ -61,7 +61,7 @@ class Watchable(Protocol):
         """Decode a watch query; CommandError for any other query."""
         ...
 
-    def news(self, watch: Watch) -> bytes | None:
+    def changes(self, watch: Watch) -> bytes | None:
         """Return the next page of changes, or None; CommandError if they are compacted."""
         ...
 

@@ -249,7 +249,7 @@ class WatchRegistry:
 def _evaluate(machine: Watchable, watch: Watch) -> tuple[Code, bytes | None, Watch]:
     """Return a watch's reply, if there is one, and the watch that resumes after it."""
     try:
-        body = machine.news(watch)
+        body = machine.changes(watch)
     except NoHistory as error:  # perhaps only because this node lags: let the client ask another
         return Code.UNAVAILABLE, str(error).encode(), watch
     except CommandError as error:

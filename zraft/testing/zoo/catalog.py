@@ -472,17 +472,17 @@ ZOO = {
     "watch-repeats-a-revision": Bug(
         "a watcher receives the revision at which it resumes a second time",
         "etcd #17247 also doubled events",
-        (Patch(KV, "news", store_bugs.repeat_last_revision),),
+        (Patch(KV, "changes", store_bugs.repeat_last_revision),),
     ),
     "compaction-not-told": Bug(
         "a watch from a compacted revision silently skips the compacted events",
         "etcd #18089 and #19179 also lost events to compaction",
-        (Patch(KV, "news", store_bugs.skip_compacted),),
+        (Patch(KV, "changes", store_bugs.skip_compacted),),
     ),
     "one-event-for-each-revision": Bug(
         "a watcher receives only one of the changes of a transaction",
         "a revision taken for the id of an event",
-        (Patch(KV, "news", store_bugs.one_event_per_revision),),
+        (Patch(KV, "changes", store_bugs.one_event_per_revision),),
     ),
     "lease-ends-at-election": Bug(
         "leases expire early under a new leader whose clock is ahead",

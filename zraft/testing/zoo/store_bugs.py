@@ -27,7 +27,7 @@ from zraft.node.server.lessor import Lessor
 
 # Watches
 
-_watch, _news = KV.watch, KV.news
+_watch, _news = KV.watch, KV.changes
 
 
 def watch_from_now(self: KV, query: bytes) -> Watch:

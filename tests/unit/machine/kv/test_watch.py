@@ -97,10 +97,10 @@ def test_replaced_items_count_towards_the_size_of_a_page() -> None:
 def test_nothing_new_lets_a_question_wait() -> None:
     store = Store()
     store.put(b"a", b"1")
-    assert store.kv.news(Watch(b"a", None, 2)) is None
-    assert store.kv.news(Watch(b"b", None, 1)) is None
-    assert store.kv.news(Watch(b"a", None, 1)) is not None
-    assert store.kv.news(Watch(b"a", None, 50)) is None
+    assert store.kv.changes(Watch(b"a", None, 2)) is None
+    assert store.kv.changes(Watch(b"b", None, 1)) is None
+    assert store.kv.changes(Watch(b"a", None, 1)) is not None
+    assert store.kv.changes(Watch(b"a", None, 50)) is None
 
 
 def test_what_is_forgotten_is_refused_with_the_revision_to_begin_with() -> None:
@@ -134,7 +134,7 @@ def test_all_of_a_large_revision_arrives_together(key_bytes: int, answers: list[
         answer = decode_changes_result(store.query(position.question()))
         sizes.append((len(answer.events), len(position.take(answer).events)))
     assert sizes == [*((size, 0) for size in answers[:-1]), (answers[-1], count)]
-    assert store.kv.news(Watch(b"k", b"l", revision + 1)) is None
+    assert store.kv.changes(Watch(b"k", b"l", revision + 1)) is None
 
 
 @pytest.mark.parametrize("seed", range(20))
