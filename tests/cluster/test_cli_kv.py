@@ -70,9 +70,12 @@ def test_prefix_verbs_finish_the_job_or_say_that_more_is_left(zraft, client):
 
     assert "stopped after 1000 keys" in zraft("kv", "txn", stdin=b"scan k/").stderr
     nested = zraft("kv", "txn", "-q", "--json", stdin=b"then\nif\nthen\ndelete-prefix k/\nend")
-    assert nested.json["more"]
-    assert "more keys are left" in nested.stderr
-    assert zraft("kv", "rm", "--prefix", "k/", "--json").json["deleted"] == 2500
+    assert (nested.json["more"], nested.stderr) == (False, "")
+    assert list(contents(client)) == [b"other/00000"]
+    zraft("kv", "import", stdin=many(2500))
+    before = client.kv.entry("k/").revision
+    deleted = zraft("kv", "rm", "--prefix", "k/", "--json").json
+    assert (deleted["deleted"], deleted["rev"]) == (2500, before + 1)
     assert list(contents(client)) == [b"other/00000"]
 
 
