@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import gc
 import contextlib
 import os
 import socket
@@ -21,6 +22,8 @@ from zraft.system.signals import reset_inherited
 from zraft.topology.addresses import host_and_port
 from zraft.topology.paths import ClusterFile, read_cluster
 from zraft.transport.listeners import raise_limit
+
+YOUNG_OBJECTS = 20_000  # before a collection: more than the calls in flight usually hold
 
 
 def main() -> int:
@@ -40,6 +43,7 @@ def main() -> int:
             raise ConfigError("this cluster has no etcd API", try_="zraft cluster up --etcd")
         check_gateways(file, recorded_config(file))
         raise_limit()
+        gc.set_threshold(YOUNG_OBJECTS)
         with _listen(*file.etcd_address(arguments.node)) as listener:
             asyncio.run(_serve(directory, file, listener, arguments))
     except ZraftError as error:

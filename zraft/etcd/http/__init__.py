@@ -4,4 +4,5 @@ server       accepts connections, and chooses the version
 connection   what both versions share: connections and exchanges
 http2        HTTP/2, on `h2`
 http1        HTTP/1.1, on `h11`
+    header_cache HPACK with a cache of repeated blocks
 """
