@@ -780,11 +780,13 @@ NAMES: dict[str, dict[str, str]] = {
     },
     "zraft.testing.live.runner": {
         "Progress": "RunProgress",
+        "STEP_MS": "zraft.testing.live.schedule:STEP_MS",
         "TELL_EVERY_MS": "REPORT_EVERY_MS",
         "WHOLE_MS": "RECOVERY_MS",
+        "make_directory": "zraft.testing.live.directory:make_directory",
     },
     "zraft.testing.live.store_load": {
-        "PATIENCE_S": "SINGLE_NODE_TIMEOUT_S",
+        "PATIENCE_S": "zraft.testing.live.store:SINGLE_NODE_TIMEOUT_S",
         "Recorder": "StoreHistoryWriter",
         "Watcher": "WatchClient",
         "Writer": "TxnClient",

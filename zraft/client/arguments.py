@@ -51,7 +51,7 @@ def as_natural(value: int, name: str) -> int:
 
 
 def _check_seconds(value: object, name: str) -> None:
-    if not isinstance(value, SupportsFloat):
+    if type(value) is not float and not isinstance(value, SupportsFloat):  # the latter is slow
         hint = "; pass its total_seconds()" if hasattr(value, "total_seconds") else ""
         raise TypeError(f"{name} is a number of seconds, not {type(value).__name__}{hint}")
 
