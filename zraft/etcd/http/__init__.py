@@ -3,6 +3,5 @@
 server         accepts connections, and chooses the version
 connection     what both versions share: connections and exchanges
 http2          HTTP/2, on `h2`
-header_cache   HPACK with a cache of repeated blocks
 http1          HTTP/1.1, on `h11`
 """

@@ -25,7 +25,6 @@ from zraft.etcd.http.connection import (
     Exchange,
     Headers,
 )
-from zraft.etcd.http.header_cache import CachingDecoder, CachingEncoder
 from zraft.etcd.limits import Limits, MemoryBudget, RateCounter
 
 PREFACE = b"PRI "
@@ -56,7 +55,6 @@ class Http2Connection(Connection):
     ) -> None:
         super().__init__(transport, application, limits, budget)
         self.h2 = H2Connection(_CONFIGURATION)
-        self.h2.encoder, self.h2.decoder = CachingEncoder(), CachingDecoder()
         self._streams: dict[int, _Stream] = {}
         self._sending: dict[_Stream, None] = {}  # those with something queued, in turn
         self._flush_handle: asyncio.Handle | None = None
