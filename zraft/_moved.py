@@ -377,6 +377,7 @@ NAMES: dict[str, dict[str, str]] = {
     },
     "zraft.client.sync": {
         "Client": "zraft.client.sync.client:Client",
+        "Info": "zraft.client.deprecated:Info",
     },
     "zraft.client.sync.waiter": {
         "InLine": "WaitQueueEntry",

@@ -38,6 +38,7 @@ from zraft.protocol.wire import (
     encode_message,
     encode_requests,
 )
+from zraft.topology.paths import ETCD_FORMAT
 
 ENTRY = bytes.fromhex("970107cd03e8000000c40178")
 OLDEST: dict[str, tuple[str, Message]] = {
@@ -167,15 +168,17 @@ def test_a_newer_file_is_refused_by_name_and_left_alone(
     """Exit 65 with the file, its format, what to do; segments, snapshots, backups: their tests."""
     path = cluster.place.directory / name
     text = path.read_text()
+    later = 2 if name.endswith(".json") else ETCD_FORMAT + 1
     if name.endswith(".json"):
         document: dict[str, Any] = json.loads(text)
-        path.write_text(json.dumps({"format": 2, "as it will be": document}))
+        path.write_text(json.dumps({"format": later, "as it will be": document}))
     else:
-        path.write_text(text.replace("format = 1", "format = 2") + '\n[later]\nkey = "word"\n')
+        text = text.replace("format = 1", f"format = {later}")
+        path.write_text(text + '\n[later]\nkey = "word"\n')
     newer = path.read_bytes()
     assert main(["node", "inspect", "n1", "meta"]) == 65
     told = capsys.readouterr().err
-    assert "format 2" in told
+    assert f"format {later}" in told
     assert path.name in told
     assert "newer zraft" in told or "version" in told
     assert path.read_bytes() == newer
