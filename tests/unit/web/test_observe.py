@@ -9,9 +9,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 from prometheus_client import CollectorRegistry, generate_latest
 
 from tests.unit.web.test_web import host
+from zraft.protocol.supervisor import GatewayRow
 from zraft.web.metrics import HostCollector
 
 ROOT = Path(__file__).parents[3]
@@ -30,8 +32,10 @@ def queries() -> Iterator[str]:
 @pytest.fixture
 def exported() -> set[str]:
     """Return the names of all metrics."""
-    registry = CollectorRegistry()
-    registry.register(HostCollector(host(None)))
+    sample, registry = host(None), CollectorRegistry()
+    gateway = GatewayRow(url="http://127.0.0.1:2379", state="running")
+    sample.rows["n1"] = replace(sample.rows["n1"], etcd=gateway)
+    registry.register(HostCollector(sample))
     return set(re.findall(r"^# HELP (\w+)", generate_latest(registry).decode(), re.MULTILINE))
 
 
