@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Callable
+from contextlib import asynccontextmanager
 from typing import Protocol, TypeVar
 
 from zraft import clock
@@ -20,7 +21,14 @@ from zraft.client.nodes import WATCH_MS
 from zraft.client.results import CallResult
 from zraft.errors import ZraftError
 from zraft.etcd.call import REQUEST_TIMEOUT_MS, Call
-from zraft.etcd.errors import FUTURE_REVISION, NO_LEADER, NOT_CAPABLE, RpcError, translate
+from zraft.etcd.errors import (
+    FUTURE_REVISION,
+    NO_LEADER,
+    NOT_CAPABLE,
+    TOO_MANY_REQUESTS,
+    RpcError,
+    translate,
+)
 from zraft.etcd.messages import Message
 from zraft.etcd.monitor import LEADERLESS_MS, NodeMonitor
 from zraft.machine.kv.commands import Watch, encode_watch
@@ -30,6 +38,7 @@ from zraft.protocol.client import Consistency
 LEVEL = 5  # of the store: the first with etcd's request size and atomic deletes
 LEVEL_WAIT_MS = 2_000  # a new cluster raises its level just after its first election
 LEVEL_POLL_S = 0.02
+MAX_PAGES = 16  # on their way from the node, for local and for linearizable reads each
 
 
 class Revisioned(Protocol):
@@ -59,6 +68,7 @@ class Backend:
         self.revision = 0
         """The highest revision that the node has reported."""
         self._client = client
+        self._pages = {is_local: asyncio.Semaphore(MAX_PAGES) for is_local in (False, True)}
 
     def stamp(self, response: Message, revision: int) -> Message:
         """Fill in the header of a response, and return the response."""
@@ -76,6 +86,24 @@ class Backend:
             if clock.now_ms() >= ends_ms:
                 raise RpcError(*(NO_LEADER if status.leader is None else NOT_CAPABLE))
             await asyncio.sleep(LEVEL_POLL_S)
+
+    @asynccontextmanager
+    async def page_slot(self, call: Call, *, is_local: bool) -> AsyncGenerator[None]:
+        """Limit the reads of whole pages, whose memory cannot be counted before they arrive.
+
+        Local reads have their own slots, because without a leader the others hold theirs for long.
+        """
+        slots = self._pages[is_local]
+        try:
+            async with asyncio.timeout(call.timeout_s):
+                await slots.acquire()
+        except TimeoutError:
+            is_leaderless = self.monitor.leader_lost.is_set()
+            raise RpcError(*(NO_LEADER if is_leaderless else TOO_MANY_REQUESTS)) from None
+        try:
+            yield
+        finally:
+            slots.release()
 
     async def write(
         self,

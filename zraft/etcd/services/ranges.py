@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
+from contextlib import nullcontext
 from operator import attrgetter
 
 from zraft.etcd.backend import Backend
@@ -107,9 +108,11 @@ async def pages(
 
     Revision 0 is that of the first page. After `query.limit` items, the pages only count.
     """
-    page = await backend.read(
-        call, encode_range(query, revision), decode_range_result, serializable=serializable
-    )
+    is_one_key = query.end is None
+    async with nullcontext() if is_one_key else backend.page_slot(call, is_local=serializable):
+        page = await backend.read(
+            call, encode_range(query, revision), decode_range_result, serializable=serializable
+        )
     revision = revision or page.revision
     while True:
         has_enough = 0 < query.limit <= len(page.items)
@@ -126,7 +129,10 @@ async def pages(
             query = Range(start, query.end, 0, RangeFlag.COUNT_ONLY)
         else:
             query = query._replace(start=start, limit=max(0, query.limit - len(page.items)))
-        page = await backend.read_local(call, encode_range(query, revision), decode_range_result)
+        async with backend.page_slot(call, is_local=True):
+            page = await backend.read_local(
+                call, encode_range(query, revision), decode_range_result
+            )
 
 
 async def select(

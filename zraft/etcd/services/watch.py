@@ -134,16 +134,21 @@ class _WatchStream:
     async def _follow(self, watcher: Watcher) -> None:
         """Send a watch's events until it is cancelled. Without a leader it waits, silently."""
         is_checked = watcher.start_revision == 0 or watcher.start_revision > 1
+        is_behind = watcher.start_revision > 0  # a subscription would send its backlog unasked
         while self._is_active(watcher):
             try:
                 if not is_checked:
                     await self._check_first_revision(watcher)
                     is_checked = True
-                if not await self._subscribe(watcher):
+                if is_behind:
                     async with self._turn:
-                        await self._read_history(watcher)
+                        revision = await self._read_history(watcher)
+                    is_behind = watcher.position.after < revision
+                else:
+                    is_behind = not await self._subscribe(watcher)
             except RpcError as error:
                 if _is_transient(error, watcher):
+                    is_behind = True
                     await asyncio.sleep(RETRY_S)
                 else:
                     self._fail(watcher, error)
@@ -167,7 +172,8 @@ class _WatchStream:
         """Send a watch's next events once the client has read the last; return the revision."""
         await self._stream.drain()
         query = encode_watch(watcher.position)
-        answer = await self._backend.read_local(self._call, query, decode_changes_result)
+        async with self._backend.page_slot(self._call, is_local=True):
+            answer = await self._backend.read_local(self._call, query, decode_changes_result)
         self._deliver(watcher, answer, ceiling)
         return answer.revision
 
