@@ -10,6 +10,8 @@ helper      helper processes
 machine     the machine's baseline figures
 yardstick   the bare loop: Raft's messages and syncs, without Raft
 put         write throughput and latency
+bytecodes   the bytecodes that a request costs
+counted     its nodes and client, which count on a shared clock
 watch       watch latency and cost
 viewer      the cost of a dashboard viewer
 bounded     log size and memory over a long run

@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 import sys
 
-from tests.bench import bars, bounded, put, viewer, watch
+from tests.bench import bars, bounded, bytecodes, put, viewer, watch
 from tests.bench.command import run
 from tests.bench.compare import command as compare
 
@@ -16,6 +16,7 @@ def main() -> int:
     verbs = parser.add_subparsers(required=True, metavar="VERB")
     for name, verb, text in (
         ("put", put, "durable writes per second beside the bare loop"),
+        ("bytecodes", bytecodes, "the bytecodes that a request costs, by process and function"),
         ("watch", watch, "delay of events, and what watchers cost the nodes"),
         ("compare", compare, "zraft beside its peers and earlier commits, in about 15 minutes"),
         ("viewer", viewer, "processor time that a viewer of the dashboard costs"),
