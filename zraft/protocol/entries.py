@@ -9,6 +9,7 @@ The rules for arrays and for untrusted bytes are those of `zraft.protocol.wire`.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from operator import attrgetter, itemgetter
 from typing import Annotated, Any, NamedTuple, TypeVar, get_type_hints
 
 import msgpack
@@ -112,6 +113,8 @@ _STOPS_OLD = msgspec.msgpack.Ext(1, b"\0")
 Without it, 0.1.0 would skip the entry and continue with a wrong state. Later versions ignore it,
 like every extra trailing field.
 """
+_SECOND = itemgetter(1)
+_TYPE, _TERM = attrgetter("type"), attrgetter("term")
 _decode_entry = msgspec.msgpack.Decoder(Entry).decode
 _decode_longer_entry = msgspec.msgpack.Decoder(open_ended(Entry)).decode
 
@@ -121,16 +124,18 @@ class EntryCodec:
 
     def encode(self, command: Command, *, term: int, log_time_ms: int) -> bytes:
         """Return the payload of an entry."""
-        fields = (
-            command.type,
-            term,
-            log_time_ms,
-            command.session,
-            command.sequence,
-            command.ack_below,
-            command.body,
-        )
-        return pack((*fields, _STOPS_OLD) if command.type is _LEVEL else fields)
+        return self.encode_all([command], term=term, log_time_ms=log_time_ms)[0]
+
+    def encode_all(
+        self, commands: Sequence[Command], *, term: int, log_time_ms: int
+    ) -> list[bytes]:
+        """Return the payloads of the entries of one proposal."""
+        return [
+            pack((kind, term, log_time_ms, session, sequence, ack_below, body))
+            if kind is not _LEVEL
+            else pack((kind, term, log_time_ms, session, sequence, ack_below, body, _STOPS_OLD))
+            for body, kind, session, sequence, ack_below in commands
+        ]
 
     def log_time_ms(self, payload: bytes) -> int:
         """Return the log time of a payload."""
@@ -141,6 +146,8 @@ class EntryCodec:
 
         An entry is an array of 7 to 15 fields, so its type, a small integer, is its second byte.
         """
+        if _CONFIG not in map(_SECOND, payloads):
+            return []
         return [
             (position, decode_configuration(decode_entry(payload).body))
             for position, payload in enumerate(payloads)
@@ -160,22 +167,29 @@ def decode_entry(payload: bytes) -> Entry:
         return _new(Entry, astuple(read(_decode_longer_entry, payload, "an entry")))
 
 
+def decode_each(payloads: Sequence[bytes]) -> list[Entry]:
+    """Return the entry in each payload; DecodeError if one is not an entry."""
+    try:
+        return [*map(_decode_entry, payloads)]
+    except (msgspec.MsgspecError, RecursionError):  # extra fields, or malformed
+        return [*map(decode_entry, payloads)]
+
+
 def decode_entries(first_index: int, payloads: list[bytes], limit_term: int) -> Entries:
     """Validate and decode payloads. Terms must not decrease or exceed `limit_term`.
 
     Configurations are validated too, because the core reads them as soon as they are appended.
     """
-    terms: list[int] = []
-    last_term = 0
-    for payload in payloads:
-        entry = decode_entry(payload)
-        term = entry.term
-        if entry.type == _CONFIG:
-            decode_configuration(entry.body)
-        if not last_term <= term <= limit_term or term == 0:
-            raise DecodeError("entry terms decrease, or exceed the sender's term")
-        terms.append(term)
-        last_term = term
+    if not payloads:
+        return _new(Entries, (first_index, [], payloads))
+    entries = decode_each(payloads)
+    terms = [*map(_TERM, entries)]
+    if terms != sorted(terms) or terms[0] == 0 or terms[-1] > limit_term:
+        raise DecodeError("entry terms decrease, or exceed the sender's term")
+    if _CONFIG in map(_TYPE, entries):
+        for entry in entries:
+            if entry.type == _CONFIG:
+                decode_configuration(entry.body)
     return _new(Entries, (first_index, terms, payloads))
 
 

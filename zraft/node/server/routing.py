@@ -31,7 +31,7 @@ from zraft.machine.replica import Outcome, Replica
 from zraft.node.server.admission import MAX_DELAY_MS, Admission
 from zraft.node.server.lessor import RenewalBatcher
 from zraft.node.server.levels import LevelUpgrader
-from zraft.node.server.ports import ForwardPort, Limits, ReplyPort
+from zraft.node.server.ports import ForwardPort, Limits, ReplyPort, RequestBatch
 from zraft.node.server.proposals import Proposals, chain_of, command_of
 from zraft.node.server.reads import ReadQueue
 from zraft.node.server.tickets import DONE, PROPOSED, WATCHING, Deadlines, Ticket, TicketState
@@ -122,6 +122,11 @@ class RequestRouter:
         return first.parked_ms + self._limits.park_ms
 
     # Input
+
+    def on_frames(self, frames: list[RequestBatch], *, now_ms: int) -> None:
+        """Handle the requests of client frames, in order."""
+        for client, requests in frames:
+            self.on_requests(client, requests, now_ms=now_ms)
 
     def on_requests(self, client: bytes, requests: list[Request], *, now_ms: int) -> None:
         """Handle the requests of one client frame, in order."""

@@ -24,12 +24,13 @@ from zraft.events.spec import EventReporter
 from zraft.faults import crashpoints
 from zraft.machine.apply import describe_error
 from zraft.machine.base import Ctx, StateMachine
-from zraft.machine.replica import ApplyBatch, Replica
+from zraft.machine.replica import Replica
+from zraft.node.server.applying import Applier
 from zraft.node.server.digests import DigestChecker, compare_states
 from zraft.node.server.lessor import Lessor, RenewalBatcher
 from zraft.node.server.levels import LevelUpgrader
 from zraft.node.server.persist import persist
-from zraft.node.server.ports import ForwardPort, Limits, ReplyPort
+from zraft.node.server.ports import ForwardPort, Limits, ReplyPort, RequestBatch
 from zraft.node.server.routing import RequestRouter
 from zraft.node.server.snapshots import Snapshotter
 from zraft.protocol.client import Reply, Request
@@ -74,7 +75,6 @@ class Server:
         self._on_notice = on_notice
         self._clock_ns = clock_ns
         self._limits = limits
-        self._applying: ApplyBatch | None = None
         self._commit_notifications: list[Message] = []
         self.digests = DigestChecker(
             raft.state.me, self.replica.history, report, interval=limits.digest_interval
@@ -103,6 +103,7 @@ class Server:
             report=report,
             limits=limits,
         )
+        self._applier = Applier(raft, self.replica, self.routing, self.snapshots, clock_ns)
 
     # State
 
@@ -148,7 +149,11 @@ class Server:
 
     def on_requests(self, client: bytes, requests: list[Request], *, now_ms: int) -> None:
         """Handle the requests of one client frame, in order."""
-        self.routing.on_requests(client, requests, now_ms=now_ms)
+        self.routing.on_frames([RequestBatch(client, requests)], now_ms=now_ms)
+
+    def on_frames(self, frames: list[RequestBatch], *, now_ms: int) -> None:
+        """Handle the client frames of one turn, in order; their writes share one proposal."""
+        self.routing.on_frames(frames, now_ms=now_ms)
 
     def on_forward_replies(self, leader: MemberId, replies: list[Reply], *, now_ms: int) -> None:
         """Handle a leader's answers to forwarded requests."""
@@ -232,20 +237,19 @@ class Server:
             self.raft.advance(ready)
             crashpoints.reach("flush.advanced")
             if ready.restore is not None:
-                self._applying = None
+                self._applier.drop()
                 self.snapshots.restore(ready.restore)
                 self.snapshots.restore_until(slice_ends_ns)
                 self.routing.on_restored(ready.restore.index)
             if ready.committed is not None:
-                assert self._applying is None
-                self._applying = ApplyBatch(ready.committed)
-            if self._applying is not None:
-                self._apply(self._applying, slice_ends_ns)
+                self._applier.take(ready.committed)
+            if self._applier.batch is not None:
+                self._applier.apply_until(slice_ends_ns)
             self.snapshots.on_ready(ready, now_ms)
             self.routing.on_ready(ready, now_ms)
             self._commit_notifications += ready.news
-        if self._applying is not None:
-            self._apply(self._applying, slice_ends_ns)
+        if self._applier.batch is not None:
+            self._applier.apply_until(slice_ends_ns)
         is_readable = not self.replica.is_mid_entry
         if is_readable:
             self.routing.answer_reads(now_ms)
@@ -255,7 +259,7 @@ class Server:
         self.snapshots.work(now_ms)
         is_watched = is_readable and bool(self.routing.watching)
         more = is_watched and self.routing.answer_watches(now_ms, self._clock_ns)
-        return more or self._applying is not None or self.snapshots.is_restoring
+        return more or self._applier.batch is not None or self.snapshots.is_restoring
 
     def send_commits(self) -> None:
         """Send the commit notifications. Call this after the replies of `flush` have been sent.
@@ -266,37 +270,6 @@ class Server:
         if self._commit_notifications:
             messages, self._commit_notifications = self._commit_notifications, []
             self.peers.send(messages)
-
-    def _apply(self, applying: ApplyBatch, slice_ends_ns: int) -> None:
-        """Apply committed entries until the time slice is used up; reply to their requests."""
-        entries, position = applying.entries, applying.position
-        payloads, count = entries.payloads, len(entries.payloads)
-        is_mid_entry = self.replica.is_mid_entry
-        while position < count:
-            index, payload = entries.first_index + position, payloads[position]
-            if is_mid_entry:
-                outcome, is_mid_entry = self.replica.resume(), False
-            else:
-                if crashpoints.armed:
-                    crashpoints.reach("apply.before-entry")
-                outcome = self.replica.start(index, payload)
-            while outcome is None and self._clock_ns() < slice_ends_ns:
-                outcome = self.replica.resume()
-            if outcome is None:
-                break  # a large delete: the next turn continues it
-            self.routing.on_entry(index, outcome)
-            if crashpoints.armed:
-                crashpoints.reach("apply.entry-applied")
-            self.snapshots.on_entry(len(payload))
-            position += 1
-            if self._clock_ns() >= slice_ends_ns:  # after each one: a command may take milliseconds
-                break
-        applying.position = position
-        if position == count:
-            self._applying = None
-        self.raft.on_applied(self.applied_index)
-        self.routing.on_applied(self.applied_index)
-        crashpoints.reach("apply.slice-done")
 
     def _report_apply_error(self, ctx: Ctx, error: BaseException) -> None:
         self._report("apply.failed", index=ctx.index, error=describe_error(error))
