@@ -12,6 +12,7 @@ The caller feeds `Raft` its input and carries out each `Ready` that it returns.
     roles             role transitions
     election          pre-votes, votes, leader stickiness and peer-down hints
     replication       AppendEntries on both sides, the commit rule, CheckQuorum
+    thrift            what a leader holds back during a burst of writes
     progress          the leader's replication state for one peer
     quorum            majority arithmetic, also for joint configurations
     rounds            heartbeat rounds that confirm leadership
@@ -23,5 +24,5 @@ The caller feeds `Raft` its input and carries out each `Ready` that it returns.
     reconfiguration   joint consensus and learner promotion on the leader
     snapshots         log compaction and snapshot installation
     outbox            builds the next `Ready`
-    invariants        assertions that run after every step
+    invariants        assertions that run before each `Ready` is handed out
 """

@@ -1,9 +1,12 @@
-"""Invariants of one node, checked after every step. A violation stops the node (exit 70).
+"""Invariants of one node. A violation stops the node (exit 70).
 
-`check_basic` is cheap and always on. `check_delta` compares with the state before: terms, commit
-and applied indices never decrease. `check_full` looks at the whole log and every peer; tests run it
-after every step (modelled on LogCabin's RaftConsensusInvariants). `check_settings` runs at the
-start.
+`check_basic` is cheap and always on. `check_delta` compares with the state at the check before:
+terms, commit and applied indices never decrease. Both run before each Ready is handed out, so a
+broken state is never sent, written or applied. They also run after every input, except for those
+that each write causes: proposals, appends and their responses.
+
+`check_full` looks at the whole log and every peer; tests run it after every step (modelled on
+LogCabin's RaftConsensusInvariants). `check_settings` runs at the start.
 """
 
 from __future__ import annotations
@@ -13,7 +16,7 @@ from typing import TypeAlias
 from zraft.core.model import NOBODY, Configuration, MemberId, Role, Settings
 from zraft.core.progress import ProgressState
 from zraft.core.quorum import reached_by_quorum
-from zraft.core.state import RaftState
+from zraft.core.state import FAR_MS, RaftState
 
 _CANDIDATE, _LEADER = Role.CANDIDATE, Role.LEADER  # faster than through the class
 _PRE_CANDIDATE = Role.PRE_CANDIDATE
@@ -100,6 +103,9 @@ def check_full(st: RaftState) -> None:
         assert progress.acked_round <= progress.sent_round <= leadership.round, progress
         if progress.state is not ProgressState.REPLICATE:
             assert len(progress.inflights) == 0, progress
+        if progress.is_held:
+            assert leadership.burst.due_ms < FAR_MS, "a held peer would never be fed"
+            assert progress.next_index > log.compacted.index, "held back, and then compacted"
         assert len(progress.inflights) <= st.settings.max_inflight_messages
     matches = {peer: progress.match_index for peer, progress in leadership.progress.items()}
     held_index = reached_by_quorum({**matches, st.me: log.persisted_index}, st.configuration)

@@ -84,6 +84,8 @@ class RaftLog:
 
         The term of the compacted entry is known. Index 0 has term 0 until something is compacted.
         """
+        if index == self.last_index:  # the usual question
+            return self.last_term
         compacted_index, compacted_term = self.compacted
         if compacted_index < index <= self.last_index:
             return self._terms[index - compacted_index - 1]
@@ -120,6 +122,8 @@ class RaftLog:
         and term identify an entry (Log Matching). Entries up to `compacted` are in a snapshot, and
         committed entries always agree.
         """
+        if entries.first_index == self.last_index + 1:  # the usual case: they follow the log
+            return entries.first_index if entries.terms else None
         covered = max(0, self.first_index - entries.first_index)
         theirs = entries.terms[covered:] if covered else entries.terms
         first_index = entries.first_index + covered
@@ -163,7 +167,7 @@ class RaftLog:
         count = min(last_index - first_index + 1, max_entries, MAX_SLICE_ENTRIES)
         if count <= 0:
             return Entries(first_index, [], [])
-        start = first_index - self.first_index
+        start = first_index - self.compacted.index - 1
         assert start >= 0, (first_index, self.compacted)
         payloads = self._payloads[start : start + count]
         if sum(map(len, payloads)) > max_bytes:

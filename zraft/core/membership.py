@@ -99,8 +99,6 @@ def on_truncated(st: RaftState, index: int) -> None:
 
 def on_committed(st: RaftState, old: int, new: int) -> None:
     """Report the configurations that became committed as the commit index rose."""
-    if st.configuration.index <= old:
-        return
     along = st.configurations.along
     before = along[0]  # the last one that was not joint
     for configuration in along:
@@ -208,6 +206,7 @@ def follow(st: RaftState, next_index: int) -> None:
         progress[peer] = known
     for peer, known in old.items():
         if peer not in progress:
-            known.catch_up = None
+            known.catch_up, known.is_held = None, False
             leadership.leaving[peer] = LeavingPeer(known, configuration.index)
     leadership.progress = progress
+    leadership.burst.interrupt()

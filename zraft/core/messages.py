@@ -79,6 +79,7 @@ class AppendEntriesResponse(NamedTuple):
 
     `level` is the highest level of the replicated state that the receiver can run, `class_version`
     that of its replicated class, if any. Raft itself uses neither (`zraft.node.server.levels`).
+    With `has_clients`, the leader holds nothing back from this peer (`zraft.core.thrift`).
     """
 
     src: MemberId
@@ -91,6 +92,7 @@ class AppendEntriesResponse(NamedTuple):
     round: int
     level: int = 1
     class_version: int = 0
+    has_clients: bool = False
 
 
 class InstallSnapshot(NamedTuple):

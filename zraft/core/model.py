@@ -231,6 +231,9 @@ class Settings(NamedTuple):
     `Raft` checks these rules: `1 <= election_min_ms <= election_max_ms`,
     `heartbeat_ms <= election_min_ms / 2`, `lease` needs `check_quorum`, and
     `trailing_bytes <= held_bytes`.
+
+    A node turns `thrifty` on by default. Here it is off, because to a bare core whose clock stands
+    still, all writes are one burst.
     """
 
     election_min_ms: int = 150
@@ -253,6 +256,8 @@ class Settings(NamedTuple):
     steady_ms: int = 0  # how long a learner must respond without a gap before it is promoted
     level: int = 1  # the highest level that this node can run; the core only announces it
     class_version: int = 0  # the same for a user's replicated class
+    thrifty: bool = False  # in a burst of writes, send only what a client waits for
+    burst_commits: int = 8  # how many commits in close succession make a burst
 
 
 class Recovered(NamedTuple):

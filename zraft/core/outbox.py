@@ -16,28 +16,25 @@ def take(st: RaftState) -> Ready | None:
     """Return all pending output and mark it as handed out; None if there is none."""
     leadership = st.leadership
     if leadership is not None:
-        reads.open_round(st, leadership)
-        replication.replicate(st)
+        if leadership.open_read_id or leadership.asked_reads or leadership.heartbeat_due:
+            reads.open_round(st, leadership)
+        replication.replicate(st, leadership)
         if leadership.transfer is not None:
             transfer.maybe_hand_over(st, leadership)
         if leadership.pending_reads:
             reads.maybe_confirm(st, leadership)
-        reconfiguration.maybe_leave(st)
+        if st.me not in st.configurations.newest.voters:
+            reconfiguration.maybe_leave(st)
     elif st.open_ask_id is not None:
         reads.ask_leader(st)
-    entries = None if st.log.saved_index == st.log.last_index else st.log.take_unsaved()
+    log, durable = st.log, st.durable
+    entries = None if log.saved_index == log.last_index else log.take_unsaved()
     restore = None if st.installing is None else _next_restore(st)
     can_apply = st.handed_index == st.applied_index < st.commit_index
     committed = _next_committed(st) if can_apply else None
-    voted = st.durable.term != st.term or st.durable.voted_for != st.voted_for
-    if (
-        entries is None
-        and committed is None
-        and restore is None
-        and not voted
-        and _is_outbox_empty(st)
-    ):
-        return None  # every second call ends here, without creating a value
+    voted = durable.term != st.term or durable.voted_for != st.voted_for
+    if not (entries or committed or restore or voted) and _is_outbox_empty(st):
+        return None
     ready = Ready(
         messages=st.messages,
         hard_state=HardState(st.term, st.voted_for) if voted else None,
@@ -54,8 +51,8 @@ def take(st: RaftState) -> Ready | None:
         send_snapshots=st.send_snapshots,
         notices=st.notices,
     )
-    if ready.messages and st.durable.term < st.term:
-        # They carry a term that is not durable yet, so they wait for the sync too.
+    if voted and durable.term < st.term:
+        # Messages carry a term that is not durable yet, so they wait for the sync too.
         ready.messages_after_persist = ready.messages + ready.messages_after_persist
         ready.messages = []
     st.messages, st.messages_after_persist, st.news = [], [], []
@@ -96,5 +93,5 @@ def _next_committed(st: RaftState) -> Entries:
         st.settings.apply_batch_bytes,
         st.settings.apply_batch_entries,
     )
-    st.handed_index = committed.last_index
+    st.handed_index += len(committed.terms)
     return committed

@@ -19,7 +19,7 @@ from collections import deque
 from dataclasses import dataclass, field
 from enum import Enum
 
-from zraft.core.model import MemberId
+from zraft.core.model import MemberId, Settings
 
 
 class ProgressState(Enum):
@@ -42,6 +42,13 @@ class Inflights:
     def __len__(self) -> int:
         return len(self._appends)
 
+    def is_full(self, settings: Settings) -> bool:
+        """Return whether the window has no room for another append."""
+        return (
+            len(self._appends) >= settings.max_inflight_messages
+            or self.bytes >= settings.max_inflight_bytes
+        )
+
     def add(self, last_index: int, size_bytes: int) -> None:
         """Count an append that was sent."""
         self._appends.append((last_index, size_bytes))
@@ -49,8 +56,9 @@ class Inflights:
 
     def free_to(self, index: int) -> None:
         """Drop every append that an acknowledgement of `index` covers."""
-        while self._appends and self._appends[0][0] <= index:
-            self.bytes -= self._appends.popleft()[1]
+        appends = self._appends
+        while appends and appends[0][0] <= index:
+            self.bytes -= appends.popleft()[1]
         assert self.bytes >= 0
 
     def clear(self) -> None:
@@ -90,6 +98,8 @@ class Progress:
     probe_round: int = 0  # responses to earlier rounds say nothing about the match point
     inflights: Inflights = field(default_factory=Inflights)
     catch_up: CatchUp | None = None  # for a learner
+    is_held: bool = False  # it gets nothing for now (`zraft.core.thrift`)
+    clients_until_ms: int = 0  # until then it counts as having clients, and gets everything at once
 
     def on_contact(self, now_ms: int, gap_ms: int) -> None:
         """Record a response. After a gap of more than `gap_ms`, steady contact starts over."""
@@ -123,8 +133,9 @@ class Progress:
     def on_accepted(self, match_index: int) -> bool:
         """Record an acknowledgement; return whether `match_index` increased."""
         self.inflights.free_to(match_index)
-        rose = match_index > self.match_index
-        if rose:
-            self.match_index = match_index
-        self.next_index = max(self.next_index, self.match_index + 1)
-        return rose
+        if match_index <= self.match_index:
+            return False
+        self.match_index = match_index
+        if self.next_index <= match_index:
+            self.next_index = match_index + 1
+        return True

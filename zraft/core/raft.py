@@ -64,11 +64,13 @@ from zraft.core.ready import Ready
 from zraft.core.state import RaftState
 from zraft.core.transfer import TransferRefusal
 
+_OF_EACH_WRITE = frozenset((AppendEntries, AppendEntriesResponse))
+
 
 class Raft:
     """The Raft state machine of one member. `zraft.core.ready` describes how to drive it."""
 
-    __slots__ = ("_changed", "_outstanding", "_seen", "_thorough", "state")
+    __slots__ = ("_outstanding", "_seen", "_thorough", "has_work", "state")
 
     def __init__(
         self,
@@ -113,7 +115,8 @@ class Raft:
             next_read_id=reads.first_id(incarnation),
         )
         self._outstanding: Ready | None = None
-        self._changed = True  # something arrived since `ready` returned None
+        self.has_work = True
+        """False if `ready` would return None without looking: nothing happened since it did."""
         self._thorough = thorough
         self._seen: invariants.Seen = (0, NOBODY, 0, 0)
         roles.reset_election_timer(self.state)
@@ -190,11 +193,12 @@ class Raft:
     def next_deadline_ms(self) -> int:
         """Return when `on_timer` has something to do next, on the clock of `now_ms`."""
         st = self.state
-        if st.leadership is not None:
-            deadline_ms = st.leadership.heartbeat_ms
-            if st.leadership.transfer is not None:
-                deadline_ms = min(deadline_ms, transfer.deadline_ms(st.leadership))
-            check_ms = st.leadership.check_quorum_ms
+        leadership = st.leadership
+        if leadership is not None:
+            deadline_ms = min(leadership.heartbeat_ms, leadership.burst.due_ms)
+            if leadership.transfer is not None:
+                deadline_ms = min(deadline_ms, transfer.deadline_ms(leadership))
+            check_ms = leadership.check_quorum_ms
             if check_ms < deadline_ms and st.settings.check_quorum and not st.decides_alone:
                 return check_ms
             return deadline_ms
@@ -214,12 +218,13 @@ class Raft:
     def _enter(self, now_ms: int) -> RaftState:
         """Assert that no Ready is outstanding, and store the time, which never goes back."""
         assert self._outstanding is None, "the Ready handed out was not advanced"
-        self._changed = True
+        self.has_work = True
         st = self.state
-        st.now_ms = now_ms if now_ms > st.now_ms else st.now_ms
+        st.now_ms = max(st.now_ms, now_ms)
         return st
 
     def _check(self) -> None:
+        """Assert the invariants. For the inputs of each write, `ready` does that, once for all."""
         st = self.state
         if self._thorough:
             invariants.check_full(st)
@@ -266,7 +271,8 @@ class Raft:
                 pass  # for the servers, which compare states; Raft ignores it
             case _:
                 assert_never(message)
-        self._check()
+        if self._thorough or type(message) not in _OF_EACH_WRITE:
+            self._check()
 
     def propose(self, commands: list[Command], *, now_ms: int) -> EntryId | None:
         """Append commands to the log; return index and term of the first one.
@@ -279,8 +285,16 @@ class Raft:
         if not self.takes_proposals or not commands:
             return None
         first_index = roles.append_own(st, commands)
-        self._check()
+        if self._thorough:
+            self._check()
         return EntryId(first_index, st.term)
+
+    def on_client(self, now_ms: int) -> None:
+        """Record that a client uses this follower, so that its leader holds nothing back from it.
+
+        Linearizable reads need no such call: the leader sees their ReadIndex.
+        """
+        self.state.clients_until_ms = now_ms + self.state.settings.election_max_ms
 
     def change_members(
         self, changes: Sequence[MemberChange], *, now_ms: int
@@ -367,9 +381,9 @@ class Raft:
         quorum, only if the inbox is empty or the deadline passed more than a heartbeat ago. So a
         flood of messages cannot stop elections.
         """
-        changed, st = self._changed, self._enter(now_ms)
+        changed, st = self.has_work, self._enter(now_ms)
         if st.now_ms < self.next_deadline_ms():
-            self._changed = changed
+            self.has_work = changed
             return  # as in most turns: nothing changed since the last check
         leadership = st.leadership
         if leadership is not None:
@@ -426,42 +440,58 @@ class Raft:
     def ready(self) -> Ready | None:
         """Return the pending work, or None if there is none. See `zraft.core.ready`."""
         assert self._outstanding is None, "the Ready handed out was not advanced"
-        if not self._changed:
-            assert not self._thorough or outbox.take(self.state) is None, "work out of nothing"
+        if not self.has_work:
+            if self._thorough:
+                self.check_idle()
             return None
-        self._changed = False
-        self._outstanding = outbox.take(self.state)
-        return self._outstanding
+        self.has_work = False
+        ready = self._outstanding = outbox.take(self.state)
+        if ready is not None:
+            self._check()  # before anything is sent, written or applied
+        return ready
+
+    def check_idle(self) -> None:
+        """Assert that `ready` was right to return None without looking. For tests."""
+        stranded = outbox.take(self.state)
+        assert stranded is None, f"work was stranded by a skipped pass: {stranded}"
 
     def advance(self, ready: Ready) -> None:
-        """Record that `ready` was persisted and sent. Only now does this node's own vote count."""
+        """Record that `ready` was persisted and sent. Only now does this node's own vote count.
+
+        Whatever arose while the Ready was built is part of it. So only a commit or a vote that
+        counts here can cause another one.
+        """
         assert ready is self._outstanding, "not the Ready that was handed out"
         self._outstanding = None
-        # Without notices or a write there is no follow-up work: whatever arises while a Ready is
-        # built (a new probe) is part of that Ready.
-        self._changed = bool(ready.notices) or ready.must_persist
         st = self.state
         if ready.hard_state is not None:
             st.durable = ready.hard_state
         if ready.entries is not None:
-            index, term = ready.entries.last_index, ready.entries.terms[-1]
-            assert st.log.term(index) == term, "the log changed between ready and advance"
-            st.log.persisted_index = index
+            log = st.log
+            is_same = log.last_index == log.saved_index and log.last_term == ready.entries.terms[-1]
+            assert is_same, "the log changed between ready and advance"
+            log.persisted_index = log.saved_index
             if st.leadership is not None:
-                replication.maybe_commit(st)
+                commit_index = st.commit_index
+                replication.on_persisted(st, st.leadership)
+                self.has_work = st.commit_index > commit_index
         attempt = st.attempt
         if attempt is not None and st.role is Role.CANDIDATE and st.durable == (st.term, st.me):
             attempt.votes[st.me] = True
             election.maybe_finish(st)
-        self._check()
+            self.has_work = True
+        if self._thorough:
+            self._check()
 
     def on_applied(self, index: int) -> None:
         """Record that the state machine has applied everything up to `index`."""
         st = self.state
         assert st.applied_index <= index <= st.handed_index, (index, st.handed_index)
         st.applied_index = index
-        self._changed = True
-        self._check()
+        if index < st.commit_index:
+            self.has_work = True
+        if self._thorough:
+            self._check()
 
     # Snapshots
 
@@ -476,7 +506,7 @@ class Raft:
 
     def trim_log(self) -> bool:
         """Free one slice of the compacted entries; return whether there is more to free."""
-        self._changed = True
+        self.has_work = True
         return snapshots.trim(self.state, snapshots.TRIM_ENTRIES)
 
     def on_snapshot_received(self, meta: SnapshotMeta, *, now_ms: int) -> None:

@@ -16,7 +16,7 @@ its restart.
 
 from __future__ import annotations
 
-from zraft.core import election
+from zraft.core import election, thrift
 from zraft.core.messages import ReadIndex, ReadIndexResponse
 from zraft.core.model import NOBODY, Reason
 from zraft.core.notices import ReadRetried
@@ -105,6 +105,8 @@ def on_read_index(st: RaftState, m: ReadIndex) -> None:
         _answer(st, m.src, m.read_id, REFUSED)
     else:
         leadership.asked_reads.append((m.src, m.read_id))
+        if m.src in leadership.progress:
+            thrift.on_clients(st, leadership, leadership.progress[m.src])
 
 
 def _answer(st: RaftState, asker: int, read_id: int, index: int) -> None:

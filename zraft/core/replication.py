@@ -7,7 +7,9 @@ still checks that the logs match, so a lost append is found without another laye
 
 from __future__ import annotations
 
-from zraft.core import election, leases, membership, reconfiguration, roles, rounds
+from collections.abc import Iterable
+
+from zraft.core import election, leases, membership, reconfiguration, roles, rounds, thrift
 from zraft.core.log import runs
 from zraft.core.messages import AppendEntries, AppendEntriesResponse
 from zraft.core.model import NOBODY, Entries, MemberId, Reason, Role
@@ -30,30 +32,28 @@ _SNAPSHOT = ProgressState.SNAPSHOT
 # The leader's side: sending
 
 
-def replicate(st: RaftState) -> None:
+def replicate(st: RaftState, leadership: Leadership) -> None:
     """Create the appends that are due: entries, heartbeats, a new commit index, rounds."""
-    leadership = st.leadership
-    assert leadership is not None
-    peers = list(leadership.progress.values())
+    peers: Iterable[Progress] = leadership.progress.values()
     if leadership.leaving:
         reconfiguration.dismiss(st, leadership)
-        peers += [one.progress for one in leadership.leaving.values()]
-    beat = leadership.heartbeat_due
-    leadership.heartbeat_due = False
-    wants_round = bool(leadership.pending_reads)
-    commit_index, last_index = st.commit_index, st.log.last_index
+        peers = [*peers, *(one.progress for one in leadership.leaving.values())]
+    beat, burst, reads = leadership.heartbeat_due, leadership.burst, leadership.pending_reads
+    if beat or st.now_ms >= burst.due_ms:
+        leadership.heartbeat_due = False
+        thrift.release(leadership)
     for progress in peers:
-        if progress.next_index <= last_index and _send_entries(st, leadership, progress):
+        if progress.is_held:
             continue
-        # If the window is full, do not send the new commit index alone. A peer that answers gets it
-        # with the waiting entries; a peer that is gone would get one message per commit.
-        must_notify = progress.sent_commit < commit_index and progress.state is _REPLICATE
-        unheard_round = wants_round and progress.sent_round < leadership.round
-        if beat or unheard_round:
+        if progress.next_index <= st.log.last_index and _send_entries(st, leadership, progress):
+            continue
+        if beat or (reads and progress.sent_round < reads[-1].round):
             waits = progress.state is _SNAPSHOT
             empty = Entries(1 if waits else progress.next_index, [], [])
-            _send_append(st, leadership, progress, empty)
-        elif must_notify and not _is_window_full(st, progress):
+            _send_append(st, progress, empty, leadership.round)
+        elif burst.is_holding and st.now_ms >= progress.clients_until_ms:
+            continue  # the commit index goes with the next append
+        elif progress.sent_commit < st.commit_index:
             _send_commit(st, progress)
 
 
@@ -64,73 +64,50 @@ def _send_entries(st: RaftState, leadership: Leadership, progress: Progress) -> 
     start of the log. Its response shows whether it needs a snapshot. Heartbeats use this function
     too, so that an idle leader with an empty log finds out as well (openraft#1828).
     """
-    last_index = st.log.last_index
+    log, settings = st.log, st.settings
     if progress.state is _SNAPSHOT:
         return False
-    if progress.next_index <= st.log.compacted.index:
+    if progress.next_index <= log.compacted.index:
         _probe(st, leadership, progress, "compacted")
-    if progress.state is _PROBE:
-        if progress.probe_sent or progress.next_index > last_index:
-            return False
-        batch = _next_batch(st, progress)
-        _send_append(st, leadership, progress, batch)
-        progress.probe_sent = True
-        return True
-    sent = False
-    while progress.next_index <= last_index and not _is_window_full(st, progress):
-        batch = _next_batch(st, progress)
-        _send_append(st, leadership, progress, batch)
-        progress.next_index = batch.last_index + 1
-        progress.inflights.add(batch.last_index, sum(map(len, batch.payloads)))
+    last_index, sent = log.last_index, False
+    while progress.next_index <= last_index:
+        if progress.probe_sent or progress.inflights.is_full(settings):
+            break
+        batch = log.slice(progress.next_index, last_index, settings.max_batch_bytes, last_index)
+        _send_append(st, progress, batch, leadership.round)
         sent = True
+        if progress.state is _PROBE:
+            progress.probe_sent = True
+        else:
+            progress.next_index += len(batch.terms)
+            progress.inflights.add(progress.next_index - 1, sum(map(len, batch.payloads)))
     return sent
-
-
-def _is_window_full(st: RaftState, progress: Progress) -> bool:
-    inflights, settings = progress.inflights, st.settings
-    return (
-        len(inflights) >= settings.max_inflight_messages
-        or inflights.bytes >= settings.max_inflight_bytes
-    )
-
-
-def _next_batch(st: RaftState, progress: Progress) -> Entries:
-    return st.log.slice(
-        progress.next_index, st.log.last_index, st.settings.max_batch_bytes, st.log.last_index
-    )
-
-
-def _send_append(
-    st: RaftState, leadership: Leadership, progress: Progress, entries: Entries
-) -> None:
-    progress.sent_commit = st.commit_index
-    progress.sent_round = leadership.round
-    st.say(_append_for(st, progress, entries))
 
 
 def _send_commit(st: RaftState, progress: Progress) -> None:
     """Send a peer a commit notification. It leaves last and requests no response.
 
-    It therefore confirms no round, and reuses the number of a round that was already sent.
+    It therefore confirms no round, and reuses the number of a round that was already sent. Nothing
+    is sent if the window is full: a peer that answers gets the commit index with the waiting
+    entries, and a peer that is gone would get one message per commit.
     """
-    progress.sent_commit = st.commit_index
-    empty = Entries(progress.next_index, [], [])
-    st.say(_append_for(st, progress, empty)._replace(news=True))
+    if progress.state is _REPLICATE and not progress.inflights.is_full(st.settings):
+        empty = Entries(progress.next_index, [], [])
+        _send_append(st, progress, empty, progress.sent_round, news=True)
 
 
-def _append_for(st: RaftState, progress: Progress, entries: Entries) -> AppendEntries:
-    prev_index = entries.first_index - 1
+def _send_append(
+    st: RaftState, progress: Progress, entries: Entries, round_: int, *, news: bool = False
+) -> None:
+    commit_index, prev_index = st.commit_index, entries.first_index - 1
     prev_term = st.log.term(prev_index) if prev_index else 0
     assert prev_term is not None, (prev_index, st.log.compacted, st.log.last_index)
-    return AppendEntries(
-        st.me,
-        progress.peer,
-        st.term,
-        prev_index,
-        prev_term,
-        st.commit_index,
-        progress.sent_round,
-        entries,
+    progress.sent_commit, progress.sent_round = commit_index, round_
+    peer = progress.peer
+    st.say(
+        AppendEntries(
+            st.me, peer, st.term, prev_index, prev_term, commit_index, round_, entries, news
+        )
     )
 
 
@@ -151,10 +128,9 @@ def on_append_entries(st: RaftState, m: AppendEntries) -> None:
         return
     hear_leader(st, m.src, m.term)
     st.told_commit, st.told_ms = m.leader_commit, st.now_ms
-    compacted = st.log.compacted
-    if m.prev_log_index == compacted.index:
-        assert m.prev_log_term == compacted.term, "a leader contradicts a compacted entry"
-    elif m.prev_log_index > compacted.index and st.log.term(m.prev_log_index) != m.prev_log_term:
+    log, prev_index = st.log, m.prev_log_index
+    if log.term(prev_index) != m.prev_log_term and prev_index >= log.compacted.index:
+        assert prev_index > log.compacted.index, "a leader contradicts a compacted entry"
         _refuse(st, m)
         return
     _append_new(st, m)
@@ -175,25 +151,28 @@ def hear_leader(st: RaftState, leader: MemberId, term: int) -> None:
     st.leader_contact_ms = st.now_ms
     roles.reset_election_timer(st)
     leases.promise(st)
-    election.cancel_hint(st, leader, term)
+    if st.hint is not None:
+        election.cancel_hint(st, leader, term)
 
 
 def _append_new(st: RaftState, m: AppendEntries) -> None:
     """Append missing entries; replace conflicting ones (Fig. 2, rules 3 and 4)."""
-    conflict = st.log.find_conflict(m.entries)
+    log = st.log
+    conflict = log.find_conflict(m.entries)
     if conflict is None:
         return
-    last_index = st.log.last_index
-    if conflict <= last_index:
+    if conflict <= log.last_index:
         assert conflict > st.commit_index, "a leader contradicts a committed entry"
-        st.log.truncate_from(conflict)
+        truncated = EntriesTruncated(conflict, log.last_index, m.src)
+        log.truncate_from(conflict)
         membership.on_truncated(st, conflict)
-        st.notices.append(EntriesTruncated(conflict, last_index, m.src))
-    skip = conflict - m.entries.first_index
-    terms = m.entries.terms[skip:]
-    st.log.append(terms, m.entries.payloads[skip:])
-    st.notices.append(EntriesAppended(conflict, st.log.last_index, m.src, runs(terms)))
-    membership.on_appended(st, conflict, m.entries.payloads[skip:])
+        st.notices.append(truncated)
+    first_index, terms, payloads = m.entries
+    if skip := conflict - first_index:
+        terms, payloads = terms[skip:], payloads[skip:]
+    log.append(terms, payloads)
+    st.notices.append(EntriesAppended(conflict, log.last_index, m.src, runs(terms)))
+    membership.on_appended(st, conflict, payloads)
 
 
 def _refuse(st: RaftState, m: AppendEntries) -> None:
@@ -229,6 +208,7 @@ def _answer(
             m.round,
             st.settings.level,
             st.settings.class_version,
+            st.now_ms < st.clients_until_ms,
         )
     )
 
@@ -239,8 +219,11 @@ def advance_commit(st: RaftState, index: int) -> None:
         assert index <= st.log.last_index, (index, st.log.last_index)
         old, st.commit_index = st.commit_index, index
         st.notices.append(CommitAdvanced(old, index))
-        membership.on_committed(st, old, index)
-        reconfiguration.on_committed(st)
+        configuration = st.configurations.newest
+        if configuration.index > old:
+            membership.on_committed(st, old, index)
+        if configuration.outgoing or configuration.joining:
+            reconfiguration.on_committed(st)
 
 
 # The leader's side: responses
@@ -258,12 +241,14 @@ def on_append_entries_response(st: RaftState, m: AppendEntriesResponse) -> None:
     leadership = st.leadership
     if m.term < st.term or leadership is None:
         return
-    progress = _progress_of(leadership, m.src)
+    progress = leadership.progress.get(m.src) or _progress_if_leaving(leadership, m.src)
     if progress is None or m.match_index > st.log.last_index:
         return
     progress.on_contact(st.now_ms, st.settings.election_min_ms)
-    if m.round <= leadership.round:
-        progress.acked_round = max(progress.acked_round, m.round)
+    if progress.acked_round < m.round <= leadership.round:
+        progress.acked_round = m.round
+    if m.has_clients:
+        thrift.on_clients(st, leadership, progress)
     if m.success:
         rose = progress.on_accepted(m.match_index)
         if progress.state is _PROBE and m.round >= progress.probe_round:
@@ -272,7 +257,8 @@ def on_append_entries_response(st: RaftState, m: AppendEntriesResponse) -> None:
             maybe_leave_snapshot(st, leadership, progress)
         if rose and m.match_index > st.commit_index:
             maybe_commit(st)
-        reconfiguration.on_progress(st, progress)
+        if progress.catch_up is not None:
+            reconfiguration.on_progress(st, progress)
     elif m.round >= progress.probe_round and progress.state is not _SNAPSHOT:
         _back_up(st, leadership, progress, m)
 
@@ -301,12 +287,9 @@ def _probe(st: RaftState, leadership: Leadership, progress: Progress, reason: st
     _change(st, progress, _PROBE, reason, next_index)
 
 
-def _progress_of(leadership: Leadership, peer: MemberId) -> Progress | None:
-    """Return the progress of a peer, even if it is leaving."""
-    progress = leadership.progress.get(peer)
-    if progress is None and peer in leadership.leaving:
-        return leadership.leaving[peer].progress
-    return progress
+def _progress_if_leaving(leadership: Leadership, peer: MemberId) -> Progress | None:
+    leaving = leadership.leaving.get(peer)
+    return None if leaving is None else leaving.progress
 
 
 def _back_up(
@@ -356,7 +339,9 @@ def _back_up(
 def _change(
     st: RaftState, progress: Progress, new: ProgressState, reason: str, next_index: int = 0
 ) -> None:
-    old = progress.state
+    assert st.leadership is not None
+    st.leadership.burst.interrupt()
+    old, progress.is_held = progress.state, False
     match new:
         case ProgressState.REPLICATE:
             progress.become_replicate()
@@ -379,6 +364,17 @@ def on_peer_down(st: RaftState, peer: MemberId) -> None:
         _change(st, progress, _PROBE, "peer_down", next_index)
 
 
+def on_persisted(st: RaftState, leadership: Leadership) -> None:
+    """Count the leader's own disk. That commits nothing unless a peer was faster, or none votes."""
+    for progress in leadership.progress.values():
+        if progress.match_index > st.commit_index:
+            break
+    else:
+        if not st.decides_alone:
+            return
+    maybe_commit(st)
+
+
 def maybe_commit(st: RaftState) -> None:
     """Commit what a quorum has on disk; count only entries of the current term.
 
@@ -389,11 +385,12 @@ def maybe_commit(st: RaftState) -> None:
     assert leadership is not None
     matches = {peer: progress.match_index for peer, progress in leadership.progress.items()}
     matches[st.me] = st.log.persisted_index
-    index = reached_by_quorum(matches, st.configuration)
+    configuration = st.configurations.newest
+    index = reached_by_quorum(matches, configuration)
     if index > st.commit_index and st.log.term(index) == st.term:
-        configuration = st.configuration
+        thrift.on_quorum(st, leadership, index)
         advance_commit(st, index)
-        if st.configuration is not configuration:
+        if st.configurations.newest is not configuration:
             maybe_commit(st)
 
 

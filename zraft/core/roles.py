@@ -9,8 +9,7 @@ FOLLOWER ──deadline or hint──▶ PRE_CANDIDATE ──quorum──▶ CAN
 
 from __future__ import annotations
 
-from zraft.core import membership
-from zraft.core.log import runs
+from zraft.core import membership, thrift
 from zraft.core.messages import ReadIndexResponse
 from zraft.core.model import NOBODY, Command, EntryType, HardState, MemberId, Reason, Role
 from zraft.core.notices import (
@@ -190,12 +189,13 @@ def append_own(st: RaftState, commands: list[Command]) -> int:
     """
     leadership = st.leadership
     assert leadership is not None
-    first_index = st.log.last_index + 1
+    log = st.log
+    first_index = log.last_index + 1
     log_time_ms = leadership.log_time_ms(st.now_ms)
     encode, term = st.codec.encode, st.term
     payloads = [encode(command, term=term, log_time_ms=log_time_ms) for command in commands]
-    terms = [term] * len(payloads)
-    st.log.append(terms, payloads)
-    st.notices.append(EntriesAppended(first_index, st.log.last_index, st.me, runs(terms)))
+    log.append([term] * len(payloads), payloads)
+    st.notices.append(EntriesAppended(first_index, log.last_index, st.me, ((term, len(payloads)),)))
+    thrift.on_proposed(st, leadership.burst, sum(map(len, payloads)))
     membership.on_appended(st, first_index, payloads)
     return first_index

@@ -63,12 +63,15 @@ def _first_to_keep(st: RaftState, index: int) -> int:
     Every node keeps a trailing window, because the next leader may need it. A leader also keeps
     what a peer has not acknowledged, or what follows the snapshot that the peer receives, if that
     fits the limit. A follower that lags further needs a snapshot anyway, so nothing is kept for it.
+    What the leader itself has held back from a peer stays in any case; it is at most one batch.
     """
     log, settings = st.log, st.settings
     first = log.index_within(index, settings.trailing_entries, settings.trailing_bytes)
     if st.leadership is None:
         return first
-    for progress in sorted(st.leadership.progress.values(), key=_needs):
+    peers = st.leadership.progress.values()
+    first = min([first, *(progress.next_index for progress in peers if progress.is_held)])
+    for progress in sorted(peers, key=_needs):
         needed = _needs(progress)
         if needed >= first:
             break

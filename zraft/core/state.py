@@ -95,6 +95,30 @@ class LeavingPeer:
 
 
 @dataclass(slots=True)
+class Burst:
+    """How closely a leader's writes follow each other, and what it holds back (`thrift`)."""
+
+    commits: int = 0  # since the burst began
+    recount_ms: int = 0  # when to count them from zero again
+    active_ms: int = -FAR_MS  # of the last proposal or commit
+    proposed_ms: int = 0
+    timed_index: int = 0  # the leader times the commit of one entry at a time
+    timed_ms: int = 0  # when that entry was proposed
+    patience_ms: int = 0  # how long its commit may take
+
+    is_holding: bool = False
+    until_ms: int = 0  # the holding ends then at the latest,
+    full_index: int = 0  # or when the log reaches this index,
+    room_bytes: int = 0  # or when it has grown by this much
+    due_ms: int = FAR_MS  # when it ends unless a proposal or a commit comes first
+
+    def interrupt(self) -> None:
+        """End the holding, if any, with the next Ready."""
+        if self.is_holding:
+            self.until_ms = self.due_ms = 0
+
+
+@dataclass(slots=True)
 class Leadership:
     """Leader-only state, created for each term that this node leads."""
 
@@ -114,6 +138,7 @@ class Leadership:
     lease_rounds: list[tuple[int, int]] = field(default_factory=list)  # round, when it began
     lease_floor_round: int = 1  # earlier ones were sent before this process stalled
     leaving: dict[MemberId, LeavingPeer] = field(default_factory=dict)
+    burst: Burst = field(default_factory=Burst)
 
     def log_time_ms(self, now_ms: int) -> int:
         """Return the log time of an entry that is appended now.
@@ -160,6 +185,7 @@ class RaftState:
     election_deadline_ms: int = FAR_MS
     told_commit: int = 0  # the leader's commit index, as it last reported it
     told_ms: int = 0  # when it did; 0: never
+    clients_until_ms: int = 0  # until then, tell the leader that this node has clients
     grace_used: bool = False
     hint: Hint | None = None
     promise_until_ms: int = 0  # with leases: grant no vote until then
@@ -197,7 +223,8 @@ class RaftState:
     @property
     def decides_alone(self) -> bool:
         """Whether this node is a quorum by itself."""
-        return self.configurations.newest.electorate == (self.me,)
+        configuration = self.configurations.newest
+        return len(configuration.voters) == 1 and configuration.electorate == (self.me,)
 
     @property
     def peers(self) -> tuple[MemberId, ...]:
@@ -222,14 +249,14 @@ class RaftState:
         A commit notification leaves last, because no client waits for it. So does TimeoutNow,
         because the successor should have the commit index by then.
         """
-        if type(message) is TimeoutNow or (type(message) is AppendEntries and message.news):
-            self.news.append(message)
-            return
-        promises_nothing = type(message) in PROMISES_NOTHING or (
-            isinstance(message, RequestVote) and message.pre_vote
-        )
-        if promises_nothing:
+        if type(message) is AppendEntries:
+            (self.news if message.news else self.messages).append(message)
+        elif type(message) in PROMISES_NOTHING or (
+            type(message) is RequestVote and message.pre_vote
+        ):
             self.messages.append(message)
+        elif type(message) is TimeoutNow:
+            self.news.append(message)
         else:
             self.messages_after_persist.append(message)
 

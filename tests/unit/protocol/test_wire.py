@@ -168,16 +168,18 @@ EXAMPLES: list[Message] = [
 ]
 
 
-NEWER_FIELDS: dict[type, int] = {RequestVote: 1, AppendEntries: 1, AppendEntriesResponse: 2}
+NEWER_FIELDS: dict[type, int] = {RequestVote: 1, AppendEntries: 1, AppendEntriesResponse: 3}
 """How many fields of a message a decoder has a default for: they came after the first format."""
 
 
 def test_a_field_that_is_newer_has_a_default() -> None:
     """A node that does not know of transfers is understood: it asks for an ordinary vote."""
     assert decode(pack(unpack(encode(A_VOTE._replace(transfer=True)))[:-1])) == A_VOTE
-    answer = AppendEntriesResponse(1, 2, 7, True, 11, 0, 0, 3, level=9)
+    answer = AppendEntriesResponse(1, 2, 7, True, 11, 0, 0, 3, level=9, has_clients=True)
     assert decode(encode(answer)) == answer
-    assert decode(pack(unpack(encode(answer))[:-2])) == answer._replace(level=1)
+    older = answer._replace(has_clients=False)
+    assert decode(pack(unpack(encode(answer))[:-1])) == older
+    assert decode(pack(unpack(encode(answer))[:-3])) == older._replace(level=1)
 
 
 @given(messages, naturals, naturals, naturals, naturals)

@@ -151,6 +151,10 @@ def _commit_by_own_disk(st: RaftState) -> None:
         replication.advance_commit(st, index)
 
 
+def _commit_at_own_sync(st: RaftState, leadership: Leadership) -> None:
+    _commit_by_own_disk(st)
+
+
 def _skip_commit_notification(st: RaftState, progress: Progress) -> None:
     progress.sent_commit = st.commit_index
 
@@ -452,7 +456,10 @@ ZOO = {
     "answered-at-own-sync": Bug(
         "the leader commits, and answers, as soon as its own disk has the entry",
         "MongoDB with w:1, which lost acknowledged writes in Jepsen's first test of it",
-        (Patch(replication, "maybe_commit", _commit_by_own_disk),),
+        (
+            Patch(replication, "maybe_commit", _commit_by_own_disk),
+            Patch(replication, "on_persisted", _commit_at_own_sync),
+        ),
     ),
     "idle-leader-keeps-news": Bug(
         "followers learn of a commit only with the next entry or heartbeat",

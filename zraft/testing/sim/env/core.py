@@ -18,7 +18,9 @@ class ObservedRaft(Raft):
     node: SimNode
 
     def ready(self) -> Ready | None:
-        """Return what `Raft.ready` returns."""
+        """Return what `Raft.ready` returns, and check a pass that it skips."""
+        if not self.has_work:
+            self.check_idle()
         ready = Raft.ready(self)  # in every turn: super() costs a call
         if ready is not None:
             self.node.on_ready(ready)
