@@ -565,6 +565,8 @@ NAMES: dict[str, dict[str, str]] = {
         "KEYS_AT_ONCE": "KEYS_PER_STEP",
         "Pace": "StepCounter",
         "SnapshotReader": "SnapshotDecoder",
+        "pack_history": "history_values",
+        "pack_leases": "lease_values",
     },
     "zraft.machine.kv.txn": {
         "Path": "Plan",

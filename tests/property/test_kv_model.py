@@ -217,7 +217,7 @@ def check_state(kv: KV, model: Model) -> None:
     assert len(keys.order) == len(keys.items)
     assert all(key in keys.items for key in keys.order)
     total = sum(item_hash(item.key, item.value, item.mod_revision) for item in items)
-    assert keys.sum == total % (1 << 64)
+    assert keys.sum == total
     sizes = [len(item.key) + len(item.value) + KEY_BYTES for item in items]
     assert keys.size_bytes == sum(sizes)
 

@@ -4,9 +4,6 @@ A full dict moves all its keys in one step into one that is twice as large. With
 takes 85 ms, enough for a leader to miss a heartbeat. This table spreads the keys over `PARTS` dicts
 by their hash, so that each move is small: 0.3 ms with 1,400,000 keys. Otherwise it behaves like a
 dict.
-
-The high bits of the hash select the dict. The low bits select a slot within a dict, so if they
-selected the dict too, its keys would collide in a few slots.
 """
 
 from __future__ import annotations
@@ -15,9 +12,7 @@ from typing import Generic, TypeVar
 
 V = TypeVar("V")
 
-PARTS = 256  # a power of two
-_SHIFT = 54  # hashes have 64 bits, and the highest is the sign
-_MASK = PARTS - 1
+PARTS = 251  # a prime: a dict selects slots by the low bits, so they must not select the dict too
 
 
 class Table(Generic[V]):
@@ -30,7 +25,7 @@ class Table(Generic[V]):
 
     def part(self, key: bytes) -> dict[bytes, V]:
         """Return the dict that holds a key or would hold it, in case you need it more than once."""
-        return self._parts[hash(key) >> _SHIFT & _MASK]
+        return self._parts[hash(key) % PARTS]
 
     def pieces(self) -> list[dict[bytes, V]]:
         """Return all dicts, so that you can free them one by one after the table is gone."""
@@ -38,19 +33,19 @@ class Table(Generic[V]):
 
     def get(self, key: bytes) -> V | None:
         """Return the value of a key, or None if it does not exist."""
-        return self._parts[hash(key) >> _SHIFT & _MASK].get(key)
+        return self._parts[hash(key) % PARTS].get(key)
 
     def __getitem__(self, key: bytes) -> V:
-        return self._parts[hash(key) >> _SHIFT & _MASK][key]
+        return self._parts[hash(key) % PARTS][key]
 
     def __setitem__(self, key: bytes, value: V) -> None:
-        self._parts[hash(key) >> _SHIFT & _MASK][key] = value
+        self._parts[hash(key) % PARTS][key] = value
 
     def __delitem__(self, key: bytes) -> None:
-        del self._parts[hash(key) >> _SHIFT & _MASK][key]
+        del self._parts[hash(key) % PARTS][key]
 
     def __contains__(self, key: bytes) -> bool:
-        return key in self._parts[hash(key) >> _SHIFT & _MASK]
+        return key in self._parts[hash(key) % PARTS]
 
     def __len__(self) -> int:
         return sum(map(len, self._parts))

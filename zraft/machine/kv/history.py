@@ -218,6 +218,13 @@ class History:
             return
         self._start_empty_block(revision, log_time_ms)
 
+    def room(self, revision: int, log_time_ms: int) -> tuple[int, int]:
+        """Return the revision and the size below which puts at this time need no `rotate`."""
+        if log_time_ms - self.open.began_ms >= self._block_ms:
+            return 0, 0
+        by_changes = revision + MAX_CHANGES - len(self.open.changes)
+        return min(by_changes, self._firsts[-1] + self._block_revisions), self._block_bytes
+
     def _start_empty_block(self, revision: int, log_time_ms: int) -> None:
         if not self.open.changes:
             self.open.began_ms = log_time_ms

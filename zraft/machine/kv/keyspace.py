@@ -19,20 +19,22 @@ from zlib import crc32
 
 from zraft.errors import DecodeError
 from zraft.machine.base import Steps
-from zraft.machine.kv.history import MOD, History, Item, RevisionView
+from zraft.machine.kv.history import CHANGE_BYTES, MOD, History, Item, RevisionView
+from zraft.machine.kv.items import Items, to_stored, unpack_item
 from zraft.machine.kv.key_order import KeyOrder
 from zraft.machine.kv.leases import LEASE_BYTES, LeaseKind, Leases
 from zraft.machine.kv.snapshot import (
+    Fields,
     FrozenView,
     Header,
     Row,
     StepCounter,
-    pack_history,
-    pack_leases,
+    history_values,
+    lease_values,
 )
-from zraft.machine.table import Table
+from zraft.machine.table import PARTS, Table
 
-KEY_BYTES = 450  # roughly what a key costs beside itself and its value
+KEY_BYTES = 450  # what the quota counts for a key beside itself and its value
 DELETED_PER_STEP = 250  # keys
 CLEANED_PER_COMMAND = 500  # changes, with each command
 MIN_PIECEWISE_BYTES = 1 << 20  # a smaller store is freed in one step
@@ -55,10 +57,10 @@ class Keyspace:
     """The keys of the store. Each write also updates the history, the leases and open snapshots."""
 
     def __init__(self) -> None:
-        self.items: Table[Item] = Table()
+        self.items = Items()
         self.order = KeyOrder()
         self.sum = 0
-        """The hash of all items."""
+        """The sum of the hashes of all items; only its low 64 bits count."""
         self.size_bytes = 0
         self.history: History | None = None
         self.leases = Leases()
@@ -74,7 +76,7 @@ class Keyspace:
     def digest(self) -> int:
         """The hash of the keys, the history and the leases."""
         if self.history is None:
-            return self.sum
+            return self.sum & _MASK
         return (self.sum + self.history.digest + self.leases.digest) & _MASK
 
     @property
@@ -100,7 +102,6 @@ class Keyspace:
                 found.leased.append((key, lease))
             if pace.ends_step(len(value)):
                 yield
-        found.sum &= _MASK
         return found
 
     def adopt_history(self, history: History, leases: Leases) -> Steps[None]:
@@ -145,37 +146,50 @@ class Keyspace:
 
     def freeze(self, header: Header) -> FrozenView:
         """Return a view of the current state for a snapshot. Later writes do not affect it."""
-        others: Iterator[bytes] = iter(())
+        others: Iterator[Fields] = iter(())
         if self.history is not None:
-            others = chain(pack_history(self.history), pack_leases(self.leases))
+            others = chain(history_values(self.history), lease_values(self.leases))
         view = FrozenView(header, self.items, self.order, others)
         self._views.append(weakref.ref(view, self._views.remove))
         return view
 
     # Changes
 
-    def put(self, key: bytes, value: bytes, revision: int, lease: int = 0) -> None:
-        """Set a key."""
-        items = self.items.part(key)
-        old = items.get(key)
+    def put(self, key: bytes, value: bytes, revision: int, lease: int = 0) -> int:
+        """Set a key; return what that adds to `digest`, apart from changes of leases.
+
+        Every node runs this for every write, so `item_hash` and `Block.add` are written out.
+        """
+        high = crc32(key)
+        hashed = (high << 32 | crc32(value, high)) ^ ((revision + (lease << 20)) * _ODD & _MASK)
+        part, history = self.items.parts[hash(key) % PARTS], self.history
+        old = part.get(key)
+        if isinstance(old, bytes):
+            old = unpack_item(old)
         if self._views:
             self._keep([key], [old])
-        hashed = item_hash(key, value, revision, lease)
         if old is None:
+            created, version, old_lease, old_hash, old_bytes = revision, 0, 0, 0, 0
             self.order.add(key)
-            items[key] = (value, revision, revision, 1, lease, hashed)
-            self.sum = (self.sum + hashed) & _MASK
-            self.size_bytes += len(key) + len(value) + KEY_BYTES
+            self.size_bytes += len(key) + KEY_BYTES
+            if history is not None:
+                old = self._recreated(key, history)
         else:
-            items[key] = (value, old[1], revision, old[3] + 1, lease, hashed)
-            self.sum = (self.sum + hashed - old[5]) & _MASK
-            self.size_bytes += len(value) - len(old[0])
-        if lease or (old is not None and old[4]):
-            self._lease(key, old, lease)
-        if self.history is not None:
-            if old is None:
-                old = self._recreated(key, self.history)
-            self.history.open.add(key, old, revision)
+            old_value, created, _, version, old_lease, old_hash = old
+            old_bytes = len(old_value)
+        part[key] = to_stored((value, created, revision, version + 1, lease, hashed))
+        self.sum += hashed - old_hash
+        self.size_bytes += len(value) - old_bytes
+        if lease != old_lease:
+            self._move(key, old_lease, lease)
+        if history is None:
+            return hashed - old_hash
+        block = history.open
+        block.changes.append((key, old))
+        block.revisions.append(revision)
+        block.size_bytes += len(key) + old_bytes + CHANGE_BYTES
+        block.hashes += old_hash
+        return hashed
 
     def _recreated(self, key: bytes, history: History) -> Item | None:
         """Remove the tombstone of a key that is put again; return it if it is still retained."""
@@ -185,13 +199,13 @@ class Keyspace:
         self._gone_order.remove(key)
         return tombstone if tombstone[MOD] > history.compacted else None
 
-    def _lease(self, key: bytes, old: Item | None, lease: int) -> None:
+    def _move(self, key: bytes, old_lease: int, lease: int) -> None:
         """Move a key from its old lease to a new one; 0 means no lease."""
-        if old is not None and old[4]:
-            former = self.leases[old[4]]
+        if old_lease:
+            former = self.leases[old_lease]
             former.keys.remove(key)
             if former.kind is LeaseKind.OF_KEY:
-                self.vacated.append(old[4])
+                self.vacated.append(old_lease)
         if lease:
             self.leases[lease].keys.add(key)
 
@@ -244,13 +258,13 @@ class Keyspace:
 
     def _dropped(self, keys: list[bytes], revision: int) -> None:
         """Delete keys that the caller has removed from `order`."""
-        olds = [self.items.part(key).pop(key) for key in keys]
+        olds = [self.items.pop(key) for key in keys]
         if self._views:
             self._keep(keys, olds)
         for key, old in zip(keys, olds, strict=True):
             if old[4]:
-                self._lease(key, old, 0)
-        self.sum = (self.sum - sum(old[5] for old in olds)) & _MASK
+                self._move(key, old[4], 0)
+        self.sum -= sum(old[5] for old in olds)
         self.size_bytes -= sum(map(len, keys)) + sum(len(old[0]) + KEY_BYTES for old in olds)
         if self.history is not None:
             deleted, add = _deleted(revision), self.history.open.add

@@ -27,10 +27,12 @@ from itertools import chain, islice
 from typing import Any, NamedTuple
 
 import msgpack
+import msgspec
 
 from zraft.errors import DecodeError, VersionError
 from zraft.machine.base import Steps
 from zraft.machine.kv.history import Bounds, History, Item
+from zraft.machine.kv.items import Items
 from zraft.machine.kv.key_order import KeyOrder
 from zraft.machine.kv.leases import LeaseKind, Leases
 from zraft.machine.table import Table
@@ -40,14 +42,16 @@ FORMAT = 3
 WITHOUT_KINDS = 2  # the format of level 4
 WITHOUT_HISTORY = 1  # the format below level 4
 CHUNK_BYTES = 64 << 10
-KEYS_PER_STEP = 128  # examined in one step; at most 65,535 (see `_pack_rows`)
+KEYS_PER_STEP = 128  # examined in one step
 
 Row = tuple[bytes, bytes, int, int, int, int]
 """A key and its item, without the hash."""
 
-_UNCHANGED: Item = (b"", 0, 0, 0, 0, 0)  # marks a key that has no saved item
+Fields = Sequence[object]
+"""One value of a snapshot, before it is packed."""
 
-_packer = msgpack.Packer(use_bin_type=True, autoreset=True)
+_pack_into = msgspec.msgpack.Encoder().encode_into
+_END = -1  # as an offset: append to the buffer
 
 
 class Header(NamedTuple):
@@ -67,9 +71,9 @@ class FrozenView:
     """
 
     def __init__(
-        self, header: Header, items: Table[Item], keys: KeyOrder, others: Iterator[bytes]
+        self, header: Header, items: Items, keys: KeyOrder, others: Iterator[Fields]
     ) -> None:
-        """`others`: what follows the items, packed and frozen already."""
+        """`others`: what follows the items, frozen already."""
         self._items = items
         self._keys = keys
         self._others = others
@@ -78,7 +82,8 @@ class FrozenView:
         self._written = b""  # every key up to here is in a chunk; no key is empty
         self._has_keys = True
         self._done = False
-        self._buffer = bytearray(_packer.pack(header))
+        self._buffer = bytearray()
+        _pack_into(header, self._buffer)
 
     def keep(self, keys: Sequence[bytes], olds: Sequence[Item | None]) -> None:
         """Save the items of sorted keys before they change. Only a key's first change counts."""
@@ -105,30 +110,24 @@ class FrozenView:
             return b""  # chunks are cut at the same bytes on every node, so none may be shorter
         if not self._buffer:
             raise StopIteration
-        chunk = bytes(self._buffer[:CHUNK_BYTES])
+        chunk = bytes(memoryview(self._buffer)[:CHUNK_BYTES])
         del self._buffer[:CHUNK_BYTES]
         return chunk
 
     def _fill(self) -> None:
         """Pack the next items: enough for a chunk, or as many keys as one step may examine."""
         keys, kept = self._next_keys()
-        items = self._items
-        rows: list[Row] = []
-        missing_bytes = CHUNK_BYTES - len(self._buffer)
+        get, buffer = self._items.get, self._buffer
         for key in keys:
             self._written = key
-            item = kept.get(key, _UNCHANGED)
-            if item is _UNCHANGED:
-                item = items[key]
+            item = kept[key] if key in kept else get(key)
             if item is not None:
                 value, created, modified, version, lease, _ = item
-                rows.append((key, value, created, modified, version, lease))
-                missing_bytes -= len(key) + len(value)
-                if missing_bytes <= 0:
+                _pack_into((key, value, created, modified, version, lease), buffer, _END)
+                if len(buffer) >= CHUNK_BYTES:
                     break
         else:
             self._has_keys = len(keys) == KEYS_PER_STEP
-        self._buffer += _pack_rows(rows)
         for key in kept:
             if key <= self._written:
                 del self._kept[key]
@@ -141,7 +140,7 @@ class FrozenView:
             if part is None:
                 self._done = True
                 return
-            self._buffer += part
+            _pack_into(part, self._buffer, _END)
             if len(self._buffer) >= CHUNK_BYTES:
                 return
 
@@ -160,34 +159,28 @@ class FrozenView:
         return keys, {key: self._kept[key] for key in changed if key <= last}
 
 
-def _pack_rows(rows: list[Row]) -> memoryview:
-    """Return the bytes of consecutive rows. One call packs them all, as an array."""
-    array_head = 1 if len(rows) < 16 else 3
-    return memoryview(_packer.pack(rows))[array_head:]
-
-
-def pack_history(history: History) -> Iterator[bytes]:
-    """Freeze a history, and return its bytes part by part."""
+def history_values(history: History) -> Iterator[Fields]:
+    """Freeze a history, and return its values one by one."""
     blocks = [
         (history.first(position), block.began_ms, block, len(block.changes))
         for position, block in enumerate(history.blocks)
     ]
-    head = _packer.pack((history.compacted, len(blocks), *history.bounds))
+    head = (history.compacted, len(blocks), *history.bounds)
 
-    def parts() -> Iterator[bytes]:
+    def values() -> Iterator[Fields]:
         yield head
         for first, began_ms, block, count in blocks:
-            yield _packer.pack((first, began_ms, count))
-            for position in range(count):
-                key, old = block.changes[position]
-                yield _packer.pack((block.revisions[position], key, *(old or ())[:5]))
+            yield first, began_ms, count
+            changes = zip(block.revisions, block.changes, strict=True)
+            for revision, (key, old) in islice(changes, count):
+                yield (revision, key) if old is None else (revision, key, *old[:5])
 
-    return parts()
+    return values()
 
 
-def pack_leases(leases: Leases) -> Iterator[bytes]:
-    """Freeze all leases, and return their bytes one by one. Each key's item names its lease."""
-    return map(_packer.pack, chain([(leases.count,)], leases.freeze()))
+def lease_values(leases: Leases) -> Iterator[Fields]:
+    """Freeze all leases, and return their values one by one. Each key's item names its lease."""
+    return chain([(leases.count,)], leases.freeze())
 
 
 class StepCounter:

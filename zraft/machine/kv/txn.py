@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import operator
 from collections.abc import Callable, Iterator
+from itertools import islice
 from typing import Any, NamedTuple
 
 from zraft.machine.base import CommandError, Steps
@@ -197,7 +198,10 @@ def do_set(keys: Keyspace, part: Set, revision: int) -> Fields | None:
 def item_of(keys: Keyspace, key: bytes) -> Fields | None:
     """Return a key's item in the form of a result, or None."""
     item = keys.items.get(key)
-    return None if item is None else (key, *item[:5])
+    if item is None:
+        return None
+    value, created, modified, version, lease, _ = item
+    return key, value, created, modified, version, lease
 
 
 class TxnRunner:
@@ -291,14 +295,15 @@ def page(
     if left_bytes > 0 and not query.flags & RangeFlag.COUNT_ONLY:
         most = min(query.limit or MAX_PAGE_ITEMS, MAX_PAGE_ITEMS)
         keys_only = bool(query.flags & RangeFlag.KEYS_ONLY)
-        for key in keys.range(query.start, query.end):
-            if len(items) >= most or used_bytes >= left_bytes:
+        for key in islice(keys.range(query.start, query.end), most):
+            if used_bytes >= left_bytes:
                 break
-            item = keys.items[key]
-            value = b"" if keys_only else item[0]
+            value, created, modified, version, lease, _ = keys.items[key]
+            if keys_only:
+                value = b""
             size_bytes = len(key) + len(value) + ITEM_OVERHEAD_BYTES
             if used_bytes + size_bytes > room_bytes:
                 break
-            items.append((key, value, *item[1:5]))
+            items.append((key, value, created, modified, version, lease))
             used_bytes += size_bytes
     return (items, count, count > len(items)), used_bytes

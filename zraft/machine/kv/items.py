@@ -1,0 +1,63 @@
+"""The table that holds the store's current items, in little memory.
+
+As a tuple, an item consists of four or five objects, which take about 200 bytes beside the value.
+So the table keeps an item with a small value *packed* into one byte string, which takes about 60.
+An item with a large value stays a tuple: packing would save little, and copy the value with each
+write and read.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+from zraft.machine.kv.history import Item
+from zraft.machine.table import PARTS
+
+MAX_PACKED_BYTES = 1024  # of a value
+
+_pack = msgspec.msgpack.Encoder().encode
+unpack_item = msgspec.msgpack.Decoder(Item).decode
+
+
+def to_stored(item: Item) -> Item | bytes:
+    """Return the form in which the table holds an item."""
+    if len(item[0]) > MAX_PACKED_BYTES:
+        return item
+    return b"%b" % _pack(item)  # a copy, because the encoder's result has up to 50 % of spare room
+
+
+class Items:
+    """A mapping of keys to items. It has no order, so you cannot iterate over it."""
+
+    __slots__ = ("parts",)
+
+    def __init__(self) -> None:
+        """The keys are spread over many dicts, like those of a `Table`, and for the same reason."""
+        self.parts: list[dict[bytes, Item | bytes]] = [{} for _ in range(PARTS)]
+
+    def get(self, key: bytes) -> Item | None:
+        """Return the item of a key, or None if it does not exist."""
+        found = self.parts[hash(key) % PARTS].get(key)
+        return unpack_item(found) if isinstance(found, bytes) else found
+
+    def __getitem__(self, key: bytes) -> Item:
+        found = self.parts[hash(key) % PARTS][key]
+        return unpack_item(found) if isinstance(found, bytes) else found
+
+    def __setitem__(self, key: bytes, item: Item) -> None:
+        self.parts[hash(key) % PARTS][key] = to_stored(item)
+
+    def pop(self, key: bytes) -> Item:
+        """Remove a key that exists, and return its item."""
+        found = self.parts[hash(key) % PARTS].pop(key)
+        return unpack_item(found) if isinstance(found, bytes) else found
+
+    def __contains__(self, key: bytes) -> bool:
+        return key in self.parts[hash(key) % PARTS]
+
+    def __len__(self) -> int:
+        return sum(map(len, self.parts))
+
+    def pieces(self) -> list[object]:
+        """Return all dicts, so that you can free them one by one after the table is gone."""
+        return [*self.parts]
