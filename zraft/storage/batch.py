@@ -21,12 +21,13 @@ at which a later batch can start. The price is half a sector per sync on average
 one is written. So if a valid header follows a bad batch, that batch was durable once and the disk
 has changed it: that is corruption. For the last batch, the bytes decide. A crash leaves zeros,
 because a sector that was not written keeps its old content, and a segment is filled with zeros
-ahead of time. Bit rot leaves other bytes. So the last batch is *torn*, was never acknowledged and
-may be dropped, if and only if
+ahead of time. A batch that extends the file instead leaves zeros too, or a file that ends too soon.
+Bit rot leaves other bytes. So the last batch is *torn*, was never acknowledged and may be dropped,
+if and only if
 
 - its magic is all zeros, or its header ends in a zero byte and only zeros follow: the header was
   not written, or was cut. No single damaged byte makes a written header look like that; or
-- its end byte is 0: the last sector was not written; or
+- its end byte is 0 or missing: the last sector was not written; or
 - more of its middle pieces are zero than its header says.
 
 Otherwise it is *corrupt*. The rule "a bad checksum at the end means torn" would be simpler, but
@@ -129,38 +130,46 @@ def encode_batch(
     batch_type: BatchType, number: int, body: bytes, *, chain: int, seed: int
 ) -> tuple[bytes, int]:
     """Return the bytes of a batch, and its header CRC, which is the next batch's chain."""
-    length = len(body)
+    batch = bytearray(HEADER_BYTES) + body
+    crc = finish_batch(batch, batch_type, number, chain, seed)
+    return bytes(batch), crc
+
+
+def finish_batch(
+    batch: bytearray, batch_type: BatchType, number: int, chain: int, seed: int
+) -> int:
+    """Turn room for a header, followed by a body, into a batch; return its header CRC.
+
+    This works in place, so a large body is not copied.
+    """
+    length = len(batch) - HEADER_BYTES
     assert 0 < length <= MAX_BODY_BYTES
-    padding = bytes(batch_bytes(length) - length - OVERHEAD_BYTES)
-    body_crc = zlib.crc32(padding, zlib.crc32(body))
-    blank = _count_blank(body) if length > SECTOR_BYTES else 0
+    batch += _ZERO_SECTOR[: -(length + OVERHEAD_BYTES) % SECTOR_BYTES]
+    body_crc = zlib.crc32(memoryview(batch)[HEADER_BYTES:])
+    batch += _BATCH_END
+    blank = _count_blank(batch) if len(batch) > 2 * SECTOR_BYTES else 0
     checked = _CHECKED.pack(MAGIC, batch_type, number, length, blank, body_crc, chain)
     crc = zlib.crc32(checked, seed)
-    return b"".join((checked, _CHECK.pack(crc, _HEADER_END), body, padding, _BATCH_END)), crc
+    batch[:HEADER_BYTES] = checked + _CHECK.pack(crc, _HEADER_END)
+    return crc
 
 
-def _count_blank(body: bytes) -> int:
+def _count_blank(batch: bytearray) -> int:
     """Count the blank pieces between the first, which holds the header, and the last.
 
-    A blank piece has a zero in at least one of any two positions. So only pieces with a zero in one
-    of two sampled positions are examined, which costs almost nothing for ordinary bodies.
+    A blank piece has a zero in at least one of its first two bytes. Only such pieces are examined,
+    so that an ordinary body costs almost nothing.
     """
-    end = batch_bytes(len(body)) - SECTOR_BYTES - HEADER_BYTES  # where the last piece starts
-    start = SECTOR_BYTES - HEADER_BYTES
-    low = body[start:end:SECTOR_BYTES]
-    high = body[start + SECTOR_BYTES // 2 : end : SECTOR_BYTES]
-    if 0 not in low and 0 not in high:
-        return 0
-    count = 0
-    for i, pair in enumerate(zip(low, high, strict=True)):
-        if pair[0] and pair[1]:
-            continue
-        at = start + i * SECTOR_BYTES
-        count += is_blank(body[at : at + SECTOR_BYTES])
-    return count
+    starts: set[int] = set()
+    for position in (0, 1):
+        sample = batch[SECTOR_BYTES + position : -SECTOR_BYTES : SECTOR_BYTES]
+        piece = 0
+        while piece := sample.find(0, piece) + 1:
+            starts.add(piece * SECTOR_BYTES)
+    return sum(is_blank(batch[at : at + SECTOR_BYTES]) for at in starts)
 
 
-def is_blank(piece: bytes) -> bool:
+def is_blank(piece: bytes | bytearray) -> bool:
     """Whether at most one byte is not zero."""
     return piece == _ZERO_SECTOR[: len(piece)] or piece.count(0) >= len(piece) - 1
 

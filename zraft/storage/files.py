@@ -194,16 +194,14 @@ def read_exactly(files: Files, fd: int, count: int, offset: int) -> bytes:
     return data
 
 
-def write_all(files: Files, fd: int, data: bytes, offset: int) -> None:
+def write_all(files: Files, fd: int, data: bytes | bytearray, offset: int) -> None:
     """Write all of `data` at `offset`, continuing after short writes. Does not sync.
 
     Raises:
         OSError: an I/O error; part of `data` may be in the file.
     """
-    written = files.pwrite(fd, data, offset)
-    if written == len(data):
-        return
     rest = memoryview(data)
+    written = files.pwrite(fd, rest, offset)
     while written < len(data):
         count = files.pwrite(fd, rest[written:], offset + written)
         if count <= 0:

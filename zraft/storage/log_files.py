@@ -108,10 +108,12 @@ class WalFiles:
             flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL
             return self._files.open(self.next_path, flags, PRIVATE_FILE)
 
-    def write(self, fd: int, path: Path, data: bytes, offset: int) -> None:
+    def write(self, fd: int, path: Path, data: bytes | bytearray, offset: int) -> None:
         """Write all of `data`. Does not sync."""
-        with self._step("write", path):
+        try:  # every batch comes here, and `try` costs nothing, unlike `with`
             write_all(self._files, fd, data, offset)
+        except OSError as error:
+            raise self._fail("write", path, error) from error
 
     def zero(self, fd: int, path: Path, start_offset: int, end_offset: int) -> None:
         """Write zeros and start their writeback. Does not sync."""
@@ -122,8 +124,10 @@ class WalFiles:
 
     def sync_file(self, fd: int, path: Path) -> None:
         """Make what was written durable."""
-        with self._step("sync", path):
+        try:
             self._files.fdatasync(fd)
+        except OSError as error:
+            raise self._fail("sync", path, error) from error
 
     def rename_next(self, path: Path) -> None:
         """Rename the next segment to its final name, once its first batch is synced."""

@@ -30,11 +30,13 @@ from pathlib import Path
 from typing import Any, NamedTuple, TypeAlias
 
 import msgpack
+import msgspec
 
 from zraft.core.model import Configuration, Entries, EntryId, HardState
 from zraft.errors import CorruptLogError, ForeignDataError
 from zraft.storage.base import Identity
 from zraft.storage.batch import (
+    HEADER_BYTES,
     Batch,
     BatchType,
     batch_bytes,
@@ -55,10 +57,10 @@ _REPLACE_IT = (
     "replace this member by a new, empty one: the other nodes hold its data",
 )
 
-PackedRecord: TypeAlias = list[Any]
+PackedRecord: TypeAlias = Sequence[Any]
 """A record as MessagePack takes it; made by `pack_record`, read by `unpack_records`."""
 
-_packer = msgpack.Packer(autoreset=True)
+_encoder = msgspec.msgpack.Encoder()
 _new = tuple.__new__  # a log has many records, and a NamedTuple's constructor runs in Python
 _BYTES = {bytes}
 
@@ -113,7 +115,7 @@ def parse_segment_name(name: str) -> int | None:
 
 def encode_segment_header(header: SegmentHeader, *, number: int, chain: int) -> tuple[bytes, int]:
     """Return the first batch of a segment and its CRC; `number` is the batch's."""
-    body = _packer.pack(
+    body = _encoder.encode(
         [
             FORMAT,
             header.identity.cluster_id,
@@ -135,22 +137,18 @@ def pack_record(
     restart: EntryId | None = None,
 ) -> PackedRecord:
     """Return a record for `pack_records`."""
-    packed: PackedRecord = [
-        None if hard_state is None else [hard_state.term, hard_state.voted_for],
-        None if entries is None else [entries.first_index, _runs(entries.terms), entries.payloads],
-        compacted,
-    ]
-    if restart is not None:
-        packed.append(restart)
-    return packed
+    packed = None
+    if entries is not None:
+        first_index, terms, payloads = entries
+        is_one_run = terms and terms.count(terms[0]) == len(terms)  # nearly always
+        packed = first_index, (terms[0], len(terms)) if is_one_run else _runs(terms), payloads
+    if restart is None:
+        return hard_state, packed, compacted
+    return hard_state, packed, compacted, restart
 
 
 def _runs(terms: list[int]) -> list[int]:
     """Run-length encode: [term, count, term, count, …]."""
-    if not terms:
-        return []
-    if terms.count(terms[0]) == len(terms):  # nearly always the case, and fast
-        return [terms[0], len(terms)]
     runs: list[int] = []
     start = 0
     for i in range(1, len(terms) + 1):
@@ -162,8 +160,12 @@ def _runs(terms: list[int]) -> list[int]:
 
 def pack_records(records: Sequence[PackedRecord]) -> bytes:
     """Return the body of a records batch."""
-    body: bytes = _packer.pack(records)
-    return body
+    return _encoder.encode(records)
+
+
+def pack_records_into(records: Sequence[PackedRecord], batch: bytearray) -> None:
+    """Replace what follows the header of `batch` by the body of a records batch."""
+    _encoder.encode_into(records, batch, HEADER_BYTES)
 
 
 def unpack_records(body: memoryview) -> Iterator[Record]:

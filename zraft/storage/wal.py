@@ -9,7 +9,8 @@ The file's size and blocks do not change, so the disk has no metadata to write, 
 to four times faster than appending. `prepare` fills that space in slices and syncs each slice some
 turns later, when the disk has already started on it, so that no turn of the loop waits for long. If
 writes are faster than `prepare`, batches are appended to the end of the file: that is slower, but
-as safe.
+as safe. While batches are large, `prepare` fills nothing: writing each byte twice would cost more
+than the metadata.
 
 A new file is created under a temporary name, synced and renamed; then the directory is synced. So a
 segment with its final name is complete up to its first batch. When a segment is full: seal it and
@@ -44,7 +45,13 @@ from zraft.events.histogram import SYNC_LIMITS_MS, DurationHistogram
 from zraft.events.spec import EventReporter
 from zraft.faults import crashpoints
 from zraft.storage.base import Identity, StorageStats, no_report
-from zraft.storage.batch import BatchType, batch_bytes, encode_batch, make_seed
+from zraft.storage.batch import (
+    HEADER_BYTES,
+    BatchType,
+    batch_bytes,
+    finish_batch,
+    make_seed,
+)
 from zraft.storage.files import OS_FILES, Files
 from zraft.storage.log_files import SLICE_BYTES, WalFiles
 from zraft.storage.replay import Replay, may_follow
@@ -56,7 +63,7 @@ from zraft.storage.segment import (
     SegmentHeader,
     encode_segment_header,
     pack_record,
-    pack_records,
+    pack_records_into,
     read_segment,
     segment_name,
 )
@@ -64,6 +71,7 @@ from zraft.storage.segment import (
 SEGMENT_BYTES = 16 << 20
 CALLS_TO_SYNC = 6  # of `prepare` before zeros are synced: a few milliseconds under load
 AHEAD_BYTES = 4 << 20  # filled with zeros ahead of writing, in the next segment if necessary
+LARGE_BYTES = 128 << 10  # batches of this mean size get no zeros ahead
 
 
 class _State(NamedTuple):
@@ -105,12 +113,14 @@ class Wal:
         self._synced = _State(HardState(), 0, EntryId(0, 0))
         self._saved = self._synced
         self._pending: list[PackedRecord] = []
+        self._batch = bytearray(HEADER_BYTES)  # reused: fresh memory costs a fault for each page
+        self._mean_bytes = 0  # of recent batches, a moving average
         self._restarts = False  # the current batch empties the log
         self._term_starts = [EntryId(0, 0)]  # where each run of entries of one term starts
         self._segments: list[tuple[int, int]] = []  # number, first index; the last one is open
         self._open: _Open | None = None
         self._tail_offset = 0
-        self._filled_bytes = 0  # of the open segment; zero after the tail
+        self._filled_bytes = 0  # of the open segment; the tail may have passed it
         self._number = 0  # of the next batch
         self._chain = 0
         self._next_fd: int | None = None
@@ -118,7 +128,7 @@ class Wal:
         self._unsynced: tuple[int, Path] | None = None  # zeros whose writeback has started
         self._waited = 0  # calls of `prepare` since
         self._deleted_fd: int | None = None  # of a deleted segment, to be freed in pieces
-        self._syncs = self._last_sync_us = self._max_sync_us = self._total_sync_us = 0
+        self._last_sync_us = self._max_sync_us = self._total_sync_us = 0
         self._sync_lengths = DurationHistogram("storage.syncs", SYNC_LIMITS_MS)
         self._bytes_written = self._repaired_bytes = 0
 
@@ -208,21 +218,22 @@ class Wal:
     def save(self, hard_state: HardState | None, entries: Entries | None) -> None:
         """Add to the current batch; see `Storage.save`."""
         self._steps.check_alive()
-        saved = self._saved
+        saved_state, last_index, compacted = self._saved
         if hard_state is not None:
-            assert may_follow(saved.hard_state, hard_state), (saved.hard_state, hard_state)
-            saved = saved._replace(hard_state=hard_state)
+            assert may_follow(saved_state, hard_state), (saved_state, hard_state)
+            saved_state = hard_state
         if entries is not None:
-            assert len(entries.terms) == len(entries.payloads)
-            assert saved.compacted.index < entries.first_index <= saved.last_index + 1, (
-                entries.first_index,
-                saved,
-            )
-            self._note_terms(entries)
-            assert self._term_starts[-1].term <= saved.hard_state.term, "an entry of a later term"
-            saved = _State(saved.hard_state, entries.last_index, saved.compacted)
+            first_index, terms, payloads = entries
+            assert len(terms) == len(payloads)
+            assert compacted.index < first_index <= last_index + 1, (first_index, self._saved)
+            last_term = self._term_starts[-1].term
+            if first_index <= last_index or terms.count(last_term) != len(terms):
+                self._note_terms(entries)
+                last_term = self._term_starts[-1].term
+            assert last_term <= saved_state.term, "an entry of a later term"
+            last_index = first_index + len(terms) - 1
         self._pending.append(pack_record(hard_state, entries))
-        self._saved = saved
+        self._saved = _State(saved_state, last_index, compacted)
 
     def install(self, meta: SnapshotMeta) -> None:
         """Start after a snapshot, as part of the current batch; see `Storage.install`."""
@@ -246,53 +257,57 @@ class Wal:
         if not self._pending:
             return
         start_ns = monotonic_ns()
-        kind = "entries" if any(record[1] for record in self._pending) else "vote"
         if crashpoints.armed:
-            crashpoints.reach(f"persist.{kind}.before")
-        body = pack_records(self._pending)
-        self._make_room(batch_bytes(len(body)))
-        self._append(BatchType.RECORDS, body)
+            crashpoints.reach(f"persist.{self._pending_kind()}.before")
+        batch = self._batch
+        pack_records_into(self._pending, batch)
+        end_offset = self._tail_offset + batch_bytes(len(batch) - HEADER_BYTES)
+        if end_offset + SEAL_BYTES > self._segment_bytes:
+            self._rotate()
+        self._append(BatchType.RECORDS, batch)
+        if crashpoints.armed:
+            crashpoints.reach(f"persist.{self._pending_kind()}.done")
         self._pending.clear()
         self._synced = self._saved
         if self._restarts:  # with this batch, all older segments are superfluous
             number, first_index = self._segments[-1]
             self._segments[-1] = (number, min(first_index, self._synced.compacted.index + 1))
             self._restarts = False
-        if crashpoints.armed:
-            crashpoints.reach(f"persist.{kind}.done")
-        self._syncs += 1
-        self._last_sync_us = (monotonic_ns() - start_ns) // 1000
-        self._max_sync_us = max(self._max_sync_us, self._last_sync_us)
-        self._total_sync_us += self._last_sync_us
-        self._sync_lengths.add(self._last_sync_us / 1000)
+        elapsed_us = self._last_sync_us = (monotonic_ns() - start_ns) // 1000
+        self._total_sync_us += elapsed_us
+        self._max_sync_us = max(self._max_sync_us, elapsed_us)
+        self._sync_lengths.add(elapsed_us / 1000)
 
-    def _append(self, batch_type: BatchType, body: bytes) -> None:
-        """Write one batch at the tail and sync it."""
-        segment = self._open
-        assert segment is not None, "load first"
-        data, crc = encode_batch(
-            batch_type, self._number, body, chain=self._chain, seed=segment.seed
-        )
-        crashpoints.reach("wal.batch.before-write")
-        self._steps.write(segment.fd, segment.path, data, self._tail_offset)
-        crashpoints.reach("wal.batch.written")
-        self._steps.sync_file(segment.fd, segment.path)
-        crashpoints.reach("wal.batch.synced")
+    def _pending_kind(self) -> str:
+        return "entries" if any(record[1] for record in self._pending) else "vote"
+
+    def _append(self, batch_type: BatchType, batch: bytearray) -> None:
+        """Finish a batch that has its body, write it at the tail and sync it."""
+        assert self._open is not None, "load first"
+        path, fd, _, seed, _ = self._open
+        crc = finish_batch(batch, batch_type, self._number, self._chain, seed)
+        if crashpoints.armed:
+            crashpoints.reach("wal.batch.before-write")
+        self._steps.write(fd, path, batch, self._tail_offset)
+        if crashpoints.armed:
+            crashpoints.reach("wal.batch.written")
+        self._steps.sync_file(fd, path)
+        if crashpoints.armed:
+            crashpoints.reach("wal.batch.synced")
+        size_bytes = len(batch)
         self._chain = crc
         self._number += 1
-        self._tail_offset += len(data)
-        self._filled_bytes = max(self._filled_bytes, self._tail_offset)
-        self._bytes_written += len(data)
+        self._tail_offset += size_bytes
+        self._bytes_written += size_bytes
+        self._mean_bytes = (3 * self._mean_bytes + size_bytes) // 4
 
-    def _make_room(self, size_bytes: int) -> None:
-        """Go to the next segment if a batch does not fit; a huge one gets a segment of its own."""
+    def _rotate(self) -> None:
+        """Go to the next segment, unless this one is empty: a huge batch gets one of its own."""
         assert self._open is not None, "load first"
-        if self._tail_offset + size_bytes + SEAL_BYTES <= self._segment_bytes:
-            return
         if self._tail_offset == self._open.start_offset:
             return
         crashpoints.reach("wal.seal.before")
-        self._append(BatchType.SEAL, SEAL_BODY)
+        self._append(BatchType.SEAL, bytearray(HEADER_BYTES) + SEAL_BODY)
         crashpoints.reach("wal.seal.synced")
         number = self._open.number + 1
         self._close_segment()
@@ -330,7 +345,7 @@ class Wal:
         self._chain = crc
         self._number += 1
         self._tail_offset = len(data)
-        self._filled_bytes = max(self._next_filled_bytes, len(data))
+        self._filled_bytes = self._next_filled_bytes
         self._next_filled_bytes = 0
         self._bytes_written += len(data)
 
@@ -345,6 +360,7 @@ class Wal:
         assert budget_bytes > 0
         if self._delete_one():
             return True
+        self._filled_bytes = max(self._filled_bytes, self._tail_offset)
         # In whole slices: syncing a few bytes in each turn would double the cost of a write.
         target = (self._tail_offset + AHEAD_BYTES) // SLICE_BYTES * SLICE_BYTES
         own_missing = max(0, min(target, self._segment_bytes) - self._filled_bytes)
@@ -355,6 +371,8 @@ class Wal:
             if self._waited >= CALLS_TO_SYNC or own_missing + next_missing > AHEAD_BYTES // 2:
                 self._sync_zeros(*self._unsynced)
             return True
+        if self._mean_bytes >= LARGE_BYTES:
+            return False
         if own_missing > 0:
             count = min(budget_bytes, SLICE_BYTES, own_missing)
             self._fill(self._open.fd, self._open.path, self._filled_bytes, count)
@@ -428,7 +446,7 @@ class Wal:
         while starts[-1].index >= entries.first_index:
             starts.pop()
         last = starts[-1].term
-        if entries.terms and entries.terms[-1] == last == entries.terms[0]:
+        if entries.terms.count(last) == len(entries.terms):
             return
         for i, term in enumerate(entries.terms):
             assert term >= last, "terms in a log never fall"
@@ -450,7 +468,7 @@ class Wal:
     def stats(self) -> StorageStats:
         """Return the counters."""
         return StorageStats(
-            self._syncs,
+            self._sync_lengths.count,
             self._last_sync_us,
             self._max_sync_us,
             self._total_sync_us,
