@@ -24,6 +24,7 @@ import contextlib
 import errno
 import os
 import sys
+from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Mapping
 from datetime import UTC, datetime
 from importlib import import_module
@@ -56,6 +57,7 @@ MEMBER_FIELDS = frozenset(
 
 _FIELDS = {name: frozenset(spec.fields) for name, spec in EVENTS.items()}
 _POSSIBLE = {name: _FIELDS[name].union(spec.optional) for name, spec in EVENTS.items()}
+_TRACED = frozenset(name for name, spec in EVENTS.items() if spec.stream == "trace")
 _FORMATTED_FIELDS = MEMBER_FIELDS | {"names", "pre_vote"}
 
 
@@ -157,6 +159,8 @@ class Telemetry:
         self.label: Callable[[int], str] = _label
         self.mode: TraceMode = trace
         self.tracing = trace != "off"
+        self.is_muted = False
+        """Whether `takes` only counts; see `mute_if_over_limit`. Set it to False to end that."""
         self.seq = 0
         self._monotonic_ns = monotonic_ns
         self._wall_time_ns = wall_time_ns
@@ -171,7 +175,7 @@ class Telemetry:
         self._watched_until_ns = 0
         self._window_start_ns = 0
         self._window_count = 0
-        self._suppressed: dict[str, int] = {}
+        self._suppressed: dict[str, int] = defaultdict(int)
         self._waiting_since_ms: int | None = None
         self._held: list[PendingTraceLine] = []
         self._repeated: dict[Hashable, PendingTraceLine] = {}  # the newest event of each run
@@ -239,6 +243,9 @@ class Telemetry:
 
         If the trace is over its limit, count `count` events as suppressed: the rest of a batch.
         """
+        if self.is_muted:
+            self._suppressed[event] += count
+            return False
         if not self.tracing:
             return False
         now_ns = self._monotonic_ns()
@@ -247,8 +254,16 @@ class Telemetry:
         if self._window_count < self._trace_limit:
             return True
         if self.tracing:
-            self._suppressed[event] = self._suppressed.get(event, 0) + count
+            self._suppressed[event] += count
         return False
+
+    def mute_if_over_limit(self) -> None:
+        """Stop reading the clock for each event, if the trace is over its limit now.
+
+        The caller ends this within milliseconds, because no new window can begin meanwhile.
+        """
+        is_over = self.tracing and self._window_count >= self._trace_limit
+        self.is_muted = is_over and self._monotonic_ns() - self._window_start_ns < TRACE_WINDOW_NS
 
     def watch(self, mode: TraceMode, for_ms: int) -> None:
         """Raise tracing to this mode for `for_ms`, for a live viewer; never lower it.
@@ -263,6 +278,9 @@ class Telemetry:
 
     def notice(self, fact: Fact) -> None:
         """Write a typed fact of the core, with names for the member ids."""
+        if self.is_muted and fact.event in _TRACED:
+            self._suppressed[fact.event] += 1
+            return
         spec = EVENTS.get(fact.event)
         assert spec is not None, f"event {fact.event!r} is not in zraft/events/catalog.py"
         if spec.stream == "trace" and not self.takes(fact.event):
@@ -392,7 +410,8 @@ class Telemetry:
     def _report_suppressed(self, now_ns: int) -> None:
         if now_ns - self._window_start_ns < TRACE_WINDOW_NS:
             return
-        kinds, self._suppressed = self._suppressed, {}
+        kinds = dict(self._suppressed)
+        self._suppressed.clear()
         count = sum(kinds.values())
         self._hold("debug", "trace.suppressed", {"count": count, "kinds": kinds})
 

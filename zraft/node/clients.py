@@ -39,6 +39,7 @@ import struct
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from operator import attrgetter
 from typing import TypeVar
 
 import zmq
@@ -64,7 +65,7 @@ from zraft.topology.keys import Role
 from zraft.transport.bind import HANDSHAKE_MS, make_router
 from zraft.transport.gate import Credentials
 from zraft.transport.listeners import REFUSED_MS, Listener, Listeners
-from zraft.transport.poller import Polled, Poller, has_message
+from zraft.transport.poller import Polled, Poller, has_message, receive_routed, send_part
 from zraft.transport.reports import InvalidFrameCounter
 from zraft.transport.tcp import connect, receive
 
@@ -79,6 +80,11 @@ REPLY_FRAME_BYTES = 1 << 20  # a frame is closed if the next reply would exceed 
 _OVERHEAD_BYTES = 80  # in a request or reply besides its body, at most
 _FRAME_HEAD_BYTES = 64
 _MORE_FOLLOWS = int(zmq.NOBLOCK | zmq.SNDMORE)  # `send_multipart` would compute it each time
+
+_NOBLOCK = int(zmq.NOBLOCK)
+_HOST, _READER = Role.HOST, Role.READER  # looking up a member of an enum is slow
+_body_of = attrgetter("body")
+_new = tuple.__new__  # skips a NamedTuple's constructor, which is written in Python
 
 _Item = TypeVar("_Item", Request, Reply)
 
@@ -125,11 +131,13 @@ class ClientSockets:
         self._context = context
         self._poller = poller
         self._cluster = cluster
+        self._clusters = cluster, ANY_CLUSTER  # what a request may name
         self._endpoint_of = endpoint_of
         self._garbage = garbage
         self._links = links
         self._trust = trust
-        self._router: zmq.Socket[bytes] | None = None
+        self.router: zmq.Socket[bytes] | None = None
+        """The client socket, while it is bound."""
         self._me = me
         self._listener: Listener | None = None
         self._ready: Polled = {}
@@ -161,8 +169,8 @@ class ClientSockets:
             for_clients=True,
         )
         self._listener = None if listeners is None else listeners[router]
-        self._router = router
-        self._poller.register(router, zmq.POLLIN)
+        self.router = router
+        self._poller.register_drained(router)
         return router
 
     def on_ready(self, ready: Polled) -> None:
@@ -172,22 +180,22 @@ class ClientSockets:
     def receive(self) -> list[RequestBatch]:
         """Return a limited number of client requests, in order; count what is not a request."""
         batches: list[RequestBatch] = []
-        router = self._router
+        router = self.router
         if router is None or router not in self._ready:
             return batches
         requests = size_bytes = 0
-        role: Role | None = Role.HOST
+        role: Role | None = _HOST
         listener = self._listener
         is_full = listener is not None and listener.is_full
         for _ in range(MAX_FRAMES):
             if not has_message(router):
                 self._poller.drained(router)
-                break
+                return batches
             fd = None
             if is_full:
                 parts, role, fd = self._receive_with_source(router)
             elif self._trust is None:
-                parts = router.recv_multipart(zmq.NOBLOCK)
+                parts = receive_routed(router)
             else:
                 parts, key = receive(router)
                 role = self._trust.access.role_of(key)
@@ -197,11 +205,12 @@ class ClientSockets:
             if not batch.requests:
                 continue
             batches.append(batch)
+            self.requests_received += len(batch.requests)
             requests += len(batch.requests)
             size_bytes += len(parts[1])
             if requests >= MAX_REQUESTS or size_bytes >= MAX_BYTES:
                 break
-        self.requests_received += requests
+        self._poller.used(router)
         return batches
 
     def _receive_with_source(
@@ -235,7 +244,7 @@ class ClientSockets:
         return False
 
     def _decode(self, parts: Sequence[bytes], role: Role | None) -> RequestBatch | None:
-        if role is None or role is Role.JOIN:
+        if role is not _HOST and role in {None, Role.JOIN}:
             self._garbage.count("client", "key")
             return None
         if len(parts) != 2:
@@ -249,12 +258,12 @@ class ClientSockets:
         except VersionError:
             self._garbage.count("client", "version")
             return None
-        if cluster not in (self._cluster, ANY_CLUSTER):
+        if cluster not in self._clusters:
             self._garbage.count("client", "cluster")
             return None
-        if role is Role.READER:
+        if role is _READER:
             requests = [_forbid_write(request) for request in requests]
-        return RequestBatch(parts[0], requests)
+        return _new(RequestBatch, (parts[0], requests))
 
     # Replies
 
@@ -270,18 +279,19 @@ class ClientSockets:
         """Send this turn's replies, one frame per client; drop and count what cannot be sent."""
         if not self._replies:
             return
-        crashpoints.reach("reply.before-send")
         replies, self._replies = self._replies, {}
-        router = self._router
+        router = self.router
+        if router is None:
+            self.replies_dropped += sum(map(len, replies.values()))
+            return
+        if crashpoints.armed:
+            crashpoints.reach("reply.before-send")
+        self._poller.used(router)
         for client, items in replies.items():
-            for group in _groups(items, REPLY_FRAME_BYTES):
-                if router is None:
-                    self.replies_dropped += len(group)
-                    continue
-                self._poller.used(router)
+            for group in (items,) if len(items) == 1 else _groups(items, REPLY_FRAME_BYTES):
                 try:
-                    router.send(client, _MORE_FOLLOWS)
-                    router.send(encode_replies(self._cluster, group), zmq.NOBLOCK)
+                    send_part(router, client, _MORE_FOLLOWS)
+                    send_part(router, encode_replies(self._cluster, group), _NOBLOCK)
                 except zmq.ZMQError as error:
                     # EHOSTUNREACH: the client is gone. EAGAIN: it does not read.
                     if error.errno not in {zmq.EHOSTUNREACH, zmq.EAGAIN}:
@@ -289,7 +299,8 @@ class ClientSockets:
                     self.replies_dropped += len(group)
                 else:
                     self.replies_sent += len(group)
-        crashpoints.reach("reply.sent")
+        if crashpoints.armed:
+            crashpoints.reach("reply.sent")
 
     # Forwarding
 
@@ -456,10 +467,10 @@ class ClientSockets:
         """Close every socket; flushed replies may take `linger_ms` to leave."""
         for connection in [*self._connections.values()]:
             self._close(connection)
-        if self._router is not None:
-            self._poller.unregister(self._router)
-            self._router.close(linger_ms)
-            self._router = None
+        if self.router is not None:
+            self._poller.unregister(self.router)
+            self.router.close(linger_ms)
+            self.router = None
 
 
 def _forbid_write(request: Request) -> Request:
@@ -471,6 +482,9 @@ def _forbid_write(request: Request) -> Request:
 
 def _groups(items: list[_Item], limit_bytes: int) -> Iterator[list[_Item]]:
     """Split a list into frames of at most `limit_bytes`; a larger item gets its own."""
+    if sum(map(len, map(_body_of, items))) + len(items) * _OVERHEAD_BYTES <= limit_bytes:
+        yield items
+        return
     start = size_bytes = 0
     for position, item in enumerate(items):
         added_bytes = len(item.body) + _OVERHEAD_BYTES

@@ -42,7 +42,7 @@ from zraft.transport.filter import FOREIGN_COUNTERS, DroppedFrame, HeaderFilter
 from zraft.transport.gate import Credentials
 from zraft.transport.lanes import LaneOptions, OutgoingLane
 from zraft.transport.listeners import Listeners
-from zraft.transport.poller import has_message
+from zraft.transport.poller import has_message, receive_routed
 from zraft.transport.reports import (
     LANES_MADE_ANEW,
     RECEIVED,
@@ -51,6 +51,7 @@ from zraft.transport.reports import (
     SENT_FAULT,
     SENT_TOO_LARGE,
     SENT_UNKNOWN,
+    Direction,
     FrameInfo,
     FrameTracer,
     InvalidFrameCounter,
@@ -193,18 +194,27 @@ class FrameSocket(ABC, Generic[M]):
         if lane is None:
             self._counters[SENT_UNKNOWN] += 1
             return SENT_UNKNOWN
-        frame = encode_message(message, **self._next_head(lane))
+        lane.seq += 1
+        frame = encode_message(
+            message,
+            lane=self.LANE,
+            cluster=self._cluster,
+            incarnation=self._incarnation,
+            epoch=lane.epoch,
+            seq=lane.seq,
+            heard=self._filter.heard(lane.peer) if self.OPTIONS.acknowledged else 0,
+        )
         counter = self._send_frame(lane, KINDS[type(message)], frame, now_ms)
-        reason = "" if counter == SENT else counter
-        if self.trace is not None and self.trace.takes("dropped" if reason else "sent"):
-            name = type(message).__name__
+        direction: Direction = "sent" if counter == SENT else "dropped"
+        if self.trace is not None and self.trace.takes(direction):
+            name, reason = type(message).__name__, "" if counter == SENT else counter
             size = len(frame)
             facts = FrameInfo(name, lane.peer, message.term, lane.epoch, lane.seq, size, reason)
-            self.trace("dropped" if reason else "sent", message, facts)
+            self.trace(direction, message, facts)
         return counter
 
     def _next_head(self, lane: OutgoingLane) -> FrameHead:
-        """Return the lane's fields in the header of its next frame."""
+        """Return the lane's fields in the header of its next frame of the transport's own."""
         lane.seq += 1
         return FrameHead(
             lane=self.LANE,
@@ -244,43 +254,41 @@ class FrameSocket(ABC, Generic[M]):
         """Take at most `limit` frames; return the messages of those that passed every check."""
         now_ms = self._now_ms()
         messages: list[M] = []
-        drained = False
-        recv = self.inbox.recv_multipart
+        self.is_drained = False
         key = b""
         for _ in range(limit):
             if not has_message(self.inbox):
-                drained = True
+                self.is_drained = True
                 break
             if self._keys is None:
-                parts = recv(zmq.NOBLOCK)
+                parts = receive_routed(self.inbox)
             else:
                 parts, key = receive(self.inbox)
-            message = self._accept(parts, key, now_ms)
-            if message is not None:
+            checked = self._filter.check(parts, key)
+            if isinstance(checked, DroppedFrame):
+                self._on_refused(checked, parts[0], now_ms)
+                continue
+            header, frame = checked
+            if not self._on_accepted(header, now_ms):
+                continue
+            if self.links.active:
+                self._apply_faults(header, frame, now_ms)
+            elif (message := self._decode(header, frame)) is not None:
                 messages.append(message)
-        self.is_drained, self.inbox_empty = drained, drained or not messages
-        for _, frame in self._arriving.due(now_ms):
-            message = self._decode_again(frame)
-            if message is not None:
-                messages.append(message)
+        self.inbox_empty = self.is_drained or not messages
+        if self._arriving:
+            for _, frame in self._arriving.due(now_ms):
+                if (message := self._decode_again(frame)) is not None:
+                    messages.append(message)
         return messages
 
-    def _accept(self, parts: list[bytes], key: bytes, now_ms: int) -> M | None:
-        checked = self._filter.check(parts, key)
-        if isinstance(checked, DroppedFrame):
-            self._on_refused(checked, parts[0], now_ms)
-            return None
-        header, frame = checked
-        if not self._on_accepted(header, now_ms):
-            return None
-        if not self.links.active:
-            return self._decode(header, frame)
+    def _apply_faults(self, header: PeerHeader, frame: bytes, now_ms: int) -> None:
+        """Drop an accepted frame, or queue its copies, as the fault rules say."""
         deliveries = self.links.incoming(header.src, self.LANE, header.kind, frame, now_ms)
         if not deliveries:
             self._drop(rules.DROPPED_FAULT, header)
         for at_ms, copy in deliveries:
             self._arriving.add(at_ms, header.src, copy)
-        return None
 
     def _on_accepted(self, header: PeerHeader, now_ms: int) -> bool:
         """Process the header of an accepted frame; return whether a message follows it."""

@@ -32,6 +32,7 @@ from zraft.core.model import MemberId
 from zraft.faults import crashpoints
 from zraft.topology.keys import KeyPair
 from zraft.transport.bind import HANDSHAKE_MS
+from zraft.transport.poller import send_part
 from zraft.transport.tcp import connect
 
 MIN_BACKOFF_MS: Final = 1000
@@ -44,6 +45,7 @@ ACK_DELAY_MS: Final = 500
 MAX_INBOUND_FRAMES: Final = 16  # on a socket where nearly nothing should arrive
 MAX_INBOUND_FRAME_BYTES: Final = 64 << 10
 _EVENTS: Final = zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_DISCONNECTED
+_NOBLOCK: Final = int(zmq.NOBLOCK)
 _MONITOR_HEAD: Final = struct.Struct("=HI")  # of a monitor's first frame: event, value
 
 
@@ -141,21 +143,18 @@ class OutgoingLane:
         `awaited_seq` is the frame's seq if the peer is expected to acknowledge it, else 0.
         """
         try:
-            self.socket.send(frame, zmq.NOBLOCK)
+            send_part(self.socket, frame, _NOBLOCK)
         except zmq.ZMQError:  # no connection, a full pipe, or a context that is being ended
             return False
         if crashpoints.armed:
             crashpoints.reach("send.one")
         self._ack_pending_since_ms = None
         if awaited_seq:
-            self._note_sent(awaited_seq, now_ms)
+            self._sent_seq = awaited_seq
+            if not self._unacked_seq:
+                self._unacked_seq = awaited_seq
+                self._unacked_since_ms = now_ms
         return True
-
-    def _note_sent(self, seq: int, now_ms: int) -> None:
-        self._sent_seq = seq
-        if not self._unacked_seq:
-            self._unacked_seq = seq
-            self._unacked_since_ms = now_ms
 
     def schedule_ack(self, now_ms: int) -> None:
         """Record that a frame arrived from the peer and must be acknowledged soon."""

@@ -61,6 +61,9 @@ from zraft.transport.reports import (
     TokenBucket,
 )
 
+_OBSERVED_KINDS = frozenset({KIND_REJECTED, KIND_CLOCK, KIND_HERE, KIND_REQUEST_VOTE})
+"""The kinds of frames with a body that the transport itself acts on."""
+
 
 def _hex(member: MemberId) -> str:
     return f"{member:016x}"
@@ -155,10 +158,9 @@ class PeerSockets(FrameSocket[Message]):
 
     def send(self, messages: Sequence[Message]) -> None:
         """Send each message on the lane of its `dst`; drop and count those that would block."""
-        if messages:
-            now_ms = self._now_ms()
-            for message in messages:
-                self._send(message, now_ms)
+        now_ms = self._now_ms()
+        for message in messages:
+            self._send(message, now_ms)
 
     def tell(self, here: Here, now_ms: int) -> bool:
         """Send a `Here`; return False if the connection is not ready yet and it must be retried."""
@@ -230,6 +232,8 @@ class PeerSockets(FrameSocket[Message]):
                 process with its identity. This process must exit, and its data directory must not
                 be used again.
         """
+        if header.kind not in _OBSERVED_KINDS:
+            return decode_message(header, frame)
         if header.kind == KIND_REJECTED:
             index = self.rejections.on_rejected(decode_rejected(header, frame))
             if index is not None and self.strangers is not None:
@@ -243,7 +247,7 @@ class PeerSockets(FrameSocket[Message]):
                 self.strangers.on_here(decode_here(header, frame), self._now_ms())
             return None
         message = decode_message(header, frame)
-        if header.kind == KIND_REQUEST_VOTE and self.strangers is not None:
+        if self.strangers is not None:
             self.strangers.on_candidate(header.src, self._now_ms())
         return message
 

@@ -11,15 +11,19 @@ message. These sockets are queried even without a signal:
 - new ones, and those that the last `poll` returned: their reader may have left messages behind;
 - those that their owner reports with `used`, after sending on them or reading outside a poll;
 - all of them, periodically, so that a forgotten `used` delays a message and does not strand it.
+
+The busy sockets have readers that query before every message anyway. These are registered with
+`register_drained`, and the poller passes their signals on without a query of its own.
 """
 
 from __future__ import annotations
 
 import select
-from collections.abc import Iterable, Mapping
-from typing import Any, TypeAlias
+from collections.abc import Callable, Mapping
+from typing import Any, TypeAlias, cast
 
 import zmq
+import zmq.backend
 
 from zraft import clock
 
@@ -28,12 +32,23 @@ Polled: TypeAlias = Mapping[Any, int]
 """The result of a poll: socket or descriptor → events."""
 
 _EVENTS = int(zmq.EVENTS)  # plain numbers: every operation on a flag creates an object
-_POLLIN = int(zmq.POLLIN)
+_POLLIN, _RCVMORE, _NOBLOCK = int(zmq.POLLIN), int(zmq.RCVMORE), int(zmq.NOBLOCK)
+
+send_part = zmq.backend.Socket.send
+"""`zmq.Socket.send` without its Python wrapper, which only adds options of draft sockets."""
 
 
 def has_message(socket: zmq.Socket[bytes]) -> bool:
     """Return whether a message waits. That is cheaper than a `recv` that raises."""
-    return bool(int(socket.get(_EVENTS)) & _POLLIN)
+    return socket.get(_EVENTS) & _POLLIN != 0  # type: ignore[operator]  # this option is an int
+
+
+def receive_routed(router: zmq.Socket[bytes]) -> list[bytes]:
+    """Return the parts of the message that waits in a ROUTER: the sender's id, and at least one."""
+    parts = [router.recv(_NOBLOCK), router.recv(_NOBLOCK)]
+    while router.get(_RCVMORE):
+        parts.append(router.recv(_NOBLOCK))
+    return parts
 
 
 class Poller:
@@ -44,6 +59,8 @@ class Poller:
         self._sweep_ms = sweep_ms
         self._next_sweep_ms = 0
         self._poll = select.poll()
+        self._wait: Callable[[float], list[tuple[int, int]]] = self._poll.poll
+        self._reported: dict[int, Pollable] = {}  # whose signals are passed on as they are
         self._by_descriptor: dict[int, Pollable] = {}
         self._to_ask: dict[zmq.Socket[bytes], None] = {}
 
@@ -54,12 +71,22 @@ class Poller:
         """Wait for `zmq.POLLIN`; or, with a plain descriptor, for `zmq.POLLOUT`."""
         if isinstance(pollable, int):
             descriptor = pollable
+            self._reported[descriptor] = pollable
         else:
             assert events == zmq.POLLIN, "sending never waits"
             descriptor = int(pollable.get(zmq.FD))
+            self._reported.pop(descriptor, None)
             self.used(pollable)
         self._by_descriptor[descriptor] = pollable
         self._poll.register(descriptor, select.POLLIN if events == zmq.POLLIN else select.POLLOUT)
+
+    def register_drained(self, socket: zmq.Socket[bytes]) -> None:
+        """Wait for input on a socket that may be reported although it has none.
+
+        Whenever it is reported, its owner must read until `has_message` is false, or call `used`.
+        """
+        self.register(socket, zmq.POLLIN)
+        self._reported[int(socket.get(zmq.FD))] = socket
 
     def unregister(self, pollable: Pollable) -> None:
         """Stop polling a socket. It may already be closed, and its descriptor reused."""
@@ -68,6 +95,7 @@ class Poller:
         for descriptor, owner in [*self._by_descriptor.items()]:
             if owner == pollable:
                 del self._by_descriptor[descriptor]
+                self._reported.pop(descriptor, None)
                 self._poll.unregister(descriptor)
 
     def used(self, socket: zmq.Socket[bytes]) -> None:
@@ -78,29 +106,39 @@ class Poller:
         """Record that the last call on a socket found no message, which saves one query."""
         self._to_ask.pop(socket, None)
 
+    def set_clock_rate(self, rate: float) -> None:
+        """Take timeouts as times on a clock that runs at `rate`, under a clock fault."""
+        wait = self._poll.poll
+        self._wait = wait if rate == 1 else lambda timeout_ms: wait(timeout_ms / rate)
+
     def poll(self, timeout_ms: int) -> dict[Pollable, int]:
         """Wait until something is ready, and return all that is.
 
         This may return nothing before the time is up: descriptors also signal new connections.
         """
-        to_ask: Iterable[zmq.Socket[bytes]] = self._to_ask
         now_ms = clock.now_ms()
         if now_ms >= self._next_sweep_ms:
             self._next_sweep_ms = now_ms + self._sweep_ms
-            to_ask = [one for one in self._by_descriptor.values() if not isinstance(one, int)]
-        self._to_ask = {}
-        ready: dict[Pollable, int] = {}
-        for socket in to_ask:
-            self._ask(socket, ready)
-        for descriptor, events in self._poll.poll(0 if ready else timeout_ms):
-            pollable = self._by_descriptor[descriptor]
-            if isinstance(pollable, int):
-                ready[pollable] = events
-            else:
-                self._ask(pollable, ready)
-        return ready
+            everything = self._by_descriptor.values()
+            self._to_ask = {one: None for one in everything if not isinstance(one, int)}
+        return self.wait(timeout_ms)
 
-    def _ask(self, socket: zmq.Socket[bytes], ready: dict[Pollable, int]) -> None:
-        if has_message(socket):
-            ready[socket] = _POLLIN
-            self._to_ask[socket] = None
+    def wait(self, timeout_ms: int) -> dict[Pollable, int]:
+        """Do what `poll` does, without the periodic query of all sockets."""
+        ready: dict[Pollable, int] = {}
+        if self._to_ask:
+            to_ask, self._to_ask = self._to_ask, {}
+            for socket in to_ask:
+                if has_message(socket):
+                    ready[socket] = _POLLIN
+                    self._to_ask[socket] = None
+                    timeout_ms = 0
+        for descriptor, events in self._wait(timeout_ms):
+            if descriptor in self._reported:
+                ready[self._reported[descriptor]] = events
+                continue
+            socket = cast("zmq.Socket[bytes]", self._by_descriptor[descriptor])
+            if has_message(socket):
+                ready[socket] = _POLLIN
+                self._to_ask[socket] = None
+        return ready
