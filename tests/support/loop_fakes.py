@@ -68,6 +68,8 @@ class World:
     peers_deadline_ms: int | None = None
     flush_takes_ms: float = 0
     more: bool = False
+    is_steady: bool = False
+    links: SimpleNamespace = field(default_factory=lambda: SimpleNamespace(active=False))
     drained: bool = True
     handing_over: bool = False
     stopped_again_by: set[int] = field(default_factory=set)  # while it hands over
@@ -125,6 +127,10 @@ class Poller(Part):
         assert events
         self.world.registered.append(pollable)
 
+    def register_drained(self, socket: object) -> None:
+        """Note what is polled."""
+        self.world.registered.append(socket)
+
     def unregister(self, pollable: object) -> None:
         """Note what is not polled any more."""
         self.world.registered.remove(pollable)
@@ -142,6 +148,8 @@ class Poller(Part):
             takes_ms = 0 if world.ready else timeout_ms
         world.clock.advance(takes_ms)
         return dict(world.ready)
+
+    wait = poll
 
 
 class UrgentPoller(Part):
@@ -198,10 +206,10 @@ class Server(Part):
         """Note it."""
         self.note(f"down {down.peer} {down.incarnation}", now_ms)
 
-    def on_requests(self, client: bytes, requests: list[Request], *, now_ms: int) -> None:
+    def on_frames(self, batches: list[RequestBatch], *, now_ms: int) -> None:
         """Note it."""
-        assert client
-        self.note(f"requests {len(requests)}", now_ms)
+        for batch in batches:
+            self.note(f"requests {len(batch.requests)}", now_ms)
 
     def on_forward_replies(self, leader: MemberId, replies: list[Reply], *, now_ms: int) -> None:
         """Note it."""
@@ -218,6 +226,16 @@ class Server(Part):
     def flush(self, *, now_ms: int) -> bool:
         """Take the time that the world says."""
         self.note("flush", now_ms)
+        self.world.clock.advance(self.world.flush_takes_ms)
+        return self.world.more
+
+    def note_if_steady(self) -> bool:
+        """As the world says."""
+        return self.world.is_steady
+
+    def flush_quickly(self, *, now_ms: int) -> bool:
+        """Take the time that the world says."""
+        self.note("quick flush", now_ms)
         self.world.clock.advance(self.world.flush_takes_ms)
         return self.world.more
 
@@ -308,6 +326,8 @@ class Bulk(Part):
 class Clients(Part):
     """Client sockets with the world's batches."""
 
+    router = CLIENT
+
     def expect_leader(self, leader: MemberId, now_ms: int) -> None:
         """Note it."""
         self.note(f"expect {leader}", now_ms)
@@ -370,6 +390,9 @@ class Telemetry(Part):
     def flush(self, now_ms: int) -> None:
         """Note it."""
         self.note("lines", now_ms)
+
+    def mute_if_over_limit(self) -> None:
+        """There is no trace."""
 
     def reopen(self) -> None:
         """Note it."""

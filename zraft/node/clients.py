@@ -275,6 +275,10 @@ class ClientSockets:
         else:
             waiting.append(reply)
 
+    def reply_all(self, client: bytes, replies: list[Reply]) -> None:
+        """Add several replies to this turn's frame for `client`."""
+        self._replies.setdefault(client, []).extend(replies)
+
     def flush_replies(self) -> None:
         """Send this turn's replies, one frame per client; drop and count what cannot be sent."""
         if not self._replies:

@@ -1,4 +1,4 @@
-"""Background work between turns: preallocating the log, collecting garbage, reporting drops.
+"""Background work after full turns: preallocating the log, collecting garbage, reporting drops.
 
 None of this is urgent, and some of it is slow. So most of it waits until the node is idle: little
 input arrived during a whole window, and the next deadline is far enough away.
@@ -17,7 +17,7 @@ from zraft.node.server.turn import Turn
 from zraft.storage.wal import Wal
 from zraft.transport.reports import InvalidFrameCounter
 
-CHORES_EVERY_MS = 5  # a busy node has thousands of turns a second, and most leave nothing to do
+CHORES_EVERY_MS = 5  # full turns can follow each other closely, and most leave nothing to do
 IDLE_WINDOW_MS = 250
 IDLE_INPUTS = 64  # messages and requests per window; more counts as load
 IDLE_GAP_MS = 25  # until the next deadline: enough for a collection
@@ -56,6 +56,11 @@ class Housekeeping:
         self._to_prepare = True
         self._chores_ms = self._window_start_ms = now_ms
         self._inputs_before = 0  # when the window began
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether the log needs more space, which takes another step after the next turn."""
+        return self._to_prepare
 
     def on_turn(self, now_ms: int, *, is_busy: bool) -> None:
         """Run the work that is due; only the minimum if the next turn is waiting (`is_busy`)."""

@@ -7,6 +7,9 @@
     turn          peers, clients, timers and flush: see `zraft.node.server.turn`
     housekeeping  background work and telemetry
 
+That is a full turn. While a busy node gets nothing but messages and requests, it runs quick turns
+in between, which consist of the wait, the stall guard and `Turn.run_quickly`.
+
 An idle leader batches heartbeat responses. If only the response to a heartbeat wakes it and no
 request waits, it gives the other followers a millisecond before it reads, and handles all responses
 in one turn. Clients, operators and signals end that wait immediately. (With five nodes an idle
@@ -24,7 +27,7 @@ import zmq
 
 from zraft import clock
 from zraft.core.model import NOBODY, Role
-from zraft.events.histogram import DurationHistogram
+from zraft.events.histogram import LIMITS_MS, DurationHistogram
 from zraft.events.writer import Telemetry
 from zraft.node.admin.control import Control
 from zraft.node.clients import ClientSockets
@@ -36,12 +39,13 @@ from zraft.transport.bulk import BulkSockets
 from zraft.transport.gate import ZapHandler
 from zraft.transport.listeners import Listeners
 from zraft.transport.peers import PeerSockets
-from zraft.transport.poller import Polled, Poller
+from zraft.transport.poller import Pollable, Polled, Poller
 
 GATHER_MS = 1
 LINES_SLACK_MS = 100  # diagnostics wait this long for a turn that runs anyway
 MAX_WAIT_MS = 1000
 STALL_REPORT_MS = 1000
+_NOTABLE_NS = LIMITS_MS[0] * 1_000_000  # a shorter delay is neither a long turn nor a stall
 
 
 class Loop:
@@ -70,6 +74,7 @@ class Loop:
         `gate` is None with ipc.
         """
         self.turns = 0
+        self.quick_turns = 0
         self.stalls = 0
         self.worst_late_ms = 0
         self._turn = turn
@@ -92,6 +97,7 @@ class Loop:
         self._contact_ms: int | None = None  # when the current leader was last heard
         self._woke_ns = clock.now_ns()
         self._is_busy = False  # the last turn left work to do
+        self._was_quick = False  # the last turn
         self._stop_reason = ""
         self._stall_report_ms = 0
         self._lanes_version: tuple[int, int] | None = None
@@ -117,8 +123,29 @@ class Loop:
         return self._stop_reason
 
     def turn(self) -> None:
-        """Wait, and run one turn."""
+        """Wait, and run one turn: a quick one if that will do."""
         ready = self._wait()
+        self.turns += 1
+        now_ms = self._woke_ns // 1_000_000
+        peers, clients = self._peers, self._clients
+        has_messages, has_requests = peers.inbox in ready, clients.router in ready
+        self._was_quick = (
+            now_ms < self._turn.quick_until_ms and 0 < len(ready) == has_messages + has_requests
+        )
+        if not self._was_quick:
+            self._run_full_turn(ready)
+            return
+        self.quick_turns += 1
+        if has_requests:
+            clients.on_ready(ready)
+        self._turn.run_quickly(now_ms, has_messages=has_messages, has_requests=has_requests)
+        if has_messages:
+            self._after_messages()
+
+    def _run_full_turn(self, ready: dict[Pollable, int]) -> None:
+        self._telemetry.mute_if_over_limit()
+        if self._housekeeping.idle and self._has_answers_only(ready):
+            self._gather(ready)
         if self._listeners is not None:
             self._listeners.run(ready, self._woke_ns // 1_000_000)
         self._run_operators(ready)
@@ -131,52 +158,61 @@ class Loop:
         self._is_busy = self._turn.run()
         if self._turn.has_stopped:
             return
+        self._after_messages()
         self._note_leader()
         now_ms = clock.now_ms()
         self._clients.expect_leader(self._server.raft.leader_id, now_ms)
         self._housekeeping.on_turn(now_ms, is_busy=self._is_busy)
         self._telemetry.flush(now_ms)
 
-    def _note_leader(self) -> None:
-        """Count new leaders, and measure the gaps between contacts with the leader.
-
-        Each term has one leader at most. The first leader after a start does not count as a change.
-        """
-        raft = self._server.raft
-        if raft.term != self._led_term and raft.leader_id != NOBODY:
-            self._leader_changes += self._led_term != 0
-            self._led_term = raft.term
+    def _after_messages(self) -> None:
+        """Tell the poller that the inbox was read; measure the gaps in the leader's contacts."""
+        if self._peers.is_drained:
+            self._poller.drained(self._peers.inbox)
+        else:
+            self._poller.used(self._peers.inbox)
         last_ms = self._contact_ms
         contact_ms = self._contact_ms = self._server.raft.state.leader_contact_ms
         if last_ms is not None and contact_ms is not None:
             self._silences.add(contact_ms - last_ms)
 
+    def _note_leader(self) -> None:
+        """Count new leaders: each term has one at most. The first after a start is no change."""
+        raft = self._server.raft
+        if raft.term != self._led_term and raft.leader_id != NOBODY:
+            self._leader_changes += self._led_term != 0
+            self._led_term = raft.term
+
     # Waiting, and noticing delays
 
-    def _wait(self) -> Polled:
-        self._watch_lanes()
+    def _wait(self) -> dict[Pollable, int]:
         start_ns = clock.now_ns()
-        turn_ms = (start_ns - self._woke_ns) // 1_000_000
-        has_work = self._is_busy or self._clients.has_lost
-        timeout_ms = 0 if has_work else self._timeout_ms(start_ns // 1_000_000)
-        if self._peers.is_drained:
-            self._poller.drained(self._peers.inbox)
+        if self._was_quick:
+            timeout_ms = max(0, self._turn.quick_until_ms - start_ns // 1_000_000)
+            ready = self._poller.wait(timeout_ms)
         else:
-            self._poller.used(self._peers.inbox)  # every turn reads it, ready or not
-        ready = self._poller.poll(timeout_ms)
-        self._turn_lengths.add((start_ns - self._woke_ns) / 1e6)
-        self._woke_ns = clock.now_ns()
-        overshoot_ms = (self._woke_ns - start_ns) // 1_000_000 - timeout_ms
-        late_ms = max(0, overshoot_ms) + turn_ms
-        self.turns += 1
-        if self._turn.notice_stall(late_ms):
-            self._report_stall(late_ms, turn_ms)
-        if self._housekeeping.idle and self._has_answers_only(ready):
-            for pollable, events in self._urgent.poll(GATHER_MS):
-                ready[pollable] = events
-                if not isinstance(pollable, int):
-                    self._poller.used(pollable)
+            self._watch_lanes()
+            timeout_ms = self._plan(start_ns // 1_000_000)
+            ready = self._poller.poll(timeout_ms)
+        last_ns, self._woke_ns = self._woke_ns, clock.now_ns()
+        if self._woke_ns - last_ns > _NOTABLE_NS:
+            overshoot_ms = (self._woke_ns - start_ns) // 1_000_000 - timeout_ms
+            self._note_delay(start_ns - last_ns, max(0, overshoot_ms))
         return ready
+
+    def _note_delay(self, turn_ns: int, overshoot_ms: int) -> None:
+        """Count the last turn if it was long, and run the stall guard."""
+        self._turn_lengths.add(turn_ns / 1e6)
+        turn_ms = turn_ns // 1_000_000
+        if self._turn.notice_stall(overshoot_ms + turn_ms):
+            self._report_stall(overshoot_ms + turn_ms, turn_ms)
+
+    def _gather(self, ready: dict[Pollable, int]) -> None:
+        """Wait a moment for further responses to a heartbeat, unless something urgent comes."""
+        for pollable, events in self._urgent.poll(GATHER_MS):
+            ready[pollable] = events
+            if not isinstance(pollable, int):
+                self._poller.used(pollable)
 
     def _has_answers_only(self, ready: Polled) -> bool:
         """Return whether this leader woke only for peer messages, with no request pending."""
@@ -197,15 +233,21 @@ class Loop:
             self._poller.unregister(pollable)
         self._watched = []
         for pollable, events in (*self._peers.pollables(), *self._bulk.pollables()):
-            self._poller.register(pollable, events)
+            if pollable is self._peers.inbox:
+                self._poller.register_drained(self._peers.inbox)
+            else:
+                self._poller.register(pollable, events)
             self._watched.append(pollable)
 
-    def _timeout_ms(self, now_ms: int) -> int:
-        """Return the whole milliseconds until the next deadline, rounded up to avoid spinning.
+    def _plan(self, now_ms: int) -> int:
+        """After a full turn, allow quick ones if possible; return how long to wait for input.
 
-        Deadlines are whole milliseconds and `now_ms` is rounded down, so the difference is exact.
+        Deadlines are whole milliseconds and `now_ms` is rounded down, so the difference is the
+        wait rounded up, which avoids spinning.
         """
-        deadline_ms = min(self._turn.next_deadline_ms(), now_ms + MAX_WAIT_MS)
+        if self._is_busy or self._clients.has_lost:
+            return 0
+        deadline_ms = now_ms + MAX_WAIT_MS
         for lanes in (self._peers, self._bulk):
             lanes_ms = lanes.next_deadline_ms()
             if lanes_ms is not None and lanes_ms < deadline_ms:
@@ -213,7 +255,10 @@ class Loop:
         lines_ms = self._telemetry.next_deadline_ms()
         if lines_ms is not None and lines_ms + LINES_SLACK_MS < deadline_ms:
             deadline_ms = lines_ms + LINES_SLACK_MS
-        return max(0, deadline_ms - now_ms)
+        # Link faults delay frames by any time, and only full turns deliver those.
+        if not self._peers.links.active and not self._housekeeping.is_behind:
+            self._turn.allow_quick_turns(now_ms, until_ms=deadline_ms)
+        return max(0, min(deadline_ms, self._turn.next_deadline_ms()) - now_ms)
 
     def _report_stall(self, late_ms: int, turn_ms: int) -> None:
         """Count a stall; write a line about it at most once per second."""

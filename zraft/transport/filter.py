@@ -159,8 +159,7 @@ class HeaderFilter:
             self._newest[src] = generation
             if header.incarnation > newest[0]:
                 self._heard[src] = 0
-        if header.seq > self._heard[src]:
-            self._heard[src] = header.seq
+        self._heard[src] = max(self._heard[src], header.seq)
         return header, frame
 
 

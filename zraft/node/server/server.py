@@ -2,7 +2,8 @@
 
 It connects the core, the storage, the transport, the state machine and the clients' requests. The
 same object runs in a node's poll loop and in the simulator. `flush` persists, sends, applies and
-replies, and `send_commits` follows it; everything else only records what to do.
+replies, and `send_commits` follows it; everything else only records what to do. A quick turn calls
+`flush_quickly` instead, which is the same without the upkeep (`zraft.node.server.turn`).
 `zraft.node.server.routing` decides where a request is served and which reply it gets.
 """
 
@@ -16,9 +17,10 @@ from zraft.core.messages import (
     Message,
     StateDigest,
 )
-from zraft.core.model import NOBODY, MemberId, Reason
+from zraft.core.model import NOBODY, Configuration, MemberId, Reason, SnapshotMeta
 from zraft.core.notices import Notice
 from zraft.core.raft import Raft
+from zraft.core.ready import Ready
 from zraft.core.transfer import TransferRefusal
 from zraft.events.spec import EventReporter
 from zraft.faults import crashpoints
@@ -75,6 +77,9 @@ class Server:
         self._on_notice = on_notice
         self._clock_ns = clock_ns
         self._limits = limits
+        self._slice_ns = limits.apply_slice_ms * 1_000_000
+        self._steady_in: tuple[int, MemberId, Configuration] | None = None
+        self._needs_upkeep = True  # until `note_if_steady` finds otherwise
         self._commit_notifications: list[Message] = []
         self.digests = DigestChecker(
             raft.state.me, self.replica.history, report, interval=limits.digest_interval
@@ -133,11 +138,30 @@ class Server:
             self._renewals.next_deadline_ms(),
         )
 
+    def note_if_steady(self) -> bool:
+        """Return whether upkeep can wait; if so, `flush_quickly` works until that changes.
+
+        It can wait while the term, the leader and the members stay the same, and nothing that
+        follows from their last change is left to do.
+        """
+        st = self.raft.state
+        configuration = st.configurations.newest
+        is_steady = (
+            st.leader_id != NOBODY
+            and configuration.index <= st.commit_index
+            and self.levels.settled
+            and not self.handing_over
+        )
+        self._steady_in = st.term, st.leader_id, configuration
+        self._needs_upkeep = not is_steady
+        return is_steady
+
     # Input
 
     def on_message(self, message: Message, *, now_ms: int) -> None:
         """Handle a checked message from a peer; DivergedError if this node has diverged."""
         if type(message) is StateDigest:
+            self._needs_upkeep = True
             self.digests.on_message(message, term=self.raft.term)
             return
         self.raft.step(message, now_ms=now_ms)
@@ -145,6 +169,7 @@ class Server:
             if not self.levels.settled:
                 self.levels.on_answer(message)
         elif type(message) is InstallSnapshotResponse:
+            self._needs_upkeep = True
             self.snapshots.sending.on_answer(message, now_ms)
 
     def on_requests(self, client: bytes, requests: list[Request], *, now_ms: int) -> None:
@@ -205,15 +230,16 @@ class Server:
     # Output
 
     def flush(self, *, now_ms: int) -> bool:
-        """Process every `Ready` of the core; return True if work is left for another turn.
+        """Process every `Ready` and do the upkeep; return True if work is left for another turn.
 
-        Nothing else persists, sends, applies or replies, except that `send_commits` must follow.
+        `send_commits` must follow.
 
         Raises:
             StorageError: a write failed. The node has sent nothing yet, and must stop.
             DivergedError: this node's state differs from that of the others.
         """
-        slice_ends_ns = self._clock_ns() + self._limits.apply_slice_ms * 1_000_000
+        slice_ends_ns = self._clock_ns() + self._slice_ns
+        self._needs_upkeep = True
         if self.snapshots.is_restoring:
             self.snapshots.restore_until(slice_ends_ns)
         self.routing.retry(now_ms)
@@ -221,35 +247,7 @@ class Server:
             self.levels.maybe_raise(now_ms=now_ms)
         self.lessor.on_flush(now_ms)
         self.routing.propose_batch(now_ms)
-        while (ready := self.raft.ready()) is not None:
-            crashpoints.reach("flush.before-send")
-            if ready.messages:
-                self.peers.send(ready.messages)
-                crashpoints.reach("flush.sent")
-            if ready.must_persist:
-                persist(ready, self.storage, self._clock_ns, self._limits, self._report)
-            if ready.messages_after_persist:
-                crashpoints.reach("flush.before-answers")
-                self.peers.send(ready.messages_after_persist)
-                crashpoints.reach("flush.answers-sent")
-            for notice in ready.notices:
-                self._on_notice(notice)
-            self.raft.advance(ready)
-            crashpoints.reach("flush.advanced")
-            if ready.restore is not None:
-                self._applier.drop()
-                self.snapshots.restore(ready.restore)
-                self.snapshots.restore_until(slice_ends_ns)
-                self.routing.on_restored(ready.restore.index)
-            if ready.committed is not None:
-                self._applier.take(ready.committed)
-            if self._applier.batch is not None:
-                self._applier.apply_until(slice_ends_ns)
-            self.snapshots.on_ready(ready, now_ms)
-            self.routing.on_ready(ready, now_ms)
-            self._commit_notifications += ready.news
-        if self._applier.batch is not None:
-            self._applier.apply_until(slice_ends_ns)
+        self._process(now_ms, slice_ends_ns, applies=True)
         is_readable = not self.replica.is_mid_entry
         if is_readable:
             self.routing.answer_reads(now_ms)
@@ -260,6 +258,77 @@ class Server:
         is_watched = is_readable and bool(self.routing.watching)
         more = is_watched and self.routing.answer_watches(now_ms, self._clock_ns)
         return more or self._applier.batch is not None or self.snapshots.is_restoring
+
+    def flush_quickly(self, *, now_ms: int) -> bool:
+        """Do the part of `flush` that clients and peers wait for; return True if `flush` is due.
+
+        A follower on which nobody waits leaves its committed entries to `flush`, which applies
+        them together. This raises what `flush` raises, and `send_commits` must follow.
+        """
+        st, routing = self.raft.state, self.routing
+        if self._steady_in != (st.term, st.leader_id, st.configurations.newest):
+            return True
+        is_watched = bool(routing.watching)
+        if self.raft.has_work or self._applier.batch is not None:
+            applies = st.leadership is not None or is_watched or routing.waiting > 0
+            self._process(now_ms, self._clock_ns() + self._slice_ns, applies=applies)
+            if applies and self._applier.batch is not None:
+                return True
+        routing.answer_reads(now_ms)
+        more = is_watched and routing.answer_watches(now_ms, self._clock_ns)
+        return more or self._needs_upkeep
+
+    def _process(self, now_ms: int, slice_ends_ns: int, *, applies: bool) -> None:
+        """Take the steps of each `Ready` (`zraft.core.ready`), and apply for one time slice."""
+        raft, applier = self.raft, self._applier
+        while True:
+            ready = raft.ready()
+            if ready is not None:
+                self._carry_out(ready)
+                if ready.restore is not None:
+                    self._restore(ready.restore, slice_ends_ns)
+                if ready.committed is not None:
+                    applier.take(ready.committed)
+            if applies and applier.batch is not None:
+                applier.apply_until(slice_ends_ns)
+                applies = applier.batch is None  # otherwise the slice is used up
+            if ready is not None:
+                if ready.chunks or ready.send_snapshots:
+                    self._needs_upkeep = True
+                    self.snapshots.on_ready(ready, now_ms)
+                if ready.reads or ready.aborted_reads or self._needs_upkeep:
+                    self.routing.on_ready(ready, now_ms)
+                self._commit_notifications += ready.news
+            if not raft.has_work:
+                return
+
+    def _carry_out(self, ready: Ready) -> None:
+        """Send, persist, send the responses, report, and tell the core that it was done."""
+        if crashpoints.armed:
+            crashpoints.reach("flush.before-send")
+        if ready.messages:
+            self.peers.send(ready.messages)
+            if crashpoints.armed:
+                crashpoints.reach("flush.sent")
+        if ready.must_persist:
+            persist(ready, self.storage, self._clock_ns, self._limits, self._report)
+        if ready.messages_after_persist:
+            if crashpoints.armed:
+                crashpoints.reach("flush.before-answers")
+            self.peers.send(ready.messages_after_persist)
+            if crashpoints.armed:
+                crashpoints.reach("flush.answers-sent")
+        for notice in ready.notices:
+            self._on_notice(notice)
+        self.raft.advance(ready)
+        if crashpoints.armed:
+            crashpoints.reach("flush.advanced")
+
+    def _restore(self, snapshot: SnapshotMeta, slice_ends_ns: int) -> None:
+        self._applier.drop()
+        self.snapshots.restore(snapshot)
+        self.snapshots.restore_until(slice_ends_ns)
+        self.routing.on_restored(snapshot.index)
 
     def send_commits(self) -> None:
         """Send the commit notifications. Call this after the replies of `flush` have been sent.

@@ -1,6 +1,6 @@
 """One iteration (turn) of a node's event loop, and graceful shutdown. The simulator runs both too.
 
-A turn has these steps, in this order:
+A *full* turn has these steps, in this order:
 
     1  stall guard   `notice_stall`: report a late wake-up before any deadline is checked
     2  operators     the caller handles admin requests: a stop, an election, a fault
@@ -16,6 +16,10 @@ Timers run after the inbox. When a process was paused, its deadlines have passed
 heartbeats that would have reset them are waiting to be read. The thread that reads the sockets was
 paused too, so the inbox may still look empty; the grace of the stall guard covers that.
 
+A busy node has thousands of turns a second, and most bring one message or request. Between two full
+turns, for 10 ms at most, it runs *quick* turns (docs/adr/0021): steps 1, 3, 4 and 7 without the
+upkeep. Each one ends by asking for the next deadline, and that gets a full turn on time.
+
 Nothing here blocks, and all sockets, files and clocks are injected.
 """
 
@@ -29,6 +33,8 @@ from zraft.transport.base import Bulk, Peers
 
 INBOX_FRAMES = 512  # from peers, per turn; then clients, timers and the disk get their turn
 BULK_FRAMES = 4  # chunks per turn, each up to 256 KiB that must be written
+QUICK_MS = 10  # the longest time from one full turn to the next, if quick turns lie between
+BUSY_TURNS = 8  # a node is busy after this many full turns with input in quick succession
 MIN_STALL_MS = 20
 HAND_OVER_TIMEOUT_MS = 1000
 DRAIN_TIMEOUT_MS = 500
@@ -49,12 +55,19 @@ class Turn:
         heartbeat_ms: int,
         stall_grace: bool = True,
         inbox_frames: int = INBOX_FRAMES,
+        busy_turns: int = BUSY_TURNS,
     ) -> None:
         """The ports are the server's own. `inbox_frames` limits the peer messages per turn."""
         self.inputs = 0
         """How many messages and requests have arrived so far."""
         self.has_stopped = False
         """Whether a graceful stop is complete: only the sockets are left to close."""
+        self.quick_until_ms = 0
+        """A turn that starts earlier may be quick. After a quick turn, a full one is due then."""
+        self._full_due_ms = 0  # the same, without the server's deadlines
+        self._busy_turns = busy_turns
+        self._streak = 0  # full turns in quick succession that followed input
+        self._last_full = 0, 0  # its time, and `inputs` then
         self._server = server
         self._peers = peers
         self._bulk = bulk
@@ -74,13 +87,20 @@ class Turn:
         """
         if late_ms <= self._stall_ms:
             return False
+        self.quick_until_ms = 0
         self._server.on_stall(late_ms, now_ms=self._now_ms(), grace=self._stall_grace)
         return True
 
     def run(self) -> bool:
-        """Run one turn; return True if the next one should follow without waiting."""
-        inbox_empty = self._take_messages()
-        self._take_requests()
+        """Run a full turn; return True if another should follow without waiting."""
+        self.quick_until_ms = 0
+        now_ms = self._now_ms()
+        self._take_messages(now_ms)
+        for down in self._peers.downs():
+            self._server.on_peer_down(down, now_ms=now_ms)
+        inbox_empty = self._peers.inbox_empty
+        self._take_requests(now_ms)
+        self._take_forwarded()
         self._take_chunks()
         now_ms = self._now_ms()
         self._peers.on_timer(now_ms)
@@ -95,35 +115,65 @@ class Turn:
         self._server.send_commits()
         return more
 
+    def allow_quick_turns(self, now_ms: int, *, until_ms: int) -> None:
+        """Let quick turns follow the last full turn, if this node is busy and steady.
+
+        `until_ms` is the first deadline of the caller. Do not call this if that turn left work.
+        """
+        last_ms, inputs = self._last_full
+        self._last_full = now_ms, self.inputs
+        if now_ms - last_ms > 2 * QUICK_MS:
+            self._streak = 0
+        elif self.inputs > inputs:
+            self._streak += 1
+        else:
+            self._streak //= 2  # timers do not end a burst, but they do not keep it alive either
+        self._streak = min(self._streak, 4 * self._busy_turns)
+        is_busy = self._streak >= self._busy_turns
+        if is_busy and self._stop is None and self._server.note_if_steady():
+            self._full_due_ms = min(now_ms + QUICK_MS, until_ms)
+            self.quick_until_ms = min(self._full_due_ms, self._server.next_deadline_ms())
+
+    def run_quickly(self, now_ms: int, *, has_messages: bool, has_requests: bool) -> None:
+        """Run a quick turn. It must be before `quick_until_ms`, and no other input may wait."""
+        server = self._server
+        if has_messages:
+            self._take_messages(now_ms)
+        if has_requests:
+            now_ms = self._take_requests(now_ms)
+        more = server.flush_quickly(now_ms=now_ms)
+        self._clients.flush_replies()
+        server.send_commits()
+        self.quick_until_ms = now_ms if more else min(self._full_due_ms, server.next_deadline_ms())
+
     def next_deadline_ms(self) -> int:
-        """Return when the next turn is due even if nothing arrives."""
+        """Return when the turn after a full one is due even if nothing arrives."""
         deadline_ms = self._server.next_deadline_ms()
         if self._stop is not None and self._stop.deadline_ms < deadline_ms:
             return self._stop.deadline_ms
         return deadline_ms
 
-    def _take_messages(self) -> bool:
-        """Handle the peers' messages; return whether the inbox is now empty."""
-        server, peers, now_ms = self._server, self._peers, self._now_ms()
-        messages = peers.receive(self._inbox_frames)
+    def _take_messages(self, now_ms: int) -> None:
+        messages = self._peers.receive(self._inbox_frames)
         for message in messages:
-            server.on_message(message, now_ms=now_ms)
+            self._server.on_message(message, now_ms=now_ms)
         self.inputs += len(messages)
-        for down in peers.downs():
-            server.on_peer_down(down, now_ms=now_ms)
-        return peers.inbox_empty
 
-    def _take_requests(self) -> None:
-        """Handle the clients' requests, and the answers to forwarded ones."""
-        server = self._server
+    def _take_requests(self, now_ms: int) -> int:
+        """Handle the clients' requests; return the time, which is read again if there are any."""
         batches = self._clients.receive()
         if batches:
             now_ms = self._now_ms()  # after receiving, or an expired lease could look valid
-            for client, requests in batches:
-                server.on_requests(client, requests, now_ms=now_ms)
-                self.inputs += len(requests)
+            self._server.on_frames(batches, now_ms=now_ms)
+            for batch in batches:
+                self.inputs += len(batch.requests)
             if self._stop is not None:
                 self._stop.on_requests(now_ms)
+        return now_ms
+
+    def _take_forwarded(self) -> None:
+        """Handle the answers to forwarded requests."""
+        server = self._server
         forwarded = self._clients.receive_forwarded()
         if forwarded:
             now_ms = self._now_ms()
@@ -146,6 +196,7 @@ class Turn:
 
     def stop(self) -> None:
         """Start a graceful stop. A second call skips the remaining waits."""
+        self.quick_until_ms = 0
         if self._stop is None:
             self._stop = GracefulStop(self._server, self._now_ms())
         else:
