@@ -16,15 +16,13 @@ ReadConsistency = Literal["linearizable", "lease", "stale"]
 MAX_STALENESS_S = 86_400
 MAX_TTL_S = 10**9
 MAX_TIMEOUT_S = 10**9  # for callers who want to wait forever
-_LEVELS = {
-    "linearizable": Consistency.LINEARIZABLE,
-    "lease": Consistency.LEASE,
-    "stale": Consistency.STALE,
-}
+_NUMBERS = (float, int)
 
 
 def as_bytes(text: Text) -> bytes:
     """Return bytes as they are and a str in UTF-8; TypeError for anything else."""
+    if type(text) is bytes:
+        return text
     if isinstance(text, str):
         return text.encode()
     if isinstance(text, bytes | bytearray | memoryview):
@@ -34,6 +32,8 @@ def as_bytes(text: Text) -> bytes:
 
 def as_integer(value: int, name: str) -> int:
     """Return an argument as a plain int; TypeError, with its name, for anything else."""
+    if type(value) is int:  # the test for a protocol costs as much as a whole request
+        return value
     if not isinstance(value, SupportsIndex):
         raise TypeError(f"{name} is an integer, not {type(value).__name__}")
     return operator.index(value)
@@ -51,7 +51,7 @@ def as_natural(value: int, name: str) -> int:
 
 
 def _check_seconds(value: object, name: str) -> None:
-    if type(value) is not float and not isinstance(value, SupportsFloat):  # the latter is slow
+    if type(value) not in _NUMBERS and not isinstance(value, SupportsFloat):  # the latter is slow
         hint = "; pass its total_seconds()" if hasattr(value, "total_seconds") else ""
         raise TypeError(f"{name} is a number of seconds, not {type(value).__name__}{hint}")
 
@@ -72,6 +72,13 @@ class ReadLevel(NamedTuple):
     max_staleness_ms: int = 0
 
 
+_LEVELS = {
+    "linearizable": ReadLevel(Consistency.LINEARIZABLE),
+    "lease": ReadLevel(Consistency.LEASE),
+    "stale": ReadLevel(Consistency.STALE),
+}
+
+
 def read_level(name: str, max_staleness: float | None = None) -> ReadLevel:
     """Return a read's level; ControlError for an unknown consistency or an invalid bound."""
     if name not in _LEVELS:
@@ -81,7 +88,7 @@ def read_level(name: str, max_staleness: float | None = None) -> ReadLevel:
             try_="consistency='linearizable'",
         )
     if max_staleness is None:
-        return ReadLevel(_LEVELS[name])
+        return _LEVELS[name]
     _check_seconds(max_staleness, "max_staleness")
     if name != "stale" or not 0 < max_staleness <= MAX_STALENESS_S:
         raise ControlError(
@@ -89,12 +96,13 @@ def read_level(name: str, max_staleness: float | None = None) -> ReadLevel:
             why=f"it bounds a stale read, in seconds, above 0 and up to {MAX_STALENESS_S}",
             try_="consistency='stale', max_staleness=2.0",
         )
-    return ReadLevel(_LEVELS[name], max(1, round(1000 * max_staleness)))
+    return ReadLevel(Consistency.STALE, max(1, round(1000 * max_staleness)))
 
 
 def to_timeout_ms(timeout: float) -> int:
     """Return a timeout in milliseconds; ControlError for an invalid one."""
-    _check_seconds(timeout, "a timeout")
+    if type(timeout) not in _NUMBERS:
+        _check_seconds(timeout, "a timeout")
     if not 0 <= timeout <= MAX_TIMEOUT_S:
         raise ControlError(
             f"a timeout of {timeout!r} seconds is impossible",
