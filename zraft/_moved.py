@@ -680,6 +680,8 @@ NAMES: dict[str, dict[str, str]] = {
     },
     "zraft.node.server.watches": {
         "Found": "WatchReply",
+        "MAX_PARTS": "zraft.node.server.subscriptions:MAX_PARTS",
+        "MAX_PARTS_BYTES": "zraft.node.server.subscriptions:MAX_PARTS_BYTES",
         "Watching": "WatchRegistry",
     },
     "zraft.node.setup": {

@@ -18,6 +18,9 @@ Natural = Annotated[int, msgspec.Meta(ge=0)]
 STALENESS_UNKNOWN_MS = 1 << 40
 """The staleness reported by a node that has never had contact with a leader."""
 
+KEPT_MS = 2500
+"""How long a node keeps the subscriptions that a keep-alive names, unless another one follows."""
+
 
 class Consistency(IntEnum):
     """The consistency level of a request. `WRITE` marks a command, which goes through the log."""
@@ -38,6 +41,8 @@ class Flag(IntFlag):
     FORBIDDEN = 8  # set by the receiving node: the sender is only authorized to read
     WAIT = 16  # a watch: answered when something changes, or at the deadline
     SUBSCRIBE = 32  # with WAIT: answered by a stream of `Part`s
+
+    KEEP_ALIVE = 128  # with WAIT: the body is a `KeepAlive`, and that of the reply a `KeptAlive`
 
 
 class Code(IntEnum):
@@ -103,6 +108,27 @@ class Part(msgspec.Struct, frozen=True, array_like=True):
     number: Natural
     is_last: bool
     body: bytes
+
+
+class KeepAlive(msgspec.Struct, frozen=True, array_like=True):
+    """The request ids of the subscriptions on this connection that are to outlive their deadlines.
+
+    Nodes before 0.5.0 refuse it as INVALID, since it is no query.
+    """
+
+    subscriptions: list[Natural]
+
+
+class KeptAlive(msgspec.Struct, frozen=True, array_like=True):
+    """The reply to a keep-alive. The node does not have the subscriptions that it leaves out.
+
+    `progress` is a page of changes without items. It holds for each subscription in `current` whose
+    client has received that number of parts. Those in `behind` may have changes still to come.
+    """
+
+    progress: bytes
+    current: dict[Natural, Natural]
+    behind: list[Natural]
 
 
 class Answer(msgspec.Struct, frozen=True, kw_only=True, repr_omit_defaults=True):

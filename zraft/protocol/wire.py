@@ -41,7 +41,15 @@ from zraft.core.messages import (
 )
 from zraft.core.model import Entries
 from zraft.errors import DecodeError, VersionError
-from zraft.protocol.client import PROTOCOL_VERSION, Natural, Part, Reply, Request
+from zraft.protocol.client import (
+    PROTOCOL_VERSION,
+    KeepAlive,
+    KeptAlive,
+    Natural,
+    Part,
+    Reply,
+    Request,
+)
 from zraft.protocol.entries import (
     MAX_ENTRIES,
     MAX_FRAME_BYTES,
@@ -409,6 +417,8 @@ def _items_decoder(item: Any) -> Callable[[bytes], Any]:
 _decode_client_header = msgspec.msgpack.Decoder(_ClientHeader).decode
 _decode_requests = _items_decoder(Request), _items_decoder(open_ended(Request))
 _decode_part = msgspec.msgpack.Decoder(Part).decode
+_decode_keep_alive = msgspec.msgpack.Decoder(KeepAlive).decode
+_decode_kept_alive = msgspec.msgpack.Decoder(KeptAlive).decode
 _decode_replies = _items_decoder(Reply), _items_decoder(open_ended(Reply))
 
 
@@ -441,6 +451,16 @@ def decode_part(body: bytes) -> Part:
     """Decode the body of a reply to a subscription; DecodeError if it is malformed."""
     part: Part = read(_decode_part, body, "a reply to a subscription")
     return part
+
+
+def decode_keep_alive(body: bytes) -> KeepAlive:
+    """Decode the body of a keep-alive; DecodeError if it is malformed."""
+    return read(_decode_keep_alive, body, "a keep-alive")
+
+
+def decode_kept_alive(body: bytes) -> KeptAlive:
+    """Decode the body of the reply to a keep-alive; DecodeError if it is malformed."""
+    return read(_decode_kept_alive, body, "the reply to a keep-alive")
 
 
 def _decode_client(

@@ -6,12 +6,15 @@ The real event loop and the simulator both run this package, and inject all I/O.
     server               `Server`: connects the parts, and processes each `Ready`
     ports                the interfaces to clients, and the node's limits
     persist              writes a `Ready` to the log with one sync
+    applying             applies committed entries in time slices
     routing              where each client request is served, and which reply it gets
     admission            limits on pending work
     tickets              the records of pending requests, and their deadlines
     proposals            writes that are in the log and undecided
+    forwards             requests that this node has passed on to a leader
     reads                linearizable, lease and stale reads
     watches              requests that wait for a change in the store
+    subscriptions        watches with many replies, and their keep-alives
     lessor               lease expiry and renewal on the leader
     levels               raises the cluster's level once every member supports it
     digests              detects replicas whose state has diverged

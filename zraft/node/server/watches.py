@@ -5,8 +5,9 @@ its applied state, immediately or as soon as something changes. The reply carrie
 which to resume, on this node or another. So a node buffers no events for clients, and a slow client
 delays no other.
 
-A subscription is a watch that stays registered after a reply and resumes automatically. It ends
-after a few replies, so that they cannot pile up for a client that does not read.
+A subscription is a watch that stays registered after a reply and resumes automatically
+(`zraft.node.server.subscriptions`). A keep-alive waits here like a watch of nothing, and its reply
+reports the progress of all subscriptions of its connection.
 
 A client must be able to take silence to mean that nothing changed. So while watches are pending,
 the node confirms a read index several times per election timeout. After two election timeouts
@@ -21,27 +22,28 @@ and each costs one lookup per changed key.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
-from itertools import islice
+from itertools import islice, takewhile
 from typing import NamedTuple
 
 from zraft.core.state import FAR_MS
+from zraft.errors import DecodeError
 from zraft.machine.base import CommandError, StateMachine
 from zraft.machine.kv.commands import Watch, in_range, prefix_end
 from zraft.machine.kv.watch import NoHistory, Watchable, following
+from zraft.node.server.subscriptions import Subscriptions
 from zraft.node.server.tickets import Ticket
-from zraft.protocol.client import Code, Flag, Part
-from zraft.protocol.wire import encode_part
+from zraft.protocol.client import Code, Flag, KeptAlive
+from zraft.protocol.entries import pack
+from zraft.protocol.wire import decode_keep_alive, encode_part
 
 SLICE_NS = 2_000_000  # time per turn for evaluating watches; the rest waits for the next turn
 MAX_ANSWERS = 250  # per turn
 MAX_BYTES = 1 << 20  # of replies per turn; the last reply may exceed it
-MAX_PARTS = 16  # replies per subscription
-MAX_PARTS_BYTES = 1 << 20  # of replies per subscription; the last one may exceed it
 CONFIRMATIONS = 4  # read index requests per two election timeouts
 MAX_REVISIONS = 10_000  # since the last check; beyond this, evaluate every watch instead
 
 _SUBSCRIBE = int(Flag.SUBSCRIBE)  # every operation on a flag creates an object
+_KEEP_ALIVE = int(Flag.KEEP_ALIVE)
 
 
 class WatchReply(NamedTuple):
@@ -51,14 +53,6 @@ class WatchReply(NamedTuple):
     code: Code
     body: bytes
     is_last: bool = True
-
-
-@dataclass(slots=True)
-class _Sent:
-    """What has been sent to a subscription so far."""
-
-    parts: int = 0
-    size_bytes: int = 0
 
 
 class WatchRegistry:
@@ -73,21 +67,29 @@ class WatchRegistry:
         self._by_prefix: dict[int | None, dict[bytes, dict[Ticket, None]]] = {}  # the others
         self._seen = 0  # the indexed watches are current up to this revision
         self._expired: dict[Ticket, None] = {}  # past their deadline
-        self._subscriptions: dict[Ticket, _Sent] = {}
+        self._subscriptions = Subscriptions()
+        self._keep_alives: dict[Ticket, None] = {}  # in order of arrival
         self._asked_ms = -timeout_ms
         self.has_more = False
         """Whether `answers` has work left for the next turn."""
 
     def __len__(self) -> int:
-        return len(self._watches)
+        return len(self._watches) + len(self._keep_alives)
+
+    def has_room(self, ticket: Ticket, limit: int) -> bool:
+        """Return whether a request fits. Keep-alives count apart: a full node needs them most."""
+        is_keep_alive = ticket.request.flags & _KEEP_ALIVE
+        return len(self._keep_alives if is_keep_alive else self._watches) < limit
 
     def waiting(self) -> list[Ticket]:
-        """Return the tickets of all pending watches."""
-        return list(self._watches)
+        """Return the tickets of all pending watches and keep-alives."""
+        return [*self._watches, *self._keep_alives]
 
     def next_deadline_ms(self) -> int:
         """Return when the next read index request is due."""
-        return self._asked_ms + self._timeout_ms // CONFIRMATIONS if self._watches else FAR_MS
+        if self._watches or self._keep_alives:
+            return self._asked_ms + self._timeout_ms // CONFIRMATIONS
+        return FAR_MS
 
     def take_confirmation(self, now_ms: int) -> bool:
         """Return whether a read index request is due. If so, the caller must make it."""
@@ -102,16 +104,31 @@ class WatchRegistry:
         """Register a watch; CommandError if it is invalid or the machine has no watches."""
         if self._machine is None:
             raise CommandError("this state machine has no changes to wait for")
+        if ticket.request.flags & _KEEP_ALIVE:
+            self._add_keep_alive(ticket)
+            return
         self._watches[ticket] = self._machine.watch(ticket.request.body)
         self._due[ticket] = None
         if ticket.request.flags & _SUBSCRIBE:
-            self._subscriptions[ticket] = _Sent()
+            self._subscriptions.add(ticket)
+
+    def _add_keep_alive(self, ticket: Ticket) -> None:
+        try:
+            named = frozenset(decode_keep_alive(ticket.request.body).subscriptions)
+        except DecodeError as error:
+            raise CommandError(error.what) from None
+        self._keep_alives[ticket] = None
+        for dropped in self._subscriptions.keep(ticket.client, named, ticket.taken_ms):
+            self._expired[dropped] = None
 
     def remove(self, ticket: Ticket) -> None:
-        """Unregister a watch."""
-        watch = self._watches.pop(ticket)
+        """Unregister a watch or a keep-alive."""
         self._expired.pop(ticket, None)
-        self._subscriptions.pop(ticket, None)
+        if ticket in self._keep_alives:
+            del self._keep_alives[ticket]
+            return
+        watch = self._watches.pop(ticket)
+        self._subscriptions.remove(ticket)
         if ticket in self._due:
             del self._due[ticket]
         else:
@@ -119,6 +136,8 @@ class WatchRegistry:
 
     def expire(self, ticket: Ticket) -> None:
         """Mark a watch as past its deadline: it gets a reply soon, even an empty one."""
+        if self._subscriptions.prolong(ticket):
+            return
         self._expired[ticket] = None
         if ticket.taken_ms > self._asked_ms:  # a short watch: confirm now, the client will time out
             self._asked_ms = ticket.taken_ms - self._timeout_ms
@@ -149,6 +168,8 @@ class WatchRegistry:
         machine = self._machine
         assert machine is not None, "only a machine with watches has pending ones"
         self._mark_changed(machine)
+        for ticket in self._subscriptions.lapsed(now_ms):
+            self._expired[ticket] = None
         replies = self._answer_due(machine, clock_ns) if self._due else []
         is_left = len(self._due) > sum(one.is_last for one in replies)
         replies += islice(
@@ -163,14 +184,27 @@ class WatchRegistry:
         """Yield the replies that end watches without events: at the deadline, or when cut off."""
         if now_ms < proven_ms + self._timeout_ms:
             for ticket in self._expired:
-                if ticket.taken_ms <= proven_ms and ticket not in self._due:
+                if ticket.taken_ms > proven_ms or ticket in self._due:
+                    continue
+                if ticket in self._keep_alives:
+                    yield self._answer_keep_alive(ticket, machine.no_changes())
+                else:
                     yield self._answer(ticket, machine.no_changes())
             return
-        for ticket in self._watches:
-            if now_ms < ticket.taken_ms + self._timeout_ms:
-                break
-            if ticket not in self._due:
-                yield WatchReply(ticket, Code.UNAVAILABLE, b"this node reached no leader")
+        for tickets in (self._watches, self._keep_alives):
+            for ticket in takewhile(lambda one: one.taken_ms + self._timeout_ms <= now_ms, tickets):
+                if ticket not in self._due:
+                    yield WatchReply(ticket, Code.UNAVAILABLE, b"this node reached no leader")
+
+    def _answer_keep_alive(self, ticket: Ticket, progress: bytes) -> WatchReply:
+        """Return the reply that says for which of a connection's subscriptions `progress` holds."""
+        kept = KeptAlive(progress, {}, [])
+        for request_id, one in self._subscriptions.of_client(ticket.client).items():
+            if one in self._due:
+                kept.behind.append(request_id)
+            else:
+                kept.current[request_id] = self._subscriptions.parts_sent(one)
+        return WatchReply(ticket, Code.OK, pack(kept))
 
     def _mark_changed(self, machine: Watchable) -> None:
         """Mark the watches whose keys have changed as due."""
@@ -227,14 +261,10 @@ class WatchRegistry:
 
     def _answer(self, ticket: Ticket, body: bytes) -> WatchReply:
         """Return the only reply to a watch, or the next reply to a subscription."""
-        sent = self._subscriptions.get(ticket)
-        if sent is None:
+        part = self._subscriptions.next_part(ticket, body, is_expired=ticket in self._expired)
+        if part is None:
             return WatchReply(ticket, Code.OK, body)
-        sent.parts += 1
-        sent.size_bytes += len(body)
-        is_spent = sent.parts >= MAX_PARTS or sent.size_bytes >= MAX_PARTS_BYTES
-        is_last = is_spent or ticket in self._expired
-        return WatchReply(ticket, Code.PART, encode_part(Part(sent.parts, is_last, body)), is_last)
+        return WatchReply(ticket, Code.PART, encode_part(part), part.is_last)
 
     def _resume(self, ticket: Ticket, rest: Watch) -> None:
         """Resume a subscription after the reply that it was just sent."""

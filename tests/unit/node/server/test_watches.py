@@ -8,7 +8,8 @@ from zraft.machine.kv.commands import Watch, encode_get, encode_put, encode_watc
 from zraft.machine.kv.results import decode_changes_result
 from zraft.machine.levels import NEWEST, WITH_HISTORY
 from zraft.node.server.ports import Limits
-from zraft.node.server.watches import MAX_ANSWERS, MAX_PARTS
+from zraft.node.server.subscriptions import MAX_PARTS
+from zraft.node.server.watches import MAX_ANSWERS
 from zraft.protocol.client import Code, Consistency, Flag
 from zraft.protocol.wire import decode_part
 
