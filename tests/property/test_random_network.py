@@ -45,6 +45,7 @@ class Walk:
         options = ["max_batch_bytes=1", "max_inflight_messages=2", "apply_batch_entries=2"]
         options += ["pre_vote=off", "check_quorum=off", "trailing_entries=0", "trailing_entries=3"]
         chosen = [option for option in options if self.chance.random() < 0.2]
+        chosen += ["thrifty=on", "burst_commits=0"] if seed % 2 else []
         self.do(" ".join([f"nodes {self.chance.choice([3, 3, 4, 5])} seed={seed}", *chosen]))
         self.steps: list[tuple[int, Callable[[], None]]] = [
             (24, self.flush),

@@ -40,6 +40,7 @@ DIRECTED = {
     "commit-old-term-by-counting": "figure_8_e.txt",
     "answered-at-own-sync": "commit_news.txt",
     "idle-leader-keeps-news": "commit_news.txt",
+    "lagging-follower-never-fed": "thrifty.txt",
     "truncate-on-every-append": "read_index.txt",
     "commit-past-match": "stale_leader.txt",
     "no-up-to-date-check": "figure_8_e.txt",

@@ -327,6 +327,7 @@ def _back_up(
         return
     rounds.next_round(st, leadership)
     progress.probe_round = leadership.round
+    leadership.burst.interrupt()
     if target <= compacted_index:
         _change(st, progress, _SNAPSHOT, "compacted")
         st.send_snapshots.append(progress.peer)
@@ -339,8 +340,6 @@ def _back_up(
 def _change(
     st: RaftState, progress: Progress, new: ProgressState, reason: str, next_index: int = 0
 ) -> None:
-    assert st.leadership is not None
-    st.leadership.burst.interrupt()
     old, progress.is_held = progress.state, False
     match new:
         case ProgressState.REPLICATE:
@@ -357,8 +356,11 @@ def _change(
 def on_peer_down(st: RaftState, peer: MemberId) -> None:
     """Probe a peer whose process is gone: what was in flight to it is lost."""
     leadership = st.leadership
-    progress = None if leadership is None else leadership.progress.get(peer)
+    if leadership is None:
+        return
+    progress = leadership.progress.get(peer)
     if progress is not None and progress.state is _REPLICATE:
+        leadership.burst.interrupt()
         # Not below what is compacted: the answer to the probe tells whether it needs a snapshot.
         next_index = max(progress.match_index, st.log.compacted.index) + 1
         _change(st, progress, _PROBE, "peer_down", next_index)

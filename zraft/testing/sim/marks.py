@@ -31,6 +31,7 @@ REQUIRED = {
     "crash_in_start": "a node died while it read and repaired its log",
     "all_down": "no node was running",
     "full_window": "a leader's window to a peer was full",
+    "entries_held": "a thrifty leader held committed entries back from a follower",
     "back_up": "a follower refused an append, and the leader lowered its next index",
     "stale_frame": "a frame of an older incarnation was dropped",
     "parked_request": "a request waited for a leader",

@@ -172,6 +172,7 @@ def draw_plan(seed: int, *, nodes: int | None = None) -> Plan:
     plan = replace(plan, limits=plan.limits._replace(digest_interval=every))
     revisions = RandomStream(seed, "plan of the past").pick((16, 200, 1_000_000))
     plan = replace(plan, limits=plan.limits._replace(store_bounds=Bounds(revisions)))
+    plan = _draw_thrift(plan, RandomStream(seed, "plan of thrift"))
     plan = _draw_wipes(plan, RandomStream(seed, "plan of wipes"))
     plan = _draw_endings(plan, RandomStream(seed, "plan of endings"))
     plan = replace(plan, watchers=RandomStream(seed, "plan of the store").pick((0, 0, 2, 3)))
@@ -184,6 +185,12 @@ def draw_plan(seed: int, *, nodes: int | None = None) -> Plan:
     if plan.watchers and not plan.upgrade_us and not plan.hosts:
         plan = replace(plan, lockers=RandomStream(seed, "plan of locks").pick((3, 0, 3)))
     return plan
+
+
+def _draw_thrift(plan: Plan, draws: RandomStream) -> Plan:
+    """Draw whether leaders are thrifty. Clients here write rarely, so most bursts start early."""
+    thrifty, commits = draws.chance(0.7), draws.pick((0, 0, 2, 8))
+    return replace(plan, settings=plan.settings._replace(thrifty=thrifty, burst_commits=commits))
 
 
 def _draw_sessions(plan: Plan, draws: RandomStream) -> Plan:

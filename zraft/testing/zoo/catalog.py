@@ -24,6 +24,7 @@ from zraft.core import (
     roles,
     snapshots,
     state,
+    thrift,
     transfer,
 )
 from zraft.core.log import RaftLog, runs
@@ -157,6 +158,13 @@ def _commit_at_own_sync(st: RaftState, leadership: Leadership) -> None:
 
 def _skip_commit_notification(st: RaftState, progress: Progress) -> None:
     progress.sent_commit = st.commit_index
+
+
+def _go_on_holding(leadership: Leadership) -> None:
+    """Postpone the deadline of what is held back, instead of sending it."""
+    burst = leadership.burst
+    if burst.is_holding:
+        burst.until_ms = burst.due_ms = leadership.heartbeat_ms
 
 
 def _truncate_always(st: RaftState, m: AppendEntries) -> None:
@@ -465,6 +473,11 @@ ZOO = {
         "followers learn of a commit only with the next entry or heartbeat",
         "hashicorp/raft: up to twice CommitTimeout later",
         (Patch(replication, "_send_commit", _skip_commit_notification),),
+    ),
+    "lagging-follower-never-fed": Bug(
+        "a thrifty leader never sends a follower what it held back during a burst",
+        "thrifty replication read without its fallback to all replicas",
+        (Patch(thrift, "release", _go_on_holding),),
     ),
     "duplicate-reply-counted-twice": Bug(
         "a vote that arrives twice counts twice",

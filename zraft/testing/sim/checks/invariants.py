@@ -37,8 +37,10 @@ from zraft.core.notices import (
     VoteDenied,
     VoteGranted,
 )
+from zraft.core.progress import Progress
 from zraft.core.ready import Ready
 from zraft.core.state import RaftState
+from zraft.core.thrift import MAX_HOLD_MS
 from zraft.machine.levels import decode_level
 from zraft.protocol.entries import decode_entry
 from zraft.testing.sim.checks.committed_log import CommittedLog, chained
@@ -72,6 +74,7 @@ class ObservedNode:
     terms: list[int] = field(default_factory=list)  # of its log in memory, according to its Readys
     led_term: int = 0
     matches: dict[MemberId, int] = field(default_factory=dict)
+    held: dict[MemberId, tuple[int, int]] = field(default_factory=dict)  # commit sent, since when
     floors: dict[int, int] = field(default_factory=dict)  # the lowest valid index of each read
     hinted_term: int = 0
     turns: int = 0
@@ -370,7 +373,7 @@ class Invariants:
         if view.led_term != state.term:
             self._check_elected(node, state.term)
             self._members.check_elected(node, state)
-            view.led_term, view.matches = state.term, {}
+            view.led_term, view.matches, view.held = state.term, {}, {}
         leadership = state.leadership
         assert leadership is not None
         self._members.check_leader(node, state)
@@ -379,6 +382,10 @@ class Invariants:
             for gone in matches.keys() - leadership.progress.keys():
                 del matches[gone]  # no longer a member
         for peer, progress in leadership.progress.items():
+            if progress.is_held:
+                self._check_held(node, view, progress)
+            else:
+                view.held.pop(peer, None)
             match = progress.match_index
             before = matches.get(peer, 0)
             if match == before:
@@ -398,6 +405,17 @@ class Invariants:
                 raise Violation(f"{node.member_id} counts {match} as durable on {peer}: it is not")
             if len(progress.inflights) >= state.settings.max_inflight_messages:
                 self._reach("full_window")
+
+    def _check_held(self, node: SimNode, view: ObservedNode, progress: Progress) -> None:
+        """Check that a thrifty leader feeds a follower in time, if its window has room."""
+        state, peer = node.raft.state, progress.peer
+        if progress.next_index <= state.commit_index:
+            self._reach("entries_held")
+        sent_commit, since_ms = view.held.get(peer, (-1, 0))
+        if sent_commit != progress.sent_commit or progress.inflights.is_full(state.settings):
+            view.held[peer] = progress.sent_commit, state.now_ms
+        elif state.now_ms - since_ms > MAX_HOLD_MS:
+            raise Violation(f"{node.member_id} has not fed {peer} for {state.now_ms - since_ms} ms")
 
     def _check_elected(self, node: SimNode, term: int) -> None:
         """Check Election Safety and Leader Completeness: the leader has all earlier commits."""
