@@ -12,6 +12,7 @@ yardstick   the bare loop: Raft's messages and syncs, without Raft
 put         write throughput and latency
 bytecodes   the bytecodes that a request costs
 counted     its nodes and client, which count on a shared clock
+gateway_cpu the etcd gateway's own processor time for a put
 watch       watch latency and cost
 viewer      the cost of a dashboard viewer
 bounded     log size and memory over a long run

@@ -94,10 +94,10 @@ def check_gateways(cluster: ClusterFile, config: Config) -> None:
             why=f'cluster "{cluster.name}" replicates {config.machine.name}',
             try_="zraft cluster up -C NAME --etcd    makes another cluster, with the store",
         )
-    if not all(map(_is_installed, ("h2", "h11", "google.protobuf"))):
+    if not all(map(_is_installed, ("hpack", "h11", "google.protobuf"))):
         raise ConfigError(
             "this zraft was installed without its etcd part",
-            why="the gateways need h2, h11 and protobuf",
+            why="the gateways need hpack, h11 and protobuf",
             try_=install_hint("etcd"),
         )
     if not cluster.etcd_is_local and not settings.cert:

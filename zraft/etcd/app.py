@@ -179,7 +179,8 @@ def _is_loopback(host: bytes | None) -> bool:
 
 
 def _memory_bytes(exchange: Exchange) -> int:
-    return CALL_BYTES + sum(len(name) + len(value) for name, value in exchange.headers.items())
+    headers = exchange.headers
+    return CALL_BYTES + sum(map(len, headers)) + sum(map(len, headers.values()))
 
 
 def _max_bytes(method: Method, limit_bytes: int) -> int:

@@ -2,6 +2,8 @@
 
 server         accepts connections, and chooses the version
 connection     what both versions share: connections and exchanges
-http2          HTTP/2, on `h2`
+http2          HTTP/2: streams and flow control
+frames         HTTP/2's frames as bytes
+fields         HTTP/2's header fields, on `hpack`
 http1          HTTP/1.1, on `h11`
 """

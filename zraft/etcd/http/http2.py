@@ -1,8 +1,11 @@
-"""HTTP/2 on `h2`: many exchanges at a time, each with its own flow-control window.
+"""An HTTP/2 server (RFC 9113): many exchanges at a time, each with its own flow-control windows.
 
 gRPC clients silently repeat a call that got REFUSED_STREAM, or that a GOAWAY leaves out. Neither
 may happen to a call that has begun, or a write could be applied twice. So this module never sends
-REFUSED_STREAM, and every GOAWAY is `h2`'s own, which names the highest stream that it has seen.
+REFUSED_STREAM, and every GOAWAY names the highest stream that it has seen.
+
+Every error of the client ends its connection, also one that concerns a single stream (§5.4.1). So
+no client can make us reset streams faster than it may itself.
 """
 
 from __future__ import annotations
@@ -10,13 +13,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 
-from h2 import events
-from h2.config import H2Configuration
-from h2.connection import H2Connection
-from h2.errors import ErrorCodes
-from h2.exceptions import ProtocolError, StreamClosedError
-from h2.settings import SettingCodes, Settings
-
+from zraft.etcd.http import fields, frames
 from zraft.etcd.http.connection import (
     CONGESTED_BYTES,
     FLUSH_BYTES,
@@ -25,20 +22,12 @@ from zraft.etcd.http.connection import (
     Exchange,
     Headers,
 )
+from zraft.etcd.http.frames import ErrorCode, Http2Error, Setting, frame, header_frames
 from zraft.etcd.limits import Limits, MemoryBudget, RateCounter
 
-PREFACE = b"PRI "
+DEFAULT_WINDOW_BYTES = 65_535
 STREAM_WINDOW_BYTES = 256 << 10
 CONNECTION_WINDOW_BYTES = 4 << 20
-
-# Requests are not validated, because etcd's Go clients send an invalid `:authority`.
-_CONFIGURATION = H2Configuration(
-    client_side=False,
-    validate_inbound_headers=False,
-    normalize_inbound_headers=False,
-    validate_outbound_headers=False,
-    normalize_outbound_headers=False,
-)
 
 
 class Http2Connection(Connection):
@@ -54,85 +43,43 @@ class Http2Connection(Connection):
         budget: MemoryBudget,
     ) -> None:
         super().__init__(transport, application, limits, budget)
-        self.h2 = H2Connection(_CONFIGURATION)
+        self._reader = frames.FrameReader(limits.header_bytes)
+        self._decoder = fields.FieldDecoder(limits.header_bytes)
         self._streams: dict[int, _Stream] = {}
-        self._sending: dict[_Stream, None] = {}  # those with something queued, in turn
-        self._flush_handle: asyncio.Handle | None = None
+        self._last_stream_id = 0
         self._resets = RateCounter()
-        self.h2.local_settings = Settings(
-            client=False,
-            initial_values={
-                SettingCodes.MAX_CONCURRENT_STREAMS: limits.streams,
-                SettingCodes.MAX_HEADER_LIST_SIZE: limits.header_bytes,
-                SettingCodes.INITIAL_WINDOW_SIZE: STREAM_WINDOW_BYTES,
-            },
-        )
-        self.h2.decoder.max_header_list_size = limits.header_bytes
-        self.h2.initiate_connection()
-        self.h2.increment_flow_control_window(CONNECTION_WINDOW_BYTES)
+        self._window = _ReceiveWindow(0, CONNECTION_WINDOW_BYTES)
+        self._send_window_bytes = DEFAULT_WINDOW_BYTES
+        self._initial_send_window_bytes = DEFAULT_WINDOW_BYTES  # of each stream
+        self._sending: dict[_Stream, None] = {}  # those with something queued, in turn
+        self._first_block_prefix = fields.NO_TABLE
+        self._flush_handle: asyncio.Handle | None = None
+        settings = {
+            Setting.MAX_CONCURRENT_STREAMS: limits.streams,
+            Setting.MAX_HEADER_LIST_SIZE: limits.header_bytes,
+            Setting.INITIAL_WINDOW_SIZE: STREAM_WINDOW_BYTES,
+        }
+        payload = b"".join(frames.SETTING.pack(*setting) for setting in settings.items())
+        self._output = [
+            frame(frames.SETTINGS, 0, 0, payload),
+            _window_update(0, CONNECTION_WINDOW_BYTES - DEFAULT_WINDOW_BYTES),
+        ]
         self.start_timer()  # for the rest of the preface
 
     def exchanges(self) -> list[Exchange]:
         """Return the open streams."""
         return [*self._streams.values()]
 
-    def on_data(self, data: bytes) -> None:
-        """Take bytes from the client."""
-        try:
-            for event in self.h2.receive_data(data):
-                if not self.is_closed:
-                    self._handle(event)
-        except ProtocolError:
-            self._close()
-        self.flush_soon()
-
     def on_resumed(self) -> None:
         """Continue with a client that reads again."""
         super().on_resumed()
-        self.flush_soon()
+        self._flush_soon()
 
     def on_closed(self) -> None:
         """Cancel all streams, and free their memory without waiting for the garbage collector."""
         super().on_closed()
         for stream in [*self._streams.values()]:
             self._forget(stream)
-
-    def _handle(self, event: events.Event) -> None:
-        if isinstance(event, events.RequestReceived):
-            headers: dict[bytes, bytes] = dict(event.headers)
-            self._streams[event.stream_id] = opened = _Stream(self, event.stream_id, headers)
-            self.serve(opened)
-        elif isinstance(event, events.DataReceived):
-            unread_bytes = 0
-            if (stream := self._streams.get(event.stream_id)) is not None:
-                stream.feed(event.data)
-                unread_bytes = len(event.data)
-                self.unread_bytes += unread_bytes
-            if event.flow_controlled_length > unread_bytes:  # padding, or a stream that has ended
-                self.acknowledge(event.flow_controlled_length - unread_bytes, event.stream_id)
-        elif isinstance(event, events.StreamEnded):
-            if (stream := self._streams.get(event.stream_id)) is not None:
-                stream.feed(b"", is_last=True)
-        elif isinstance(event, events.StreamReset):
-            self._on_reset(event.stream_id)
-        elif isinstance(event, events.RemoteSettingsChanged):
-            self.stop_timer()
-        elif isinstance(event, events.ConnectionTerminated):
-            self._close()
-
-    def _on_reset(self, stream_id: int) -> None:
-        if (stream := self._streams.get(stream_id)) is not None:
-            self._forget(stream)
-            if stream.task is not None:
-                stream.task.cancel()
-        if self._resets.add() > self.limits.resets_per_s:
-            self.h2.close_connection(ErrorCodes.ENHANCE_YOUR_CALM)
-            self._close()
-
-    def _close(self) -> None:
-        if not self.is_closed:
-            self.transport.write(self.h2.data_to_send())
-            self.close()
 
     def _forget(self, stream: _Stream) -> None:
         del self._streams[stream.stream_id]
@@ -141,24 +88,124 @@ class Http2Connection(Connection):
         stream.queue.clear()
         stream.queued_bytes, stream.is_closed = 0, True
         if stream.unread:
-            self.unread_bytes -= len(stream.unread)
-            self.acknowledge(len(stream.unread), stream.stream_id)
+            self.acknowledge(stream, len(stream.unread))
             stream.unread.clear()
 
-    def acknowledge(self, size_bytes: int, stream_id: int) -> None:
-        """Widen the client's windows by what was read."""
-        if not self.transport.is_closing():
-            self.h2.acknowledge_received_data(size_bytes, stream_id)
-            self.flush_soon()
+    # Receiving
+
+    def on_data(self, data: bytes) -> None:
+        """Take bytes from the client."""
+        initial_bytes = self._initial_send_window_bytes
+        try:
+            for kind, flags, stream_id, payload in self._reader.read(data):
+                if (handle := _HANDLERS.get(kind)) is not None:
+                    handle(self, flags, stream_id, payload)
+            if self._initial_send_window_bytes > initial_bytes:  # once, however many SETTINGS came
+                for stream in self._streams.values():
+                    _check_window(self._initial_send_window_bytes + stream.credit_bytes)
+        except Http2Error as error:
+            goaway = self._last_stream_id.to_bytes(4) + error.code.to_bytes(4) + str(error).encode()
+            self.transport.write(b"".join(self._output) + frame(frames.GOAWAY, 0, 0, goaway))
+            self.close()
+        else:
+            self._flush_soon()
+
+    def _find(self, stream_id: int) -> _Stream | None:
+        """Return a stream, or None if it is closed: its frames may have been on their way."""
+        stream = self._streams.get(stream_id)
+        if stream is None and (stream_id > self._last_stream_id or stream_id % 2 == 0):
+            raise Http2Error(f"stream {stream_id} was never opened")
+        return stream
+
+    def _on_headers(self, flags: int, stream_id: int, block: bytes) -> None:
+        found, is_last = self._decoder.decode(block), bool(flags & frames.END_STREAM)
+        if stream_id <= self._last_stream_id or stream_id % 2 == 0:
+            stream = self._find(stream_id)
+            fields.check_trailers(found)
+            if not is_last:
+                raise Http2Error("trailers must end their stream")
+            if stream is not None:
+                stream.receive(b"", is_last)
+            return
+        self._last_stream_id = stream_id
+        if len(self._streams) >= self.limits.streams:
+            raise Http2Error("too many streams are open")
+        self._streams[stream_id] = stream = _Stream(self, stream_id, fields.request_headers(found))
+        if is_last:
+            stream.receive(b"", is_last)
+        self.serve(stream)
+
+    def _on_body(self, flags: int, stream_id: int, payload: bytes) -> None:
+        stream, size_bytes = self._find(stream_id), len(payload)
+        data = frames.unpadded(payload) if flags & frames.PADDED else payload
+        self._window.take(size_bytes)
+        self.unread_bytes += size_bytes
+        if stream is None:
+            self.acknowledge(None, size_bytes)
+            return
+        stream.window.take(size_bytes)
+        stream.receive(data, bool(flags & frames.END_STREAM))
+        if size_bytes > len(data):
+            self.acknowledge(stream, size_bytes - len(data))
+
+    def _on_reset(self, flags: int, stream_id: int, payload: bytes) -> None:
+        if (stream := self._find(stream_id)) is None:
+            return
+        self._forget(stream)
+        if stream.task is not None:
+            stream.task.cancel()
+        if self._resets.add() > self.limits.resets_per_s:
+            raise Http2Error("too many streams were reset", ErrorCode.ENHANCE_YOUR_CALM)
+
+    def _on_settings(self, flags: int, stream_id: int, payload: bytes) -> None:
+        if flags & frames.ACK:
+            return
+        for setting, value in frames.SETTING.iter_unpack(payload):
+            if setting == Setting.INITIAL_WINDOW_SIZE:
+                self._initial_send_window_bytes = _check_window(value)
+            elif (setting == Setting.ENABLE_PUSH and value > 1) or (
+                setting == Setting.MAX_FRAME_SIZE and not 1 << 14 <= value < 1 << 24
+            ):
+                raise Http2Error(f"setting {setting} cannot be {value}")
+        self._output.append(frame(frames.SETTINGS, frames.ACK, 0))
+        self.stop_timer()
+
+    def _on_ping(self, flags: int, stream_id: int, payload: bytes) -> None:
+        if not flags & frames.ACK:  # answers cannot pile up: we read only while the client does
+            self._output.append(frame(frames.PING, frames.ACK, 0, payload))
+
+    def _on_goaway(self, flags: int, stream_id: int, payload: bytes) -> None:
+        if int.from_bytes(payload[4:8]) != ErrorCode.NO_ERROR:  # else it waits for its answers
+            raise Http2Error("the client reported an error", ErrorCode.NO_ERROR)
+
+    def _on_window_update(self, flags: int, stream_id: int, payload: bytes) -> None:
+        if not (size_bytes := int.from_bytes(payload) & frames.MAX_31_BITS):
+            raise Http2Error("a window cannot grow by 0")
+        if not stream_id:
+            self._send_window_bytes = _check_window(self._send_window_bytes + size_bytes)
+        elif (stream := self._find(stream_id)) is not None:
+            stream.credit_bytes += size_bytes
+            _check_window(self._initial_send_window_bytes + stream.credit_bytes)
+
+    def acknowledge(self, stream: _Stream | None, size_bytes: int) -> None:
+        """Let the client send as much again as was read or dropped."""
+        self.unread_bytes -= size_bytes
+        update = self._window.give_back(size_bytes)
+        if stream is not None and not (stream.is_complete or stream.is_closed):
+            update += stream.window.give_back(size_bytes)
+        if update:
+            self._output.append(update)
+            self._flush_soon()
 
     # Sending
 
     def enqueue(self, stream: _Stream) -> None:
         """Send what a stream has queued, in this turn of the loop if its window allows."""
         self._sending[stream] = None
-        self.flush_soon()
+        if self._flush_handle is None:
+            self._flush_soon()
 
-    def flush_soon(self) -> None:
+    def _flush_soon(self) -> None:
         """Write to the socket after the tasks that are ready now have run."""
         if self._flush_handle is None:
             self._flush_handle = self.loop.call_soon(self._flush)
@@ -168,60 +215,111 @@ class Http2Connection(Connection):
         if self.transport.is_closing():
             return
         room_bytes = 0 if self.is_paused else FLUSH_BYTES
-        for stream in list(self._sending):
+        for stream in [*self._sending]:
             if room_bytes <= 0:
-                if not self.is_paused:
-                    self.flush_soon()
                 break
             del self._sending[stream]
-            try:
-                room_bytes -= self._send(stream, room_bytes)
-            except StreamClosedError:
-                self._forget(stream)
+            room_bytes -= self._send(stream, room_bytes)
         if self._sending and room_bytes <= 0 and not self.is_paused:
-            self.flush_soon()
-        if data := self.h2.data_to_send():
+            self._flush_soon()
+        if self._output:
+            data, self._output = b"".join(self._output), []
             self.transport.write(data)
         self.count_backlog()
 
     def _send(self, stream: _Stream, room_bytes: int) -> int:
-        """Frame as much of a stream's response as fits; return how many bytes of body that was."""
-        h2, stream_id, sent_bytes = self.h2, stream.stream_id, 0
-        is_empty = stream.trailers is not None and not stream.queue and not stream.trailers
+        """Frame as much of a stream's response as fits; return about how many bytes that was."""
+        output, stream_id, sent_bytes = self._output, stream.stream_id, 0
         if stream.head is not None:
-            h2.send_headers(stream_id, stream.head, end_stream=is_empty)
-            stream.head = None
-            if is_empty:
+            block, stream.head = self._first_block_prefix + stream.head, None
+            self._first_block_prefix, sent_bytes = b"", len(block)
+            if stream.trailers == b"" and not stream.queue:  # gRPC requires one frame for this
+                output.append(header_frames(stream_id, block, frames.END_STREAM))
                 self._finish(stream)
-                return 0
-        while stream.queue and sent_bytes < room_bytes:
-            most = min(h2.local_flow_control_window(stream_id), h2.max_outbound_frame_size)
-            if most <= 0:
-                break
-            data = stream.queue.popleft()
-            if len(data) > most:
-                stream.queue.appendleft(memoryview(data)[most:])
-                data = data[:most]
-            h2.send_data(stream_id, bytes(data))
-            sent_bytes += len(data)
-        stream.queued_bytes -= sent_bytes
-        self.queued_bytes -= sent_bytes
-        if not stream.is_congested:
-            stream.wake_writers()
+                return sent_bytes
+            output.append(header_frames(stream_id, block, 0))
+        sent_bytes += self._send_body(stream, room_bytes)
         if stream.queue:
             self._sending[stream] = None  # behind the others
         elif stream.trailers:
-            h2.send_headers(stream_id, stream.trailers, end_stream=True)
+            output.append(header_frames(stream_id, stream.trailers, frames.END_STREAM))
             self._finish(stream)
         elif stream.trailers is not None:
-            h2.end_stream(stream_id)
+            output.append(frame(frames.DATA, frames.END_STREAM, stream_id))
             self._finish(stream)
         return sent_bytes
 
+    def _send_body(self, stream: _Stream, room_bytes: int) -> int:
+        window_bytes = self._initial_send_window_bytes + stream.credit_bytes
+        room_bytes = min(room_bytes, window_bytes, self._send_window_bytes)
+        queue, sent_bytes = stream.queue, 0
+        while queue and sent_bytes < room_bytes:
+            data, most = queue.popleft(), min(room_bytes - sent_bytes, frames.MAX_PAYLOAD_BYTES)
+            if len(data) > most:
+                queue.appendleft(memoryview(data)[most:])
+                data = data[:most]
+            self._output.append(frame(frames.DATA, 0, stream.stream_id, data))
+            sent_bytes += len(data)
+        self._send_window_bytes -= sent_bytes
+        stream.credit_bytes -= sent_bytes
+        self.queued_bytes -= sent_bytes
+        stream.queued_bytes -= sent_bytes
+        if stream.queued_bytes < CONGESTED_BYTES:
+            stream.wake_writers()
+        return sent_bytes
+
     def _finish(self, stream: _Stream) -> None:
-        if not stream.is_complete:  # tell the client to stop sending (RFC 9113 §8.1)
-            self.h2.reset_stream(stream.stream_id, ErrorCodes.NO_ERROR)
+        if not stream.is_complete:  # tell the client to stop sending (§8.1)
+            code = ErrorCode.NO_ERROR.to_bytes(4)
+            self._output.append(frame(frames.RST_STREAM, 0, stream.stream_id, code))
         self._forget(stream)
+
+
+# PRIORITY and unknown types are ignored.
+_HANDLERS = {
+    frames.DATA: Http2Connection._on_body,
+    frames.HEADERS: Http2Connection._on_headers,
+    frames.RST_STREAM: Http2Connection._on_reset,
+    frames.SETTINGS: Http2Connection._on_settings,
+    frames.PING: Http2Connection._on_ping,
+    frames.GOAWAY: Http2Connection._on_goaway,
+    frames.WINDOW_UPDATE: Http2Connection._on_window_update,
+}
+
+
+def _check_window(size_bytes: int) -> int:
+    if size_bytes > frames.MAX_31_BITS:
+        raise Http2Error("a window is too large", ErrorCode.FLOW_CONTROL_ERROR)
+    return size_bytes
+
+
+def _window_update(stream_id: int, size_bytes: int) -> bytes:
+    return frame(frames.WINDOW_UPDATE, 0, stream_id, size_bytes.to_bytes(4))
+
+
+class _ReceiveWindow:
+    """How much the client may send on a stream, or with the id 0 on all streams together."""
+
+    __slots__ = ("_free_bytes", "_read_bytes", "_stream_id")
+
+    def __init__(self, stream_id: int, size_bytes: int) -> None:
+        self._stream_id = stream_id
+        self._free_bytes = size_bytes
+        self._read_bytes = 0  # of which the client has not heard
+
+    def take(self, size_bytes: int) -> None:
+        self._free_bytes -= size_bytes
+        if self._free_bytes < 0:
+            raise Http2Error("more data came than the window allows", ErrorCode.FLOW_CONTROL_ERROR)
+
+    def give_back(self, size_bytes: int) -> bytes:
+        """Return a WINDOW_UPDATE if that at least doubles the window, or else nothing."""
+        self._read_bytes += size_bytes
+        if not self._read_bytes or self._read_bytes < self._free_bytes:
+            return b""
+        size_bytes, self._read_bytes = self._read_bytes, 0
+        self._free_bytes += size_bytes
+        return _window_update(self._stream_id, size_bytes)
 
 
 class _Stream(Exchange):
@@ -231,26 +329,39 @@ class _Stream(Exchange):
         self, connection: Http2Connection, stream_id: int, headers: dict[bytes, bytes]
     ) -> None:
         headers.setdefault(b"host", headers.get(b":authority", b""))
-        method, path = headers.get(b":method", b""), headers.get(b":path", b"")
-        super().__init__(connection, method, path, headers)
+        super().__init__(connection, headers[b":method"], headers.get(b":path", b""), headers)
         self.stream_id = stream_id
         self.is_closed = False
-        self.head: Headers | None = None  # until it is sent
+        self.window = _ReceiveWindow(stream_id, STREAM_WINDOW_BYTES)
+        self.credit_bytes = 0  # the window for sending, minus the client's initial one
+        self.head: bytes | None = None  # until it is sent
         self.queue: deque[bytes | memoryview] = deque()
         self.queued_bytes = 0
-        self.trailers: Headers | None = None  # until the response has ended
+        self.trailers: bytes | None = None  # until the response has ended
+        self._received_bytes = 0
+
+    def receive(self, data: bytes, is_last: bool) -> None:
+        """Take a part of the request's body; Http2Error if there should be none, or more."""
+        if self.is_complete:
+            raise Http2Error(f"stream {self.stream_id} has ended", ErrorCode.STREAM_CLOSED)
+        self._received_bytes += len(data)
+        length = self.headers.get(b"content-length") if is_last else None
+        if length is not None and length.lstrip(b"0") != (b"%d" % self._received_bytes).lstrip(
+            b"0"
+        ):
+            raise Http2Error("a body does not have its content-length")
+        self.feed(data, is_last=is_last)
 
     @property
     def is_congested(self) -> bool:
         return self.queued_bytes >= CONGESTED_BYTES or self.connection.is_paused
 
     def _on_read(self, size_bytes: int) -> None:
-        self.connection.unread_bytes -= size_bytes
-        self.connection.acknowledge(size_bytes, self.stream_id)
+        self.connection.acknowledge(self, size_bytes)
 
     def start(self, status: int, headers: Headers) -> None:
         if not self.is_closed:
-            self.head = [(b":status", b"%d" % status), *headers]
+            self.head = fields.encode(tuple(headers), status)
             self.connection.enqueue(self)
 
     def write(self, data: bytes) -> None:
@@ -262,7 +373,7 @@ class _Stream(Exchange):
 
     def end(self, trailers: Headers = ()) -> None:
         if not self.is_closed:
-            self.trailers = trailers
+            self.trailers = fields.encode(tuple(trailers))
             self.connection.enqueue(self)
 
     def respond(self, status: int, headers: Headers, body: bytes = b"") -> None:

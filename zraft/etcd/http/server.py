@@ -9,10 +9,11 @@ from typing import cast
 
 from zraft.etcd.http.connection import Application, Connection
 from zraft.etcd.http.http1 import Http1Connection
-from zraft.etcd.http.http2 import PREFACE, Http2Connection
+from zraft.etcd.http.http2 import Http2Connection
 from zraft.etcd.limits import Limits, MemoryBudget
 
 KEEPALIVE_IDLE_S = 60
+PREFACE = b"PRI "
 
 
 class HttpServer:

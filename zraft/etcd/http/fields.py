@@ -1,0 +1,154 @@
+"""HTTP/2's header fields: their compression (RFC 7541), and their rules (RFC 9113 §8.2, §8.3).
+
+`hpack` encodes, keeps the table, and knows the integers and the Huffman code. Only the loop over a
+request's fields is ours, because that of `hpack` takes longer than all the rest of HTTP/2.
+"""
+
+from __future__ import annotations
+
+import re
+from functools import lru_cache
+
+from hpack import Encoder, HPACKError
+from hpack.hpack import decode_integer
+from hpack.huffman_table import decode_huffman
+from hpack.table import HeaderTable
+
+from zraft.etcd.http.frames import ErrorCode, Http2Error
+
+NO_TABLE = b"\x20"
+"""Begins our first block: responses use no dynamic table, whatever size the client allows."""
+
+FIELD_BYTES = 32  # what a field counts besides its name and value
+CACHED_BYTES = 64  # at most, of a coded value
+
+_NAME = re.compile(rb"[!-9;-@\[-~]+")  # visible ASCII without a colon or capitals
+_BAD_VALUE = re.compile(rb"[\0\r\n]")
+_OF_HTTP1 = {b"connection", b"keep-alive", b"proxy-connection", b"transfer-encoding", b"upgrade"}
+_REQUIRED = {b":method", b":scheme", b":path"}
+
+Field = tuple[bytes, bytes]
+
+
+@lru_cache(maxsize=16)
+def encode(fields: tuple[Field, ...], status: int | None = None) -> bytes:
+    """Return the block for a response's head, or without a status for its trailers.
+
+    It refers to no dynamic table, so it is the same on every connection.
+    """
+    if status is not None:
+        fields = ((b":status", b"%d" % status), *fields)
+    never_indexed = [(name, value, True) for name, value in fields]
+    return Encoder().encode(never_indexed, huffman=False)
+
+
+class FieldDecoder:
+    """Decodes the header blocks of one connection. It must see all of them, in order."""
+
+    def __init__(self, max_bytes: int) -> None:
+        self._max_bytes = max_bytes
+        self._table = HeaderTable()
+
+    def decode(self, block: bytes) -> list[Field]:
+        """Return the fields of a block; Http2Error if it is malformed or too large."""
+        fields: list[Field] = []
+        look_up, position, room_bytes = self._table.get_by_index, 0, self._max_bytes
+        try:
+            while position < len(block):
+                first = block[position]
+                if 0x80 <= first < 0xFF:  # nearly all fields: an index of one byte
+                    field, position = look_up(first - 0x80), position + 1
+                elif first == 0xFF:
+                    index, position = _integer(block, position, 7)
+                    field = look_up(index)
+                elif first & 0x60 == 0x20:
+                    size_bytes, position = _integer(block, position, 5)
+                    if fields or size_bytes > HeaderTable.DEFAULT_SIZE:
+                        raise HPACKError("the table's size comes too late, or is too large")
+                    self._table.maxsize = size_bytes
+                    continue
+                else:
+                    field, position = self._literal(block, position)
+                room_bytes -= FIELD_BYTES + len(field[0]) + len(field[1])
+                if room_bytes < 0:
+                    raise Http2Error("the headers are too large", ErrorCode.ENHANCE_YOUR_CALM)
+                fields.append(field)
+        except (HPACKError, IndexError) as error:
+            raise Http2Error("a header block is malformed", ErrorCode.COMPRESSION_ERROR) from error
+        return fields
+
+    def _literal(self, block: bytes, position: int) -> tuple[Field, int]:
+        kind = block[position]
+        is_added, may_repeat = kind & 0x40, kind < 0x10  # the third kind is for secrets
+        index, position = _integer(block, position, 6 if is_added else 4)
+        if index:
+            name = self._table.get_by_index(index)[0]
+        else:
+            name, position = _string(block, position, may_repeat)
+        value, position = _string(block, position, may_repeat)
+        if is_added:
+            self._table.add(name, value)
+        return (name, value), position
+
+
+def _integer(block: bytes, position: int, bits: int) -> tuple[int, int]:
+    """Return the integer that begins in the low bits of a byte, and the position after it."""
+    most = (1 << bits) - 1
+    if (value := block[position] & most) < most:
+        return value, position + 1
+    value, size_bytes = decode_integer(block[position : position + 5], bits)
+    return value, position + size_bytes
+
+
+def _string(block: bytes, position: int, may_repeat: bool) -> tuple[bytes, int]:
+    """Return a name or a value, and the position after it."""
+    size_bytes, start = _integer(block, position, 7)
+    coded = block[start : start + size_bytes]
+    if len(coded) < size_bytes:
+        raise HPACKError("a string is cut short")
+    decode = _repeated_text if may_repeat and size_bytes <= CACHED_BYTES else _text
+    return decode(coded, block[position] >= 0x80), start + size_bytes
+
+
+def _text(coded: bytes, is_huffman: bool) -> bytes:
+    text = decode_huffman(coded) if is_huffman else coded
+    if _BAD_VALUE.search(text):
+        raise Http2Error("a header has a line break or a zero byte")
+    return text
+
+
+_repeated_text = lru_cache(maxsize=256)(_text)  # some clients spell the path out in every request
+
+
+def request_headers(fields: list[Field]) -> dict[bytes, bytes]:
+    """Return the fields of a request by their names; Http2Error if they break a rule.
+
+    Two are not enforced, since we forward nothing: `:authority` may be invalid, as from etcd's
+    older Go clients, and a value may have white space around it.
+    """
+    headers = dict(fields)
+    names = tuple(headers) if len(headers) == len(fields) else tuple(name for name, _ in fields)
+    _check_names(names, headers.get(b":method") == b"CONNECT")
+    if headers.get(b":path") == b"" or headers.get(b"te", b"trailers").lower() != b"trailers":
+        raise Http2Error("the path is empty, or `te` is not `trailers`")
+    return headers
+
+
+def check_trailers(fields: list[Field]) -> None:
+    """Raise Http2Error unless these fields may end a request."""
+    _check_regular(tuple(name for name, _ in fields))
+
+
+@lru_cache(maxsize=16)
+def _check_names(names: tuple[bytes, ...], is_connect: bool) -> None:
+    count = sum(name.startswith(b":") for name in names)
+    pseudo = {*names[:count]}
+    wanted = {b":method", b":authority"} if is_connect else _REQUIRED | (pseudo & {b":authority"})
+    if pseudo != wanted or len(pseudo) < count:
+        raise Http2Error("a pseudo-header is missing, unknown, repeated or late")
+    _check_regular(names[count:])
+
+
+def _check_regular(names: tuple[bytes, ...]) -> None:
+    if not all(_NAME.fullmatch(name) and name not in _OF_HTTP1 for name in names):
+        raise Http2Error("a header has a name that HTTP/2 does not allow there")
