@@ -266,7 +266,7 @@ def test_probing_a_dead_follower_after_a_compaction_leaves_no_work_behind():
     cluster.peer_down(1, 3)
     cluster.write(5)
     cluster.take_snapshot(1)
-    assert [message.dst for message in cluster.handle_ready(1).messages] == [3]
+    assert cluster.handle_ready(1).notices[-1].reason == "compacted"
     cluster.raft(1).check_idle()
 
 
