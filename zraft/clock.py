@@ -3,21 +3,37 @@
 Raft's timers use CLOCK_BOOTTIME. It keeps running during suspend, so leases and election timers
 have expired when a laptop resumes. Log lines carry CLOCK_MONOTONIC, which all processes of a host
 share, so that they can be merged. Wall time is only for display.
+
+A clock fault replaces the timers' clock and the wall clock of one node. What that node shares with
+other processes of its host, such as the end of a fault, is on the `host_` clocks, which stay true.
 """
 
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
+from types import SimpleNamespace
+from typing import Protocol
+
+
+class _Source(Protocol):
+    """The two functions of `time` that a clock fault replaces."""
+
+    def clock_gettime_ns(self, clock_id: int, /) -> int: ...
+    def time_ns(self) -> int: ...
+
+
+_source: _Source = time
 
 
 def now_ms() -> int:
     """Return the time of Raft's timers: CLOCK_BOOTTIME in whole milliseconds."""
-    return time.clock_gettime_ns(time.CLOCK_BOOTTIME) // 1_000_000
+    return _source.clock_gettime_ns(time.CLOCK_BOOTTIME) // 1_000_000
 
 
 def now_ns() -> int:
     """Return CLOCK_BOOTTIME in nanoseconds, to measure how long something took."""
-    return time.clock_gettime_ns(time.CLOCK_BOOTTIME)
+    return _source.clock_gettime_ns(time.CLOCK_BOOTTIME)
 
 
 def monotonic_ns() -> int:
@@ -32,7 +48,7 @@ def monotonic_ms() -> int:
 
 def wall_time_ns() -> int:
     """Return the wall clock in nanoseconds since the epoch: for display, never for decisions."""
-    return time.time_ns()
+    return _source.time_ns()
 
 
 def boot_wall_ns() -> int:
@@ -43,3 +59,30 @@ def boot_wall_ns() -> int:
 def pause(ms: float) -> None:
     """Sleep for `ms` milliseconds, between polls of a condition that has no notification."""
     time.sleep(ms / 1000)
+
+
+def host_now_ns() -> int:
+    """Return what `now_ns` would without clock faults."""
+    return time.clock_gettime_ns(time.CLOCK_BOOTTIME)
+
+
+def host_now_ms() -> int:
+    """Return what `now_ms` would without clock faults."""
+    return host_now_ns() // 1_000_000
+
+
+def host_wall_time_ns() -> int:
+    """Return what `wall_time_ns` would without clock faults."""
+    return time.time_ns()
+
+
+def replace(*, loop_ns: Callable[[], int] | None, wall_ns: Callable[[], int] | None) -> None:
+    """Read the timers' clock and the wall clock from these functions; None is the host's."""
+    global _source  # noqa: PLW0603  # exchanging the source keeps a branch out of every reading
+    if loop_ns is None and wall_ns is None:
+        _source = time
+    else:
+        read_ns = loop_ns or host_now_ns
+        _source = SimpleNamespace(
+            clock_gettime_ns=lambda _clock_id: read_ns(), time_ns=wall_ns or host_wall_time_ns
+        )

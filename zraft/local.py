@@ -32,6 +32,7 @@ from zraft.client.arguments import ProxyOptions
 from zraft.client.sockets import Process
 from zraft.client.sync.client import Client
 from zraft.cluster.control import Cluster, Settings, UpSpec
+from zraft.cluster.faults import Faults
 from zraft.cluster.logs.files import LogFiles
 from zraft.cluster.logs.merge import Merger
 from zraft.cluster.readiness import wait_for_restarted
@@ -42,7 +43,7 @@ from zraft.errors import ConfigError, ControlError, NotRunning
 from zraft.machine.load import directory_of, importing, load_machine
 from zraft.machine.locate import locate_machine
 from zraft.machine.objects.classes import AsyncProxy, Object
-from zraft.protocol.supervisor import Action
+from zraft.protocol.supervisor import Action, ActionResult
 from zraft.topology.paths import ClusterFile, read_cluster_file
 from zraft.transport.control import error_of
 from zraft.transport.deadlines import Deadline, IdleTimeout
@@ -270,9 +271,14 @@ class LocalCluster:
         """
         self.up().wait_for(conditions, timeout_ms=_ms(timeout))
 
-    def kill(self, *targets: str) -> list[str]:
-        """SIGKILL these nodes and return their names. They stay down until `restart`."""
-        return self._act("kill", targets)
+    def kill(self, *targets: str, power_cut: bool = False) -> list[str]:
+        """SIGKILL these nodes and return their names. They stay down until `restart`.
+
+        With `power_cut`, they also lose what they had not synced; see `Faults.power_cut`.
+        """
+        if not power_cut:
+            return self._act("kill", targets)
+        return _names_of(self.faults.power_cut(self._names(targets)))
 
     def restart(self, *targets: str) -> list[str]:
         """Start these nodes; running ones are stopped gracefully first.
@@ -300,8 +306,13 @@ class LocalCluster:
         groups = [self._names([side] if isinstance(side, str) else side) for side in sides]
         return [list(side) for side in self.up().faults.partition(groups).groups]
 
+    @property
+    def faults(self) -> Faults:
+        """All faults of links, disks and clocks: `cluster.faults.disk_slow("leader", 400)`."""
+        return self.up().faults
+
     def heal(self) -> None:
-        """End all faults of the network."""
+        """End all faults of links, disks and clocks."""
         self.up().faults.heal()
 
     def events(self, *names: str) -> list[dict[str, Any]]:
@@ -334,11 +345,15 @@ class LocalCluster:
         return resolve(targets, views(cluster.statuses(), cluster.table()), SystemRandom())
 
     def _act(self, action: Action, targets: Sequence[str]) -> list[str]:
-        names = self._names(targets)
-        for result in self.up().act(action, names):
-            if result.failure is not None:
-                raise error_of(result.failure)
-        return names
+        return _names_of(self.up().act(action, self._names(targets)))
+
+
+def _names_of(results: Sequence[ActionResult]) -> list[str]:
+    """Return the nodes of an action; raise its first failure."""
+    for result in results:
+        if result.failure is not None:
+            raise error_of(result.failure)
+    return [result.name for result in results]
 
 
 if TYPE_CHECKING:

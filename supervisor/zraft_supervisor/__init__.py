@@ -19,7 +19,9 @@ It also injects faults and serves the control requests of `zraft.protocol.superv
     members           crash-safe addition, replacement and removal of a member on disk
     member_requests   the requests that make those changes
     inviting          answering a new host's join request, after checking that it is reachable
-    faults            the registry of network faults, pushed to the nodes
+    faults            the registry of faults, pushed to the nodes
+    failed_disks      keeps a node down for as long as a fault makes its disk fail
+    rot               flipping a bit in the files of a stopped node
     files             remote reads of logs and snapshots
     helpers           auxiliary processes: the web server and the resolver
     naming            the resolver process for hostnames

@@ -13,6 +13,7 @@ import os
 import signal
 import subprocess
 import sys
+from collections.abc import Mapping
 from pathlib import Path
 from typing import NamedTuple
 
@@ -142,8 +143,10 @@ class Child:
                 return None
             last = _from_status(self.pid, status)
             written = last_exit_of(self._directory, self.pid)
-            if status > 0 and written.reason:
-                last = msgspec.structs.replace(last, reason=written.reason)
+            if written.reason and (status > 0 or written.power_loss is not None):
+                last = msgspec.structs.replace(
+                    last, reason=written.reason, power_loss=written.power_loss
+                )
         else:
             stat = procfs.read_stat(self.pid)
             if stat is not None and not stat.ended:
@@ -177,13 +180,19 @@ class Child:
 
 
 def spawn(
-    directory: Path, program: NodeProgram, *, parent: int | None, inherit: tuple[int, ...] = ()
+    directory: Path,
+    program: NodeProgram,
+    *,
+    parent: int | None,
+    inherit: tuple[int, ...] = (),
+    variables: Mapping[str, str] | None = None,
 ) -> Child:
     """Start a node, or its gateway, on its directory.
 
     Args:
         parent: the pid with whose end the node shall end too (`--foreground`), None for never.
         inherit: descriptors that the process gets.
+        variables: what it gets in addition to this process's environment.
 
     Raises:
         OSError: the operating system refused.
@@ -205,7 +214,7 @@ def spawn(
                 pass_fds=(ready_write, *inherit),
                 close_fds=True,
                 cwd="/",
-                env=child_environment(os.environ),
+                env={**child_environment(os.environ), **(variables or {})},
                 start_new_session=True,
             )
         finally:

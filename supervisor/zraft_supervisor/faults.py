@@ -1,4 +1,4 @@
-"""The registry of a cluster's network faults, which the supervisor pushes to the nodes.
+"""The registry of a cluster's faults, which the supervisor pushes to the nodes.
 
     fault requests ──▶ FaultRegistry ──▶ faults.json ──▶ every node: the full list, every 500 ms
 
@@ -13,7 +13,8 @@ A fault ends when it is healed, when its duration elapses, or when its owner exi
 Every node gets the full list on each change, and every 500 ms while there are faults. At most one
 list is in flight per node, so a paused node receives the one sent before the pause, then the
 newest. The list carries times on the host's clock, not durations, so a fault that expired while the
-list was queued does not come back.
+list was queued does not come back. A new process gets its disk faults in its environment, because
+it uses its disk before it has a socket.
 """
 
 from __future__ import annotations
@@ -32,7 +33,15 @@ from zraft import clock
 from zraft.cluster.supervisors.record import supervisor_dir
 from zraft.errors import ControlError, NotFound, StorageError
 from zraft.faults.kinds import check
-from zraft.protocol.node import ControlFailure, FaultRule, FaultsSet, NodeReply, SetFaults
+from zraft.faults.node_faults import AT_START, check_node_fault, describe
+from zraft.protocol.node import (
+    NODE_FAULTS,
+    ControlFailure,
+    FaultRule,
+    FaultsSet,
+    NodeReply,
+    SetFaults,
+)
 from zraft.protocol.supervisor import FaultsReply, HealFaults, HeldFault, PutFault
 from zraft.storage.files import OS_FILES, replace_file
 from zraft.system import procfs
@@ -47,7 +56,7 @@ FIRST_LEASE_MS = 5_000  # allows the renewing process to start
 ANSWER_MS = 2_000  # how long a fault request waits for unresponsive nodes
 MAX_FAULTS = 100
 MAX_FOR_MS = 24 * 3600 * 1000
-FORMAT = 1
+FORMAT = 2  # 1 had no `node_faults`; its readers ignore them
 
 
 class FaultFile(msgspec.Struct, frozen=True):
@@ -57,10 +66,13 @@ class FaultFile(msgspec.Struct, frozen=True):
     boot_id: str
     last_id: int
     faults: list[FaultRule]
+    node_faults: list[FaultRule] = []
 
 
 def rule_text(rule: FaultRule) -> str:
     """Return a fault for the log: `partition n1,n2 | n3 by cli`."""
+    if rule.kind in NODE_FAULTS:
+        return f"{describe(rule)} by {rule.by}"
     if rule.groups:
         where = " | ".join(",".join(group) for group in rule.groups)
     else:
@@ -109,7 +121,7 @@ class _Connection:
 
 
 class FaultRegistry:
-    """The active network faults of a supervisor. Call `run` every turn."""
+    """The active faults of a supervisor. Call `run` every turn."""
 
     def __init__(
         self,
@@ -139,7 +151,8 @@ class FaultRegistry:
             return
         self._last_id = found.last_id
         if found.boot_id == procfs.boot_id():
-            self._active = {rule.id: _ActiveFault(rule) for rule in found.faults}
+            rules = (*found.faults, *found.node_faults)
+            self._active = {rule.id: _ActiveFault(rule) for rule in rules}
 
     # --------------------------------------------------------------------------------- requests
 
@@ -160,7 +173,7 @@ class FaultRegistry:
             )
         if request.id in self._active:
             raise ControlError(f'there is a fault "{request.id}" already', try_="zraft fault list")
-        check(request)
+        (check_node_fault if request.kind in NODE_FAULTS else check)(request)
         if request.owner_pid:
             self._watch(request.owner_pid)
         now_ms = clock.now_ms()
@@ -184,10 +197,9 @@ class FaultRegistry:
         for held in replaced:
             self._emit("fault.cleared", **event_fields(held.rule))
         self._emit("fault.injected", **event_fields(rule))
-        return FaultsReply(
-            faults=[self._active[rule.id].value()],
-            replaced=[held.value() for held in replaced],
-            now_ms=now_ms,
+        reply = _reply([self._active[rule.id]])
+        return msgspec.structs.replace(
+            reply, replaced=[held.value() for held in replaced], now_ms=now_ms
         )
 
     def heal(self, request: HealFaults) -> FaultsReply:
@@ -253,6 +265,29 @@ class FaultRegistry:
     def failure(self) -> ControlFailure | None:
         """Return why a node refused the last list, None when none did."""
         return next((conn.failure for conn in self._connections.values() if conn.failure), None)
+
+    # ------------------------------------------------------------------------------- disk faults
+
+    def variables_of(self, name: str) -> dict[str, str]:
+        """Return the environment variable that gives a new process of a node its disk faults."""
+        rules = [
+            held.rule
+            for held in self._active.values()
+            if name in held.rule.nodes and held.rule.kind != "clock"
+        ]
+        return {AT_START: msgspec.json.encode(self._leased(rules, clock.now_ms())).decode()}
+
+    def failing_disk(self, name: str) -> list[str]:
+        """Return the ids of the faults that make operations of a node's disk fail."""
+        return [
+            held.rule.id
+            for held in self._active.values()
+            if name in held.rule.nodes and held.rule.kind in {"disk-full", "disk-error"}
+        ]
+
+    def count_fatal_hit(self, fault_id: str) -> None:
+        """Count the hit that stopped a node, which could not report it any more."""
+        self._active[fault_id].earlier_hits += 1
 
     # -------------------------------------------------------------------------------- event loop
 
@@ -334,16 +369,20 @@ class FaultRegistry:
         due = self._active and now_ms >= conn.sent_ms + RENEW_MS
         if conn.waiting or (conn.sent_version == self.version and not due):
             return
-        rules = [
-            msgspec.structs.replace(held.rule, lease_until_ms=now_ms + LEASE_MS)
-            if held.owner_pid or held.lease
-            else held.rule
-            for held in self._active.values()
-        ]
-        conn.socket.send(msgspec.json.encode(SetFaults(rules)), zmq.NOBLOCK)
+        rules = self._leased([held.rule for held in self._active.values()], now_ms)
+        conn.socket.send(msgspec.json.encode(SetFaults(*_by_place(rules))), zmq.NOBLOCK)
         conn.waiting, conn.sent_version, conn.sent_ms = True, self.version, now_ms
 
     # --------------------------------------------------------------------------------- internal
+
+    def _leased(self, rules: list[FaultRule], now_ms: int) -> list[FaultRule]:
+        """Return active faults as the nodes get them: with a lease, if they have an owner."""
+        return [
+            msgspec.structs.replace(rule, lease_until_ms=now_ms + LEASE_MS)
+            if self._active[rule.id].owner_pid or self._active[rule.id].lease
+            else rule
+            for rule in rules
+        ]
 
     def _end(self, ended: list[_ActiveFault]) -> None:
         if not ended:
@@ -356,7 +395,7 @@ class FaultRegistry:
         """Persist the faults that have no owner, then make `held` the active set."""
         last_id = self._last_id if last_id is None else last_id
         lasting = [one.rule for one in held.values() if not (one.owner_pid or one.lease)]
-        content = FaultFile(FORMAT, procfs.boot_id(), last_id, lasting)
+        content = FaultFile(FORMAT, procfs.boot_id(), last_id, *_by_place(lasting))
         try:
             replace_file(OS_FILES, self._path, msgspec.json.encode(content) + b"\n")
         except OSError as error:
@@ -399,12 +438,23 @@ class FaultRegistry:
             self._unwatch(pid)
 
 
+def _by_place(rules: list[FaultRule]) -> tuple[list[FaultRule], list[FaultRule]]:
+    """Return the faults of links, and those of nodes."""
+    of_links = [rule for rule in rules if rule.kind not in NODE_FAULTS]
+    return of_links, [rule for rule in rules if rule.kind in NODE_FAULTS]
+
+
 def _reply(held: Iterable[_ActiveFault]) -> FaultsReply:
-    return FaultsReply(faults=[one.value() for one in held], now_ms=clock.now_ms())
+    values = [one.value() for one in held]
+    return FaultsReply(
+        faults=[one for one in values if one.rule.kind not in NODE_FAULTS],
+        node_faults=[one for one in values if one.rule.kind in NODE_FAULTS],
+        now_ms=clock.now_ms(),
+    )
 
 
 class PendingFault:
-    """A fault request, answered when every running node has acknowledged or on timeout."""
+    """A fault request, answered when the nodes concerned have acknowledged it, or on timeout."""
 
     def __init__(
         self, registry: FaultRegistry, nodes: Callable[[], list[SupervisedNode]], reply: FaultsReply
@@ -418,7 +468,11 @@ class PendingFault:
 
     def poll(self) -> FaultsReply | ControlFailure | None:
         """Return the reply, or None while acknowledgements are outstanding."""
-        missed = self._registry.missed(self._nodes(), self._version)
+        nodes = self._nodes()
+        if self._reply.node_faults and not self._reply.faults:
+            named = {name for held in self._reply.node_faults for name in held.rule.nodes}
+            nodes = [node for node in nodes if node.name in named]
+        missed = self._registry.missed(nodes, self._version)
         if missed and clock.now_ms() < self.deadline_ms:
             return None
         return self._registry.failure() or msgspec.structs.replace(self._reply, missed=missed)

@@ -102,6 +102,8 @@ class Fleet:
         self.gateways = Gateways(directory, self.nodes, poller, telemetry.emit)
         self.rebuilt = ""  # why `state.json` was rebuilt
         self.restarts = True  # whether the configuration restarts crashed nodes
+        self.variables_of: Callable[[str], dict[str, str]] = lambda _name: {}
+        """Returns additional environment variables for a new process of a node."""
         self._directory = directory
         self._store = store
         self._context = context
@@ -358,6 +360,9 @@ class Fleet:
                 return  # another process took the lock first; it counts, ours or not
         self.do(node, node.process.on_exit(last, clock.now_ms()))
         last = node.process.last_exit or last
+        if last.power_loss is not None:
+            loss = msgspec.structs.asdict(last.power_loss)
+            self._telemetry.emit("fault.power_cut", name=node.name, **loss)
         self._telemetry.emit(
             "process.exited",
             name=node.name,
@@ -397,7 +402,10 @@ class Fleet:
                 self._report(node, "failed", 0, self.why_failed(node))
             return
         try:
-            child = children.spawn(node.directory, self._program, parent=self._parent)
+            variables = self.variables_of(node.name)
+            child = children.spawn(
+                node.directory, self._program, parent=self._parent, variables=variables
+            )
         except OSError as error:
             reason = f"cannot start a process: {error.strerror or error}"
             self.do(node, node.process.on_spawn_failed(reason, clock.now_ms()))

@@ -26,6 +26,7 @@ from typing import NamedTuple, Protocol
 import msgspec
 
 from zraft.errors import EXIT_DATA, HOPELESS_EXITS
+from zraft.protocol.node import POWER_CUT
 from zraft.protocol.supervisor import ALIVE, Desired, LastExit, NodeRecord, ProcessState
 
 SETTLED: frozenset[ProcessState] = frozenset({"down", "fatal", "foreign"})
@@ -208,6 +209,11 @@ class Process:
         self.fatal, self.attempts, self.restarts, self.crashes_ms = "", 0, 0, []
         return self._begin_stop(now_ms)
 
+    def suspend_restarts(self, reason: str) -> list[Effect]:
+        """Do not restart a process that has crashed, until `start`."""
+        assert self.state in {"backoff", "fatal"}, f"a process that is {self.state} did not crash"
+        return self._give_up(reason, None if self.last_exit is None else self.last_exit.code)
+
     def pause(self, *, until_ms: int | None = None) -> list[Effect]:
         """Pause the process (until `until_ms`). It must be running or paused."""
         assert self.state in {"running", "paused"}, f"pause of a process that is {self.state}"
@@ -272,6 +278,8 @@ class Process:
             reason = f"not ready within {self.policy.start_timeout_ms} ms"
         elif wanted and last.code == 0:
             reason = "stopped"
+        elif wanted and last.signal == signal.SIGPWR.name:
+            reason = POWER_CUT  # its writes were not tracked, so it could not say so itself
         elif wanted and last.code is None and self._stop_stage == 2:
             reason = "killed"  # the signal of an adopted process is unknown: it is not our child
         elif not reason:

@@ -14,7 +14,7 @@ from typing import Protocol
 from zraft import clock
 from zraft.cluster.gateways import gateway_failure
 from zraft.errors import EXIT_DATA, EXIT_LOCKED, ControlError
-from zraft.protocol.node import ControlFailure
+from zraft.protocol.node import ControlFailure, PowerLoss
 from zraft.protocol.supervisor import (
     ALIVE,
     Act,
@@ -191,6 +191,7 @@ class PendingAct:
             changed=True,
             child=child,
             exit_code=last.code if last is not None else None,
+            power_loss=last.power_loss if last is not None else None,
         )
 
     def _signalled(self, target: _Target) -> ActionResult | None:
@@ -268,6 +269,7 @@ class PendingAct:
         exit_code: int | None = None,
         message: str = "",
         failure: ControlFailure | None = None,
+        power_loss: PowerLoss | None = None,
     ) -> ActionResult:
         number = child.signal_number if child is not None else None
         return ActionResult(
@@ -282,6 +284,7 @@ class PendingAct:
             exit_code=exit_code,
             message=message,
             failure=failure,
+            power_loss=power_loss,
         )
 
 
@@ -302,6 +305,10 @@ def check_act(act: Act, names: list[str]) -> int:
             raise ControlError(f"{act.action} cannot be undone after a time")
         if not 1 <= act.for_ms <= MAX_FOR_MS:
             raise ControlError(f"{act.for_ms} ms is impossible", why="the rule is: 1 ms to 1 day")
+    if act.power_cut:
+        if act.action != "kill" or act.signal is not None:
+            raise ControlError("a power cut is a kill, and takes no signal")
+        return signal.SIGPWR
     if act.signal is None:
         return signal.SIGKILL
     if act.action != "kill":

@@ -59,6 +59,8 @@ from zraft.protocol.supervisor import (
     ReplaceMember,
     Retire,
     RetireReply,
+    RotFile,
+    RotReply,
     Serve,
     SupervisorReply,
     SupervisorRequest,
@@ -77,6 +79,7 @@ from zraft_supervisor.children import DEFAULT_PROGRAM, NodeProgram
 from zraft_supervisor.control import ControlSocket, Requester, stopped_meanwhile, stopping
 from zraft_supervisor.disk_retry import DiskRetry
 from zraft_supervisor.etcd_settings import with_etcd
+from zraft_supervisor.failed_disks import follow_disk_faults, waits_for_disk
 from zraft_supervisor.faults import FaultRegistry, PendingFault
 from zraft_supervisor.files import read_files
 from zraft_supervisor.fleet import Fleet
@@ -94,6 +97,7 @@ from zraft_supervisor.listener import CopiedHostError, TcpListener
 from zraft_supervisor.member_requests import MemberRequests
 from zraft_supervisor.members import archive_former
 from zraft_supervisor.requests import Pending, PendingAct, PendingDown, PendingUp
+from zraft_supervisor.rot import rot_file, still_running
 from zraft_supervisor.state import StateStore
 
 IDLE_EXIT_MS = 10_000
@@ -196,6 +200,7 @@ class Supervisor:
         self._faults = FaultRegistry(
             dirs.directory, self._context, self._poller, self._telemetry.emit
         )
+        self._fleet.variables_of = self._faults.variables_of
         self._helpers = Helpers(dirs.directory, self._poller, self._telemetry.emit)
         self._members = MemberRequests(
             dirs, self._fleet, self._telemetry.emit, on_change=self._set_cluster, on_step=on_step
@@ -354,15 +359,18 @@ class Supervisor:
             self._fleet.on_timers()
 
         def act() -> None:
-            self._fleet.commit(recorded=self._down is None or not self._purges)
+            recorded = self._down is None or not self._purges
+            self._fleet.commit(recorded=recorded)
             self._faults.run(ready, self._fleet)
+            if follow_disk_faults(self._fleet, self._faults):
+                self._fleet.commit(recorded=recorded)
 
         urgent = bool(self._waiting or self._exit_reason) or self._down is not None
         return self._disk_retry.attempt(act, urgent=urgent)
 
     def _run_helpers(self) -> None:
         """Run helpers while there are nodes to supervise; start none while nodes are starting."""
-        is_idle = self._fleet.idle() and not self._stay
+        is_idle = not self._has_work()
         if self._cluster is None or self._down is not None or is_idle:
             self._helpers.run([])
         elif not self._is_starting():
@@ -464,6 +472,8 @@ class Supervisor:
                     return outcome
                 self._waiting.append(WaitingRequest(requester, outcome))
             case Act():
+                if request.power_cut:
+                    self._check_faults_allowed()
                 if request.action in {"start", "restart"}:
                     self._listen()
                 # an addition interrupted by a crash may lack its directory
@@ -477,6 +487,8 @@ class Supervisor:
                 self._fleet.end_hold()
             case PutFault() | HealFaults():
                 self._begin_fault(requester, request)
+            case RotFile():
+                return self._rot(request)
             case GetFaults():
                 return self._faults.all_faults()
             case RenewFaults(lease):
@@ -574,17 +586,33 @@ class Supervisor:
         if isinstance(request, HealFaults):
             reply = self._faults.heal(request)
         else:
-            if recorded_config(self._require_cluster()).testing.faults == "refused":
-                raise ControlError(
-                    f'the nodes of "{self.dirs.name}" refuse faults',
-                    why='they were started with testing.faults = "refused" (--no-faults)',
-                    try_="zraft cluster down, then zraft cluster up --faults",
-                )
+            self._check_faults_allowed()
             reply = self._faults.put(request)
         self._waiting.append(
             WaitingRequest(requester, PendingFault(self._faults, lambda: [*self._fleet], reply))
         )
         self._fleet.end_hold()
+
+    def _rot(self, request: RotFile) -> RotReply:
+        self._check_faults_allowed()
+        node = self._fleet.nodes.get(request.name)
+        if node is None:
+            raise ControlError(f'no node "{request.name}" on this host', try_="zraft node list")
+        if node.process.state not in {"down", "fatal"}:
+            raise still_running(node.name)
+        rot = rot_file(node.directory, request)
+        self._telemetry.emit(
+            "fault.rot", name=rot.name, path=rot.path, offset=rot.offset, bit=rot.bit
+        )
+        return rot
+
+    def _check_faults_allowed(self) -> None:
+        if recorded_config(self._require_cluster()).testing.faults == "refused":
+            raise ControlError(
+                f'the nodes of "{self.dirs.name}" refuse faults',
+                why='they were started with testing.faults = "refused" (--no-faults)',
+                try_="zraft cluster down, then zraft cluster up --faults",
+            )
 
     def _set_cluster(self, cluster: ClusterFile) -> None:
         self._cluster = cluster
@@ -644,7 +672,10 @@ class Supervisor:
     # ------------------------------------------------------------------------------ shutdown
 
     def _is_idle(self) -> bool:
-        return not self._stay and not self._waiting and self._down is None and self._fleet.idle()
+        return not self._has_work() and not self._waiting and self._down is None
+
+    def _has_work(self) -> bool:
+        return self._stay or not self._fleet.idle() or any(map(waits_for_disk, self._fleet))
 
     def _maybe_end(self) -> None:
         if self._down is not None:

@@ -14,6 +14,7 @@ from zraft import clock
 from zraft.faults.links import LinkFaultSet
 from zraft.node.admin.control import AdminHandlers, Control
 from zraft.node.admin.faults import LinkFaults
+from zraft.node.admin.node_faults import NodeFaults
 from zraft.node.clients import ClientSockets
 from zraft.node.server.ports import RequestBatch
 from zraft.node.server.server import Server
@@ -79,6 +80,7 @@ class Door:
             whoami=ME,
             server=cast("Server", None),
             faults=cast("LinkFaults", None),
+            node_faults=cast("NodeFaults", None),
             member_id=lambda _name: 0,
             garbage=self.garbage,
             watch=lambda _mode, _for_ms: None,

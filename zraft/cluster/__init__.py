@@ -15,7 +15,7 @@ catchup        waiting until started nodes have caught up with the leader
 leadership     leadership transfer, step-down and campaign
 failover       measuring a failover: the write probe and the timings
 restarts       rolling and full restarts
-faults         injecting and healing network faults
+faults         injecting and healing faults of links, disks and clocks
 renewal        the process that renews a program's faults on other hosts
 backups        saving and verifying backups
 disks          access to a node's directory, on this host or another

@@ -238,7 +238,7 @@ def _faults(statuses: Statuses, wanted: str) -> str:
     found = {
         fault.id if fault.rule is not None else f"{name}-{fault.id}"
         for name, status in answering.items()
-        for fault in status.faults
+        for fault in status.all_faults
     }
     if len(found) == int(wanted):
         return ""

@@ -133,7 +133,7 @@ class Cluster(ClusterView):
 
     @property
     def faults(self) -> Faults:
-        """The network faults between the nodes; see `zraft.cluster.faults`."""
+        """The faults of links, disks and clocks; see `zraft.cluster.faults`."""
         return Faults(self, self._ask_owners, self._environ)
 
     # ------------------------------------------------------------------------------ operations
@@ -147,6 +147,7 @@ class Cluster(ClusterView):
         signal: str | None = None,
         timeout_ms: int = DEFAULT_TIMEOUT_MS,
         progress: Callable[[Progress], None] | None = None,
+        power_cut: bool = False,
     ) -> list[ActionResult]:
         """Act on the processes of several nodes concurrently; return a result per name, in order.
 
@@ -156,7 +157,8 @@ class Cluster(ClusterView):
         stop and pause are undone after that time. If the action fails for a node, its result has a
         `failure`; the other nodes are not affected. A failure with exit code 7 means that the
         supervisor of another host received the request and did not answer in time. `progress`
-        receives the steps of this host's nodes.
+        receives the steps of this host's nodes. A kill with `power_cut` loses unsynced writes if
+        they are tracked; `faults.power_cut` sees to that.
 
         Raises:
             ControlError: an unknown node or signal, an option that the action does not take, or a
@@ -177,6 +179,7 @@ class Cluster(ClusterView):
             signal=signal,
             timeout_ms=int(timeout_ms),
             extends=isinstance(timeout_ms, IdleTimeout),
+            power_cut=power_cut,
         )
         requests = {host: msgspec.structs.replace(request, names=n) for host, n in owners.items()}
         results: dict[str, ActionResult] = {}

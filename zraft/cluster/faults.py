@@ -1,14 +1,17 @@
-"""Injecting and healing network faults from a program: `Cluster.faults`.
+"""Injecting and healing faults from a program: `Cluster.faults`.
 
     fault = cluster.faults.partition([["n1", "n2"]], for_ms=2_000, owner="check")
     cluster.faults.drop([("n1", "n3")], 0.3)
+    cluster.faults.disk_slow("leader", 400)
+    cluster.faults.clock("n2", rate=1.5)
+    cluster.faults.power_cut("all")
     cluster.faults.list()
     cluster.faults.heal(fault.id)          # or kind="partition", or nothing: all of them
 
 When the call returns, the fault is in effect in every running node. It belongs to your process and
 ends with it; `owner` is a label for display. A fault with owner "cli" belongs to no process: it
 lasts until it is healed or expires. Node names are those of the cluster file; links are pairs
-(from, to).
+(from, to). Faults of disks and clocks also take the targets of the command line, such as `leader`.
 
 On several hosts, each supervisor applies the same fault to its own nodes. An unreachable host does
 not get it; `silent` lists that host's nodes.
@@ -16,34 +19,57 @@ not get it; `silent` lists that host's nodes.
 
 from __future__ import annotations
 
+import contextlib
 import os
 import random
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import TypedDict, Unpack
+from typing import TYPE_CHECKING, Any, Literal, TypedDict, TypeVar, Unpack
 
 import msgspec
 
 from zraft import clock
 from zraft.cluster.renewal import keep_renewing, lease_of_this_process
-from zraft.cluster.supervisors.remote import SILENT, UNKNOWN, Host, other_hosts
-from zraft.cluster.view import ClusterView
-from zraft.errors import ControlError, NotFound
-from zraft.protocol.node import ControlFailure, FaultKind, FaultSpec, FaultStatus, NodeStatus
+from zraft.cluster.supervisors.remote import SILENT, UNKNOWN, Host, host_of, other_hosts
+from zraft.cluster.targets import needs_roles, resolve, views
+from zraft.errors import ControlError, NotFound, ZraftError
+from zraft.faults.node_faults import check_node_fault
+from zraft.protocol.node import (
+    NODE_FAULTS,
+    ControlFailure,
+    DiskOperation,
+    FaultKind,
+    FaultSpec,
+    FaultStatus,
+    GetStatus,
+    NodeStatus,
+)
 from zraft.protocol.supervisor import (
+    ActionResult,
     FaultsReply,
     GetFaults,
     HealFaults,
     HeldFault,
     PutFault,
+    RotFile,
+    RotReply,
     SupervisorReply,
     SupervisorRequest,
 )
-from zraft.transport.control import error_of
+from zraft.transport.control import error_of, failure_of
+
+if TYPE_CHECKING:
+    from zraft.cluster.control import Cluster
 
 CLI = "cli"
 REQUEST_TIMEOUT_MS = 20_000
+ASK_MS = 300  # for a node's status; one with a slow disk may not answer
+TRACK_MS = 200  # how long a power cut tracks writes before it strikes
+CUT_GRACE_MS = 30_000  # the tracking ends by itself if the cut never comes
+UNDECODED = "not a request"  # what a supervisor answers to a request that it does not know
+TOO_OLD = "supervisor"
 
 Link = tuple[str, str]
+Targets = str | Sequence[str]
 AskOwners = Callable[
     [Mapping[Host | None, SupervisorRequest], int], Mapping[Host | None, SupervisorReply]
 ]
@@ -66,6 +92,7 @@ class FaultView(FaultSpec, frozen=True, kw_only=True):
 
 
 Views = list[FaultView]
+Request = TypeVar("Request", PutFault, RotFile)
 
 
 class Options(TypedDict, total=False):
@@ -77,12 +104,18 @@ class Options(TypedDict, total=False):
     owner: str
 
 
-class Faults:
-    """The network faults of one cluster. Changes start a local supervisor if none is running."""
+class NodeOptions(TypedDict, total=False):
+    """The arguments of every fault of disks or clocks; they mean what they do in `Faults.put`."""
 
-    def __init__(
-        self, cluster: ClusterView, ask_owners: AskOwners, environ: Mapping[str, str]
-    ) -> None:
+    seed: int
+    for_ms: int | None
+    owner: str
+
+
+class Faults:
+    """The faults of one cluster. Changes start a local supervisor if none is running."""
+
+    def __init__(self, cluster: Cluster, ask_owners: AskOwners, environ: Mapping[str, str]) -> None:
         """Use `Cluster.faults`."""
         self._environ = environ
         self._cluster = cluster
@@ -217,7 +250,7 @@ class Faults:
         """Put a fault on these links: `drop`, `delay`, `duplicate`, `reorder`, `corrupt`, …
 
         Args:
-            kind: see `zraft.faults.kinds`.
+            kind: see `zraft.faults.kinds`; faults of disks and clocks have their own methods.
             links: pairs (from, to).
             rate: the fraction of messages that it affects, above 0, up to 1.
             delay_ms: how long `delay` holds a message, ± `jitter_ms`; `normal`: the jitter is a
@@ -258,6 +291,139 @@ class Faults:
         (view,) = self._send(request)
         return view
 
+    # --------------------------------------------------------------------------- disks and clocks
+
+    def disk_slow(
+        self,
+        nodes: Targets,
+        delay_ms: int,
+        *,
+        jitter_ms: int = 0,
+        on: DiskOperation | Sequence[DiskOperation] = "sync",
+        rate: float = 1.0,
+        **options: Unpack[NodeOptions],
+    ) -> FaultView:
+        """Make the fraction `rate` of these disk operations take `delay_ms` ± `jitter_ms` more."""
+        fields = {"delay_ms": delay_ms, "jitter_ms": jitter_ms, "on": _listed(on), "rate": rate}
+        return self._put_on_nodes("disk-slow", nodes, fields, **options)
+
+    def disk_full(self, nodes: Targets, **options: Unpack[NodeOptions]) -> FaultView:
+        """Fail every write with ENOSPC. A node that stops for it starts when the fault ends."""
+        return self._put_on_nodes("disk-full", nodes, {"on": ["write"]}, **options)
+
+    def disk_error(
+        self,
+        nodes: Targets,
+        *,
+        on: DiskOperation | Sequence[DiskOperation] = "sync",
+        rate: float = 1.0,
+        **options: Unpack[NodeOptions],
+    ) -> FaultView:
+        """Fail the fraction `rate` of these disk operations with EIO; otherwise as `disk_full`."""
+        return self._put_on_nodes("disk-error", nodes, {"on": _listed(on), "rate": rate}, **options)
+
+    def clock(
+        self,
+        nodes: Targets,
+        *,
+        rate: float = 1.0,
+        jump_ms: int = 0,
+        only: Literal["loop", "wall"] | None = None,
+        **options: Unpack[NodeOptions],
+    ) -> FaultView:
+        """Make the loop's clock and the wall clock, or `only` one, jump and run at `rate`.
+
+        The loop's clock never goes back: not by a negative jump, and not when the fault ends.
+        """
+        fields = {"clock_rate": rate, "jump_ms": jump_ms, "only": only}
+        return self._put_on_nodes("clock", nodes, fields, **options)
+
+    def track_writes(self, nodes: Targets, **options: Unpack[NodeOptions]) -> FaultView:
+        """Track from now on what is not synced, so that a later power cut can lose it.
+
+        Meanwhile each sync takes 2 ms longer, and a crash point cuts the power too.
+        """
+        return self._put_on_nodes("track-writes", nodes, {}, **options)
+
+    def power_cut(
+        self,
+        nodes: Targets,
+        *,
+        track_ms: int = TRACK_MS,
+        seed: int = 0,
+        for_ms: int | None = None,
+        owner: str = "script",
+    ) -> Sequence[ActionResult]:
+        """Track writes for `track_ms`, then kill the nodes at once and lose unsynced data.
+
+        The results are those of `Cluster.act`, each with its `power_loss`. The nodes stay down
+        until you start them, or for `for_ms`.
+        """
+        names = self._resolve(nodes, seed)
+        tracking = self.track_writes(names, seed=seed, for_ms=track_ms + CUT_GRACE_MS, owner=owner)
+        try:
+            clock.pause(track_ms)
+            return self._cluster.act("kill", names, for_ms=for_ms, power_cut=True)
+        finally:
+            with contextlib.suppress(NotFound):  # another command has healed it
+                self.heal(tracking.id)
+
+    def disk_rot(
+        self, node: str, file: Literal["wal", "snapshot"] = "wal", *, seed: int = 0
+    ) -> RotReply:
+        """Flip one bit in the log or the newest snapshot of a node that is down, for good.
+
+        Raises:
+            Conflict: the node is running (exit 5).
+            NotFound: it has no such file (exit 4).
+        """
+        self._check_names([node])
+        host = host_of(self._cluster.file, node)
+        request = _valid(RotFile(name=node, file=file, seed=seed))
+        reply = self._ask({host: request})[host]
+        if isinstance(reply, ControlFailure):
+            raise error_of(reply)
+        assert isinstance(reply, RotReply), f"not an answer about rot: {reply}"
+        return reply
+
+    def _put_on_nodes(
+        self,
+        kind: FaultKind,
+        nodes: Targets,
+        fields: Mapping[str, Any],
+        *,
+        seed: int = 0,
+        for_ms: int | None = None,
+        owner: str = "script",
+    ) -> FaultView:
+        request = PutFault(
+            kind=kind,
+            links=[],
+            nodes=[*self._resolve(nodes, seed)],
+            seed=seed,
+            by=owner,
+            owner_pid=0 if owner == CLI else os.getpid(),
+            for_ms=for_ms,
+            **fields,
+        )
+        check_node_fault(_valid(request))
+        answers = self._cluster.ask_all(request.nodes, GetStatus(), timeout_ms=ASK_MS)
+        for name, status in answers.items():
+            if isinstance(status, NodeStatus) and status.node_faults is None:
+                raise error_of(_too_old(f"{name} runs zraft {status.version}, which"))
+        (view,) = self._send(request)
+        return view
+
+    def _resolve(self, nodes: Targets, seed: int) -> Sequence[str]:
+        words, cluster = _listed(nodes), self._cluster
+        if not needs_roles(words, [*self._names, "all"]):
+            known = views(dict.fromkeys(self._names), {})
+        elif "leader" in words:  # there may be none for a moment
+            known = views(cluster.wait_for(["leader"]).statuses, cluster.table())
+        else:
+            known = views(*cluster.overview())
+        return resolve(words, known, random.Random(seed or None))
+
     # --------------------------------------------------------------------------- heal and list
 
     def heal(self, *ids: str, kind: FaultKind | None = None) -> Views:
@@ -282,7 +448,7 @@ class Faults:
         return [(one, other) for one in self._names for other in self._names if one != other]
 
     def _send(self, request: PutFault | HealFaults) -> Views:
-        """Send the request to the supervisors of all hosts; return the affected faults.
+        """Send the request to the supervisors that it concerns; return the affected faults.
 
         Raises:
             ZraftError: a host refused it, or none was reachable; it is in effect nowhere.
@@ -294,12 +460,16 @@ class Faults:
         requests: dict[Host | None, SupervisorRequest] = dict.fromkeys(hosts, remote)
         if self._cluster.file.members:
             requests[None] = request
-        replies = self._ask_owners(requests, REQUEST_TIMEOUT_MS)
+        if isinstance(request, PutFault) and request.nodes:
+            concerned = {host_of(self._cluster.file, name) for name in request.nodes}
+            requests = {host: one for host, one in requests.items() if host in concerned}
+        is_new = request.kind in NODE_FAULTS
+        replies = self._ask(requests) if is_new else self._ask_owners(requests, REQUEST_TIMEOUT_MS)
         done = [reply for reply in replies.values() if isinstance(reply, FaultsReply)]
         failures = {h: reply for h, reply in replies.items() if isinstance(reply, ControlFailure)}
         refused = [one for one in failures.values() if one.code not in {SILENT, UNKNOWN}]
-        if isinstance(request, HealFaults) and done:
-            refused = [one for one in refused if one.code != NotFound.code]  # nothing to end there
+        if isinstance(request, HealFaults) and done:  # the others have nothing to end
+            refused = [one for one in refused if one.code not in {NotFound.code, TOO_OLD}]
         if refused or not done:
             if done and isinstance(request, PutFault):
                 self._ask_owners(
@@ -309,8 +479,23 @@ class Faults:
         if isinstance(remote, PutFault) and remote.lease:
             keep_renewing(self._cluster.link, self._environ)
         silent = [name for host in failures if host is not None for name in host.nodes]
-        views = _views(done)
-        return [msgspec.structs.replace(one, silent=silent) for one in views]
+        return [msgspec.structs.replace(one, silent=silent) for one in _views(done)]
+
+    def _ask(
+        self, requests: Mapping[Host | None, SupervisorRequest]
+    ) -> dict[Host | None, SupervisorReply]:
+        """Send valid requests that are new in 0.5.0; explain it if a host cannot decode one."""
+        try:
+            replies = dict(self._ask_owners(requests, REQUEST_TIMEOUT_MS))
+        except ZraftError as error:  # this host alone was asked
+            if error.what != UNDECODED:
+                raise
+            replies = {None: failure_of(error)}
+        for host, reply in replies.items():
+            if isinstance(reply, ControlFailure) and reply.message == UNDECODED:
+                where = "this host" if host is None else host.name
+                replies[host] = _too_old(f"the supervisor of {where} is older than 0.5.0, and")
+        return replies
 
     def _check_names(self, names: Iterable[str]) -> None:
         for name in names:
@@ -320,6 +505,27 @@ class Faults:
                     why=f"the nodes are {', '.join(self._names)}",
                     try_="zraft node list",
                 )
+
+
+def _listed(words: str | Sequence[str]) -> list[str]:
+    return [words] if isinstance(words, str) else [*words]
+
+
+def _valid(request: Request) -> Request:
+    """Return the request if its fields have their types and values; ControlError otherwise."""
+    try:
+        return msgspec.convert(msgspec.to_builtins(request), type(request))
+    except msgspec.ValidationError as error:
+        raise ControlError("that is not a valid fault", why=str(error)) from None
+
+
+def _too_old(who: str) -> ControlFailure:
+    return ControlFailure(
+        TOO_OLD,
+        f"{who} has no faults of disks and clocks; nothing was done",
+        why="they are new in zraft 0.5.0",
+        try_=["upgrade zraft there, then zraft cluster restart --rolling"],
+    )
 
 
 def _shared(request: PutFault) -> tuple[PutFault, PutFault]:
@@ -338,7 +544,7 @@ def _views(replies: Iterable[FaultsReply]) -> list[FaultView]:
     """Merge the hosts' replies into one view per fault."""
     found: dict[str, FaultView] = {}
     for reply in replies:
-        for fault in reply.faults:
+        for fault in reply.all_faults:
             view = _view(fault, reply)
             if (before := found.get(view.id)) is not None:
                 view = msgspec.structs.replace(
@@ -372,7 +578,7 @@ def faults_of(statuses: dict[str, NodeStatus | None]) -> list[FaultView]:
     for name, status in statuses.items():
         if status is None:
             continue
-        for fault in status.faults:
+        for fault in status.all_faults:
             if fault.rule is None:
                 view = _own_view(name, fault)
             else:

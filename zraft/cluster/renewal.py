@@ -91,7 +91,7 @@ def main(link: Path, owner: int, lease: str) -> None:
             hosts = other_hosts(read_cluster(link))
             requests = {host.supervisor: RenewFaults(lease) for host in hosts}
             replies = sockets.ask_supervisors(requests).finish(RENEW_MS).values()
-            held = any(isinstance(reply, FaultsReply) and reply.faults for reply in replies)
+            held = any(isinstance(reply, FaultsReply) and reply.all_faults for reply in replies)
             if held or not replies:
                 continue
             if not open_:

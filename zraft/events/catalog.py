@@ -143,7 +143,7 @@ EVENTS: dict[str, EventSpec] = {
         "fault rule links",
         "fault {fault} on: {rule}",
         "A fault rule is in force: it drops, delays or changes messages on these `links`, which are"
-        " pairs of names, from and to.",
+        " pairs of names, from and to. A fault of disks or clocks has no links.",
     ),
     "fault.cleared": _log(
         "warning",
@@ -385,6 +385,19 @@ EVENTS: dict[str, EventSpec] = {
         "name child_pid exit_code signal expected",
         "{name} (pid {child_pid}) ended: exit code {exit_code}, signal {signal}",
         "A node process ended. `expected` is true if it was stopped or killed on request.",
+    ),
+    "fault.power_cut": _log(
+        "warning",
+        "name lost_bytes unsynced_bytes lost_names unsynced_names",
+        "{name} lost power, and {lost_bytes} of {unsynced_bytes} unsynced bytes",
+        "An injected power cut ended a node. `names` count the files that it had created, renamed"
+        " or deleted without syncing their directory.",
+    ),
+    "fault.rot": _log(
+        "warning",
+        "name path offset bit",
+        "flipped bit {bit} at offset {offset} of {path}",
+        "A file of a stopped node was damaged on request.",
     ),
     "process.backoff": _log(
         "warning",

@@ -7,7 +7,8 @@ compares two strings (about 50 ns, checked by tests/unit/faults/test_crashpoints
 handles single entries or messages tests `if crashpoints.armed:` first, which avoids most of that.
 
 An armed point kills the process with SIGKILL, so that it cannot flush, close or send anything. It
-only leaves one line in the process's err file, as an explanation.
+only leaves one line in the process's err file, as an explanation. While the node's writes are
+tracked, the point cuts its power instead.
 
 Only one point can be armed at a time. It belongs to the process, not to its directory, so a
 restarted node has none.
@@ -17,6 +18,7 @@ from __future__ import annotations
 
 import os
 import signal
+from collections.abc import Callable
 from typing import Final
 
 POINTS: Final[dict[str, str]] = {
@@ -65,6 +67,9 @@ POINTS: Final[dict[str, str]] = {
 armed = ""
 """The point at which this process will kill itself, or "". `arm` sets it."""
 
+instead_of_kill: Callable[[], None] | None = None
+"""Another way for this process to end at the armed point."""
+
 
 def arm(point: str) -> None:
     """Kill this process when it next passes `point`; an empty name disarms.
@@ -83,4 +88,6 @@ def reach(point: str) -> None:
     if point != armed:
         return
     os.write(2, f"crash point {point}: {POINTS[point]}\n".encode())
+    if instead_of_kill is not None:
+        instead_of_kill()
     os.kill(os.getpid(), signal.SIGKILL)

@@ -48,6 +48,7 @@ from zraft.node.admin.faults import LinkFaults
 from zraft.node.admin.join import JoinHandler
 from zraft.node.admin.keys import KeyHandler
 from zraft.node.admin.members import MemberHandler
+from zraft.node.admin.node_faults import NodeFaults
 from zraft.node.admin.status import StatusSources, node_status, timer_ms
 from zraft.node.clients import ClientSockets
 from zraft.node.discovery.access import NodeAccess
@@ -68,6 +69,7 @@ from zraft.storage.directory import Member, lock, next_incarnation, open_member,
 from zraft.storage.files import OsFiles
 from zraft.storage.private import make_socket_dir
 from zraft.storage.recovery import recover
+from zraft.storage.segment import parse_segment_name
 from zraft.storage.snapshots.store import SnapshotStore
 from zraft.storage.wal import Wal
 from zraft.system.signals import STOP_SIGNALS, Signals
@@ -91,8 +93,9 @@ class _ReadingFiles(OsFiles):
         self._count = 0
 
     def read(self, path: Path) -> bytes:
-        self._count += 1
-        self._progress.report(f"reading its log, file {self._count}")
+        if parse_segment_name(path.name) is not None:
+            self._count += 1
+            self._progress.report(f"reading its log, file {self._count}")
         return path.read_bytes()
 
 
@@ -147,7 +150,12 @@ class NodeProcess:
             self._trust = Credentials(plan.keys, self._access)
         self._member: Member = open_member(directory, expect=plan.identity)
         self._stack.callback(os.close, lock(directory))
-        self.incarnation = next_incarnation(directory)
+        self._progress = LoadProgress(directory, ready_pipe)
+        self._node_faults = NodeFaults(directory, _ReadingFiles(self._progress))
+        if plan.config.testing.faults == "allowed":
+            self._node_faults.inherit(os.environ)
+        self._files = self._node_faults.files
+        self.incarnation = next_incarnation(directory, files=self._files)
         # Distinguishes this process from one that runs on a copy of the directory.
         self._process = secrets.randbits(31) | 1
         logging = plan.config.logging
@@ -160,10 +168,11 @@ class NodeProcess:
             trace_events_per_s=logging.trace_events_per_s,
             rotate_bytes=logging.rotate_bytes,
             rotate_files=logging.rotate_files,
+            wall_time_ns=clock.host_wall_time_ns,  # a clock fault must not garble its own record
         )
         self.telemetry.label = plan.name_of
         self._stack.callback(self.telemetry.close)
-        self._progress = LoadProgress(directory, ready_pipe)
+        self._node_faults.report_to(self.telemetry.emit)
         self._stack.callback(self._progress.clear)
         self._poller = Poller(sweep_ms=plan.config.timing.heartbeat_ms // 2)  # every heartbeat
         self._listeners = Listeners(
@@ -219,7 +228,7 @@ class NodeProcess:
             reason, code = type(error).__name__, EXIT_SOFTWARE
         if isinstance(error, OutdatedDataError):
             with contextlib.suppress(StorageError):  # the exit code still reports it
-                retire(self.directory, self.incarnation, what)
+                retire(self.directory, self.incarnation, what, files=self._files)
         self.telemetry.emit("node.failed", exit_code=code, error=what or reason, why=why)
         process_files.write_exit_file(self.directory, code=code, reason=reason, error=what, why=why)
         self.close()
@@ -237,13 +246,14 @@ class NodeProcess:
             member.wal_directory,
             member.identity,
             segment_bytes=config.storage.segment_bytes,
-            files=_ReadingFiles(self._progress),
+            files=self._files,
             report=self.telemetry.emit,
         )
         self._stack.callback(storage.close)
         store = ReportingStore(
             member.snapshot_directory,
             member.identity,
+            files=self._files,
             report=self.telemetry.emit,
             progress=self._progress,
         )
@@ -297,13 +307,7 @@ class NodeProcess:
             replica=server.replica,
             access=self._access,
         )
-        faults = LinkFaults(
-            links,
-            telemetry.emit,
-            me=plan.name,
-            names=plan.names,
-            allowed=config.testing.faults,
-        )
+        faults = self._make_link_faults(links)
         members = MemberHandler(raft, server.replica, self._book)
 
         def status(now_ms: int) -> NodeStatus:
@@ -323,6 +327,7 @@ class NodeProcess:
             whoami=self._whoami(),
             server=server,
             faults=faults,
+            node_faults=self._node_faults,
             member_id=self._member_id,
             garbage=garbage,
             watch=telemetry.watch,
@@ -363,7 +368,7 @@ class NodeProcess:
             if self._progress.is_shown and not server.snapshots.is_restoring:
                 self._progress.clear()
 
-        housekeeping.chores.append(end_progress)
+        housekeeping.chores += [end_progress, self._node_faults.expire]
         loop = Loop(
             turn,
             poller=poller,
@@ -386,6 +391,7 @@ class NodeProcess:
             peers=peers,
             faults=links.faults,
             rule_of=faults.rule_of,
+            node_faults=self._node_faults.statuses,
             storage_stats=durable.storage.stats,
             counters=(clients, garbage, loop, bulk, server.snapshots, server.routing, listeners),
             dropped_lines=lambda: telemetry.dropped_lines,
@@ -395,6 +401,23 @@ class NodeProcess:
         )
         self._book.on_turn(clock.now_ms())
         return loop
+
+    def _make_link_faults(self, links: LinkFaultSet) -> LinkFaults:
+        """Create the link faults. Their ends, and the loop's waits, follow a faulty clock."""
+        clocks = self._node_faults.clocks
+        faults = LinkFaults(
+            links,
+            self.telemetry.emit,
+            me=self.plan.name,
+            names=self.plan.names,
+            allowed=self.plan.config.testing.faults,
+            loop_ms=clocks.loop_ms,
+        )
+        self._node_faults.on_clock_change += [
+            faults.follow_clock,
+            lambda: self._poller.set_clock_rate(clocks.rate),
+        ]
+        return faults
 
     def _start_gossip(self, server: Server, peers: PeerSockets) -> None:
         """With tcp, exchange addresses and member lists with the peers."""

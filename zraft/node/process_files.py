@@ -18,6 +18,7 @@ from pathlib import Path
 import msgspec
 
 from zraft import clock
+from zraft.protocol.node import PowerLoss
 from zraft.system import procfs
 
 NODE_FILE = "node.json"
@@ -81,7 +82,7 @@ def process_age_ms() -> int:
     """Return how long this process has existed, including the interpreter's start; to 10 ms."""
     stat = procfs.read_stat(os.getpid())
     assert stat is not None, "a process can see itself"
-    return clock.now_ms() - stat.start_ticks * 1000 // os.sysconf("SC_CLK_TCK")
+    return clock.host_now_ms() - stat.start_ticks * 1000 // os.sysconf("SC_CLK_TCK")
 
 
 def write_node_file(directory: Path, note: dict[str, object]) -> None:
@@ -103,17 +104,26 @@ def remove_progress_file(directory: Path) -> None:
 
 
 def write_exit_file(
-    directory: Path, *, code: int, reason: str, error: str = "", why: str = ""
+    directory: Path,
+    *,
+    code: int,
+    reason: str,
+    error: str = "",
+    why: str = "",
+    power_loss: PowerLoss | None = None,
 ) -> None:
     """Write `exit.json` and delete `node.json`.
 
     Args:
         reason: one word for programs ("SIGTERM", "control", an error's code).
         error, why: sentences for people; empty for an orderly stop.
+        power_loss: what an injected power cut has lost.
     """
     note: dict[str, object] = {"pid": os.getpid(), "code": code, "reason": reason}
     if error:
         note |= {"error": error, "why": why}
+    if power_loss is not None:
+        note["power_loss"] = power_loss
     _replace(directory / EXIT_FILE, note)
     with contextlib.suppress(OSError):
         (directory / NODE_FILE).unlink(missing_ok=True)

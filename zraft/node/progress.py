@@ -16,6 +16,7 @@ from zraft.core.model import SnapshotMeta
 from zraft.events.spec import EventReporter
 from zraft.node.process_files import ReadyPipe, remove_progress_file, write_progress_file
 from zraft.storage.base import Identity
+from zraft.storage.files import OS_FILES, Files
 from zraft.storage.snapshots.format import Chunk
 from zraft.storage.snapshots.store import SnapshotStore
 
@@ -58,12 +59,19 @@ class ReportingStore(SnapshotStore):
     """A snapshot store that reports how much of a snapshot the state machine has read."""
 
     def __init__(
-        self, directory: Path, identity: Identity, *, report: EventReporter, progress: LoadProgress
+        self,
+        directory: Path,
+        identity: Identity,
+        *,
+        files: Files = OS_FILES,
+        report: EventReporter,
+        progress: LoadProgress,
     ) -> None:
         """Take the arguments of `SnapshotStore`, and where to report."""
         super().__init__(
             directory,
             identity,
+            files=files,
             report=report,
             on_checked=lambda: progress.report("checking its snapshot"),
         )

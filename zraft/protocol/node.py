@@ -61,16 +61,37 @@ class Heal(msgspec.Struct, tag="heal", frozen=True):
 
 
 FaultKind = Literal[
-    "partition", "isolate", "one-way", "drop", "delay", "duplicate", "reorder", "corrupt"
+    "partition",
+    "isolate",
+    "one-way",
+    "drop",
+    "delay",
+    "duplicate",
+    "reorder",
+    "corrupt",
+    "disk-slow",
+    "disk-full",
+    "disk-error",
+    "track-writes",
+    "clock",
 ]
-
+DiskOperation = Literal["read", "write", "sync"]
 
 CUTS: frozenset[FaultKind] = frozenset({"partition", "isolate", "one-way"})
 """The kinds that block a link completely. For the others see `zraft.faults.kinds`."""
 
+DISK_FAULTS: frozenset[FaultKind] = frozenset({"disk-slow", "disk-full", "disk-error"})
+NODE_FAULTS: frozenset[FaultKind] = DISK_FAULTS | {"track-writes", "clock"}
+"""The kinds that act on nodes, not on links. Messages list them apart, as `node_faults`, because
+0.4.3 cannot decode a message that has one of these kinds in a field that it knows."""
+
+MAX_CLOCK_RATE = 100
+POWER_CUT = "power cut"
+"""The reason for the exit of a node whose power was cut."""
+
 
 class FaultSpec(msgspec.Struct, frozen=True, kw_only=True):
-    """What a network fault does, and on which links: directed pairs (from, to) of names.
+    """What a fault does, and on which `nodes` or `links`: directed pairs (from, to) of names.
 
     The fault request, the rule sent to nodes and the view shown to users all extend this struct.
     """
@@ -78,13 +99,18 @@ class FaultSpec(msgspec.Struct, frozen=True, kw_only=True):
     kind: FaultKind
     links: list[tuple[str, str]]
     groups: list[list[str]] = []  # the sides of a partition, or the isolated nodes
-    rate: float = 1.0  # the fraction of messages affected
+    rate: float = 1.0  # the fraction of messages, or of disk operations, affected
     delay_ms: int = 0
     jitter_ms: int = 0
     normal: bool = False  # the jitter is a standard deviation, not a bound
     messages: list[str] = []  # append, append-reply, vote, vote-reply, …; empty: all of them
     seed: int = 0
     by: str = "cli"
+    nodes: list[str] = []  # of a node fault, which has no links
+    on: list[DiskOperation] = []
+    clock_rate: float = 1.0
+    jump_ms: int = 0
+    only: Literal["loop", "wall"] | None = None  # the clock that it changes; None: both
 
     def fields(self) -> dict[str, Any]:
         """Return these fields, to create another struct that extends this one."""
@@ -92,7 +118,7 @@ class FaultSpec(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class FaultRule(FaultSpec, frozen=True, kw_only=True):
-    """A network fault that the supervisor manages.
+    """A fault that the supervisor manages.
 
     Times are CLOCK_BOOTTIME of the host in ms, so a delayed message cannot prolong a fault.
     """
@@ -102,6 +128,29 @@ class FaultRule(FaultSpec, frozen=True, kw_only=True):
     until_ms: int | None = None  # None: until healed
     lease_until_ms: int | None = None  # unless renewed; None: no lease
 
+    @property
+    def end_ms(self) -> int | None:
+        """When its time or its lease is up; None for never."""
+        ends = (self.until_ms, self.lease_until_ms)
+        return min((ms for ms in ends if ms is not None), default=None)
+
+    def is_over(self, host_ms: int) -> bool:
+        """Return whether it has ended by this time."""
+        return self.end_ms is not None and self.end_ms <= host_ms
+
+    def is_same(self, other: FaultRule) -> bool:
+        """Return whether two faults are the same except for their times."""
+        return (self.id, self.fields()) == (other.id, other.fields())
+
+
+class PowerLoss(msgspec.Struct, frozen=True, kw_only=True):
+    """What a node had not synced when its power was cut, and how much of that is lost."""
+
+    unsynced_bytes: int  # in whole sectors
+    lost_bytes: int
+    unsynced_names: int  # files that were created, renamed or deleted
+    lost_names: int
+
 
 class SetFaults(msgspec.Struct, tag="set-faults", frozen=True):
     """Replace the supervisor's faults on this node with this list.
@@ -110,6 +159,7 @@ class SetFaults(msgspec.Struct, tag="set-faults", frozen=True):
     """
 
     faults: list[FaultRule]
+    node_faults: list[FaultRule] = []
 
 
 class CrashAt(msgspec.Struct, tag="crash-at", frozen=True):
@@ -316,7 +366,7 @@ class PeerStatus(msgspec.Struct, frozen=True):
 
 
 class FaultStatus(msgspec.Struct, frozen=True):
-    """An active network fault in a node. `rule` is None if the supervisor does not manage it."""
+    """An active fault in a node. `rule` is None if the supervisor does not manage it."""
 
     kind: str
     peers: list[str]
@@ -392,6 +442,12 @@ class NodeStatus(msgspec.Struct, tag="status-reply", frozen=True):
     newest_class_version: int = 0  # that this node has
     election_max_ms: int = 0  # its longest election timeout; 0 before 0.5.0
     store_reclaimable_bytes: int = 0  # the part of store_bytes that writes can reclaim (level 5)
+    node_faults: list[FaultStatus] | None = None  # None before 0.5.0, which cannot have any
+
+    @property
+    def all_faults(self) -> list[FaultStatus]:
+        """The faults of its links, its disk and its clocks."""
+        return [*self.faults, *(self.node_faults or ())]
 
 
 NodeReply = (

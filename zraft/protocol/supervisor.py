@@ -18,7 +18,7 @@ from typing import Annotated, Literal
 
 import msgspec
 
-from zraft.protocol.node import ControlFailure, FaultKind, FaultRule, FaultSpec
+from zraft.protocol.node import ControlFailure, FaultKind, FaultRule, FaultSpec, PowerLoss
 from zraft.topology.addresses import Known
 
 SUPERVISOR_CONTROL_VERSION = 1
@@ -60,6 +60,7 @@ class LastExit(msgspec.Struct, frozen=True, kw_only=True):
     expected: bool = False  # the exit was requested
     wall_ms: int = 0  # wall clock, ms since the epoch; for display only
     stderr_tail: str = ""  # what this process wrote to its err file, at most the last 2 KiB
+    power_loss: PowerLoss | None = None  # if its power was cut while its writes were tracked
 
 
 class GatewayRow(msgspec.Struct, frozen=True, kw_only=True):
@@ -111,6 +112,7 @@ class ActionResult(msgspec.Struct, frozen=True, kw_only=True):
     exit_code: int | None = None
     message: str = ""
     failure: ControlFailure | None = None
+    power_loss: PowerLoss | None = None  # of a power cut; None if its writes were not tracked
 
 
 class NodeRecord(msgspec.Struct, frozen=True, kw_only=True):
@@ -180,6 +182,7 @@ class Act(msgspec.Struct, tag="act", frozen=True, kw_only=True):
     signal: str | None = None  # kill only; default SIGKILL
     timeout_ms: int = 30_000
     extends: bool = False  # as in `Up`
+    power_cut: bool = False  # kill only: the nodes lose unsynced writes, if those are tracked
 
 
 class Down(msgspec.Struct, tag="down", frozen=True, kw_only=True):
@@ -236,7 +239,7 @@ class DropMember(msgspec.Struct, tag="drop-member", frozen=True, kw_only=True):
 
 
 class PutFault(FaultSpec, tag="put-fault", frozen=True, kw_only=True):
-    """Inject a network fault. Answered when it is in effect in every running node.
+    """Inject a fault. Answered when it is in effect in every running node.
 
     With an `owner_pid`, it ends with that process, and within two seconds after the supervisor
     exits. Processes on other hosts cannot be monitored, so their faults have a `lease` that the
@@ -266,6 +269,14 @@ class RenewFaults(msgspec.Struct, tag="renew-faults", frozen=True):
 
 class GetFaults(msgspec.Struct, tag="get-faults", frozen=True):
     """Request the active faults."""
+
+
+class RotFile(msgspec.Struct, tag="rot-file", frozen=True, kw_only=True):
+    """Flip one bit in the log or the newest snapshot of a node that is down. It stays flipped."""
+
+    name: str
+    file: Literal["wal", "snapshot"]
+    seed: int = 0  # 0: a random one
 
 
 class AskToJoin(msgspec.Struct, tag="ask-to-join", frozen=True, kw_only=True):
@@ -315,6 +326,7 @@ SupervisorRequest = (
     | HealFaults
     | RenewFaults
     | GetFaults
+    | RotFile
     | AskToJoin
     | ReadFiles
 )
@@ -408,6 +420,22 @@ class FaultsReply(msgspec.Struct, tag="faults-reply", frozen=True, kw_only=True)
     replaced: list[HeldFault] = []
     missed: list[str] = []
     now_ms: int = 0  # the host's clock, to which the rules' times refer
+    node_faults: list[HeldFault] = []  # like `faults`, which has only those of links
+
+    @property
+    def all_faults(self) -> list[HeldFault]:
+        """The faults of links and of nodes."""
+        return [*self.faults, *self.node_faults]
+
+
+class RotReply(msgspec.Struct, tag="rot-reply", frozen=True, kw_only=True):
+    """The bit that was flipped. The same `seed` chooses it again in the same file."""
+
+    name: str
+    path: str  # on the node's host
+    offset: int
+    bit: int
+    seed: int
 
 
 class JoinOffer(msgspec.Struct, tag="join-offer", frozen=True, kw_only=True):
@@ -454,6 +482,7 @@ SupervisorReply = (
     | DownReply
     | RetireReply
     | FaultsReply
+    | RotReply
     | JoinOffer
     | FilesReply
     | ControlFailure

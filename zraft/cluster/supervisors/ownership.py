@@ -16,6 +16,7 @@ from typing import Literal, NamedTuple, TypeVar
 
 import msgspec
 
+from zraft.protocol.node import PowerLoss
 from zraft.protocol.supervisor import LastExit
 from zraft.storage.directory import LOCK_FILE, lock_holder
 from zraft.system import procfs
@@ -53,6 +54,7 @@ class ExitFile(msgspec.Struct, frozen=True):
     pid: int = 0
     code: int | None = None
     reason: str = ""
+    power_loss: PowerLoss | None = None
 
 
 class ProgressFile(msgspec.Struct, frozen=True):
@@ -145,7 +147,9 @@ def last_exit_of(directory: Path, pid: int) -> LastExit:
     written = read_exit(directory, pid)
     if written is None:
         return LastExit(pid=pid)
-    return LastExit(pid=pid, code=written.code, reason=written.reason)
+    return LastExit(
+        pid=pid, code=written.code, reason=written.reason, power_loss=written.power_loss
+    )
 
 
 def _read_json(path: Path, shape: type[T]) -> T | None:

@@ -25,6 +25,7 @@ from zraft.node.admin.faults import LinkFaults
 from zraft.node.admin.join import OWNER, ControlCaller, JoinHandler
 from zraft.node.admin.keys import KeyHandler
 from zraft.node.admin.members import MemberHandler
+from zraft.node.admin.node_faults import NodeFaults
 from zraft.node.server.server import Server
 from zraft.protocol.node import (
     Accepted,
@@ -98,6 +99,7 @@ class Control:
         whoami: WhoamiReply,
         server: Server,
         faults: LinkFaults,
+        node_faults: NodeFaults,
         member_id: Callable[[str], MemberId],
         garbage: InvalidFrameCounter,
         watch: Callable[[TraceMode, int], None],
@@ -110,6 +112,7 @@ class Control:
             whoami: the reply to `Whoami`.
             server: serves the requests for elections, leadership and snapshots.
             faults: the injected faults between this node and its peers.
+            node_faults: those of its disk and its clocks.
             member_id: returns the id for a member's name, or raises ControlError.
             garbage: counts malformed and unauthorized frames.
             watch: raises the trace mode for a number of milliseconds.
@@ -121,6 +124,7 @@ class Control:
         self._whoami = whoami
         self._server = server
         self._faults = faults
+        self._node_faults = node_faults
         self._member_id = member_id
         self._garbage = garbage
         self._watch = watch
@@ -246,8 +250,8 @@ class Control:
                 return self._isolate(peers, for_ms, now_ms)
             case Heal():
                 return ControlDone(f"{self._faults.heal()} faults removed")
-            case SetFaults(faults):
-                return FaultsSet(self._faults.hold(faults, now_ms))
+            case SetFaults():
+                return self._set_faults(request, now_ms)
             case CrashAt(point):
                 self._faults.crash_at(point)
                 return ControlDone(f"crashes at {point}" if point else "no crash point is armed")
@@ -272,6 +276,12 @@ class Control:
                 return ControlDone(f"traces for {for_ms} ms")
             case _:
                 assert_never(request)
+
+    def _set_faults(self, request: SetFaults, now_ms: int) -> FaultsSet:
+        if request.node_faults:
+            self._faults.check_allowed()
+        hits = self._faults.hold(request.faults, now_ms)  # first: the others may change the time
+        return FaultsSet(hits | self._node_faults.hold(request.node_faults))
 
     def _transfer(self, to: str, now_ms: int) -> Accepted:
         target = self._member_id(to) if to else NOBODY

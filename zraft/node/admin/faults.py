@@ -17,8 +17,6 @@ import random
 from collections.abc import Callable, Iterable, Sequence
 from typing import Literal
 
-import msgspec
-
 from zraft import clock
 from zraft.core.model import MemberId
 from zraft.errors import ControlError
@@ -42,8 +40,13 @@ class LinkFaults:
         me: str,
         names: dict[MemberId, str],
         allowed: Literal["allowed", "refused"] = "allowed",
+        loop_ms: Callable[[int], int] = lambda host_ms: host_ms,
     ) -> None:
-        """`emit` writes one event; `names` lists every member, `me` is this node's name."""
+        """`emit` writes one event; `names` lists every member, `me` is this node's name.
+
+        `loop_ms` converts the rules' times to the loop's clock, which a clock fault may change.
+        """
+        self._loop_ms = loop_ms
         self._links = links
         self._emit = emit
         self._me = me
@@ -54,7 +57,7 @@ class LinkFaults:
 
     def isolate(self, peers: Sequence[MemberId], until_ms: int | None) -> None:
         """Drop everything to and from `peers` (all if empty), until then or until healed."""
-        self._check_allowed()
+        self.check_allowed()
         fault = self._links.isolate(peers, until_ms=until_ms)
         others = [self._name(peer) for peer in peers or self._names]
         links = [(self._me, name) for name in others if name != self._me]
@@ -76,19 +79,24 @@ class LinkFaults:
             ControlError: this node refuses faults, or one of them is invalid.
         """
         if faults:
-            self._check_allowed()
-        made = {rule.id: rule for rule in faults if _end_ms(rule, now_ms) > now_ms}
+            self.check_allowed()
+        made = {rule.id: rule for rule in faults if self._lasts(rule, now_ms)}
         in_force = {id(fault) for fault in self._links.faults()}
         for fault_id, (rule, fault) in [*self._held.items()]:
             if id(fault) not in in_force:
                 del self._held[fault_id]  # it had already expired
-            elif fault_id not in made or not _same(made[fault_id], rule):
+            elif fault_id not in made or not made[fault_id].is_same(rule):
                 del self._held[fault_id]
                 self._links.heal(fault_id)
                 self._emit("fault.cleared", **fault.facts(self._name))
         for rule in made.values():
             self._put(rule)
         return {fault_id: fault.hits for fault_id, (_, fault) in self._held.items()}
+
+    def follow_clock(self) -> None:
+        """Keep the real duration of each fault after the loop's clock has changed."""
+        for rule, fault in self._held.values():
+            fault.until_ms = self._until_ms(rule)
 
     def rule_of(self, fault: LinkFault) -> FaultRule | None:
         """Return the supervisor's description of a fault, or None if it is not the supervisor's."""
@@ -97,7 +105,7 @@ class LinkFaults:
 
     def crash_at(self, point: str) -> None:
         """Arm a crash point once the reply has been sent; an empty name disarms it."""
-        self._check_allowed()
+        self.check_allowed()
         if point and point not in crashpoints.POINTS:
             raise ControlError(
                 f'there is no crash point "{point}"', try_="zraft fault crash-at --list"
@@ -113,10 +121,15 @@ class LinkFaults:
             crashpoints.arm(self._to_arm[0])
             self._to_arm = None
 
+    def _until_ms(self, rule: FaultRule) -> int | None:
+        return None if rule.end_ms is None else self._loop_ms(rule.end_ms)
+
+    def _lasts(self, rule: FaultRule, now_ms: int) -> bool:
+        until_ms = self._until_ms(rule)
+        return until_ms is None or until_ms > now_ms
+
     def _put(self, rule: FaultRule) -> None:
-        until_ms = min(
-            (ms for ms in (rule.until_ms, rule.lease_until_ms) if ms is not None), default=None
-        )
+        until_ms = self._until_ms(rule)
         if (held := self._held.get(rule.id)) is not None:
             held[1].until_ms = until_ms
             self._held[rule.id] = (rule, held[1])
@@ -142,7 +155,8 @@ class LinkFaults:
         wanted = {*names}  # members that joined later have names by now
         return {member for member, name in self._names.items() if name in wanted}
 
-    def _check_allowed(self) -> None:
+    def check_allowed(self) -> None:
+        """Raise ControlError if this node refuses faults."""
         if not self._allowed:
             raise ControlError(
                 f"{self._me} refuses faults",
@@ -152,14 +166,3 @@ class LinkFaults:
 
     def _name(self, member: MemberId) -> str:
         return self._names.get(member) or f"{member:016x}"
-
-
-def _end_ms(rule: FaultRule, now_ms: int) -> int:
-    ends = [ms for ms in (rule.until_ms, rule.lease_until_ms) if ms is not None]
-    return min(ends, default=now_ms + 1)
-
-
-def _same(one: FaultRule, other: FaultRule) -> bool:
-    """Return whether two faults are the same except for their times."""
-    times = {"since_ms": 0, "until_ms": None, "lease_until_ms": None}
-    return msgspec.structs.replace(one, **times) == msgspec.structs.replace(other, **times)

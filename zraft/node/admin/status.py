@@ -42,6 +42,7 @@ class StatusSources:
     peers: PeerSockets
     faults: Callable[[], list[LinkFault]]
     rule_of: Callable[[LinkFault], FaultRule | None]
+    node_faults: Callable[[], list[FaultStatus]]
     storage_stats: Callable[[], StorageStats]
     counters: Sequence[CounterSource]
     dropped_lines: Callable[[], int]
@@ -92,6 +93,7 @@ def node_status(sources: StatusSources, now_ms: int) -> NodeStatus:
         parked=server.routing.parked,
         peers=[_peer_status(sources, peer, now_ms) for peer in state.peers],
         faults=[_fault_status(sources, fault, now_ms) for fault in sources.faults()],
+        node_faults=sources.node_faults(),
         counters=_counters(sources),
         transfer_to=_name(sources, raft.transfer_to),
         lease_ms=raft.lease_left_ms(now_ms) or None,
@@ -111,7 +113,7 @@ def node_status(sources: StatusSources, now_ms: int) -> NodeStatus:
         newest_class_version=state.settings.class_version,
         election_max_ms=state.settings.election_max_ms,
         mono_ns=clock.monotonic_ns(),
-        now_ms=now_ms,
+        now_ms=clock.host_now_ms(),
         first_index=raft.first_index,
         snapshot_index=0 if newest is None else newest.index,
         snapshot_term=0 if newest is None else newest.term,

@@ -20,8 +20,8 @@ from pathlib import Path
 from typing import TypeAlias
 
 from zraft.core.model import Random
+from zraft.faults.power import SECTOR_BYTES, surviving_changes, surviving_share
 
-SECTOR_BYTES = 512
 _FIRST_FD = 1 << 20  # far from real descriptors, so that mistakes show
 
 
@@ -58,7 +58,7 @@ class _File:
 
     def lose(self, random: Random) -> None:
         """Keep some of the unsynced sectors; a sector that was never written reads as zeros."""
-        share = random.random() * 1.2 - 0.1  # nothing, some of it, or all
+        share = surviving_share(random)
         for at in range(0, max(len(self.seen), len(self.durable)), SECTOR_BYTES):
             piece = self.seen[at : at + SECTOR_BYTES]
             if piece != self.durable[at : at + SECTOR_BYTES] and random.random() < share:
@@ -85,7 +85,7 @@ class _Directory:
 
     def lose(self, random: Random) -> None:
         """Keep the first few changes, and do the same in all remaining directories."""
-        for names in self.changes[: int(random.random() * (len(self.changes) + 1))]:
+        for names in self.changes[: surviving_changes(random, len(self.changes))]:
             _update(self.durable, names)
         self.seen = dict(self.durable)
         self.changes.clear()
