@@ -25,6 +25,7 @@ import zmq
 
 from zraft import clock
 from zraft._version import __version__
+from zraft.cluster.faults import check_allowed
 from zraft.cluster.refusals import check_same
 from zraft.cluster.supervisors.record import LockFile, recorded_config, supervisor_dir
 from zraft.config import Logging
@@ -473,7 +474,7 @@ class Supervisor:
                 self._waiting.append(WaitingRequest(requester, outcome))
             case Act():
                 if request.power_cut:
-                    self._check_faults_allowed()
+                    check_allowed(self._require_cluster())
                 if request.action in {"start", "restart"}:
                     self._listen()
                 # an addition interrupted by a crash may lack its directory
@@ -586,7 +587,7 @@ class Supervisor:
         if isinstance(request, HealFaults):
             reply = self._faults.heal(request)
         else:
-            self._check_faults_allowed()
+            check_allowed(self._require_cluster())
             reply = self._faults.put(request)
         self._waiting.append(
             WaitingRequest(requester, PendingFault(self._faults, lambda: [*self._fleet], reply))
@@ -594,7 +595,7 @@ class Supervisor:
         self._fleet.end_hold()
 
     def _rot(self, request: RotFile) -> RotReply:
-        self._check_faults_allowed()
+        check_allowed(self._require_cluster())
         node = self._fleet.nodes.get(request.name)
         if node is None:
             raise ControlError(f'no node "{request.name}" on this host', try_="zraft node list")
@@ -605,14 +606,6 @@ class Supervisor:
             "fault.rot", name=rot.name, path=rot.path, offset=rot.offset, bit=rot.bit
         )
         return rot
-
-    def _check_faults_allowed(self) -> None:
-        if recorded_config(self._require_cluster()).testing.faults == "refused":
-            raise ControlError(
-                f'the nodes of "{self.dirs.name}" refuse faults',
-                why='they were started with testing.faults = "refused" (--no-faults)',
-                try_="zraft cluster down, then zraft cluster up --faults",
-            )
 
     def _set_cluster(self, cluster: ClusterFile) -> None:
         self._cluster = cluster

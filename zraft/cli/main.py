@@ -29,7 +29,7 @@ zraft {__version__}: Raft with real processes. Start a cluster, then kill its le
   cluster   up down status restart invite join   kv      put get delete cas scan watch txn export
   node      list kill stop start pause resume    lease   grant renew revoke show list
             restart add remove replace inspect   logs    tail wait   config  init validate show
-  fault     partition isolate delay drop heal    check   run file    bench   run failover
+  fault     partition drop disk-slow clock heal  check   run file    bench   run failover
   snapshot  take list show    sim  run replay    backup  save verify restore
 Help: zraft help cluster  Learn: zraft lab next  More: run lock elect trace explain key host doctor
 """
@@ -59,6 +59,7 @@ MODULES = {
     "cluster": ("cluster.up", "cluster.lifecycle", "cluster.restart", "cluster.join"),
     "node": ("node.lifecycle", "node.membership", "node.leadership"),
     "kv": ("kv.verbs",),
+    "fault": ("fault.links", "fault.nodes", "fault.active", "fault.crashes"),
     "lock": ("lock.lock",),
     "elect": ("lock.elect",),
     "doctor": ("doctor.diagnose",),

@@ -245,6 +245,12 @@ def _faults(statuses: Statuses, wanted: str) -> str:
     return f"{len(found)} faults are in force" + (f" ({', '.join(sorted(found))})" if found else "")
 
 
+def may_hold_data(statuses: Statuses) -> bool:
+    """Return False only if a leader shows that nothing was ever written to the built-in store."""
+    leader = leader_status(statuses)
+    return leader is None or leader.applied < leader.last_index or leader.revision != 1
+
+
 def _answering(statuses: Statuses) -> dict[str, NodeStatus]:
     return {name: status for name, status in statuses.items() if status is not None}
 

@@ -23,18 +23,20 @@ import contextlib
 import os
 import random
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Literal, TypedDict, TypeVar, Unpack
+from typing import TYPE_CHECKING, Any, TypedDict, TypeVar, Unpack
 
 import msgspec
 
 from zraft import clock
 from zraft.cluster.renewal import keep_renewing, lease_of_this_process
+from zraft.cluster.supervisors.record import recorded_config
 from zraft.cluster.supervisors.remote import SILENT, UNKNOWN, Host, host_of, other_hosts
 from zraft.cluster.targets import needs_roles, resolve, views
 from zraft.errors import ControlError, NotFound, ZraftError
 from zraft.faults.node_faults import check_node_fault
 from zraft.protocol.node import (
     NODE_FAULTS,
+    ClockName,
     ControlFailure,
     DiskOperation,
     FaultKind,
@@ -52,9 +54,11 @@ from zraft.protocol.supervisor import (
     PutFault,
     RotFile,
     RotReply,
+    RottingFile,
     SupervisorReply,
     SupervisorRequest,
 )
+from zraft.topology.paths import ClusterFile
 from zraft.transport.control import error_of, failure_of
 
 if TYPE_CHECKING:
@@ -328,7 +332,7 @@ class Faults:
         *,
         rate: float = 1.0,
         jump_ms: int = 0,
-        only: Literal["loop", "wall"] | None = None,
+        only: ClockName | None = None,
         **options: Unpack[NodeOptions],
     ) -> FaultView:
         """Make the loop's clock and the wall clock, or `only` one, jump and run at `rate`.
@@ -368,9 +372,7 @@ class Faults:
             with contextlib.suppress(NotFound):  # another command has healed it
                 self.heal(tracking.id)
 
-    def disk_rot(
-        self, node: str, file: Literal["wal", "snapshot"] = "wal", *, seed: int = 0
-    ) -> RotReply:
+    def disk_rot(self, node: str, file: RottingFile = "wal", *, seed: int = 0) -> RotReply:
         """Flip one bit in the log or the newest snapshot of a node that is down, for good.
 
         Raises:
@@ -505,6 +507,16 @@ class Faults:
                     why=f"the nodes are {', '.join(self._names)}",
                     try_="zraft node list",
                 )
+
+
+def check_allowed(cluster: ClusterFile) -> None:
+    """Raise ControlError if the cluster was started with `--no-faults`."""
+    if recorded_config(cluster).testing.faults == "refused":
+        raise ControlError(
+            f'the nodes of "{cluster.name}" refuse faults',
+            why='they were started with testing.faults = "refused" (--no-faults)',
+            try_="zraft cluster down, then zraft cluster up --faults",
+        )
 
 
 def _listed(words: str | Sequence[str]) -> list[str]:

@@ -76,6 +76,7 @@ FaultKind = Literal[
     "clock",
 ]
 DiskOperation = Literal["read", "write", "sync"]
+ClockName = Literal["loop", "wall"]
 
 CUTS: frozenset[FaultKind] = frozenset({"partition", "isolate", "one-way"})
 """The kinds that block a link completely. For the others see `zraft.faults.kinds`."""
@@ -110,7 +111,7 @@ class FaultSpec(msgspec.Struct, frozen=True, kw_only=True):
     on: list[DiskOperation] = []
     clock_rate: float = 1.0
     jump_ms: int = 0
-    only: Literal["loop", "wall"] | None = None  # the clock that it changes; None: both
+    only: ClockName | None = None  # the clock that it changes; None: both
 
     def fields(self) -> dict[str, Any]:
         """Return these fields, to create another struct that extends this one."""

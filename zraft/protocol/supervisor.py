@@ -33,6 +33,7 @@ STOPPING = "supervisor.stopping"
 """The error code of a supervisor that is about to exit; retry with the next one."""
 
 Action = Literal["kill", "stop", "start", "restart", "pause", "resume"]
+RottingFile = Literal["wal", "snapshot"]
 Desired = Literal["up", "down", "paused"]
 ProcessState = Literal[
     "down",  # no process, and none wanted
@@ -275,7 +276,7 @@ class RotFile(msgspec.Struct, tag="rot-file", frozen=True, kw_only=True):
     """Flip one bit in the log or the newest snapshot of a node that is down. It stays flipped."""
 
     name: str
-    file: Literal["wal", "snapshot"]
+    file: RottingFile
     seed: int = 0  # 0: a random one
 
 
@@ -447,6 +448,7 @@ class JoinOffer(msgspec.Struct, tag="join-offer", frozen=True, kw_only=True):
     settings: dict[str, dict[str, int | bool | str]]
     known: Known
     etcd: dict[str, int | bool | str] = {}  # apart from `settings`, so that 0.4.3 ignores them
+    replication: dict[str, int | bool | str] = {}  # likewise, its keys that 0.4.3 does not know
 
 
 class FileEntry(msgspec.Struct, frozen=True, array_like=True):

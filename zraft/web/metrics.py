@@ -126,6 +126,18 @@ NODE_METRICS = (
         "Connections that the node refused to keep file descriptors for its peers and files.",
         lambda status: status.counters.get("connections.refused", 0),
     ),
+    NodeMetric(
+        GaugeMetricFamily,
+        "zraft_faults_active",
+        "Injected faults of links, disks and clocks that are in force on the node.",
+        lambda status: len(status.all_faults),
+    ),
+    NodeMetric(
+        GaugeMetricFamily,
+        "zraft_faults_hits",
+        "Messages and disk operations that those faults have affected on the node.",
+        lambda status: sum(fault.hits for fault in status.all_faults),
+    ),
 )
 
 PEER_METRICS = (
@@ -180,6 +192,15 @@ class HostCollector(Collector):
         for name, row in host.rows.items():
             restarts.add_metric((self._cluster, name), row.restarts)
         yield restarts
+        exits = {name: row.last_exit for name, row in host.rows.items()}
+        yield self._gauge(
+            "zraft_faults_power_cut_lost_bytes",
+            "Unsynced bytes that the node lost, if an injected power cut ended its last process.",
+            (
+                (name, last.power_loss.lost_bytes if last and last.power_loss else 0)
+                for name, last in exits.items()
+            ),
+        )
         gateways = {name: row.etcd for name, row in host.rows.items() if row.etcd is not None}
         if gateways:
             yield self._gauge(

@@ -7,7 +7,7 @@ lease        grant, renew, revoke and inspect leases
 lock/        `zraft lock` and `zraft elect`: run a command on one machine at a time
 logs         the merged logs of all processes
 trace        the path of one request through all nodes
-fault        inject network faults and crashes
+fault/       break links, disks and clocks, and crash nodes at chosen points
 check        check a history, or a cluster under faults, for linearizability
 run          run a command against a temporary cluster under faults
 sim          run the deterministic simulator

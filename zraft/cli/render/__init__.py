@@ -1,10 +1,11 @@
 """Results as text and as JSON documents. Nothing here defines a command.
 
-status    `cluster status`: querying the nodes, the document and the table
-up        `cluster up`: progress, summary and next steps
-voters    how many voters may fail, and which host is a single point of failure
-logs      log lines, with heartbeats folded
-entries   Raft log entries and configurations
-faults    fault arguments, active faults and their expected effects
-verdict   the verdicts of the checkers, with counterexamples
+status       `cluster status`: querying the nodes, the document and the table
+up           `cluster up`: progress, summary and next steps
+voters       how many voters may fail, and which host is a single point of failure
+logs         log lines, with heartbeats folded
+entries      Raft log entries and configurations
+faults       fault arguments, active faults and their expected effects
+node_faults  the same for faults of disks and clocks
+verdict      the verdicts of the checkers, with counterexamples
 """

@@ -17,7 +17,8 @@ from zraft.cli.output import join_and
 from zraft.cluster.faults import FaultView
 from zraft.cluster.targets import NodeView, resolve
 from zraft.errors import ControlError
-from zraft.protocol.node import CUTS, FaultKind
+from zraft.faults.node_faults import COUNTED, parameters
+from zraft.protocol.node import CUTS, NODE_FAULTS, FaultKind
 
 NOTHING = "–"
 _RATE = re.compile(r"(\d+(?:\.\d+)?|\.\d+)(%?)")
@@ -112,14 +113,16 @@ def parse_kind(text: str | None) -> FaultKind | None:
 def fault_document(fault: FaultView) -> dict[str, Any]:
     """Return a fault for `--json`."""
     document: dict[str, Any] = {"id": fault.id, "kind": fault.kind}
-    if fault.kind == "partition":
+    if fault.nodes:
+        document |= _node_fault_fields(fault)
+    elif fault.kind == "partition":
         document["groups"] = fault.groups
     elif fault.kind == "isolate":
         document["nodes"] = [name for group in fault.groups for name in group]
     document["links"] = [f"{one}:{other}" for one, other in fault.links]
     if len(fault.links) == 1:
         document["link"] = document["links"][0]
-    if fault.kind not in CUTS:
+    if fault.kind not in CUTS | NODE_FAULTS:
         document |= {"rate": fault.rate, "messages": fault.messages, "seed": fault.seed}
     if fault.kind == "delay":
         dist = "normal" if fault.normal else "uniform"
@@ -134,8 +137,21 @@ def fault_document(fault: FaultView) -> dict[str, Any]:
     }
 
 
+def _node_fault_fields(fault: FaultView) -> dict[str, Any]:
+    fields: dict[str, Any] = {"nodes": fault.nodes, "seed": fault.seed}
+    if fault.on:
+        fields |= {"on": fault.on, "rate": fault.rate}
+    if fault.kind == "disk-slow":
+        fields |= {"delay_ms": fault.delay_ms, "jitter_ms": fault.jitter_ms}
+    if fault.kind == "clock":
+        fields |= {"clock_rate": fault.clock_rate, "jump_ms": fault.jump_ms, "only": fault.only}
+    return fields
+
+
 def where(fault: FaultView) -> str:
     """Return the nodes or links: `n1,n2 | n3`, `n1`, `n5:n2`, `n5:n1,n2`."""
+    if fault.nodes:
+        return ",".join(fault.nodes)
     if fault.kind == "partition":
         return " | ".join(",".join(group) for group in fault.groups)
     if fault.kind == "isolate":
@@ -152,6 +168,8 @@ def where(fault: FaultView) -> str:
 
 def params(fault: FaultView) -> str:
     """Return the numbers: `30% of append`, `200±50ms normal`."""
+    if fault.nodes:
+        return parameters(fault) or NOTHING
     words = []
     if fault.kind == "delay":
         jitter = f"±{fault.jitter_ms}" if fault.jitter_ms else ""
@@ -169,14 +187,15 @@ def percent(rate: float) -> str:
 
 
 def hits(fault: FaultView) -> str:
-    """Return the number of affected messages: `1 204 dropped`."""
+    """Return the number of affected messages or operations: `1 204 dropped`."""
     return f"{fault.hits:,}".replace(",", " ") + f" {_counted(fault.kind)}"
 
 
 def _counted(kind: str) -> str:
     from zraft.faults.kinds import KINDS  # only now: most clusters have no fault
 
-    return next((made.counted for name, made in KINDS.items() if name == kind), "dropped")
+    counted = {**COUNTED, **{name: made.counted for name, made in KINDS.items()}}
+    return next((word for name, word in counted.items() if name == kind), "dropped")
 
 
 def one_line(document: Mapping[str, Any]) -> str:

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Annotated, Any
 
+import msgspec
 import typer
 
 from zraft import clock
@@ -18,7 +19,7 @@ from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import Run, command, noun
 from zraft.cli.output import printable
 from zraft.cli.targets import ExpectTerm, ResolvedTargets, Seed, Targets, resolve_targets
-from zraft.errors import Unavailable, ZraftError
+from zraft.errors import ControlError, Unavailable, ZraftError
 from zraft.transport.deadlines import IdleTimeout
 
 if TYPE_CHECKING:
@@ -99,6 +100,7 @@ def list_(run: Run) -> int:
         "zraft node kill leader --wait",
         "zraft node kill random:2 --seed 7",
         "zraft node kill leader --expect-term 4 --for 3s",
+        "zraft node kill all --power-cut",
     ],
 )
 def kill(
@@ -109,19 +111,20 @@ def kill(
         str | None,
         typer.Option("--signal", metavar="NAME", help="Signal to send (default: SIGKILL)."),
     ] = None,
+    power_cut: Annotated[
+        bool,
+        typer.Option("--power-cut", help="Also lose, reorder or tear the writes not yet synced."),
+    ] = False,
     undo_after: For = None,
     expect_term: ExpectTerm = None,
     seed: Seed = None,
 ) -> int:
     """Kill nodes with SIGKILL. They stay down until you start them."""
-    return _break(
-        run,
-        "kill",
-        resolve_targets(run, targets, expect_term, seed),
-        wait,
-        undo_after,
-        signal=signal,
-    )
+    if power_cut and signal is not None:
+        raise ControlError("--power-cut and --signal exclude each other", try_="one of them")
+    goal = resolve_targets(run, targets, expect_term, seed)
+    cut_seed = (seed or 0) if power_cut else None
+    return _break(run, "kill", goal, wait, undo_after, signal=signal, cut_seed=cut_seed)
 
 
 @command(
@@ -161,26 +164,39 @@ def _break(
     wait: bool,
     undo_after: str | None,
     signal: str | None = None,
+    cut_seed: int | None = None,
 ) -> int:
-    """Kill, stop or pause nodes; with `wait`, measure the time until a write is accepted."""
+    """Kill, stop or pause nodes; with `wait`, measure the time until a write is accepted.
+
+    With a `cut_seed`, the kill is a power cut; 0 is a random seed.
+    """
     from zraft.cluster.failover import WriteProbe, failover_timings
+    from zraft.cluster.faults import CLI
 
     for_ms = None if undo_after is None else parse_duration_ms(undo_after, "--for")
     timeout_ms = run.timeout_ms(ACTION_TIMEOUT_MS)
     survivors = [node.name for node in goal.nodes if node.up and node.name not in goal.names]
     document: dict[str, Any] = {}
+
+    def act() -> Sequence[ActionResult]:
+        if cut_seed is None or not goal.names:
+            return _do(run, goal, action, for_ms, signal, timeout_ms)
+        return goal.cluster.faults.power_cut(goal.names, seed=cut_seed, for_ms=for_ms, owner=CLI)
+
     if wait and goal.names:
         with WriteProbe(goal.cluster, survivors) as probe:
-            results = _do(run, goal, action, for_ms, signal, timeout_ms)
+            results = act()
             accepted = probe.first_accepted(run.timeout_ms(FAILOVER_TIMEOUT_MS))
         started_ns = min((r.mono_ns for r in results if r.mono_ns is not None), default=None)
         if started_ns is not None and accepted is not None:
             document = failover_timings(started_ns, accepted, goal.cluster.statuses())
             document["unavailable_at_most"] = action == "stop"  # probed only after the exit
     else:
-        results = _do(run, goal, action, for_ms, signal, timeout_ms)
+        results = act()
         accepted = None
     document = {**action_document(action, goal, results, for_ms), **document}
+    if cut_seed is not None:
+        _add_losses(document, results)
 
     def human() -> None:
         for line in action_lines(action, goal, results, document, for_ms):
@@ -198,6 +214,14 @@ def _break(
     if wait is False and goal.leader in goal.names:
         run.out.hint(f"watch the failover: zraft cluster status{run.suffix}")
     return EXIT_OK
+
+
+def _add_losses(document: dict[str, Any], results: Sequence[ActionResult]) -> None:
+    """Add what a power cut has lost to the document of its kill."""
+    losses = [result.power_loss for result in results]
+    document |= {"power_cut": True, "lost_bytes": sum(one.lost_bytes for one in losses if one)}
+    for row, loss in zip(document["results"], losses, strict=True):
+        row["power_loss"] = msgspec.to_builtins(loss)
 
 
 def _do(
@@ -274,10 +298,16 @@ def action_lines(
         if not result.changed:
             lines.append(f"{result.name}: {result.message or 'no change needed'}")
             continue
-        facts = [goal.described(result.name), f"pid {result.pid}", result.signal or ""]
+        is_cut = "power_cut" in document and result.pid is not None
+        how = "power cut" if is_cut else result.signal or ""
+        facts = [goal.described(result.name), f"pid {result.pid}", how]
         details = ", ".join(fact for fact in facts if fact)
         lasting = "" if for_ms is None else f" for {format_ms(for_ms)}"
         lines.append(f"{_DONE[action]} {result.name} ({details}){lasting}")
+        if is_cut:
+            from zraft.cli.render.node_faults import loss_text
+
+            lines[-1] += f": {loss_text(result.power_loss)}"
     if "unavailable_ms" in document:
         lines[-1] += f" {failover_text(document)}"
     return [printable(line) for line in lines]

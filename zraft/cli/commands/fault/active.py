@@ -1,0 +1,134 @@
+"""`zraft fault list` and `zraft fault heal`."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any
+
+import typer
+
+from zraft.cli.commands.fault.group import (
+    SCHEMA,
+    SILENT_HOSTS,
+    app,
+)
+from zraft.cli.durations import format_ms
+from zraft.cli.errors import EXIT_OK
+from zraft.cli.options import Run, command
+from zraft.cli.output import join_and
+from zraft.cli.render.faults import (
+    fault_document,
+    hits,
+    params,
+    parse_kind,
+    where,
+)
+from zraft.cluster.faults import FaultView
+from zraft.errors import ControlError, Unavailable
+from zraft.protocol.node import Heal
+
+COLUMNS = ("ID", "KIND", "WHERE", "PARAMS", "BY", "AGE", "LEFT", "HITS")
+
+
+@command(app, "fault list", examples=["zraft fault list", "zraft fault list --json"])
+def list_(run: Run) -> int:
+    """List the active faults and how many messages or operations each has hit."""
+    from zraft.cluster.control import Cluster
+
+    faults = Cluster.open(run.cluster, run.environ).faults.list()
+    document = {"schema": SCHEMA, "ok": True, "faults": [fault_document(f) for f in faults]}
+    rows = [
+        [
+            fault.id,
+            fault.kind,
+            where(fault),
+            params(fault),
+            fault.by,
+            format_ms(fault.age_ms),
+            "∞" if fault.left_ms is None else format_ms(fault.left_ms),
+            hits(fault),
+        ]
+        for fault in faults
+    ]
+
+    def human() -> None:
+        if rows or run.out.mode == "plain":
+            run.out.table(COLUMNS, rows)
+        else:
+            run.out.message("no active faults")
+
+    run.out.result(document, human)
+    return EXIT_OK
+
+
+@command(
+    app,
+    "fault heal",
+    examples=["zraft fault heal f1", "zraft fault heal --all", "zraft fault heal --kind delay"],
+)
+def heal(
+    run: Run,
+    ids: Annotated[
+        list[str] | None, typer.Argument(metavar="[ID]...", help="Ids of the faults, e.g. f1 f2.")
+    ] = None,
+    everything: Annotated[bool, typer.Option("--all", help="Heal all faults.")] = False,
+    kind: Annotated[
+        str | None,
+        typer.Option("--kind", metavar="KIND", help="Heal all faults of one kind, e.g. delay."),
+    ] = None,
+) -> int:
+    """Heal faults by id, by kind, or all of them."""
+    from zraft.cluster.control import Cluster
+
+    if [bool(ids), everything, kind is not None].count(True) != 1:
+        raise ControlError(
+            "no faults given",
+            why="this command needs either ids, --kind or --all",
+            try_=("zraft fault heal f1", "zraft fault heal --all"),
+        )
+    cluster = Cluster.open(run.cluster, run.environ)
+    wanted = [part for word in ids or [] for part in word.split(",") if part]
+    healed = cluster.faults.heal(*wanted, kind=parse_kind(kind))
+    if everything:
+        healed += heal_own(cluster)
+    missed = healed[0].missed if healed else []
+    silent = healed[0].silent if healed else []
+    document = {
+        "schema": SCHEMA,
+        "ok": not (missed or silent),
+        "action": "heal",
+        "healed": [fault.id for fault in healed],
+        "missed": missed,
+        "silent": silent,
+        "faults": [fault_document(fault) for fault in cluster.faults.list()],
+    }
+
+    def human() -> None:
+        if not healed:
+            run.out.line("nothing to heal: no such fault is active")
+        for fault in healed:
+            run.out.line(f"healed {fault.id} {fault.kind} {where(fault)} ({hits(fault)})")
+
+    run.out.result(document, human)
+    if silent:
+        raise Unavailable(
+            f"{join_and(silent)} may keep it: {SILENT_HOSTS}",
+            try_=f"zraft cluster status{run.suffix}, then the same command again",
+        )
+    if missed:
+        raise ControlError(
+            f"{join_and(missed)} did not answer and may keep the fault a little longer",
+            try_=f"zraft cluster status{run.suffix}",
+        )
+    return EXIT_OK
+
+
+def heal_own(cluster: Any) -> list[FaultView]:
+    """Heal faults that were set on nodes directly, bypassing the supervisor; return them."""
+    from zraft.cluster.faults import faults_of
+
+    statuses = cluster.statuses()
+    own = [fault for fault in faults_of(statuses) if fault.by == "control"]
+    names = [name for name, status in statuses.items() if status is not None and status.faults]
+    if own:
+        cluster.ask_all(names, Heal())
+    return own

@@ -1,0 +1,95 @@
+"""`zraft fault crash-at` and `zraft fault crash-points`."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import typer
+
+from zraft.cli.commands.fault.group import (
+    app,
+    resolve_running,
+)
+from zraft.cli.errors import EXIT_OK
+from zraft.cli.options import Run, command
+from zraft.cli.output import join_and, plural
+from zraft.cli.targets import ExpectTerm, Seed
+from zraft.errors import ControlError
+from zraft.protocol.node import CrashAt
+
+
+@command(
+    app,
+    "fault crash-at",
+    examples=["zraft fault crash-at n3 wal.batch.written", "zraft fault crash-at --list"],
+)
+def crash_at(
+    run: Run,
+    words: Annotated[
+        list[str] | None,
+        typer.Argument(metavar="TARGET [POINT]", help="The nodes to crash, and the point."),
+    ] = None,
+    point: Annotated[
+        str | None,
+        typer.Option(
+            "--point", metavar="POINT", help="The point, if you do not pass it as an argument."
+        ),
+    ] = None,
+    listing: Annotated[bool, typer.Option("--list", help="List all crash points.")] = False,
+    expect_term: ExpectTerm = None,
+    seed: Seed = None,
+) -> int:
+    """Crash nodes with SIGKILL when they next reach a chosen point in the code."""
+    if listing:
+        return crash_points(run)
+    given = list(words or [])
+    if point is None and len(given) == 2:
+        point = given.pop()
+    if point is None or len(given) != 1:
+        raise ControlError(
+            "no target or no point given",
+            why="this command needs both",
+            try_=("zraft fault crash-at n3 wal.batch.written", "zraft fault crash-at --list"),
+        )
+    goal = resolve_running(run, given, expect_term, seed)
+    for name in goal.names:
+        goal.cluster.ask(name, CrashAt(point))
+    document = {
+        "schema": "zraft.fault.crash/1",
+        "ok": True,
+        "action": "crash-at",
+        "target": goal.target,
+        "resolved": goal.names,
+        "point": point,
+    }
+
+    def human() -> None:
+        from zraft.faults.crashpoints import POINTS
+
+        run.out.line(f"{join_and(goal.names)} will crash at {point}: {POINTS.get(point, '')}")
+        run.out.line(
+            "  note: this works like kill -9; the supervisor restarts the node without the point"
+        )
+
+    run.out.result(document, human)
+    return EXIT_OK
+
+
+@command(app, "fault crash-points", examples=["zraft fault crash-points"])
+def crash_points(run: Run) -> int:
+    """List the points where you can crash a node."""
+    from zraft.faults.crashpoints import POINTS
+
+    document = {
+        "schema": "zraft.fault.crash-points/1",
+        "ok": True,
+        "points": [{"name": name, "meaning": text} for name, text in POINTS.items()],
+    }
+
+    def human() -> None:
+        run.out.table(("POINT", "MEANING"), [[name, text] for name, text in POINTS.items()])
+        if run.out.mode != "plain":
+            run.out.line(f"{plural(len(POINTS), 'point')}; use one: zraft fault crash-at n3 POINT")
+
+    run.out.result(document, human)
+    return EXIT_OK

@@ -1,0 +1,103 @@
+"""The `zraft fault` command group, and the options and the report that its commands share."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Annotated
+
+import typer
+
+from zraft.cli.durations import format_ms, parse_duration_ms
+from zraft.cli.errors import EXIT_OK
+from zraft.cli.options import Run, noun
+from zraft.cli.output import join_and
+from zraft.cli.render.faults import (
+    explain,
+    fault_document,
+)
+from zraft.cli.render.node_faults import explain_node_fault
+from zraft.cli.targets import ResolvedTargets, resolve_targets
+from zraft.cluster.faults import FaultView
+from zraft.errors import NotRunning
+
+app = noun(
+    "fault",
+    "Break links, disks and clocks, crash nodes at chosen points, and heal the faults.",
+    [
+        "zraft fault partition n1,n2",
+        "zraft fault isolate leader --for 10s",
+        "zraft fault drop --link leader:followers --rate 30%",
+        "zraft fault disk-slow leader --ms 400 --for 30s",
+        "zraft fault heal --all",
+    ],
+)
+
+SCHEMA = "zraft.faults/1"
+SILENT_HOSTS = "the supervisors there do not answer"
+
+For = Annotated[
+    str | None,
+    typer.Option("--for", metavar="TIME", help="Heal the fault after this time, e.g. 10s."),
+]
+
+
+def resolve_running(
+    run: Run, targets: Sequence[str], expect_term: int | None, seed: int | None
+) -> ResolvedTargets:
+    """Resolve targets. Raise NotRunning if no node is running."""
+    goal = resolve_targets(run, targets, expect_term, seed)
+    if not any(node.alive for node in goal.nodes):
+        raise NotRunning(
+            f'no node of cluster "{run.cluster}" is running', try_=f"zraft cluster up{run.suffix}"
+        )
+    return goal
+
+
+def report_fault(run: Run, goal: ResolvedTargets, fault: FaultView, what: str, target: str) -> int:
+    """Report the fault and what it means for the cluster."""
+    settings = goal.cluster.file.settings
+    if fault.nodes:
+        words = explain_node_fault(fault, goal.leader, settings)
+    else:
+        words = explain(fault, goal.nodes, goal.leader, settings.get("timing", {}))
+    document = {
+        "schema": SCHEMA,
+        "ok": not (fault.missed or fault.silent),
+        "action": fault.kind,
+        "id": fault.id,
+        "target": target,
+        "resolved": goal.names or [f"{one}:{other}" for one, other in fault.links],
+        "for_ms": None if fault.left_ms is None else fault.age_ms + fault.left_ms,
+        "old": {"leader": goal.leader, "term": goal.term},
+        "note": "; ".join(words),
+        "replaced": fault.replaced,
+        "missed": fault.missed,
+        "silent": fault.silent,
+        "faults": [fault_document(fault)],
+    }
+
+    def human() -> None:
+        run.out.line(f"{fault.id} {what}   heal: zraft fault heal {fault.id}{run.suffix}")
+        for line in words:
+            run.out.line(f"  note: {line}")
+        if fault.replaced:
+            run.out.line(f"  replaces {join_and(fault.replaced)}; to keep both, use --add")
+        if fault.missed:
+            run.out.line(
+                f"  {join_and(fault.missed)} did not answer; the fault applies as soon as they do"
+            )
+        if fault.silent:
+            run.out.line(f"  not in force on {join_and(fault.silent)}: {SILENT_HOSTS}")
+
+    run.out.result(document, human)
+    return EXIT_OK
+
+
+def lasting(for_ms: int | None) -> str:
+    """Return how long a fault lasts, as text."""
+    return "until healed" if for_ms is None else f"for {format_ms(for_ms)}"
+
+
+def for_ms_of(text: str | None) -> int | None:
+    """Return `--for` in milliseconds."""
+    return None if text is None else parse_duration_ms(text, "--for")

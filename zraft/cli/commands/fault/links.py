@@ -1,0 +1,261 @@
+"""The commands that break links between nodes.
+
+They act in the nodes' transport, so they cannot show what tcp itself would do, such as
+retransmissions and reset connections.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Sequence
+from typing import Annotated, Any
+
+import typer
+
+from zraft.cli.commands.fault.group import (
+    For,
+    app,
+    for_ms_of,
+    lasting,
+    report_fault,
+    resolve_running,
+)
+from zraft.cli.options import Run, command
+from zraft.cli.output import join_and
+from zraft.cli.render.faults import (
+    params,
+    parse_links,
+    parse_messages,
+    parse_ms,
+    parse_rate,
+    where,
+)
+from zraft.cli.targets import ExpectTerm, Seed, Targets
+from zraft.cluster.faults import CLI
+from zraft.cluster.targets import resolve
+from zraft.errors import ControlError
+from zraft.faults.kinds import KINDS, ProbabilisticFault
+from zraft.protocol.node import FaultKind
+
+Links = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--link", metavar="FROM:TO", help="Links: n1:n2 · leader:followers · '*:n3' · '*'."
+    ),
+]
+Rate = Annotated[
+    str, typer.Option("--rate", metavar="RATE", help="Share of the messages, e.g. 30% or 0.3.")
+]
+Rpc = Annotated[
+    str | None,
+    typer.Option("--rpc", metavar="NAME", help="Only this RPC: append, vote or snapshot."),
+]
+Kind = Annotated[
+    str | None,
+    typer.Option("--kind", metavar="KIND", help="Only requests (request) or responses (reply)."),
+]
+
+
+# --------------------------------------------------------------------------------------- cut links
+
+
+@command(
+    app,
+    "fault partition",
+    examples=[
+        "zraft fault partition n1,n2",
+        "zraft fault partition n1,n2 n3,n4 --for 30s",
+        "zraft fault partition leader+1",
+    ],
+)
+def partition(
+    run: Run,
+    groups: Annotated[
+        list[str],
+        typer.Argument(
+            metavar="GROUP...",
+            help="Nodes of a group: n1,n2. The remaining nodes form another group.",
+        ),
+    ],
+    undo_after: For = None,
+    add: Annotated[bool, typer.Option("--add", help="Keep existing partitions, too.")] = False,
+    expect_term: ExpectTerm = None,
+    seed: Seed = None,
+) -> int:
+    """Split the network into groups that cannot reach each other.
+
+    This replaces an earlier partition, unless you pass --add.
+    """
+    for_ms = for_ms_of(undo_after)
+    goal = resolve_running(run, ["all"], expect_term, seed)
+    rng = random.Random(seed)
+    parts = [resolve([group], goal.nodes, rng) for group in groups]
+    goal = goal._replace(names=[name for part in parts for name in part])
+    fault = goal.cluster.faults.partition(parts, for_ms=for_ms, owner=CLI, add=add)
+    shown = " | ".join("{" + ",".join(group) + "}" for group in fault.groups)
+    return report_fault(run, goal, fault, f"partition {shown} {lasting(for_ms)}", " ".join(groups))
+
+
+@command(
+    app,
+    "fault isolate",
+    examples=["zraft fault isolate leader --for 10s", "zraft fault isolate n1"],
+)
+def isolate(
+    run: Run,
+    targets: Targets,
+    undo_after: For = None,
+    expect_term: ExpectTerm = None,
+    seed: Seed = None,
+) -> int:
+    """Cut nodes off from all other nodes. Clients still reach them."""
+    for_ms = for_ms_of(undo_after)
+    goal = resolve_running(run, targets, expect_term, seed)
+    if not goal.names:
+        raise ControlError(f'nothing to isolate: "{goal.target}" matches no node right now')
+    fault = goal.cluster.faults.isolate(goal.names, for_ms=for_ms, owner=CLI)
+    names = [
+        f"{name} ({goal.described(name)})" if goal.described(name) else name for name in goal.names
+    ]
+    return report_fault(
+        run, goal, fault, f"isolated {join_and(names)} {lasting(for_ms)}", goal.target
+    )
+
+
+@command(
+    app,
+    "fault one-way",
+    examples=["zraft fault one-way --from n2 --to all", "zraft fault one-way --link leader:n3"],
+)
+def one_way(
+    run: Run,
+    from_: Annotated[
+        str | None, typer.Option("--from", metavar="TARGET", help="Drop what these nodes send …")
+    ] = None,
+    to: Annotated[
+        str | None, typer.Option("--to", metavar="TARGET", help="… to these nodes.")
+    ] = None,
+    link: Links = None,
+    undo_after: For = None,
+    expect_term: ExpectTerm = None,
+    seed: Seed = None,
+) -> int:
+    """Cut links in one direction: FROM cannot reach TO, but TO still reaches FROM."""
+    if (from_ is None) != (to is None) or (from_ is None) == (not link):
+        raise ControlError(
+            "no direction given",
+            why="this command needs either --from and --to, or --link",
+            try_="zraft fault one-way --from n2 --to all",
+        )
+    for_ms = for_ms_of(undo_after)
+    goal = resolve_running(run, ["all"], expect_term, seed)._replace(names=[])
+    words = link or [f"{from_}:{to}"]
+    links = parse_links(words, goal.nodes, random.Random(seed))
+    fault = goal.cluster.faults.one_way_links(links, for_ms=for_ms, owner=CLI)
+    return report_fault(
+        run, goal, fault, f"one-way {where(fault)} {lasting(for_ms)}", " ".join(words)
+    )
+
+
+# --------------------------------------------------------------------------------------- bad links
+
+
+def _bad(
+    run: Run,
+    kind: FaultKind,
+    link: list[str] | None,
+    rate: str,
+    chosen: Sequence[str],
+    undo_after: str | None,
+    seed: int | None,
+    **more: Any,
+) -> int:
+    """Run drop, delay, duplicate, reorder or corrupt."""
+    for_ms, part = for_ms_of(undo_after), parse_rate(rate)
+    if not link:
+        raise ControlError(
+            "no links given",
+            why="this command needs --link FROM:TO",
+            try_=(f"zraft fault {kind} --link n1:n2", f"zraft fault {kind} --link '*'"),
+        )
+    goal = resolve_running(run, ["all"], None, seed)._replace(names=[])
+    links = parse_links(link, goal.nodes, random.Random(seed))
+    more |= {"rate": part, "messages": chosen, "seed": seed or 0, "for_ms": for_ms}
+    fault = goal.cluster.faults.put(kind, links, owner=CLI, **more)
+    numbers = params(fault)
+    return report_fault(
+        run, goal, fault, f"{kind} {where(fault)} {numbers} {lasting(for_ms)}", " ".join(link)
+    )
+
+
+@command(
+    app,
+    "fault delay",
+    examples=[
+        "zraft fault delay --link '*' --ms 200 --jitter 50 --dist normal",
+        "zraft fault delay --link leader:n3 --ms 80 --for 1m",
+    ],
+)
+def delay(
+    run: Run,
+    ms: Annotated[str, typer.Option("--ms", metavar="N", help="Delay in milliseconds, e.g. 200.")],
+    jitter: Annotated[
+        str, typer.Option("--jitter", metavar="N", help="Vary the delay by up to N milliseconds.")
+    ] = "0",
+    dist: Annotated[
+        str,
+        typer.Option(
+            "--dist",
+            metavar="NAME",
+            help="Distribution: uniform, or normal with the jitter as deviation.",
+        ),
+    ] = "uniform",
+    rate: Rate = "100%",
+    link: Links = None,
+    rpc: Rpc = None,
+    kind: Kind = None,
+    undo_after: For = None,
+    seed: Seed = None,
+) -> int:
+    """Delay messages on some links."""
+    if dist not in {"uniform", "normal"}:
+        raise ControlError(
+            f'--dist: no distribution "{dist}"', why="possible values: uniform, normal"
+        )
+    chosen = parse_messages(rpc, kind)
+    return _bad(
+        run,
+        "delay",
+        link,
+        rate,
+        chosen,
+        undo_after,
+        seed,
+        delay_ms=parse_ms(ms, "--ms"),
+        jitter_ms=parse_ms(jitter, "--jitter"),
+        normal=dist == "normal",
+    )
+
+
+def _register(name: FaultKind, kind: type[ProbabilisticFault]) -> None:
+    """Register a verb that affects a share of the messages."""
+
+    def verb(
+        run: Run,
+        rate: Rate,
+        link: Links = None,
+        rpc: Rpc = None,
+        kind_: Kind = None,
+        undo_after: For = None,
+        seed: Seed = None,
+    ) -> int:
+        return _bad(run, name, link, rate, parse_messages(rpc, kind_), undo_after, seed)
+
+    verb.__doc__ = kind.summary
+    example = f"zraft fault {name} --link {kind.example}"
+    command(app, f"fault {name}", examples=[example])(verb)
+
+
+for _name, _kind in KINDS.items():
+    if not _kind.options:  # kinds with options have their own function
+        _register(_name, _kind)

@@ -1,0 +1,237 @@
+"""The commands that break the disks and the clocks of nodes."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Annotated, get_args
+
+import typer
+
+from zraft.cli.commands.fault.group import (
+    For,
+    app,
+    for_ms_of,
+    lasting,
+    report_fault,
+    resolve_running,
+)
+from zraft.cli.confirm import confirm
+from zraft.cli.errors import EXIT_OK
+from zraft.cli.options import Run, command
+from zraft.cli.render.faults import parse_ms, parse_rate
+from zraft.cli.render.node_faults import parse_choice, parse_clock_rate, parse_jump_ms
+from zraft.cli.targets import ExpectTerm, ResolvedTargets, Seed, Targets, resolve_targets
+from zraft.cluster.conditions import may_hold_data
+from zraft.cluster.faults import CLI, FaultView, NodeOptions, check_allowed
+from zraft.errors import Conflict, ControlError
+from zraft.faults.node_faults import describe
+from zraft.protocol.node import ClockName, DiskOperation
+from zraft.protocol.supervisor import RottingFile
+
+On = Annotated[
+    str,
+    typer.Option("--on", metavar="OPERATIONS", help="sync, write or read; or several: write,sync."),
+]
+Share = Annotated[
+    str, typer.Option("--rate", metavar="RATE", help="Share of those operations, e.g. 30% or 0.3.")
+]
+
+
+def _aim(
+    run: Run, targets: Sequence[str], undo_after: str | None, term: int | None, seed: int | None
+) -> tuple[ResolvedTargets, NodeOptions]:
+    """Return the nodes of a fault, and the options that every kind has."""
+    options = NodeOptions(for_ms=for_ms_of(undo_after), seed=seed or 0, owner=CLI)
+    goal = resolve_running(run, targets, term, seed)
+    if not goal.names:
+        raise ControlError(f'nothing to break: "{goal.target}" matches no node right now')
+    return goal, options
+
+
+def _report(run: Run, goal: ResolvedTargets, fault: FaultView, options: NodeOptions) -> int:
+    what = f"{describe(fault)} {lasting(options['for_ms'])}"
+    return report_fault(run, goal, fault, what, goal.target)
+
+
+def _operations(text: str) -> list[DiskOperation]:
+    return [parse_choice(word, "--on", get_args(DiskOperation)) for word in text.split(",")]
+
+
+@command(
+    app,
+    "fault disk-slow",
+    examples=[
+        "zraft fault disk-slow leader --ms 400 --for 30s",
+        "zraft fault disk-slow all --ms 50 --jitter 40 --rate 10%",
+    ],
+)
+def disk_slow(
+    run: Run,
+    targets: Targets,
+    ms: Annotated[str, typer.Option("--ms", metavar="N", help="Delay in milliseconds, e.g. 400.")],
+    jitter: Annotated[
+        str, typer.Option("--jitter", metavar="N", help="Vary the delay by up to N milliseconds.")
+    ] = "0",
+    on: On = "sync",
+    rate: Share = "100%",
+    undo_after: For = None,
+    expect_term: ExpectTerm = None,
+    seed: Seed = None,
+) -> int:
+    """Slow down the disks of nodes. A node does nothing else while it waits for its disk."""
+    delay_ms, jitter_ms = parse_ms(ms, "--ms"), parse_ms(jitter, "--jitter")
+    operations, share = _operations(on), parse_rate(rate)
+    goal, options = _aim(run, targets, undo_after, expect_term, seed)
+    fault = goal.cluster.faults.disk_slow(
+        goal.names, delay_ms, jitter_ms=jitter_ms, on=operations, rate=share, **options
+    )
+    return _report(run, goal, fault, options)
+
+
+@command(app, "fault disk-full", examples=["zraft fault disk-full n2"])
+def disk_full(
+    run: Run,
+    targets: Targets,
+    undo_after: For = None,
+    expect_term: ExpectTerm = None,
+    seed: Seed = None,
+) -> int:
+    """Fail every write of nodes with "No space left on device". No space is really used."""
+    goal, options = _aim(run, targets, undo_after, expect_term, seed)
+    return _report(run, goal, goal.cluster.faults.disk_full(goal.names, **options), options)
+
+
+@command(
+    app,
+    "fault disk-error",
+    examples=[
+        "zraft fault disk-error n3 --on sync",
+        "zraft fault disk-error leader --on write --rate 1% --for 1m",
+    ],
+)
+def disk_error(
+    run: Run,
+    targets: Targets,
+    on: On = "sync",
+    rate: Share = "100%",
+    undo_after: For = None,
+    expect_term: ExpectTerm = None,
+    seed: Seed = None,
+) -> int:
+    """Fail disk operations of nodes with "Input/output error"."""
+    operations, share = _operations(on), parse_rate(rate)
+    goal, options = _aim(run, targets, undo_after, expect_term, seed)
+    fault = goal.cluster.faults.disk_error(goal.names, on=operations, rate=share, **options)
+    return _report(run, goal, fault, options)
+
+
+@command(app, "fault disk-rot", examples=["zraft fault disk-rot n1 --file wal"])
+def disk_rot(
+    run: Run,
+    target: Annotated[str, typer.Argument(metavar="TARGET", help="One node that is down.")],
+    file: Annotated[
+        str, typer.Option("--file", metavar="NAME", help="wal (the log) or snapshot.")
+    ] = "wal",
+    yes: Annotated[bool, typer.Option("--yes", help="Do it without asking.")] = False,
+    seed: Annotated[
+        int | None, typer.Option("--seed", metavar="N", help="Choose the same bit again.")
+    ] = None,
+) -> int:
+    """Flip one bit in the log or the snapshot of a stopped node. This cannot be healed."""
+    chosen: RottingFile = parse_choice(file, "--file", get_args(RottingFile))
+    goal = resolve_targets(run, [target], None, seed)
+    check_allowed(goal.cluster.file)
+    if len(goal.names) != 1:
+        raise ControlError(
+            f'"{target}" matches {len(goal.names)} nodes',
+            why="rot destroys data, so it takes one node at a time",
+            try_="zraft fault disk-rot n1 --file wal",
+        )
+    (name,) = goal.names
+    if any(node.alive for node in goal.nodes if node.name == name):
+        raise Conflict(
+            f"{name} is running; nothing was changed",
+            why="rot is for stopped nodes",
+            try_=f"zraft node stop {name}{run.suffix}",
+        )
+    if not yes and may_hold_data(goal.statuses):
+        what = f'Damage the {chosen} of {name} for good, although "{run.cluster}" may hold data'
+        confirm(run, what, flag="--yes", again=f"zraft fault disk-rot {name} --file {chosen}")
+    rot = goal.cluster.faults.disk_rot(name, chosen, seed=seed or 0)
+    document = {
+        "schema": "zraft.fault.rot/1",
+        "ok": True,
+        "action": "disk-rot",
+        "target": target,
+        "resolved": [name],
+        "file": chosen,
+        "path": rot.path,
+        "offset": rot.offset,
+        "bit": rot.bit,
+        "seed": rot.seed,
+    }
+
+    def human() -> None:
+        run.out.line(
+            f"flipped bit {rot.bit} at offset {rot.offset} of {rot.path} (seed {rot.seed})"
+        )
+        unless = "" if chosen == "wal" else ", unless its log still has all entries"
+        run.out.line(f"  note: {name} will refuse to start{unless}")
+        run.out.line(f"  heal: zraft node replace {name}{run.suffix}")
+
+    run.out.result(document, human)
+    return EXIT_OK
+
+
+@command(app, "fault track-writes", examples=["zraft fault track-writes all"])
+def track_writes(
+    run: Run,
+    targets: Targets,
+    undo_after: For = None,
+    expect_term: ExpectTerm = None,
+    seed: Seed = None,
+) -> int:
+    """Track from now on what nodes do not sync, so that a later power cut can lose it.
+
+    node kill --power-cut does this by itself, but only for a moment before it strikes.
+    """
+    goal, options = _aim(run, targets, undo_after, expect_term, seed)
+    return _report(run, goal, goal.cluster.faults.track_writes(goal.names, **options), options)
+
+
+@command(
+    app,
+    "fault clock",
+    examples=[
+        "zraft fault clock n2 --rate 1.5",
+        "zraft fault clock leader --jump 10s",
+        "zraft fault clock all --jump -1h --only wall",
+    ],
+)
+def clock(
+    run: Run,
+    targets: Targets,
+    rate: Annotated[
+        str, typer.Option("--rate", metavar="FACTOR", help="Speed: 1.5 is fast, 0.5 is slow.")
+    ] = "1",
+    jump: Annotated[
+        str | None, typer.Option("--jump", metavar="TIME", help="Jump ahead (10s) or back (-10s).")
+    ] = None,
+    only: Annotated[
+        str | None,
+        typer.Option(
+            "--only", metavar="CLOCK", help="Change one clock: loop (all timers) or wall."
+        ),
+    ] = None,
+    undo_after: For = None,
+    expect_term: ExpectTerm = None,
+    seed: Seed = None,
+) -> int:
+    """Make the clocks of nodes run fast or slow, or jump. The host's clock is not touched."""
+    factor, jump_ms = parse_clock_rate(rate), 0 if jump is None else parse_jump_ms(jump)
+    one: ClockName | None = None
+    if only is not None:
+        one = parse_choice(only, "--only", get_args(ClockName))
+    goal, options = _aim(run, targets, undo_after, expect_term, seed)
+    fault = goal.cluster.faults.clock(goal.names, rate=factor, jump_ms=jump_ms, only=one, **options)
+    return _report(run, goal, fault, options)
