@@ -16,7 +16,7 @@ MODULES = {
     "zraft.cli.elect": "zraft.cli.commands.lock.elect",
     "zraft.cli.entries": "zraft.cli.render.entries",
     "zraft.cli.explain": "zraft.cli.commands.explain",
-    "zraft.cli.fault": "zraft.cli.commands.fault",
+    "zraft.cli.fault": "zraft.cli.commands.fault.links",
     "zraft.cli.fault_words": "zraft.cli.render.faults",
     "zraft.cli.holding": "zraft.cli.commands.lock.runner",
     "zraft.cli.host": "zraft.cli.commands.host",
@@ -288,7 +288,15 @@ NAMES: dict[str, dict[str, str]] = {
     "zraft.cli.commands.explain": {
         "WITH_ERRORS": "ERROR_MODULES",
     },
-    "zraft.cli.commands.fault": {
+    "zraft.cli.commands.fault.links": {
+        "COLUMNS": "zraft.cli.commands.fault.active:COLUMNS",
+        "SCHEMA": "zraft.cli.commands.fault.group:SCHEMA",
+        "SILENT_HOSTS": "zraft.cli.commands.fault.group:SILENT_HOSTS",
+        "crash_at": "zraft.cli.commands.fault.crashes:crash_at",
+        "crash_points": "zraft.cli.commands.fault.crashes:crash_points",
+        "heal": "zraft.cli.commands.fault.active:heal",
+        "heal_own": "zraft.cli.commands.fault.active:heal_own",
+        "list_": "zraft.cli.commands.fault.active:list_",
         "take_aim": "resolve_running",
         "told": "report_fault",
     },
