@@ -5,7 +5,7 @@ commands    commands and queries: their types, limits and codec
 results     results: their types and codec
 refusals    the text of every refusal
 keyspace    the current keys, with their hash and size
-items       the table of current items, which packs small ones
+items       items, their packed form, and the table of the current ones
 key_order   a sorted set of keys
 history     earlier revisions, their retention and compaction
 txn         evaluation of transactions

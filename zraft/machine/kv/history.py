@@ -25,16 +25,11 @@ from operator import itemgetter
 from typing import Final, NamedTuple, TypeVar
 
 from zraft.machine.base import Steps, run_steps
+from zraft.machine.kv.items import Item, Stored, to_item
 
 T = TypeVar("T")
 
-Item = tuple[bytes, int, int, int, int, int]
-"""The record of a key: value, create_revision, mod_revision, version, lease, hash.
-
-Version 0 is a tombstone: the key was deleted at mod_revision.
-"""
-
-Change = tuple[bytes, Item | None]
+Change = tuple[bytes, Stored | None]
 """A key and the item that the change replaced; None if there was none, or it is compacted."""
 
 MOD: Final = 2  # positions in an item
@@ -80,7 +75,7 @@ class SortedRuns:
             yield
         return cls(changes, starts)
 
-    def __getitem__(self, key: bytes) -> Item | None:
+    def __getitem__(self, key: bytes) -> Stored | None:
         """Return the item that a key had before the block."""
         for low, high in self._longest_first:
             at = bisect_left(self._changes, key, low, high, key=_KEY)
@@ -97,7 +92,7 @@ class SortedRuns:
             yield from range(max(first, begin), stop)
 
 
-Undo = dict[bytes, Item | None] | SortedRuns
+Undo = dict[bytes, Stored | None] | SortedRuns
 """For each key, the item that it had before some changes."""
 
 
@@ -115,15 +110,16 @@ class Block:
         self.hashes = 0  # the sum of the hashes of the replaced items
         self.before: Undo | None = None  # once it is finished
 
-    def add(self, key: bytes, old: Item | None, revision: int) -> None:
+    def add(self, key: bytes, old: Stored | None, revision: int) -> None:
         """Add a change."""
         self.changes.append((key, old))
         self.revisions.append(revision)
-        if old is None:
+        item = to_item(old)
+        if item is None:
             self.size_bytes += len(key) + CHANGE_BYTES
         else:
-            self.size_bytes += len(key) + len(old[0]) + CHANGE_BYTES
-            self.hashes += old[5]
+            self.size_bytes += len(key) + len(item[0]) + CHANGE_BYTES
+            self.hashes += item[5]
 
     @property
     def is_bulk(self) -> bool:
@@ -327,9 +323,10 @@ class History:
         self.open = self.blocks[-1]
 
 
-def change_bytes(key: bytes, old: Item | None) -> int:
+def change_bytes(key: bytes, old: Stored | None) -> int:
     """Return what `Block.add` counts for a change."""
-    return len(key) + (0 if old is None else len(old[0])) + CHANGE_BYTES
+    item = to_item(old)
+    return len(key) + (0 if item is None else len(item[0])) + CHANGE_BYTES
 
 
 class RevisionView:
@@ -350,6 +347,6 @@ class RevisionView:
             undo = self._undos.get(position)
             if undo is None:
                 undo = self._undos[position] = self._history.blocks[position].undo(self._revision)
-            item = undo[key]
+            item = to_item(undo[key])
             self.steps += 1
         return item if item is not None and item[VERSION] else None

@@ -1,17 +1,25 @@
-"""The table that holds the store's current items, in little memory.
+"""Items, their packed form, and the table that holds the current ones.
 
 As a tuple, an item consists of four or five objects, which take about 200 bytes beside the value.
-So the table keeps an item with a small value *packed* into one byte string, which takes about 60.
-An item with a large value stays a tuple: packing would save little, and copy the value with each
-write and read.
+So the table and the history keep an item with a small value *packed* into one byte string, which
+takes about 60. An item with a large value stays a tuple: packing would save little, and copy the
+value with each write and read.
 """
 
 from __future__ import annotations
 
 import msgspec
 
-from zraft.machine.kv.history import Item
 from zraft.machine.table import PARTS
+
+Item = tuple[bytes, int, int, int, int, int]
+"""The record of a key: value, create_revision, mod_revision, version, lease, hash.
+
+Version 0 is a tombstone: the key was deleted at mod_revision.
+"""
+
+Stored = Item | bytes
+"""An item, which may be packed."""
 
 MAX_PACKED_BYTES = 1024  # of a value
 
@@ -19,11 +27,16 @@ _pack = msgspec.msgpack.Encoder().encode
 unpack_item = msgspec.msgpack.Decoder(Item).decode
 
 
-def to_stored(item: Item) -> Item | bytes:
-    """Return the form in which the table holds an item."""
+def to_stored(item: Item) -> Stored:
+    """Return an item, packed if its value is small."""
     if len(item[0]) > MAX_PACKED_BYTES:
         return item
     return b"%b" % _pack(item)  # a copy, because the encoder's result has up to 50 % of spare room
+
+
+def to_item(stored: Stored | None) -> Item | None:
+    """Return an item, unpacked."""
+    return unpack_item(stored) if isinstance(stored, bytes) else stored
 
 
 class Items:
@@ -33,7 +46,7 @@ class Items:
 
     def __init__(self) -> None:
         """The keys are spread over many dicts, like those of a `Table`, and for the same reason."""
-        self.parts: list[dict[bytes, Item | bytes]] = [{} for _ in range(PARTS)]
+        self.parts: list[dict[bytes, Stored]] = [{} for _ in range(PARTS)]
 
     def get(self, key: bytes) -> Item | None:
         """Return the item of a key, or None if it does not exist."""
@@ -47,10 +60,9 @@ class Items:
     def __setitem__(self, key: bytes, item: Item) -> None:
         self.parts[hash(key) % PARTS][key] = to_stored(item)
 
-    def pop(self, key: bytes) -> Item:
-        """Remove a key that exists, and return its item."""
-        found = self.parts[hash(key) % PARTS].pop(key)
-        return unpack_item(found) if isinstance(found, bytes) else found
+    def pop(self, key: bytes) -> Stored:
+        """Remove a key that exists; return its item as it was stored."""
+        return self.parts[hash(key) % PARTS].pop(key)
 
     def __contains__(self, key: bytes) -> bool:
         return key in self.parts[hash(key) % PARTS]

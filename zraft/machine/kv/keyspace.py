@@ -19,8 +19,8 @@ from zlib import crc32
 
 from zraft.errors import DecodeError
 from zraft.machine.base import Steps
-from zraft.machine.kv.history import CHANGE_BYTES, MOD, History, Item, RevisionView
-from zraft.machine.kv.items import Items, to_stored, unpack_item
+from zraft.machine.kv.history import CHANGE_BYTES, MOD, History, RevisionView
+from zraft.machine.kv.items import Item, Items, to_stored, unpack_item
 from zraft.machine.kv.key_order import KeyOrder
 from zraft.machine.kv.leases import LEASE_BYTES, LeaseKind, Leases
 from zraft.machine.kv.snapshot import (
@@ -163,17 +163,16 @@ class Keyspace:
         high = crc32(key)
         hashed = (high << 32 | crc32(value, high)) ^ ((revision + (lease << 20)) * _ODD & _MASK)
         part, history = self.items.parts[hash(key) % PARTS], self.history
-        old = part.get(key)
-        if isinstance(old, bytes):
-            old = unpack_item(old)
+        stored = part.get(key)
+        old = unpack_item(stored) if isinstance(stored, bytes) else stored
         if self._views:
             self._keep([key], [old])
         if old is None:
             created, version, old_lease, old_hash, old_bytes = revision, 0, 0, 0, 0
             self.order.add(key)
             self.size_bytes += len(key) + KEY_BYTES
-            if history is not None:
-                old = self._recreated(key, history)
+            if history is not None and self._gone_order:
+                stored = self._recreated(key, history)
         else:
             old_value, created, _, version, old_lease, old_hash = old
             old_bytes = len(old_value)
@@ -185,7 +184,7 @@ class Keyspace:
         if history is None:
             return hashed - old_hash
         block = history.open
-        block.changes.append((key, old))
+        block.changes.append((key, stored))
         block.revisions.append(revision)
         block.size_bytes += len(key) + old_bytes + CHANGE_BYTES
         block.hashes += old_hash
@@ -258,7 +257,8 @@ class Keyspace:
 
     def _dropped(self, keys: list[bytes], revision: int) -> None:
         """Delete keys that the caller has removed from `order`."""
-        olds = [self.items.pop(key) for key in keys]
+        stored = [*map(self.items.pop, keys)]
+        olds = [unpack_item(one) if isinstance(one, bytes) else one for one in stored]
         if self._views:
             self._keep(keys, olds)
         for key, old in zip(keys, olds, strict=True):
@@ -268,8 +268,8 @@ class Keyspace:
         self.size_bytes -= sum(map(len, keys)) + sum(len(old[0]) + KEY_BYTES for old in olds)
         if self.history is not None:
             deleted, add = _deleted(revision), self.history.open.add
-            for key, old in zip(keys, olds, strict=True):
-                add(key, old, revision)
+            for key, one in zip(keys, stored, strict=True):
+                add(key, one, revision)
                 self._gone[key] = deleted
             self._gone_order.merge(keys)
 

@@ -31,8 +31,8 @@ import msgspec
 
 from zraft.errors import DecodeError, VersionError
 from zraft.machine.base import Steps
-from zraft.machine.kv.history import Bounds, History, Item
-from zraft.machine.kv.items import Items
+from zraft.machine.kv.history import VERSION, Bounds, History
+from zraft.machine.kv.items import Item, Items, to_item, to_stored
 from zraft.machine.kv.key_order import KeyOrder
 from zraft.machine.kv.leases import LeaseKind, Leases
 from zraft.machine.table import Table
@@ -172,7 +172,8 @@ def history_values(history: History) -> Iterator[Fields]:
         for first, began_ms, block, count in blocks:
             yield first, began_ms, count
             changes = zip(block.revisions, block.changes, strict=True)
-            for revision, (key, old) in islice(changes, count):
+            for revision, (key, stored) in islice(changes, count):
+                old = to_item(stored)
                 yield (revision, key) if old is None else (revision, key, *old[:5])
 
     return values()
@@ -251,7 +252,8 @@ class SnapshotDecoder:
                     key, value, create, mod, version, lease = _row(fields[1:])
                     hashed = hash_of(key, value, mod, lease) if version else 0
                     old = value, create, mod, version, lease, hashed
-                history.open.add(fields[1], old, fields[0])
+                stored = to_stored(old) if old and old[VERSION] else old  # as `Keyspace` has it
+                history.open.add(fields[1], stored, fields[0])
                 if pace.ends_step(0 if old is None else len(old[0])):
                     yield
         if history is None:

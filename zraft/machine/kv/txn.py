@@ -46,7 +46,8 @@ from zraft.machine.kv.commands import (
     Target,
     Txn,
 )
-from zraft.machine.kv.history import CHANGES_PER_STEP, Item, change_bytes
+from zraft.machine.kv.history import CHANGES_PER_STEP, change_bytes
+from zraft.machine.kv.items import Item
 from zraft.machine.kv.keyspace import Keyspace
 from zraft.machine.levels import WITH_BULK, WITH_HISTORY
 from zraft.protocol.wire import MAX_RESULT_BYTES

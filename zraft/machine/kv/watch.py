@@ -27,7 +27,8 @@ from zraft.machine.kv.commands import (
     Watch,
     in_range,
 )
-from zraft.machine.kv.history import VERSION, Block, History, Item, RevisionView, SortedRuns
+from zraft.machine.kv.history import VERSION, Block, History, RevisionView, SortedRuns
+from zraft.machine.kv.items import Stored, to_item
 from zraft.machine.kv.keyspace import Keyspace
 
 Event = tuple[bytes, bytes, int, int, int, int]
@@ -115,7 +116,8 @@ def changes_after(keys: Keyspace, watch: Watch, revision: int) -> ChangePage:
     return ChangePage(events, revision if is_last else history.first(position + 1) - 1, 0, previous)
 
 
-def _replaced(key: bytes, old: Item | None) -> Event | None:
+def _replaced(key: bytes, stored: Stored | None) -> Event | None:
+    old = to_item(stored)
     return (key, *old[:5]) if old is not None and old[VERSION] else None
 
 
@@ -168,12 +170,12 @@ def _events(
         return []
     # A key changes once in a revision, so the rest of the first one holds none of these keys.
     later = max(stop, bisect_right(block.revisions, block.revisions[positions[0]]))
-    became: dict[bytes, Item | None] = dict(reversed(block.changes[later:]))
+    became: dict[bytes, Stored | None] = dict(reversed(block.changes[later:]))
     end = RevisionView(history, block.revisions[-1])
     events: list[Event] = []
     for position in reversed(positions):
         key, old = block.changes[position]
-        item = became[key] if key in became else end.item(key, keys.latest(key))
+        item = to_item(became[key]) if key in became else end.item(key, keys.latest(key))
         became[key] = old
         if item is None or not item[VERSION]:
             events.append((key, b"", 0, block.revisions[position], 0, 0))

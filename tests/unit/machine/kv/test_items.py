@@ -6,7 +6,7 @@ import pytest
 
 from zraft.machine.base import run_steps
 from zraft.machine.kv.history import Bounds, History
-from zraft.machine.kv.items import MAX_PACKED_BYTES
+from zraft.machine.kv.items import MAX_PACKED_BYTES, to_item
 from zraft.machine.kv.keyspace import Keyspace, item_hash
 
 FIRST_REVISION = 1_000_000
@@ -59,5 +59,5 @@ def test_a_key_keeps_its_numbers_while_its_value_grows_and_shrinks(has_history):
         item = (value, first, revision, number + 1, 0, item_hash(b"k", value, revision))
         assert keys.items.get(b"k") == keys.items[b"k"] == item
         assert keys.digest == (before + added) % (1 << 64)
-    assert keys.items.pop(b"k") == item
+    assert to_item(keys.items.pop(b"k")) == item
     assert keys.items.get(b"k") is None
