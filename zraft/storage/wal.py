@@ -257,16 +257,17 @@ class Wal:
         if not self._pending:
             return
         start_ns = monotonic_ns()
-        if crashpoints.armed:
-            crashpoints.reach(f"persist.{self._pending_kind()}.before")
+        kind = self._pending_kind() if crashpoints.armed else ""
+        if kind:
+            crashpoints.reach(f"persist.{kind}.before")
         batch = self._batch
         pack_records_into(self._pending, batch)
         end_offset = self._tail_offset + batch_bytes(len(batch) - HEADER_BYTES)
         if end_offset + SEAL_BYTES > self._segment_bytes:
             self._rotate()
         self._append(BatchType.RECORDS, batch)
-        if crashpoints.armed:
-            crashpoints.reach(f"persist.{self._pending_kind()}.done")
+        if kind:
+            crashpoints.reach(f"persist.{kind}.done")
         self._pending.clear()
         self._synced = self._saved
         if self._restarts:  # with this batch, all older segments are superfluous
