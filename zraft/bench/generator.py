@@ -23,6 +23,7 @@ import msgspec
 
 from zraft import clock
 from zraft.client.arguments import read_level
+from zraft.client.sessions import ClientSession
 from zraft.client.sync.client import Client
 from zraft.errors import OutcomeUnknown, ZraftError
 from zraft.machine.kv.commands import encode_get, encode_put
@@ -47,6 +48,7 @@ class Load(msgspec.Struct, frozen=True, kw_only=True):
     first: int = 0  # the number of the first request, which decides its key
     read_share: float = 0
     consistency: str = "linearizable"
+    in_session: bool = False  # all writes go through one session
     timeout_ms: int = 30_000  # of a request, and for an open loop to catch up at its end
     interval_ms: int = 500  # between two tallies
 
@@ -141,6 +143,7 @@ def generate(
     key_of, draws = key_of or load.key, random.Random(load.first)
     value, timeout = draws.randbytes(load.size_bytes), load.timeout_ms / 1000
     writing, reading = Consistency.WRITE, read_level(load.consistency).consistency
+    session = ClientSession() if load.in_session else None
     count, sending_ns = _limits(load)
     start_ns = now_ns = clock.monotonic_ns()
     tally, tally_ns = Tally(), start_ns + load.interval_ms * 1_000_000
@@ -161,7 +164,8 @@ def generate(
             if is_read:
                 request_id = client.submit(encode_get(key), reading, timeout=timeout)
             else:
-                request_id = client.submit(encode_put(key, value), writing, timeout=timeout)
+                body = encode_put(key, value)
+                request_id = client.submit(body, writing, timeout=timeout, session=session)
             in_flight[request_id] = due_ns, is_read
             sent += 1
         wait_ms = max(0, wake_ns - now_ns) / 1e6

@@ -27,6 +27,7 @@ class World:
         self.stall = range(0)
         self.errors: list[ZraftError] = []
         self.sent: list[Consistency] = []
+        self.sessions = set()
         self._ends_ns: dict[int, int] = {}
 
     def monotonic_ns(self) -> int:
@@ -35,7 +36,8 @@ class World:
     def pause(self, ms: float) -> None:
         self.now_ns += round(ms * MS)
 
-    def submit(self, _body: bytes, consistency: Consistency, *, timeout: float) -> int:
+    def submit(self, _body, consistency, *, timeout, session=None):
+        self.sessions.add(session)
         self.sent.append(consistency)
         stalls = self.now_ns in self.stall
         self._ends_ns[len(self.sent)] = self.stall.stop if stalls else self.now_ns + MS
@@ -112,3 +114,9 @@ def test_a_chart_is_drawn_from_zero() -> None:
     """Whatever its texts are."""
     picture = ET.fromstring(svg([Chart("<&>", "x", ["a", "b"], {"line": [0, 500]})]))
     assert [int(dot.attrib["cy"]) for dot in picture.iterfind(".//{*}circle")] == [BOTTOM, TOP]
+
+
+def test_writes_in_a_session_share_one(world):
+    world.run(count=5, in_session=True)
+    assert len(world.sessions) == 1
+    assert None not in world.sessions
