@@ -54,6 +54,7 @@ NOT_KEPT, IN_THE_FUTURE = refusals.NOT_KEPT, refusals.IN_THE_FUTURE
 
 _packer = msgpack.Packer(use_bin_type=True, autoreset=True)
 _pack = _packer.pack
+_new = tuple.__new__  # skips a NamedTuple's constructor, which is written in Python
 
 
 class KeyValue(NamedTuple):
@@ -290,7 +291,7 @@ def _item(fields: object) -> KeyValue:
     key, value = fields[0], fields[1]
     if type(key) is not bytes or type(value) is not bytes:
         raise DecodeError("a key or a value is not bytes")
-    return KeyValue(key, value, *[_natural(number) for number in fields[2:6]])
+    return _new(KeyValue, (key, value, *map(_natural, fields[2:6])))
 
 
 def _maybe_item(fields: object) -> KeyValue | None:
