@@ -25,6 +25,7 @@ from msgspec import Meta, Struct, field
 from zraft.errors import ConfigError
 from zraft.inputs import units
 from zraft.inputs.files import name_of, parse_toml, read_text
+from zraft.inputs.settings import split_by_format
 
 KIB = 1024
 MIB = 1024 * KIB
@@ -64,11 +65,12 @@ class Timing(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Replication(Struct, frozen=True, forbid_unknown_fields=True):
-    """Flow control: how much a leader sends to one follower without acknowledgement."""
+    """How much a leader sends to one follower without acknowledgement, and how soon."""
 
     max_inflight_messages: Annotated[int, Meta(ge=1, le=10_000)] = 64
     max_inflight_bytes: Bytes = MIB
     max_batch_bytes: Annotated[int, Meta(ge=4 * KIB, le=16 * MIB)] = 256 * KIB
+    thrifty: bool = True
 
 
 class Storage(Struct, frozen=True, forbid_unknown_fields=True):
@@ -300,13 +302,17 @@ def to_jsonable(config: Config) -> dict[str, dict[str, int | bool | str]]:
 
 
 def to_recorded(config: Config) -> dict[str, dict[str, int | bool | str]]:
-    """Return `to_jsonable` without the `etcd` keys that have their defaults.
+    """Return `to_jsonable` without the keys that are new in 0.5.0 and have their defaults.
 
-    Versions before 0.5.0 reject that section, so a cluster has it only if it uses it.
+    Earlier versions reject those keys, so a cluster has them only if it uses them.
     """
-    plain, defaults = to_jsonable(config), Etcd()
-    etcd = {key: one for key, one in plain.pop("etcd").items() if one != getattr(defaults, key)}
-    return plain | ({"etcd": etcd} if etcd else {})
+    defaults = to_jsonable(Config())
+    recorded, newer = split_by_format(to_jsonable(config))
+    for section, values in newer.items():
+        for name, value in values.items():
+            if value != defaults[section][name]:
+                recorded.setdefault(section, {})[name] = value
+    return recorded
 
 
 def to_toml(config: Config) -> str:

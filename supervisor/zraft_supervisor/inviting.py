@@ -16,6 +16,7 @@ import zmq
 from zraft import clock
 from zraft._version import __version__
 from zraft.errors import ControlError
+from zraft.inputs.settings import split_by_format
 from zraft.protocol.supervisor import AskToJoin, Hello, HelloReply, JoinOffer
 from zraft.topology.addresses import PORTS_PER_CLUSTER, Known, NodeAddress
 from zraft.topology.hostnames import is_hostname, read_cached_ips
@@ -62,15 +63,17 @@ class PendingOffer:
         self._keys = keys
         self._key = request.key
         self._from = cluster.host
-        settings = msgspec.convert(cluster.settings, dict[str, dict[str, int | bool | str]])
-        etcd = settings.pop("etcd", {})
+        settings, newer = split_by_format(
+            msgspec.convert(cluster.settings, dict[str, dict[str, int | bool | str]])
+        )
         self._offer = JoinOffer(
             name=cluster.name,
             cluster_id=cluster.cluster_id,
             base=cluster.base,
             settings=settings,
             known=known,
-            etcd=etcd,
+            etcd=newer.get("etcd", {}),
+            replication=newer.get("replication", {}),
         )
         self._context = context
         self._poller = poller

@@ -149,6 +149,7 @@ def raft_settings(config: Config, transport: str) -> Settings:
         max_inflight_messages=replication.max_inflight_messages,
         max_inflight_bytes=replication.max_inflight_bytes,
         max_batch_bytes=replication.max_batch_bytes,
+        thrifty=replication.thrifty,
         apply_batch_entries=limits.apply_batch_entries,
         apply_batch_bytes=limits.apply_batch_bytes,
         trailing_entries=config.snapshot.trailing_entries,

@@ -32,6 +32,7 @@ from typing import Annotated, Literal
 import msgspec
 
 from zraft.errors import ConfigError, ControlError, ForeignDataError, NotRunning, StorageError
+from zraft.inputs.settings import split_by_format
 from zraft.topology.addresses import (
     WEB_PORT,
     EndpointKind,
@@ -51,8 +52,8 @@ Readers reject any other key, so a file with one needs the next number. A file w
 this number, so that older programs on the same machine can read it and a host can be downgraded
 until the level rises.
 """
-ETCD_FORMAT = 2
-"""The format of a file with `etcd` settings."""
+NEWEST_FORMAT = 2
+"""The format of a file with settings that 0.4.3 does not know (`zraft.inputs.settings`)."""
 DEFAULT_CLUSTER = "default"
 LOOPBACK = "127.0.0.1"
 ALL_INTERFACES = frozenset({"", "0.0.0.0", "::"})
@@ -401,10 +402,10 @@ def read_cluster_file(directory: Path) -> ClusterFile:
         raise StorageError(f"{path} cannot be read", why=str(error)) from error
     try:
         fields = tomllib.loads(text)
-        if isinstance(fields.get("format"), int) and fields["format"] > ETCD_FORMAT:
+        if isinstance(fields.get("format"), int) and fields["format"] > NEWEST_FORMAT:
             raise ForeignDataError(
                 f"{path} has format {fields['format']}",
-                why=f"this zraft reads formats up to {ETCD_FORMAT}",
+                why=f"this zraft reads formats up to {NEWEST_FORMAT}",
                 try_="use the newer version of zraft that wrote it",
             )
         return msgspec.convert(fields, ClusterFile)
@@ -424,7 +425,7 @@ def render_cluster_file(cluster: ClusterFile) -> str:
     plain = msgspec.to_builtins(cluster)
     members, settings, former = (plain.pop(key) for key in ("members", "settings", "former"))
     del plain["elsewhere"], plain["numbers"]  # stored in other files
-    plain["format"] = ETCD_FORMAT if "etcd" in settings else FORMAT
+    plain["format"] = NEWEST_FORMAT if split_by_format(settings)[1] else FORMAT
     newer = {"host", "key", "http", "birth", "listen"}  # versions before 0.3.0 do not know them
     plain = {key: value for key, value in plain.items() if value or key not in newer}
     lines = [

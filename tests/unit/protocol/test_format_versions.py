@@ -38,7 +38,7 @@ from zraft.protocol.wire import (
     encode_message,
     encode_requests,
 )
-from zraft.topology.paths import ETCD_FORMAT
+from zraft.topology.paths import NEWEST_FORMAT
 
 ENTRY = bytes.fromhex("970107cd03e8000000c40178")
 OLDEST: dict[str, tuple[str, Message]] = {
@@ -168,7 +168,7 @@ def test_a_newer_file_is_refused_by_name_and_left_alone(
     """Exit 65 with the file, its format, what to do; segments, snapshots, backups: their tests."""
     path = cluster.place.directory / name
     text = path.read_text()
-    later = 2 if name.endswith(".json") else ETCD_FORMAT + 1
+    later = 2 if name.endswith(".json") else NEWEST_FORMAT + 1
     if name.endswith(".json"):
         document: dict[str, Any] = json.loads(text)
         path.write_text(json.dumps({"format": later, "as it will be": document}))

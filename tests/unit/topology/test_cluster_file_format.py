@@ -4,8 +4,9 @@ import msgspec
 import pytest
 
 from zraft.cluster.supervisors.record import recorded_config
-from zraft.config import Config, Etcd, to_jsonable, to_recorded
+from zraft.config import Config, Etcd, Replication, to_jsonable, to_recorded
 from zraft.errors import ConfigError, ForeignDataError
+from zraft.node.setup import raft_settings
 from zraft.topology.paths import (
     FORMAT,
     ClusterFile,
@@ -41,6 +42,7 @@ KEYS_OF_FORMAT = {
         etcd.listen etcd.cert etcd.key etcd.ca etcd.message_bytes
         etcd.json_bytes etcd.header_bytes etcd.handshake_ms etcd.connections etcd.streams
         etcd.watches etcd.memory_bytes etcd.resets_per_s etcd.failed_logins_per_s
+        replication.thrifty
     """,
 }
 CLUSTER = ClusterFile(FORMAT, "c", "0" * 16, "ipc", "/run", 0, False)
@@ -65,6 +67,16 @@ def test_only_a_cluster_with_etcd_settings_has_their_format(tmp_path, etcd, numb
     read = read_cluster_file(tmp_path)
     assert (read.format, "etcd" in read.settings) == (number, number == 2)
     assert recorded_config(read).etcd == etcd
+
+
+@pytest.mark.parametrize(("thrifty", "number"), [(True, 1), (False, 2)])
+def test_only_a_cluster_that_is_not_thrifty_records_that(tmp_path, thrifty, number):
+    config = Config(replication=Replication(thrifty=thrifty))
+    cluster = msgspec.structs.replace(CLUSTER, settings=to_recorded(config))
+    (tmp_path / "cluster.toml").write_text(render_cluster_file(cluster))
+    read = read_cluster_file(tmp_path)
+    assert (read.format, "thrifty" in read.settings["replication"]) == (number, not thrifty)
+    assert raft_settings(recorded_config(read), "ipc").thrifty is thrifty
 
 
 def test_an_unknown_field_points_to_a_newer_version(tmp_path):

@@ -357,6 +357,8 @@ class JoinOperation:
             key=keys.public.hex(),
             birth=[(one, f"{number:016x}") for one, number in offer.base],
         )
+        if offer.replication:
+            file.settings.setdefault("replication", {}).update(offer.replication)
         if offer.etcd:
             file.settings["etcd"] = settings_for_host(offer.etcd, file)
         with DiskStep("write", directory):

@@ -1,0 +1,24 @@
+"""Which settings version 0.4.3 knows. It rejects a file or a message that has any other."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TypeVar
+
+T = TypeVar("T")
+
+NEWER = frozenset({"etcd", "replication.thrifty"})
+"""The sections and keys that need format 2 of `cluster.toml`."""
+
+
+def split_by_format(
+    settings: Mapping[str, Mapping[str, T]],
+) -> tuple[dict[str, dict[str, T]], dict[str, dict[str, T]]]:
+    """Return the settings that 0.4.3 knows, and the newer ones; both without empty sections."""
+    older: dict[str, dict[str, T]] = {}
+    newer: dict[str, dict[str, T]] = {}
+    for section, values in settings.items():
+        for name, value in values.items():
+            is_newer = section in NEWER or f"{section}.{name}" in NEWER
+            (newer if is_newer else older).setdefault(section, {})[name] = value
+    return older, newer
