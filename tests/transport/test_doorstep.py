@@ -8,12 +8,14 @@ import socket
 from collections.abc import Iterator
 from pathlib import Path
 
+import msgspec
 import pytest
 import zmq
 
 from tests.support.cluster_files import tcp_cluster_file
 from zraft.cluster.provision import join_listener
 from zraft.cluster.provision.join_listener import JoinListener
+from zraft.config import Config, Replication, to_recorded
 from zraft.errors import ControlError
 from zraft.protocol.supervisor import AskToJoin, JoinOffer
 from zraft.topology.addresses import Known, NodeAddress
@@ -55,11 +57,12 @@ def call(
     caller: KeyPair,
     host: str = HOST,
     directory: Path = Path("none"),
+    cluster=CLUSTER,
 ) -> PendingOffer:
     """Ask the inviting host, which calls back with a key; its `directory` says where names lead."""
     request = AskToJoin(address=str(NodeAddress(host, port, 0)), key=NEW.public.hex())
     known = Known(cluster_id=CLUSTER.cluster_id, index=3, members=[])
-    return PendingOffer(context, zmq.Poller(), directory, caller, CLUSTER, known, request)
+    return PendingOffer(context, zmq.Poller(), directory, caller, cluster, known, request)
 
 
 def outcome(door: JoinListener, pending: PendingOffer) -> JoinOffer:
@@ -79,6 +82,14 @@ def test_a_new_host_reaches_itself_and_is_called_back(
         assert door.reaches_itself(HOST, 5_000)
         offer = outcome(door, call(context, port, INVITING))
     assert (offer.cluster_id, offer.known.index) == (CLUSTER.cluster_id, 3)
+
+
+def test_an_offer_keeps_newer_settings_apart_from_those_that_old_hosts_know(port, context):
+    settings = to_recorded(Config(replication=Replication(thrifty=False)))
+    cluster = msgspec.structs.replace(CLUSTER, settings=settings)
+    with JoinListener(HOST, port, NEW, [INVITING.public]) as door:
+        offer = outcome(door, call(context, port, INVITING, cluster=cluster))
+    assert (offer.settings, offer.replication) == (to_recorded(Config()), {"thrifty": False})
 
 
 def test_a_name_is_called_as_soon_as_somebody_has_looked_it_up(

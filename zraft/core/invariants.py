@@ -1,9 +1,10 @@
 """Invariants of one node. A violation stops the node (exit 70).
 
-`check_basic` is cheap and always on. `check_delta` compares with the state at the check before:
-terms, commit and applied indices never decrease. Both run before each Ready is handed out, so a
-broken state is never sent, written or applied. They also run after every input, except for those
-that each write causes: proposals, appends and their responses.
+`check_indices` runs before each Ready is handed out, so a broken log is never sent, written or
+applied. `check_basic` adds the rules of the roles, and `check_delta` compares with the state at the
+check before: terms, commit and applied indices never decrease. These two run before a Ready if
+term, vote, role or leader changed. They also run after timers and other input, except for what each
+write causes: proposals, appends and their responses. All this is always on.
 
 `check_full` looks at the whole log and every peer; tests run it after every step (modelled on
 LogCabin's RaftConsensusInvariants). `check_settings` runs at the start.
@@ -35,11 +36,10 @@ def check_settings(settings: Settings) -> None:
     assert settings.trailing_bytes <= settings.held_bytes
 
 
-def check_basic(st: RaftState) -> None:
-    """Assert what is cheap to check."""
-    log, term, role, durable, commit_index = st.log, st.term, st.role, st.durable, st.commit_index
+def check_indices(st: RaftState) -> None:
+    """Assert the order of the positions in the log, which every write moves."""
+    log, commit_index = st.log, st.commit_index
     compacted_index, last_index = log.compacted.index, log.last_index
-    assert durable.term <= term >= log.last_term, (durable.term, term, log.last_term)
     assert st.applied_index <= st.handed_index <= commit_index <= last_index, (
         st.applied_index,
         st.handed_index,
@@ -47,8 +47,16 @@ def check_basic(st: RaftState) -> None:
         last_index,
     )
     assert compacted_index <= log.persisted_index <= log.saved_index <= last_index
+    assert log.last_term <= st.term, (log.last_term, st.term)
+
+
+def check_basic(st: RaftState) -> None:
+    """Assert what is cheap to check."""
+    check_indices(st)
+    term, role, durable = st.term, st.role, st.durable
+    assert durable.term <= term, (durable.term, term)
     covered = 0 if st.snapshot is None else st.snapshot.index
-    assert compacted_index <= covered <= commit_index, "a hole before the log"
+    assert st.log.compacted.index <= covered <= st.commit_index, "a hole before the log"
     leads, campaigns = st.leadership is not None, st.attempt is not None
     assert leads is (role is _LEADER)
     assert campaigns is (role is _CANDIDATE or role is _PRE_CANDIDATE)

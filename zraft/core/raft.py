@@ -70,7 +70,7 @@ _OF_EACH_WRITE = frozenset((AppendEntries, AppendEntriesResponse))
 class Raft:
     """The Raft state machine of one member. `zraft.core.ready` describes how to drive it."""
 
-    __slots__ = ("_outstanding", "_seen", "_thorough", "has_work", "state")
+    __slots__ = ("_outstanding", "_seen", "_standing", "_thorough", "has_work", "state")
 
     def __init__(
         self,
@@ -119,6 +119,7 @@ class Raft:
         """False if `ready` would return None without looking: nothing happened since it did."""
         self._thorough = thorough
         self._seen: invariants.Seen = (0, NOBODY, 0, 0)
+        self._standing: tuple[int, MemberId, Role, MemberId] | None = None  # at the last Ready
         roles.reset_election_timer(self.state)
         leases.promise(self.state)  # it may have promised one before it stopped
         self._check()
@@ -224,7 +225,7 @@ class Raft:
         return st
 
     def _check(self) -> None:
-        """Assert the invariants. For the inputs of each write, `ready` does that, once for all."""
+        """Assert the invariants; `zraft.core.invariants` says when."""
         st = self.state
         if self._thorough:
             invariants.check_full(st)
@@ -445,9 +446,14 @@ class Raft:
                 self.check_idle()
             return None
         self.has_work = False
-        ready = self._outstanding = outbox.take(self.state)
-        if ready is not None:
-            self._check()  # before anything is sent, written or applied
+        st = self.state
+        ready = self._outstanding = outbox.take(st)
+        standing = st.term, st.voted_for, st.role, st.leader_id
+        if standing == self._standing:
+            invariants.check_indices(st)
+        else:
+            self._standing = standing
+            self._check()
         return ready
 
     def check_idle(self) -> None:
