@@ -108,6 +108,7 @@ REJECTED_ROLLED_BACK = 1
 REJECTED_REMOVED = 2
 REJECTED_COPY = 3
 
+_ENTRIES_AT = AppendEntries._fields.index("entries") - 3  # after `src`, `dst` and `term`
 _new = tuple.__new__  # skips a NamedTuple's constructor, which is written in Python
 
 
@@ -177,13 +178,13 @@ def encode_message(
     heard: int,
 ) -> bytes:
     """Return the frame of `message`, which also provides `term`, `src` and `dst` of the header."""
-    rest: Sequence[Any] = message[3:]
-    if isinstance(message, AppendEntries):
-        rest = (*message[3:7], message.entries.payloads, message.news)
-    src, dst, term = message[:3]
     kind = KINDS[type(message)]
-    head = (PROTOCOL_VERSION, kind, lane, cluster, src, dst, incarnation, epoch, seq, heard, term)
-    return pack((*head, *rest))
+    rest: list[Any]
+    src, dst, term, *rest = message
+    if kind == KIND_APPEND_ENTRIES:
+        rest[_ENTRIES_AT] = rest[_ENTRIES_AT].payloads
+    head = [PROTOCOL_VERSION, kind, lane, cluster, src, dst, incarnation, epoch, seq, heard, term]
+    return pack(head + rest)
 
 
 class Rejected(NamedTuple):
@@ -470,13 +471,18 @@ def _decode_client(
     decode: Callable[[bytes], Any],
     decode_longer: Callable[[bytes], Any],
 ) -> tuple[bytes, list[Any]]:
-    header = read(_decode_client_header, frame, "a client frame")
+    try:
+        found = decode(frame)
+    except (msgspec.MsgspecError, RecursionError):  # extra fields, another format, or malformed
+        _check_client_header(read(_decode_client_header, frame, "a client frame"), kind)
+        found = read(decode_longer, frame, "a client frame")
+        return found.cluster, [_new(item, astuple(fields)) for fields in found.items]
+    _check_client_header(found, kind)
+    return found.cluster, found.items
+
+
+def _check_client_header(header: _ClientHeader, kind: int) -> None:
     if header.version > PROTOCOL_VERSION:
         raise VersionError(f"a frame of protocol version {header.version}")
     if header.kind != kind:
         raise UnknownKind(f"kind {header.kind} is not expected here")
-    try:
-        return header.cluster, decode(frame).items
-    except (msgspec.MsgspecError, RecursionError):  # extra fields, or malformed
-        items = read(decode_longer, frame, "a client frame").items
-        return header.cluster, [_new(item, astuple(fields)) for fields in items]
