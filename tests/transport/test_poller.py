@@ -57,6 +57,23 @@ def test_a_socket_without_a_signal_is_asked_only_if_it_was_used(pair: Pair) -> N
     assert ours in poller.poll(0)
 
 
+def test_a_socket_that_its_owner_drains_is_not_asked_again(pair):
+    """Its signal is passed on. An owner that leaves messages behind says so."""
+    ours, theirs = pair
+    poller = Poller(NEVER_MS)
+    poller.register_drained(ours)
+    assert not poller.poll(0)
+    theirs.send(b"1")
+    theirs.send(b"2")
+    assert ours in poller.wait(60_000)
+    assert ours.recv() == b"1"
+    assert not poller.wait(0)
+    poller.used(ours)
+    assert ours in poller.wait(60_000)
+    poller.unregister(ours)
+    assert not poller.wait(0)
+
+
 def test_a_sweep_finds_a_message_whose_signal_was_lost(pair: Pair) -> None:
     """Nobody said that the socket was used."""
     ours, theirs = pair

@@ -14,6 +14,7 @@ from typing import Any, ClassVar
 import msgspec.json
 import pytest
 
+from zraft.core.notices import CommitAdvanced, GraceGranted
 from zraft.events.writer import BUFFER_LINES, LineFile, Telemetry, TraceMode
 
 SECOND_NS = 1_000_000_000
@@ -188,6 +189,26 @@ def test_trace_auto_stops_at_its_limit_and_counts_the_rest(
     assert written[10]["kinds"] == {"commit.advanced": 15, "request.repeated": 1}
     assert written[10]["count"] == 16
     assert [line["event"] for line in written[11:]] == ["commit.advanced"]
+
+
+def test_a_muted_trace_counts_every_event_and_keeps_the_log(tmp_path, clock):
+    telemetry = make(tmp_path, clock, "auto", trace_events_per_s=1)
+    telemetry.mute_if_over_limit()
+    assert not telemetry.is_muted
+    telemetry.notice(CommitAdvanced(0, 1))
+    telemetry.mute_if_over_limit()
+    assert telemetry.is_muted
+    telemetry.notice(CommitAdvanced(1, 2))
+    telemetry.notice(GraceGranted(100, 50))
+    assert not telemetry.takes("request.taken", 7)
+    clock.monotonic_ns += SECOND_NS
+    telemetry.mute_if_over_limit()
+    telemetry.notice(CommitAdvanced(2, 3))
+    telemetry.close()
+    first, suppressed, last = lines(tmp_path, "trace")
+    assert (first["new"], last["new"]) == (1, 3)
+    assert suppressed["kinds"] == {"commit.advanced": 1, "request.taken": 7}
+    assert len(lines(tmp_path, "log")) == 1
 
 
 def test_suppressed_traces_are_counted_at_the_end_too(tmp_path: Path, clock: FakeClock) -> None:

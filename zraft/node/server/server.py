@@ -260,13 +260,14 @@ class Server:
         return more or self._applier.batch is not None or self.snapshots.is_restoring
 
     def flush_quickly(self, *, now_ms: int) -> bool:
-        """Do the part of `flush` that clients and peers wait for; return True if `flush` is due.
+        """Do only the part of `flush` that others wait for; return True if a full turn is due.
 
         A follower on which nobody waits leaves its committed entries to `flush`, which applies
         them together. This raises what `flush` raises, and `send_commits` must follow.
         """
         st, routing = self.raft.state, self.routing
         if self._steady_in != (st.term, st.leader_id, st.configurations.newest):
+            self.flush(now_ms=now_ms)
             return True
         is_watched = bool(routing.watching)
         if self.raft.has_work or self._applier.batch is not None:

@@ -5,6 +5,7 @@ invariants       Raft's safety properties, checked incrementally after every ste
 members          membership changes
 reads            lease reads, bounded stale reads and leadership transfers
 snapshots        snapshot installation and failures
+turns            quick turns: the passes that they skip would have found nothing
 history          client results, compared with the committed log
 sessions         a reference model of client sessions
 linearizability  passes the clients' histories to `zraft.testing.checker`

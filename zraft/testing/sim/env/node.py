@@ -5,6 +5,9 @@ A turn runs at one instant of simulated time. Its cost, which is mostly syncs, i
 after the sync. Its CPU work takes another `turn_us`. Messages that arrive in the meantime wait for
 the next turn.
 
+`Turn` chooses between quick and full turns as in production. Few worlds are as busy as that takes,
+so most nodes count as busy sooner. Some also run full turns at random, as after a connection event.
+
 A process can crash between turns or in the middle of one, when its `CrashTrigger` fires at a disk
 or send step. So a crash may leave a batch half-written, an entry sent but not stored, or a vote
 stored but not sent.
@@ -25,8 +28,10 @@ from zraft.errors import CorruptLogError, ForeignDataError, StorageError
 from zraft.machine.levels import NEWEST
 from zraft.node.server.ports import ForwardBatch, RequestBatch
 from zraft.node.server.server import Server
+from zraft.node.server.turn import BUSY_TURNS
 from zraft.protocol.client import Code, Reply, Request
 from zraft.storage.recovery import recover
+from zraft.testing.sim.checks.turns import check_skipped_passes
 from zraft.testing.sim.env.clock import NodeClock
 from zraft.testing.sim.env.core import ObservedRaft
 from zraft.testing.sim.env.crash_trigger import CrashTrigger
@@ -110,6 +115,10 @@ class SimNode:
         self.raft: ObservedRaft
         self.storage: SimStorage
         self._apply_us, self._turn_us = plan.apply_us, plan.turn_us
+        self._turn_draws = scene.draws(f"turns of node {member_id}")
+        self.busy_turns = self._turn_draws.pick((0, 0, 2, BUSY_TURNS))
+        self.full_share = self._turn_draws.pick((0.0, 0.0, 0.1, 0.5))  # of turns that may be quick
+        self.quick_turns = self.replies_sent = 0
         self.crash_trigger = CrashTrigger()
         self.next_sync_us = 0  # extra cost of the next sync
         self._reset()
@@ -128,7 +137,7 @@ class SimNode:
         self._deadline_ms = 0  # the server's next deadline after the last turn
         self.is_stopping = False
         self._stops_asked = 0  # since the last turn
-        self._more = False
+        self._more = self._was_quick = False
         self._clock_reads = 0
         self._to_prepare = self.plan.prepares
 
@@ -392,7 +401,10 @@ class SimNode:
         if self.server.replica.level.number > self.level:
             self._upgrade()
             return
-        self._deadline_ms = self._turn.next_deadline_ms()  # an earlier order waits for it
+        if self._was_quick:
+            self._deadline_ms = self._turn.quick_until_ms
+        else:
+            self._deadline_ms = self._turn.next_deadline_ms()  # an earlier order waits for it
         self._schedule_wake()
 
     def _run_turn(self, now_us: int) -> bool:
@@ -404,6 +416,10 @@ class SimNode:
         while self._stops_asked:
             self._stops_asked -= 1
             turn.stop()
+        self._was_quick = self._may_be_quick()
+        if self._was_quick:
+            self._run_quick_turn()
+            return False
         if self.discovery is not None:
             self.discovery.on_turn(self)
         more = turn.run()
@@ -411,9 +427,30 @@ class SimNode:
             self._to_prepare = self.storage.prepare(PREPARE_BYTES)
         if more:
             self._reach("apply_slice")
+        else:
+            turn.allow_quick_turns(self.now_ms(), until_ms=FAR_MS)
         if self.peers.inbox:
             self._reach("busy_inbox")
         return more
+
+    def _may_be_quick(self) -> bool:
+        """Return whether only messages and requests wait, and no full turn is due or drawn."""
+        peers, clients = self.peers, self.clients
+        return (
+            self.now_ms() < self._turn.quick_until_ms
+            and bool(peers.inbox or clients.requests)
+            and not (peers.dead or clients.forwarded or self.bulk.inbox)
+            and not (self.full_share and self._turn_draws.chance(self.full_share))
+        )
+
+    def _run_quick_turn(self) -> None:
+        self.quick_turns += 1
+        self._turn.run_quickly(
+            self.now_ms(),
+            has_messages=bool(self.peers.inbox),
+            has_requests=bool(self.clients.requests),
+        )
+        check_skipped_passes(self, full_turn_ms=self._turn.quick_until_ms)
 
     def _schedule_wake(self) -> None:
         """Schedule a wake-up at the next deadline; `_on_wake` reschedules it if that has moved."""
@@ -455,6 +492,7 @@ class SimNode:
         return self._outside.forward(self, leader, requests)
 
     def _answer(self, client: bytes, replies: list[Reply]) -> None:
+        self.replies_sent += len(replies)
         for reply in replies:
             if reply.code == _BUSY:
                 self._reach("busy_refusal")

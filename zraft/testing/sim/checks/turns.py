@@ -1,0 +1,35 @@
+"""Checks that a quick turn leaves nothing behind that a client or a peer waits for."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from zraft.testing.sim.trace import Violation
+
+if TYPE_CHECKING:
+    from zraft.testing.sim.env.node import SimNode
+
+
+def check_skipped_passes(node: SimNode, *, full_turn_ms: int) -> None:
+    """Run the passes that a quick turn may have skipped; they must find nothing.
+
+    `full_turn_ms` is when the node will run a full turn, on its own clock.
+    """
+    server, now_ms = node.server, node.now_ms()
+    assert server is not None
+    if full_turn_ms <= now_ms:
+        return  # that turn follows at once
+    name, routing = node.member_id, server.routing
+    if server.next_deadline_ms() < full_turn_ms:
+        raise Violation(f"{name}: a quick turn sleeps through a deadline")
+    node.raft.check_idle()
+    is_awaited = node.raft.state.leadership is not None or routing.waiting or routing.watching
+    if is_awaited and server.applied_index < node.raft.commit_index:
+        raise Violation(f"{name}: a quick turn left entries unapplied that somebody waits for")
+    replies = node.replies_sent
+    routing.answer_reads(now_ms)
+    if routing.watching:
+        routing.answer_watches(now_ms, lambda: 0)
+    node.clients.flush_replies()
+    if node.replies_sent != replies:
+        raise Violation(f"{name}: a quick turn left a read or a watch unanswered")
