@@ -16,18 +16,19 @@ import pytest
 from tests.support.server_bench import ServerBench
 from zraft.core.model import Command, EntryType, Settings
 from zraft.errors import DivergedError
-from zraft.machine.kv.commands import encode_put
+from zraft.machine.kv.commands import encode_grant, encode_put
 from zraft.machine.kv.history import Bounds
 from zraft.machine.kv.store import KV
 from zraft.machine.replica import Replica
 from zraft.machine.session_ops import SessionLimits, SessionOp, encode_op, encode_open
 from zraft.node.server.ports import Limits
-from zraft.protocol.client import Code, Flag
+from zraft.protocol.client import Code, Flag, Request
 from zraft.protocol.entries import EntryCodec
 from zraft.testing.bare.interaction import rewritten
 from zraft.testing.sim.campaign import CampaignWorker
 from zraft.testing.sim.plan import draw_plan
 from zraft.testing.sim.runner import Simulation
+from zraft.testing.sim.trace import Violation
 from zraft.testing.zoo.catalog import ZOO, planted
 
 MAX_SEEDS = 50
@@ -249,6 +250,55 @@ def test_comparing_states_finds_the_planted_bug(bug: str) -> None:
     compare()
 
 
+def send_to_a_busy_node(commands):
+    """Send one frame of commands to a leader that runs quick turns.
+
+    The core hands out one committed entry at a time. There are no faults and no other clients.
+    """
+    plan = replace(
+        draw_plan(0, nodes=3),
+        settings=Settings(apply_batch_entries=1),
+        limits=Limits(),
+        spares=0,
+        hosts=(),
+        upgrade_us=0,
+        clients=0,
+        watchers=0,
+        lockers=0,
+        drop=0.0,
+        slow_sync=0.0,
+        sync_us=100,
+        apply_us=0,
+    )
+    world = Simulation(plan, time_s=0).world
+    for node in world.nodes.values():
+        node.busy_turns, node.full_share = 0, 0.0
+    world.start()
+    world.scheduler.run_until(2_000_000)
+    (leader,) = (node for node in world.nodes.values() if node.raft.state.leadership)
+    answered = []
+    leader.clients._answer = lambda _client, replies: answered.extend(replies)
+    leader.turn()  # a full one, so that the next is quick
+    leader.on_requests(b"c", [Request(1, 0, 0, 0, 1000, 0, 0, body) for body in commands])
+    world.scheduler.run_until(2_020_000)
+    assert len(answered) == len(commands)
+
+
+SKIPPED = {
+    "work-stranded-by-a-skipped-pass": ([encode_put(b"k", b"v")] * 3, "stranded by a skipped"),
+    "quick-turn-keeps-old-deadline": ([encode_grant(3)], "sleeps through a deadline"),
+}
+"""Found by the checks of skipped passes: the commands, and what the check says."""
+
+
+@pytest.mark.parametrize("bug", SKIPPED)
+def test_a_skipped_pass_shows_the_planted_bug(bug):
+    commands, complaint = SKIPPED[bug]
+    send_to_a_busy_node(commands)
+    with planted(bug), pytest.raises((AssertionError, Violation), match=complaint):
+        send_to_a_busy_node(commands)
+
+
 def violations_of_the_store(seed: int) -> str:
     """Run a world with only the store's clients, a short history, and leaders that fail."""
     plan = replace(
@@ -308,5 +358,6 @@ def test_zoo_names_a_real_system_for_each_bug() -> None:
     """A bug that nobody ever had proves less."""
     assert len(ZOO) >= 10
     assert [name for name, bug in ZOO.items() if not (bug.what and bug.known_from)] == []
-    assert sorted([*DIRECTED, *SCENES, *COMPARED, *WORLDS, *STORE, *RECOVERY]) == sorted(ZOO)
+    found = [*DIRECTED, *SCENES, *COMPARED, *SKIPPED, *WORLDS, *STORE, *RECOVERY]
+    assert sorted(found) == sorted(ZOO)
     assert {*DIRECTED} >= RARE

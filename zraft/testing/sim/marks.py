@@ -42,6 +42,7 @@ REQUIRED = {
     "unknown_not_applied": "a write with an unknown outcome turned out not to be applied",
     "read_retried": "pending reads were aborted by a leader change, and retried",
     "apply_slice": "a turn ended before all that was committed was applied",
+    "quick_turn": "a busy node ran a turn without timers and upkeep",
     "busy_inbox": "a turn ended with messages still to be read",
     "joint_committed": "a joint configuration was committed",
     "learner_promoted": "a learner got a vote",

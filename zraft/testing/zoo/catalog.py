@@ -51,10 +51,11 @@ from zraft.node.discovery.gossip import Gossip
 from zraft.node.server.digests import DigestChecker
 from zraft.node.server.lessor import Lessor
 from zraft.node.server.server import Server
+from zraft.node.server.turn import Turn
 from zraft.protocol.wire import Here
 from zraft.testing.bare.core_disk import Disk
 from zraft.testing.sim.env import node as sim_node
-from zraft.testing.zoo import store_bugs
+from zraft.testing.zoo import store_bugs, turn_bugs
 from zraft.testing.zoo.node_bugs import (
     apply_by_the_clock,
     begin_by_the_clock,
@@ -478,6 +479,16 @@ ZOO = {
         "a thrifty leader never sends a follower what it held back during a burst",
         "thrifty replication read without its fallback to all replicas",
         (Patch(thrift, "release", _go_on_holding),),
+    ),
+    "work-stranded-by-a-skipped-pass": Bug(
+        "committed entries wait for the next input, because nothing marks them as work",
+        "the lost wake-up of an event loop with a dirty flag",
+        (Patch(Raft, "on_applied", turn_bugs.apply_without_another_pass),),
+    ),
+    "quick-turn-keeps-old-deadline": Bug(
+        "a timer that a quick turn sets fires only with the next periodic full turn",
+        "an event loop that caches its timeout",
+        (Patch(Turn, "run_quickly", turn_bugs.run_with_the_old_deadline),),
     ),
     "duplicate-reply-counted-twice": Bug(
         "a vote that arrives twice counts twice",

@@ -118,7 +118,7 @@ class SimNode:
         self._turn_draws = scene.draws(f"turns of node {member_id}")
         self.busy_turns = self._turn_draws.pick((0, 0, 2, BUSY_TURNS))
         self.full_share = self._turn_draws.pick((0.0, 0.0, 0.1, 0.5))  # of turns that may be quick
-        self.quick_turns = self.replies_sent = 0
+        self.replies_sent = 0
         self.crash_trigger = CrashTrigger()
         self.next_sync_us = 0  # extra cost of the next sync
         self._reset()
@@ -444,7 +444,7 @@ class SimNode:
         )
 
     def _run_quick_turn(self) -> None:
-        self.quick_turns += 1
+        self._reach("quick_turn")
         self._turn.run_quickly(
             self.now_ms(),
             has_messages=bool(self.peers.inbox),
