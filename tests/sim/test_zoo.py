@@ -269,6 +269,10 @@ def send_to_a_busy_node(commands):
         slow_sync=0.0,
         sync_us=100,
         apply_us=0,
+        turn_us=50,
+        latency_us=50,
+        jitter_us=50,
+        far_us=0,
     )
     world = Simulation(plan, time_s=0).world
     for node in world.nodes.values():
