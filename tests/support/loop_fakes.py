@@ -233,11 +233,11 @@ class Server(Part):
         """As the world says."""
         return self.world.is_steady
 
-    def flush_quickly(self, *, now_ms: int) -> bool:
+    def flush_quickly(self, *, now_ms: int) -> int:
         """Take the time that the world says."""
         self.note("quick flush", now_ms)
         self.world.clock.advance(self.world.flush_takes_ms)
-        return self.world.more
+        return now_ms if self.world.more else self.world.deadline_ms
 
     def prepare_stop(self) -> None:
         """Note it."""

@@ -141,6 +141,7 @@ class ClientSockets:
         self._me = me
         self._listener: Listener | None = None
         self._ready: Polled = {}
+        self._is_full = False  # of connections, which are counted only in full turns
         self._connections: dict[MemberId, _Connection] = {}
         self._broken: list[ForwardBatch] = []
         self._expected: MemberId = NOBODY
@@ -174,49 +175,43 @@ class ClientSockets:
         return router
 
     def on_ready(self, ready: Polled) -> None:
-        """Store the result of the poll: until the next call, only those sockets are read."""
+        """Store the result of a full turn's poll, after the listeners have seen it."""
         self._ready = ready
+        self._is_full = self._listener is not None and self._listener.is_full
 
     def receive(self) -> list[RequestBatch]:
         """Return a limited number of client requests, in order; count what is not a request."""
         batches: list[RequestBatch] = []
         router = self.router
-        if router is None or router not in self._ready:
+        if router is None:
             return batches
-        requests = size_bytes = 0
-        role: Role | None = _HOST
-        listener = self._listener
-        is_full = listener is not None and listener.is_full
-        for _ in range(MAX_FRAMES):
-            if not has_message(router):
-                self._poller.drained(router)
-                return batches
-            fd = None
-            if is_full:
-                parts, role, fd = self._receive_with_source(router)
+        frames = size_bytes = 0
+        most_requests = self.requests_received + MAX_REQUESTS
+        while has_message(router):
+            if self._is_full:
+                parts, batch = self._receive_at_limit(router)
             elif self._trust is None:
                 parts = receive_routed(router)
+                batch = self._decode(parts, _HOST)
             else:
                 parts, key = receive(router)
-                role = self._trust.access.role_of(key)
-            batch = self._decode(parts, role)
-            if batch is None or (fd is not None and not self._admits(fd, batch, role)):
-                continue
-            if not batch.requests:
-                continue
-            batches.append(batch)
-            self.requests_received += len(batch.requests)
-            requests += len(batch.requests)
-            size_bytes += len(parts[1])
-            if requests >= MAX_REQUESTS or size_bytes >= MAX_BYTES:
-                break
-        self._poller.used(router)
+                batch = self._decode(parts, self._trust.access.role_of(key))
+            if batch is not None and batch.requests:
+                batches.append(batch)
+                self.requests_received += len(batch.requests)
+                size_bytes += len(parts[1])
+            frames += 1
+            is_enough = self.requests_received >= most_requests or size_bytes >= MAX_BYTES
+            if is_enough or frames == MAX_FRAMES:
+                self._poller.used(router)
+                return batches
+        self._poller.drained(router)
         return batches
 
-    def _receive_with_source(
+    def _receive_at_limit(
         self, router: zmq.Socket[bytes]
-    ) -> tuple[list[bytes], Role | None, int | None]:
-        """Return a message, its sender's role and its connection's descriptor. This is slower."""
+    ) -> tuple[list[bytes], RequestBatch | None]:
+        """Return a message, and its requests if its connection is admitted. This is slower."""
         frames = router.recv_multipart(zmq.NOBLOCK, copy=False)
         role: Role | None = Role.HOST
         if self._trust is not None:
@@ -225,7 +220,11 @@ class ClientSockets:
             fd = int(frames[1].get(zmq.SRCFD))
         except zmq.ZMQError:  # ZMTP before 3.0 has no metadata, and stray bytes pass for that
             fd = None
-        return [frame.bytes for frame in frames], role, fd
+        parts = [frame.bytes for frame in frames]
+        batch = self._decode(parts, role)
+        if batch is not None and fd is not None and not self._admits(fd, batch, role):
+            return parts, None
+        return parts, batch
 
     def _admits(self, fd: int, batch: RequestBatch, role: Role | None) -> bool:
         """At the connection limit, return whether to serve this one; if not, refuse its batch."""

@@ -74,7 +74,6 @@ class Loop:
         `gate` is None with ipc.
         """
         self.turns = 0
-        self.quick_turns = 0
         self.stalls = 0
         self.worst_late_ms = 0
         self._turn = turn
@@ -127,20 +126,15 @@ class Loop:
         ready = self._wait()
         self.turns += 1
         now_ms = self._woke_ns // 1_000_000
-        peers, clients = self._peers, self._clients
-        has_messages, has_requests = peers.inbox in ready, clients.router in ready
-        self._was_quick = (
-            now_ms < self._turn.quick_until_ms and 0 < len(ready) == has_messages + has_requests
-        )
-        if not self._was_quick:
+        has_messages, has_requests = self._peers.inbox in ready, self._clients.router in ready
+        if now_ms < self._turn.quick_until_ms and 0 < len(ready) == has_messages + has_requests:
+            self._was_quick = True
+            self._turn.run_quickly(now_ms, has_messages=has_messages, has_requests=has_requests)
+            if has_messages:
+                self._after_messages()
+        else:
+            self._was_quick = False
             self._run_full_turn(ready)
-            return
-        self.quick_turns += 1
-        if has_requests:
-            clients.on_ready(ready)
-        self._turn.run_quickly(now_ms, has_messages=has_messages, has_requests=has_requests)
-        if has_messages:
-            self._after_messages()
 
     def _run_full_turn(self, ready: dict[Pollable, int]) -> None:
         self._telemetry.mute_if_over_limit()

@@ -80,6 +80,7 @@ class Server:
         self._slice_ns = limits.apply_slice_ms * 1_000_000
         self._steady_in: tuple[int, MemberId, Configuration] | None = None
         self._needs_upkeep = True  # until `note_if_steady` finds otherwise
+        self._log_deadline_ms = 0  # as of then, or of the last quick turn with work for the core
         self._commit_notifications: list[Message] = []
         self.digests = DigestChecker(
             raft.state.me, self.replica.history, report, interval=limits.digest_interval
@@ -129,13 +130,16 @@ class Server:
 
     def next_deadline_ms(self) -> int:
         """Return when `on_timer` has something to do."""
+        requests_ms = self.routing.next_deadline_ms(), self._renewals.next_deadline_ms()
+        return min(self._next_log_deadline_ms(), *requests_ms)
+
+    def _next_log_deadline_ms(self) -> int:
+        """Return the first of the deadlines that change only with the core, or with upkeep."""
         return min(
             self.raft.next_deadline_ms(),
-            self.routing.next_deadline_ms(),
             self.snapshots.next_deadline_ms(),
             self.digests.next_deadline_ms(),
             self.lessor.next_deadline_ms(),
-            self._renewals.next_deadline_ms(),
         )
 
     def note_if_steady(self) -> bool:
@@ -154,6 +158,7 @@ class Server:
         )
         self._steady_in = st.term, st.leader_id, configuration
         self._needs_upkeep = not is_steady
+        self._log_deadline_ms = self._next_log_deadline_ms()
         return is_steady
 
     # Input
@@ -259,25 +264,30 @@ class Server:
         more = is_watched and self.routing.answer_watches(now_ms, self._clock_ns)
         return more or self._applier.batch is not None or self.snapshots.is_restoring
 
-    def flush_quickly(self, *, now_ms: int) -> bool:
-        """Do only the part of `flush` that others wait for; return True if a full turn is due.
+    def flush_quickly(self, *, now_ms: int) -> int:
+        """Do only the part of `flush` that others wait for; return when a full turn is due.
 
         A follower on which nobody waits leaves its committed entries to `flush`, which applies
         them together. This raises what `flush` raises, and `send_commits` must follow.
         """
-        st, routing = self.raft.state, self.routing
-        if self._steady_in != (st.term, st.leader_id, st.configurations.newest):
-            self.flush(now_ms=now_ms)
-            return True
-        is_watched = bool(routing.watching)
+        routing = self.routing
         if self.raft.has_work or self._applier.batch is not None:
-            applies = st.leadership is not None or is_watched or routing.waiting > 0
+            st = self.raft.state
+            if self._steady_in != (st.term, st.leader_id, st.configurations.newest):
+                self.flush(now_ms=now_ms)
+                return now_ms
+            applies = st.leadership is not None or routing.waiting > 0 or bool(routing.watching)
             self._process(now_ms, self._clock_ns() + self._slice_ns, applies=applies)
             if applies and self._applier.batch is not None:
-                return True
+                return now_ms
+            self._log_deadline_ms = self._next_log_deadline_ms()
         routing.answer_reads(now_ms)
-        more = is_watched and routing.answer_watches(now_ms, self._clock_ns)
-        return more or self._needs_upkeep
+        more = routing.watching and routing.answer_watches(now_ms, self._clock_ns)
+        if more or self._needs_upkeep:
+            return now_ms
+        return min(
+            self._log_deadline_ms, routing.next_deadline_ms(), self._renewals.next_deadline_ms()
+        )
 
     def _process(self, now_ms: int, slice_ends_ns: int, *, applies: bool) -> None:
         """Take the steps of each `Ready` (`zraft.core.ready`), and apply for one time slice."""

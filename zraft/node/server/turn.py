@@ -18,7 +18,7 @@ paused too, so the inbox may still look empty; the grace of the stall guard cove
 
 A busy node has thousands of turns a second, and most bring one message or request. Between two full
 turns, for 10 ms at most, it runs *quick* turns (docs/adr/0021): steps 1, 3, 4 and 7 without the
-upkeep. Each one ends by asking for the next deadline, and that gets a full turn on time.
+upkeep. Each one ends by finding the next deadline, and that gets a full turn on time.
 
 Nothing here blocks, and all sockets, files and clocks are injected.
 """
@@ -141,10 +141,10 @@ class Turn:
             self._take_messages(now_ms)
         if has_requests:
             now_ms = self._take_requests(now_ms)
-        more = server.flush_quickly(now_ms=now_ms)
+        due_ms = server.flush_quickly(now_ms=now_ms)
         self._clients.flush_replies()
         server.send_commits()
-        self.quick_until_ms = now_ms if more else min(self._full_due_ms, server.next_deadline_ms())
+        self.quick_until_ms = due_ms if due_ms < self._full_due_ms else self._full_due_ms
 
     def next_deadline_ms(self) -> int:
         """Return when the turn after a full one is due even if nothing arrives."""
