@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import mmap
 import os
 from collections.abc import Callable
 from pathlib import Path
@@ -21,6 +22,7 @@ from zraft.errors import StorageError
 
 PRIVATE_FILE = 0o600
 PRIVATE_DIRECTORY = 0o700
+PAGE_BYTES = mmap.PAGESIZE
 SUFFIX_TEMPORARY = ".tmp"
 
 
@@ -92,6 +94,7 @@ class Files(Protocol):
     def start_writing(self, fd: int, offset: int, count: int) -> None:
         """Ask the disk to start writing these bytes, so that a later sync has less to do.
 
+        Those that are on the disk already may leave the page cache (`release_cache`).
         This is only a hint: it barely blocks, may do nothing, and never raises.
         """
         ...
@@ -207,6 +210,16 @@ def write_all(files: Files, fd: int, data: bytes | bytearray, offset: int) -> No
         if count <= 0:
             raise OSError(f"a write of {len(data) - written} bytes took none")
         written += count
+
+
+def release_cache(files: Files, fd: int, synced_bytes: int) -> None:
+    """Let the system drop the synced start of a file from its page cache.
+
+    The next writes then reuse those pages, which is cheaper than taking fresh ones. A page that is
+    partly written stays, or the next write would have to read it from the disk.
+    """
+    if synced_bytes >= PAGE_BYTES:
+        files.start_writing(fd, 0, synced_bytes - synced_bytes % PAGE_BYTES)
 
 
 def sync_directory(files: Files, directory: Path) -> None:

@@ -17,6 +17,7 @@ from zraft.storage.files import (
     DiskStep,
     Files,
     io_error,
+    release_cache,
     sync_directory,
     sync_rename,
     write_all,
@@ -128,6 +129,10 @@ class WalFiles:
             self._files.fdatasync(fd)
         except OSError as error:
             raise self._fail("sync", path, error) from error
+
+    def release(self, fd: int, synced_bytes: int) -> None:
+        """Let the synced start of a segment leave the page cache."""
+        release_cache(self._files, fd, synced_bytes)
 
     def rename_next(self, path: Path) -> None:
         """Rename the next segment to its final name, once its first batch is synced."""

@@ -10,7 +10,7 @@ to four times faster than appending. `prepare` fills that space in slices and sy
 turns later, when the disk has already started on it, so that no turn of the loop waits for long. If
 writes are faster than `prepare`, batches are appended to the end of the file: that is slower, but
 as safe. While batches are large, `prepare` fills nothing: writing each byte twice would cost more
-than the metadata.
+than the metadata. They also leave the page cache once they are synced.
 
 A new file is created under a temporary name, synced and renamed; then the directory is synced. So a
 segment with its final name is complete up to its first batch. When a segment is full: seal it and
@@ -301,6 +301,8 @@ class Wal:
         self._tail_offset += size_bytes
         self._bytes_written += size_bytes
         self._mean_bytes = (3 * self._mean_bytes + size_bytes) // 4
+        if self._mean_bytes >= LARGE_BYTES:
+            self._steps.release(fd, self._tail_offset)
 
     def _rotate(self) -> None:
         """Go to the next segment, unless this one is empty: a huge batch gets one of its own."""

@@ -15,6 +15,7 @@ from zraft.storage.files import (
     SUFFIX_TEMPORARY,
     DiskStep,
     Files,
+    release_cache,
     sync_directory,
     sync_rename,
     write_all,
@@ -112,8 +113,12 @@ class GrowingFile:
     `is_full`. So no call waits for more than one piece, and the last sync is short.
     """
 
-    def __init__(self, directory: SnapshotDirectory, name: str) -> None:
+    def __init__(
+        self, directory: SnapshotDirectory, name: str, *, stays_cached: bool = True
+    ) -> None:
+        """Without `stays_cached`, each full piece leaves the page cache once it is synced."""
         self.path = directory.directory / name
+        self._stays_cached = stays_cached
         self.size_bytes = 0
         self._directory = directory
         self._files = directory.files
@@ -170,6 +175,8 @@ class GrowingFile:
             except OSError as error:
                 self._sync_failure = error
                 raise
+        if self.is_full and not self._stays_cached:
+            release_cache(self._files, fd, self.size_bytes)
         self._synced_bytes = self.size_bytes
 
     def _close(self) -> None:

@@ -167,7 +167,7 @@ class SnapshotStore:
         """
         if self._writer is not None:
             self._writer.abort()
-        file = GrowingFile(self._directory, WRITING_NAME)
+        file = GrowingFile(self._directory, WRITING_NAME, stays_cached=False)  # rarely read
         with contextlib.ExitStack() as on_failure:
             on_failure.callback(file.drop)
             self._writer = SnapshotWriter(file, self.identity, meta, self._publish)
