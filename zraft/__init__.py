@@ -78,6 +78,7 @@ if TYPE_CHECKING:
     from zraft.client.transactions import Branch, Conditions, Side
     from zraft.client.wait_queue import Place
     from zraft.cluster.control import Cluster
+    from zraft.cluster.faults import Faults, FaultView
     from zraft.cluster.up import UpFailed
     from zraft.local import LocalCluster, start
     from zraft.machine.base import CommandError, Ctx, StateMachine
@@ -103,8 +104,11 @@ if TYPE_CHECKING:
     from zraft.machine.objects.classes import AsyncProxy, Replicated, command, query
     from zraft.machine.session_ops import Fate
     from zraft.protocol.client import Answer, Reply
+    from zraft.protocol.node import PowerLoss
+    from zraft.protocol.supervisor import ActionResult, RotReply
 
 __all__ = [
+    "ActionResult",
     "Answer",
     "AsyncBarrier",
     "AsyncClient",
@@ -152,6 +156,8 @@ __all__ = [
     "Election",
     "Event",
     "Fate",
+    "FaultView",
+    "Faults",
     "Finished",
     "ForeignDataError",
     "Full",
@@ -183,6 +189,7 @@ __all__ = [
     "OutdatedDataError",
     "Party",
     "Place",
+    "PowerLoss",
     "ProtocolError",
     "PutResult",
     "Queue",
@@ -195,6 +202,7 @@ __all__ = [
     "RequestError",
     "ResolveResult",
     "RevokeResult",
+    "RotReply",
     "Semaphore",
     "Session",
     "SessionExpired",
@@ -249,8 +257,11 @@ _NAMES = {
     "zraft.client.sync.shared_locks": "ReadWriteLock Semaphore",
     "zraft.client.transactions": "Branch Conditions Side",
     "zraft.cluster.control": "Cluster",
+    "zraft.cluster.faults": "Faults FaultView",
     "zraft.cluster.up": "UpFailed",
     "zraft.local": "LocalCluster start",
+    "zraft.protocol.node": "PowerLoss",
+    "zraft.protocol.supervisor": "ActionResult RotReply",
     "zraft.machine.base": "CommandError Ctx StateMachine",
     "zraft.machine.kv.results": (
         "CasResult ChangesResult CompactResult DeleteResult Event GetResult IncrResult KeyValue"

@@ -6,8 +6,7 @@ gives up for good; then the node would stay down after the fault is healed.
 
 from __future__ import annotations
 
-from zraft.errors import StorageError
-from zraft.faults.node_faults import INJECTED
+from zraft.faults.node_faults import stopping_fault
 from zraft_supervisor.faults import FaultRegistry
 from zraft_supervisor.fleet import Fleet, SupervisedNode
 
@@ -43,8 +42,7 @@ def follow_disk_faults(fleet: Fleet, faults: FaultRegistry) -> bool:
 def _stopped_by(node: SupervisedNode, faults: FaultRegistry) -> str | None:
     """Return the active fault on which a node has crashed."""
     last = node.process.last_exit
-    has_crashed = node.process.state in {"backoff", "fatal"}
-    if not has_crashed or last is None or last.code != StorageError.exit_code:
+    if last is None or node.process.state not in {"backoff", "fatal"}:
         return None
-    ids = faults.failing_disk(node.name)
-    return next((one for one in ids if f"({INJECTED} {one})" in last.stderr_tail), None)
+    fault_id = stopping_fault(last)
+    return fault_id if fault_id in faults.failing_disk(node.name) else None

@@ -7,11 +7,13 @@ supervisor holds both in one registry.
 from __future__ import annotations
 
 import random
+import re
 from dataclasses import dataclass
 from typing import Final
 
-from zraft.errors import ControlError
+from zraft.errors import ControlError, StorageError
 from zraft.protocol.node import MAX_CLOCK_RATE, FaultKind, FaultRule, FaultSpec
+from zraft.protocol.supervisor import LastExit
 
 MAX_DISK_DELAY_MS: Final = 60_000
 MAX_JUMP_MS: Final = 100 * 86_400_000
@@ -67,6 +69,12 @@ def parameters(fault: FaultSpec) -> str:
 def describe(fault: FaultSpec) -> str:
     """Return a node fault for the log: `disk-slow n2 400ms on sync`."""
     return f"{fault.kind} {','.join(fault.nodes)} {parameters(fault)}".rstrip()
+
+
+def stopping_fault(last: LastExit) -> str | None:
+    """Return the id of the disk fault on whose error a process has stopped, if any."""
+    found = re.search(rf"\({INJECTED} (\S+)\)", last.stderr_tail)
+    return found[1] if found and last.code == StorageError.exit_code else None
 
 
 def check_node_fault(fault: FaultSpec) -> None:

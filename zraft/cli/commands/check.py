@@ -44,7 +44,7 @@ Nemesis = Annotated[
         "--nemesis",
         metavar="KINDS",
         help="Faults to inject: kill, pause, partition, one-way, drop, delay, duplicate, "
-        "reorder, corrupt, membership, transfer, snapshot; or none.",
+        "reorder, corrupt, disk, power, clock, membership, transfer, snapshot; or all, or none.",
     ),
 ]
 Time = Annotated[str, typer.Option("--time", metavar="TIME", help="How long to inject faults.")]
@@ -135,6 +135,12 @@ def file(
             help="First value of a Jepsen register, in EDN (knossos: nil or 0; porcupine: nil).",
         ),
     ] = None,
+    clock_faults: Annotated[
+        bool,
+        typer.Option(
+            "--clock-faults", help="Leases may have ended early: judge locks by their tokens."
+        ),
+    ] = False,
 ) -> int:
     """Check a recorded history.
 
@@ -152,7 +158,9 @@ def file(
     with run.out.working(f"checking {name_of(path)}"):
         checked = None
         with suppress(MemoryError):  # frees the history, so that there is room for the message
-            checked = _check(_read_history(path, model, initial), timeout_ms)
+            checked = _check(
+                _read_history(path, model, initial), timeout_ms, clock_faults=clock_faults
+            )
     if checked is None:
         raise OutOfMemory(
             f"{name_of(path)}: undecided, because memory ran out",
@@ -179,13 +187,13 @@ def file(
 
 
 def _check(
-    history: ParsedHistory, timeout_ms: int
+    history: ParsedHistory, timeout_ms: int, *, clock_faults: bool
 ) -> tuple[ParsedHistory, CheckResult | StoreResult]:
     from zraft.testing.checker.linearizability import check_history
     from zraft.testing.checker.store import check_store
 
     if history.format == "zraft-store":
-        return history, check_store(history.store_lines)
+        return history, check_store(history.store_lines, clock_faults=clock_faults)
     result = check_history([*history.initial, *history.operations], timeout_ms=timeout_ms)
     result.operations = len(history.operations)
     return history, result
@@ -243,6 +251,7 @@ def _write_file(out: Output, result: CheckResult | StoreResult, history: ParsedH
     examples=[
         "zraft check run --nemesis kill,pause --time 20s --clients 8 --seed 7",
         "zraft check run --workload watch --nemesis kill,membership --clients 50",
+        "zraft check run --nemesis disk,power,clock --workload lock",
         "zraft check run --etcd --workload txn",
         "zraft check run --nemesis none --time 5s",
     ],
@@ -358,6 +367,8 @@ def _write_run(out: Output, result: RunResult, directory: Path) -> None:
     for crash in result.crashes:
         out.line(f"crash {out.paint('✗', 'bold red')}  {printable(crash)}")
     write_verdict(out, result.check)
+    if result.spec.breaks_clocks and result.spec.workload != "register":
+        out.line("clock faults end leases early, so locks and jobs were judged by their tokens")
     for shortfall in result.shortfalls:
         out.line(f"proves too little {out.paint('?', 'yellow')}  {shortfall}")
     out.line(f"run saved  {printable(str(directory))}")

@@ -36,7 +36,7 @@ Seed = Annotated[
     typer.Option("--seed", metavar="N", help="Choose the same faults again (default: random)."),
 ]
 
-NEEDS_ONE_NODE = frozenset({"kill", "pause", "snapshot", "membership"})
+NEEDS_ONE_NODE = frozenset({"kill", "pause", "disk", "power", "clock", "snapshot", "membership"})
 
 
 @command(

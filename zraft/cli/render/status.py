@@ -17,6 +17,7 @@ from zraft import clock
 from zraft.cli.durations import format_ms
 from zraft.cli.output import Cell, Output, join_and, plural, printable
 from zraft.cli.render.faults import cut_off, fault_document, one_line
+from zraft.cli.render.node_faults import loss_text
 from zraft.cli.render.voters import weak_spot
 from zraft.cluster.contexts import NOT_ASKED
 from zraft.cluster.faults import faults_of
@@ -316,6 +317,8 @@ def _how_it_ended(last: LastExit | None, wall_ms: int) -> str:
         return "ended"
     ago = f" {format_ms(max(0, wall_ms - last.wall_ms))} ago" if last.wall_ms else ""
     reason = last.reason or ("stopped" if last.expected else "crashed")
+    if last.power_loss is not None:
+        return f"{reason}{ago}, {loss_text(last.power_loss)}"
     if last.signal:
         reason = "killed" if last.expected else reason
         return f"{reason} ({last.signal}){ago}"

@@ -8,6 +8,9 @@
     invented      a job was delivered that was never put, or whose put failed
 
 A history with a queue must continue until the queue is empty: a job that is left counts as lost.
+
+A leader whose clock runs fast ends leases early, while their holders still trust them. `by_tokens`
+allows for that: it drops "two holders", and keeps what makes a write safe, tokens and the fence.
 """
 
 from __future__ import annotations
@@ -20,9 +23,9 @@ from zraft.testing.checker.store_history import Delivered, Enqueued, Locked, Own
 from zraft.testing.checker.violation import StoreViolation
 
 
-def check_locks(holds: Sequence[Locked]) -> Iterator[StoreViolation]:
+def check_locks(holds: Sequence[Locked], *, by_tokens: bool = False) -> Iterator[StoreViolation]:
     """Yield the violations of lock guarantees."""
-    yield from _check_exclusion(holds)
+    yield from _check_exclusion(holds, by_tokens=by_tokens)
     for name, group in groupby(sorted(holds, key=attrgetter("name", "wrote")), attrgetter("name")):
         for one, later in pairwise(hold for hold in group if hold.wrote):
             if later.token < one.token:
@@ -32,10 +35,10 @@ def check_locks(holds: Sequence[Locked]) -> Iterator[StoreViolation]:
 
 
 def check_queue(
-    puts: Sequence[Enqueued], deliveries: Sequence[Delivered]
+    puts: Sequence[Enqueued], deliveries: Sequence[Delivered], *, by_tokens: bool = False
 ) -> Iterator[StoreViolation]:
     """Yield the violations of queue guarantees."""
-    yield from _check_exclusion(deliveries)
+    yield from _check_exclusion(deliveries, by_tokens=by_tokens)
     possible = {put.name for put in puts if put.status != "fail"}
     done: dict[str, Delivered] = {}
     for one in sorted(deliveries, key=attrgetter("token")):
@@ -58,7 +61,7 @@ def check_queue(
             yield StoreViolation("lost", last.token if last else 0, put.invoke_ns, why)
 
 
-def _check_exclusion(holds: Sequence[Ownership]) -> Iterator[StoreViolation]:
+def _check_exclusion(holds: Sequence[Ownership], *, by_tokens: bool) -> Iterator[StoreViolation]:
     """In the order of their tokens, each holder must end before the next one begins."""
     for name, group in groupby(sorted(holds, key=attrgetter("name", "token")), attrgetter("name")):
         in_order = [*group]
@@ -66,11 +69,26 @@ def _check_exclusion(holds: Sequence[Ownership]) -> Iterator[StoreViolation]:
             if one.token == later.token:
                 why = f'{one.process} and {later.process} both got token {one.token} of "{name}"'
                 yield StoreViolation("token", later.token, later.return_ns, why)
-        # A client whose grant arrived after its lease could have expired never held it.
-        for one, later in pairwise(hold for hold in in_order if hold.until_ns > hold.return_ns):
-            if later.until_ns <= one.return_ns:
-                why = f'{one.process} held "{name}" after {later.process}, with a smaller token'
-                yield StoreViolation("token", one.token, one.return_ns, why)
-            elif later.return_ns < one.until_ns:
-                why = f'{one.process} and {later.process} held "{name}" at the same time'
-                yield StoreViolation("two holders", later.token, later.return_ns, why)
+        yield from (_check_token_order if by_tokens else _check_times)(name, in_order)
+
+
+def _check_token_order(name: str, in_order: list[Ownership]) -> Iterator[StoreViolation]:
+    """A client that asks after another one was granted a token must get a larger one."""
+    last_asker = in_order[0]  # of those with smaller tokens
+    for one in in_order[1:]:
+        if one.return_ns < last_asker.invoke_ns:
+            why = f'{last_asker.process} asked for "{name}" after {one.process} had got it'
+            why += ", and got a smaller token"
+            yield StoreViolation("token", last_asker.token, last_asker.return_ns, why)
+        last_asker = max(last_asker, one, key=attrgetter("invoke_ns"))
+
+
+def _check_times(name: str, in_order: list[Ownership]) -> Iterator[StoreViolation]:
+    # A client whose grant arrived after its lease could have expired never held it.
+    for one, later in pairwise(hold for hold in in_order if hold.until_ns > hold.return_ns):
+        if later.until_ns <= one.return_ns:
+            why = f'{one.process} held "{name}" after {later.process}, with a smaller token'
+            yield StoreViolation("token", one.token, one.return_ns, why)
+        elif later.return_ns < one.until_ns:
+            why = f'{one.process} and {later.process} held "{name}" at the same time'
+            yield StoreViolation("two holders", later.token, later.return_ns, why)

@@ -71,16 +71,20 @@ class StoreResult:
     deliveries: int = 0  # of jobs
 
 
-def check_store(lines: Iterable[Line], *, clock_error: float = 0.0) -> StoreResult:
+def check_store(
+    lines: Iterable[Line], *, clock_error: float = 0.0, clock_faults: bool = False
+) -> StoreResult:
     """Check a store history.
 
     Args:
         lines: in any order.
         clock_error: the fraction by which a node's clock may be fast, expiring leases early.
+        clock_faults: the nodes' clocks may do anything, so a lease may end at any time. Locks and
+            jobs are then judged by their tokens alone.
     """
     began_ms = clock.monotonic_ms()
     lines = [*lines]
-    checker = _Checker(lines, clock_error)
+    checker = _Checker(lines, 1.0 if clock_faults else clock_error)
     checker.replay()
     checker.check_times()
     complaints = checker.complaints + check_watches(checker.heard, checker.changes)
@@ -88,8 +92,9 @@ def check_store(lines: Iterable[Line], *, clock_error: float = 0.0) -> StoreResu
         complaints = [one for one in complaints if _is_certain(one, checker.unexplained[0])]
     holds = [line for line in lines if isinstance(line, Locked)]
     deliveries = [line for line in lines if isinstance(line, Delivered)]
-    complaints += check_locks(holds)
-    complaints += check_queue([line for line in lines if isinstance(line, Enqueued)], deliveries)
+    complaints += check_locks(holds, by_tokens=clock_faults)
+    puts = [line for line in lines if isinstance(line, Enqueued)]
+    complaints += check_queue(puts, deliveries, by_tokens=clock_faults)
     verdict: Literal["consistent", "inconsistent", "undecided"] = "consistent"
     if complaints:
         verdict = "inconsistent"

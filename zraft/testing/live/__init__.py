@@ -13,6 +13,7 @@ etcd_client  a client of etcd's JSON API that tells failures from unknown outcom
 schedule     when faults begin and end; `zraft run` uses it too
 directory    the directory that remains of a run
 nemesis      process and link faults, and the registry of all fault kinds
+hardware     faults of disks, power and clocks
 operations   administrative operations as faults: membership, transfers, snapshots
 target       the cluster under test, and the choice of victims
 resources    detects descriptor and memory leaks

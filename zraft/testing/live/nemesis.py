@@ -16,11 +16,10 @@ from zraft.cluster.faults import FaultView
 from zraft.errors import ControlError, NotFound
 from zraft.protocol.node import FaultKind
 from zraft.protocol.supervisor import Action
+from zraft.testing.live.hardware import NodeNemesis, PowerNemesis, break_clock, break_disk
 from zraft.testing.live.operations import MembershipNemesis, SnapshotNemesis, TransferNemesis
-from zraft.testing.live.target import InjectedFault, TargetCluster
+from zraft.testing.live.target import GRACE_MS, OWNER, InjectedFault, TargetCluster
 
-GRACE_MS = 3_000  # a fault heals itself this long after it should have been undone
-OWNER = "check"
 MAX_LINKS = 4
 
 
@@ -160,6 +159,9 @@ NEMESES: dict[str, Callable[[], Nemesis]] = {
     "duplicate": lambda: _Links(_some_messages("duplicate", 0.3), 2_500),
     "reorder": lambda: _Links(_some_messages("reorder", 0.3), 2_500),
     "corrupt": lambda: _Links(_some_messages("corrupt", 0.1), 2_500),
+    "disk": lambda: NodeNemesis("disk", break_disk),
+    "power": PowerNemesis,
+    "clock": lambda: NodeNemesis("clock", break_clock),
     "membership": MembershipNemesis,
     "transfer": TransferNemesis,
     "snapshot": SnapshotNemesis,
@@ -170,7 +172,7 @@ OVERLAPPING = frozenset({"kill", "pause"})
 
 
 def parse_nemeses(text: str) -> list[str]:
-    """Return the kinds in `kill,pause`; `none` is no fault at all.
+    """Return the kinds in `kill,pause`; `all` is every kind, and `none` is no fault at all.
 
     Raises:
         ControlError: there is no such kind.
@@ -178,11 +180,13 @@ def parse_nemeses(text: str) -> list[str]:
     kinds = [kind.strip() for kind in text.split(",") if kind.strip()]
     if kinds in ([], ["none"]):
         return []
+    if kinds == ["all"]:
+        return [*NEMESES]
     for kind in kinds:
         if kind not in NEMESES:
             raise ControlError(
                 f'--nemesis: there is no "{kind}"',
-                why=f"possible values: {', '.join(NEMESES)}, none",
+                why=f"possible values: {', '.join(NEMESES)}, all, none",
                 try_="--nemesis kill,pause,partition",
             )
     return list(dict.fromkeys(kinds))

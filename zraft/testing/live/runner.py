@@ -31,6 +31,7 @@ from zraft.client.sync.client import Client
 from zraft.cluster.conditions import leadership, members
 from zraft.cluster.control import Cluster, UpSpec
 from zraft.errors import RequestError, Unavailable
+from zraft.faults.node_faults import stopping_fault
 from zraft.testing.checker.linearizability import CheckResult
 from zraft.testing.live.directory import keep_logs
 from zraft.testing.live.drivers import Drivers
@@ -64,6 +65,11 @@ class RunSpec(msgspec.Struct, frozen=True, kw_only=True):
     interval_ms: int = 5
     workload: str = "register"
     etcd: bool = False  # the clients use the etcd gateways
+
+    @property
+    def breaks_clocks(self) -> bool:
+        """Whether leases may end early, so that locks are judged by their tokens alone."""
+        return "clock" in self.nemeses
 
 
 @dataclass(slots=True)
@@ -104,7 +110,7 @@ def run_check(
         run = _Run(spec, directory, cluster, variables, tell)
         run.work()
     tell(run.progress(f"checking {_merge_history(directory)} operations"))
-    check = WORKLOADS[spec.workload].judge(directory / HISTORY)
+    check = WORKLOADS[spec.workload].judge(directory / HISTORY, clock_faults=spec.breaks_clocks)
     result = RunResult(
         spec, check, run.counts, run.faults, len(run.terms) - 1, run.shortfalls(), run.crashes
     )
@@ -304,7 +310,7 @@ class _Run:
         """Record unexpected process exits, and state hashes that differ between nodes."""
         for name, row in self._cluster.table().items():
             end = row.last_exit
-            if end is not None and not end.expected:
+            if end is not None and not end.expected and not stopping_fault(end):
                 how = end.signal or f"exit code {end.code}"
                 self.crashes.append(f"{name}{CRASHED}{how}; {end.stderr_tail}".rstrip("; \n"))
             if row.etcd is not None and row.etcd.restarts:

@@ -10,6 +10,8 @@ from zraft.cluster.control import Cluster
 from zraft.protocol.supervisor import NodeRow
 
 ASK_MS = 300
+GRACE_MS = 3_000  # a fault heals itself this long after it should have been undone
+OWNER = "check"
 
 
 @dataclass(slots=True)

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from itertools import accumulate, pairwise
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
 from zraft import clock
 from zraft.client.sync.client import Client
@@ -42,13 +42,19 @@ class Roles(NamedTuple):
     clients: list[int]
 
 
+class Judge(Protocol):
+    """Checks the history in a file. With `clock_faults`, a lease may end at any time."""
+
+    def __call__(self, path: Path, /, *, clock_faults: bool = False) -> Verdict: ...
+
+
 class Workload(NamedTuple):
     """A load program, its final reads, its checker, and the percentage of clients in each role."""
 
     module: str  # the program of a load process
     read_last: Sequence[Callable[[Client, Sequence[str], int], Iterator[bytes]]]
     """Final reads. Each takes the nodes and the key count, and yields history lines."""
-    judge: Callable[[Path], Verdict]
+    judge: Judge
     watching: int = 0
     holding: int = 0
     working: int = 0
@@ -137,12 +143,13 @@ def _last_of_queue(client: Client, *_: object) -> Iterator[bytes]:
             yield encode_line(delivered)
 
 
-def _check_registers(path: Path) -> CheckResult:
+def _check_registers(path: Path, *, clock_faults: bool = False) -> CheckResult:
+    del clock_faults  # linearizability depends on no clock of a node
     return check_history(read_history(path), timeout_ms=CHECK_TIMEOUT_MS)
 
 
-def _check_store(path: Path) -> StoreResult:
-    return check_store(read_store_history(path))
+def _check_store(path: Path, *, clock_faults: bool = False) -> StoreResult:
+    return check_store(read_store_history(path), clock_faults=clock_faults)
 
 
 WORKLOADS = {
