@@ -105,10 +105,9 @@ if TYPE_CHECKING:
     from zraft.machine.session_ops import Fate
     from zraft.protocol.client import Answer, Reply
     from zraft.protocol.node import PowerLoss
-    from zraft.protocol.supervisor import ActionResult, RotReply
+    from zraft.protocol.supervisor import RotReply
 
 __all__ = [
-    "ActionResult",
     "Answer",
     "AsyncBarrier",
     "AsyncClient",
@@ -261,7 +260,7 @@ _NAMES = {
     "zraft.cluster.up": "UpFailed",
     "zraft.local": "LocalCluster start",
     "zraft.protocol.node": "PowerLoss",
-    "zraft.protocol.supervisor": "ActionResult RotReply",
+    "zraft.protocol.supervisor": "RotReply",
     "zraft.machine.base": "CommandError Ctx StateMachine",
     "zraft.machine.kv.results": (
         "CasResult ChangesResult CompactResult DeleteResult Event GetResult IncrResult KeyValue"

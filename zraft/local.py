@@ -43,7 +43,7 @@ from zraft.errors import ConfigError, ControlError, NotRunning
 from zraft.machine.load import directory_of, importing, load_machine
 from zraft.machine.locate import locate_machine
 from zraft.machine.objects.classes import AsyncProxy, Object
-from zraft.protocol.supervisor import Action, ActionResult
+from zraft.protocol.supervisor import Action
 from zraft.topology.paths import ClusterFile, read_cluster_file
 from zraft.transport.control import error_of
 from zraft.transport.deadlines import Deadline, IdleTimeout
@@ -278,7 +278,7 @@ class LocalCluster:
         """
         if not power_cut:
             return self._act("kill", targets)
-        return _names_of(self.faults.power_cut(self._names(targets)))
+        return [*self.faults.power_cut(self._names(targets))]
 
     def restart(self, *targets: str) -> list[str]:
         """Start these nodes; running ones are stopped gracefully first.
@@ -345,15 +345,11 @@ class LocalCluster:
         return resolve(targets, views(cluster.statuses(), cluster.table()), SystemRandom())
 
     def _act(self, action: Action, targets: Sequence[str]) -> list[str]:
-        return _names_of(self.up().act(action, self._names(targets)))
-
-
-def _names_of(results: Sequence[ActionResult]) -> list[str]:
-    """Return the nodes of an action; raise its first failure."""
-    for result in results:
-        if result.failure is not None:
-            raise error_of(result.failure)
-    return [result.name for result in results]
+        names = self._names(targets)
+        for result in self.up().act(action, names):
+            if result.failure is not None:
+                raise error_of(result.failure)
+        return names
 
 
 if TYPE_CHECKING:

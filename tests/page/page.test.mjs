@@ -14,7 +14,7 @@ import { layout, ring } from "../../zraft/web/page/ring.js";
 import { apply, cutLinks, freshState, isCut, termAt } from "../../zraft/web/page/story.js";
 import { timeline } from "../../zraft/web/page/timeline.js";
 import { speak } from "../../zraft/web/page/language.js";
-import { BUTTONS, VERBS } from "../../zraft/web/page/verbs.js";
+import { BUTTONS, VERBS, verbsOf } from "../../zraft/web/page/verbs.js";
 import { why } from "../../zraft/web/page/why.js";
 import { say, weigh } from "../../zraft/web/page/words.js";
 import { all, began, copy, death, election, names, write } from "./story.mjs";
@@ -320,6 +320,36 @@ test("every button has a command, and a split leaves the leader in a minority", 
     "zraft fault heal --all",
   ]);
   assert.equal(VERBS.write.command({ key: "a b", value: "it's" }), "zraft kv put 'a b' 'it'\\''s'");
+});
+
+test("a fault of a disk is named at its node until the supervisor ends it", () => {
+  const fault = { node: "supervisor", fault: "f1", rule: "disk-slow n1,n2 400ms on sync by cli", links: [] };
+  const state = freshState(names);
+  const shown = () => {
+    const view = { state, t: 0, airborne: [], timer: () => null, pulse: null };
+    const { kids } = ring(view, layout(names, 800, 600)).find(group => group.key === "nodes");
+    return kids.flatMap(node => node.kids.filter(kid => kid.key === "faults").map(kid => [node.key, kid.text]));
+  };
+  apply(state, { ...fault, event: "fault.injected" });
+  apply(state, { ...fault, event: "fault.cleared", node: "n1" });
+  assert.deepEqual(shown(), [
+    ["n1", "slow disk"],
+    ["n2", "slow disk"],
+  ]);
+  apply(state, { ...fault, event: "fault.cleared" });
+  assert.deepEqual(shown(), []);
+  assert.match(say({ ...fault, event: "fault.cleared", supervisor: true }), /n2: slow disk no more/);
+});
+
+test("only a real node has a disk and a clock to break", () => {
+  const commands = isReal =>
+    verbsOf({ name: "n1", up: true }, 1, isReal).map(([verb, details]) => VERBS[verb].command(details));
+  assert.deepEqual(commands(true).slice(commands(false).length), [
+    "zraft node kill n1 --power-cut",
+    "zraft fault disk-slow n1 --ms 400",
+    "zraft fault disk-full n1",
+    "zraft fault clock n1 --rate 1.5",
+  ]);
 });
 
 test("equal keys at one moment leave nothing behind", () => {

@@ -21,7 +21,7 @@ import msgspec
 
 from zraft import clock
 from zraft.cluster.conditions import Leadership, check_conditions, leadership
-from zraft.cluster.faults import Faults
+from zraft.cluster.faults import TRACK_MS, Faults
 from zraft.cluster.leadership import LeadershipChange, force_election, transfer
 from zraft.cluster.listing import ClusterSummary, list_clusters
 from zraft.cluster.membership import MemberEvent, MemberResult, MembershipOperation
@@ -36,6 +36,7 @@ from zraft.cluster.up import Foreground, Settings, UpEvent, UpFailed, UpOperatio
 from zraft.cluster.view import DEFAULT_TIMEOUT_MS, ClusterView, WaitResult
 from zraft.errors import (
     EXIT_LOCKED,
+    NotFound,
     SupervisorError,
     ZraftError,
 )
@@ -84,6 +85,7 @@ __all__ = [
 
 MEMBERS_TIMEOUT_MS = IdleTimeout(120_000)
 ROLLING_TIMEOUT_MS = IdleTimeout(120_000)
+CUT_GRACE_MS = 30_000  # the tracking for a power cut ends by itself if the cut never comes
 ENDING_MS = 5_000  # how long the supervisor may take to exit after its last reply
 
 
@@ -158,7 +160,7 @@ class Cluster(ClusterView):
         `failure`; the other nodes are not affected. A failure with exit code 7 means that the
         supervisor of another host received the request and did not answer in time. `progress`
         receives the steps of this host's nodes. A kill with `power_cut` loses unsynced writes if
-        they are tracked; `faults.power_cut` sees to that.
+        they are tracked; `power_cut` sees to that.
 
         Raises:
             ControlError: an unknown node or signal, an option that the action does not take, or a
@@ -188,6 +190,26 @@ class Cluster(ClusterView):
             for one in _results(action, owners[host], reply):
                 results[one.name] = one
         return [results[name] for name in names]
+
+    def power_cut(
+        self,
+        names: Sequence[str],
+        *,
+        track_ms: int = TRACK_MS,
+        seed: int = 0,
+        for_ms: int | None = None,
+        owner: str = "script",
+    ) -> list[ActionResult]:
+        """Do what `Faults.power_cut` describes, but return the results of `act`."""
+        tracking = self.faults.track_writes(
+            names, seed=seed, for_ms=track_ms + CUT_GRACE_MS, owner=owner
+        )
+        try:
+            clock.pause(track_ms)
+            return self.act("kill", names, for_ms=for_ms, power_cut=True)
+        finally:
+            with contextlib.suppress(NotFound):  # another command has healed it
+                self.faults.heal(tracking.id)
 
     def restart(
         self, *, rolling: bool = True, timeout_ms: int = DEFAULT_TIMEOUT_MS

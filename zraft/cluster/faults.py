@@ -19,7 +19,6 @@ not get it; `silent` lists that host's nodes.
 
 from __future__ import annotations
 
-import contextlib
 import os
 import random
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -44,9 +43,9 @@ from zraft.protocol.node import (
     FaultStatus,
     GetStatus,
     NodeStatus,
+    PowerLoss,
 )
 from zraft.protocol.supervisor import (
-    ActionResult,
     FaultsReply,
     GetFaults,
     HealFaults,
@@ -68,7 +67,6 @@ CLI = "cli"
 REQUEST_TIMEOUT_MS = 20_000
 ASK_MS = 300  # for a node's status; one with a slow disk may not answer
 TRACK_MS = 200  # how long a power cut tracks writes before it strikes
-CUT_GRACE_MS = 30_000  # the tracking ends by itself if the cut never comes
 UNDECODED = "not a request"  # what a supervisor answers to a request that it does not know
 TOO_OLD = "supervisor"
 
@@ -357,20 +355,24 @@ class Faults:
         seed: int = 0,
         for_ms: int | None = None,
         owner: str = "script",
-    ) -> Sequence[ActionResult]:
+    ) -> dict[str, PowerLoss | None]:
         """Track writes for `track_ms`, then kill the nodes at once and lose unsynced data.
 
-        The results are those of `Cluster.act`, each with its `power_loss`. The nodes stay down
-        until you start them, or for `for_ms`.
+        They stay down until you start them, or for `for_ms`.
+
+        Returns:
+            What each node lost; None for one that did not answer in time, and so lost nothing.
+
+        Raises:
+            NotRunning: one of them was down already (exit 3); the others have lost power.
         """
-        names = self._resolve(nodes, seed)
-        tracking = self.track_writes(names, seed=seed, for_ms=track_ms + CUT_GRACE_MS, owner=owner)
-        try:
-            clock.pause(track_ms)
-            return self._cluster.act("kill", names, for_ms=for_ms, power_cut=True)
-        finally:
-            with contextlib.suppress(NotFound):  # another command has healed it
-                self.heal(tracking.id)
+        results = self._cluster.power_cut(
+            self._resolve(nodes, seed), track_ms=track_ms, seed=seed, for_ms=for_ms, owner=owner
+        )
+        for result in results:
+            if result.failure is not None:
+                raise error_of(result.failure)
+        return {result.name: result.power_loss for result in results}
 
     def disk_rot(self, node: str, file: RottingFile = "wal", *, seed: int = 0) -> RotReply:
         """Flip one bit in the log or the newest snapshot of a node that is down, for good.

@@ -16,12 +16,27 @@ from zraft.transport.control import error_of
 
 TIMEOUT_MS = 10_000
 MAX_CHARACTERS = 100
+SLOW_MS = 400
+CLOCK_RATE = 1.5  # verbs.js shows both numbers in its commands
 
 
 class DashboardAction(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A request from the dashboard: a verb and its arguments."""
 
-    verb: Literal["write", "kill", "start", "restart", "pause", "resume", "split", "heal"]
+    verb: Literal[
+        "write",
+        "kill",
+        "start",
+        "restart",
+        "pause",
+        "resume",
+        "split",
+        "heal",
+        "power",
+        "slow",
+        "full",
+        "clock",
+    ]
     node: str = ""
     nodes: list[str] = []
     key: str = ""
@@ -65,6 +80,14 @@ def _control(request: DashboardAction, name: str, environ: Mapping[str, str]) ->
         match request.verb:
             case "split":
                 cluster.faults.partition([request.nodes], owner=CLI)
+            case "power":
+                cluster.faults.power_cut(request.node, owner=CLI)
+            case "slow":
+                cluster.faults.disk_slow(request.node, SLOW_MS, owner=CLI)
+            case "full":
+                cluster.faults.disk_full(request.node, owner=CLI)
+            case "clock":
+                cluster.faults.clock(request.node, rate=CLOCK_RATE, owner=CLI)
             case "heal":
                 cluster.faults.heal()
             case "kill" | "start" | "restart" | "pause" | "resume" as action:

@@ -86,9 +86,7 @@ class PowerNemesis:
         if not names:
             return None
         for_ms = target.rng.randint(50, 800)
-        results = target.cluster.faults.power_cut(
-            names, seed=_seed(target), for_ms=for_ms, owner=OWNER
-        )
+        results = target.cluster.power_cut(names, seed=_seed(target), for_ms=for_ms, owner=OWNER)
         losses = {one.name: one.power_loss for one in results if one.power_loss is not None}
         if not losses:
             return None

@@ -87,7 +87,7 @@ export class Clicks {
     const node = this.state.nodes[name];
     const place = this.screen.place.places[name];
     if (!node || !place || !this.source.can.act) return;
-    const verbs = verbsOf(node, this.situation().next);
+    const verbs = verbsOf(node, this.situation().next, !this.source.can.fork);
     const code = element("code", { text: this.command(...verbs[0]) });
     const buttons = verbs.map(([verb, details]) => {
       const show = () => (code.textContent = this.command(verb, details));

@@ -143,6 +143,9 @@ function body(node, nodes, view, { r, places }) {
   if (role === "leader")
     kids.push({ tag: "path", key: "crown", class: isOld ? "crown old" : "crown", d: CROWN, transform: `translate(0 ${-r - 9})` });
   if (asks) kids.push(votes(node, nodes, r));
+  const broken = Object.values(view.state.broken).filter(fault => fault.nodes.includes(node.name));
+  const faults = [...new Set(broken.map(fault => pick(fault.words)))].join(", ");
+  if (faults) kids.push({ tag: "text", key: "faults", class: "faults", y: r + (asks ? 42 : 22), text: faults });
   return {
     tag: "g",
     key: node.name,
@@ -151,7 +154,7 @@ function body(node, nodes, view, { r, places }) {
     role: "button",
     tabindex: 0,
     "data-node": node.name,
-    "aria-label": label(node, word),
+    "aria-label": label(node, word) + (faults && `, ${faults}`),
     kids,
   };
 }

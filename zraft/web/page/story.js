@@ -24,7 +24,7 @@ const freshNode = name => ({
 });
 
 export function freshState(names) {
-  return { nodes: Object.fromEntries(names.map(name => [name, freshNode(name)])), cuts: {} };
+  return { nodes: Object.fromEntries(names.map(name => [name, freshNode(name)])), cuts: {}, broken: {} };
 }
 
 export function apply(state, event) {
@@ -125,9 +125,12 @@ const OF_THE_SUPERVISOR = {
   "fault.injected"(state, event) {
     const links = cutLinks(event);
     if (links.length) state.cuts[event.fault] = links;
+    const fault = nodeFault(event);
+    if (fault && !state.nodes[event.node]) state.broken[event.fault] = fault;
   },
   "fault.cleared"(state, event) {
     delete state.cuts[event.fault];
+    if (!state.nodes[event.node]) delete state.broken[event.fault];
   },
 };
 
@@ -152,6 +155,20 @@ function pause(node, paused) {
 
 function heard(node, event) {
   if (event.due_ms === undefined && node.role !== "leader") node.timer = { from: event.t };
+}
+
+const NODE_FAULTS = {
+  "disk-slow": ["slow disk", "磁盘变慢"],
+  "disk-full": ["full disk", "磁盘写满"],
+  "disk-error": ["disk errors", "磁盘出错"],
+  "track-writes": ["writes tracked", "写入被跟踪"],
+  clock: ["wrong clock", "时钟不准"],
+};
+
+// The nodes of a fault of disks or clocks, and its name in both languages; nothing for a fault of links.
+export function nodeFault(event) {
+  const [kind, names] = event.rule?.split(" ") ?? [];
+  return NODE_FAULTS[kind] && { nodes: names.split(","), words: NODE_FAULTS[kind] };
 }
 
 // The links that a fault cuts, as pairs [from, to]. Older logs have them in a sentence only.

@@ -11,6 +11,10 @@ export const VERBS = {
   pause: { label: ["Pause", "暂停"], command: ({ node }) => `zraft node pause ${node}` },
   resume: { label: ["Resume", "继续"], command: ({ node }) => `zraft node resume ${node}` },
   split: { label: ["Cut off", "隔离"], command: ({ nodes }) => `zraft fault partition ${nodes.join(",")}` },
+  power: { label: ["Cut power", "断电"], command: ({ node }) => `zraft node kill ${node} --power-cut` },
+  slow: { label: ["Slow disk", "磁盘变慢"], command: ({ node }) => `zraft fault disk-slow ${node} --ms 400` },
+  full: { label: ["Full disk", "磁盘写满"], command: ({ node }) => `zraft fault disk-full ${node}` },
+  clock: { label: ["Fast clock", "时钟变快"], command: ({ node }) => `zraft fault clock ${node} --rate 1.5` },
   heal: { label: ["Heal", "恢复"], command: () => "zraft fault heal --all" },
 };
 
@@ -39,7 +43,8 @@ function minority(names, leader) {
   return Array.from({ length: count }, (_, i) => names[(first + i) % names.length]);
 }
 
-export function verbsOf(node, next) {
+// `isReal`: the node is a process, with a disk and clocks that can break.
+export function verbsOf(node, next, isReal) {
   const { name } = node;
   if (!node.up) return [["start", { node: name }]];
   if (node.paused)
@@ -53,5 +58,6 @@ export function verbsOf(node, next) {
     ["restart", { node: name }],
     ["split", { nodes: [name] }],
     ["write", { key: "x", value: `${next}`, at: name }],
+    ...(isReal ? ["power", "slow", "full", "clock"] : []).map(verb => [verb, { node: name }]),
   ];
 }

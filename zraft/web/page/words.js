@@ -1,6 +1,6 @@
 // Sentences for events, and their priorities when several compete for the screen.
 
-import { isIncoming } from "./story.js";
+import { isIncoming, nodeFault } from "./story.js";
 import { pick } from "./language.js";
 
 const list = names =>
@@ -98,13 +98,25 @@ const SENTENCES = {
   "node.ready": e => [`${e.node} is up and has read its disk.`, `${e.node} 已启动，并读完磁盘。`],
   "fault.injected"(e) {
     if (!e.supervisor) return null;
+    const fault = nodeFault(e);
+    if (fault) return [`${list(fault.nodes)}: ${fault.words[0]}.`, `${list(fault.nodes)}：${fault.words[1]}。`];
     if (!(e.groups?.length > 1)) {
       return [`The network is disturbed: ${e.rule}.`, `网络受到干扰：${e.rule}。`];
     }
     const groups = e.groups.map(list).join("  |  ");
     return [`The network splits: ${groups}.`, `网络分裂：${groups}。`];
   },
-  "fault.cleared": e => (e.supervisor ? ["The network is whole again.", "网络恢复完整。"] : null),
+  "fault.cleared"(e) {
+    if (!e.supervisor) return null;
+    const fault = nodeFault(e);
+    if (!fault) return ["The network is whole again.", "网络恢复完整。"];
+    return [`${list(fault.nodes)}: ${fault.words[0]} no more.`, `${list(fault.nodes)}：不再${fault.words[1]}。`];
+  },
+  "fault.power_cut": e => [
+    `${e.name} loses power, and ${e.lost_bytes} of ${e.unsynced_bytes} bytes that were not synced.`,
+    `${e.name} 断电，未同步的 ${e.unsynced_bytes} 字节中丢失了 ${e.lost_bytes} 字节。`,
+  ],
+  "fault.rot": e => [`A bit flips on the disk of ${e.name}.`, `${e.name} 的磁盘上有一位翻转了。`],
   "entries.appended": e =>
     e.peer === e.node
       ? [
@@ -213,6 +225,8 @@ const TURNS = [
   "entries.truncated",
   "fault.injected",
   "fault.cleared",
+  "fault.power_cut",
+  "fault.rot",
   "run.failed",
 ];
 const STEPS = [

@@ -181,7 +181,7 @@ def _break(
     def act() -> Sequence[ActionResult]:
         if cut_seed is None or not goal.names:
             return _do(run, goal, action, for_ms, signal, timeout_ms)
-        return goal.cluster.faults.power_cut(goal.names, seed=cut_seed, for_ms=for_ms, owner=CLI)
+        return goal.cluster.power_cut(goal.names, seed=cut_seed, for_ms=for_ms, owner=CLI)
 
     if wait and goal.names:
         with WriteProbe(goal.cluster, survivors) as probe:
