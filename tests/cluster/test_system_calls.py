@@ -1,7 +1,8 @@
 """A guard of speed that no busy machine can fail: it counts system calls, and takes no times.
 
-Heartbeats are a minute apart here, so the count does not depend on how long the writes take. A busy
-machine can only merge turns, which saves calls.
+Heartbeats are a minute apart here, so the count does not grow with the time that the writes take.
+The limits hold for the worst case, a machine so slow that every turn is a full one and the leader
+is never thrifty. A faster machine saves calls.
 """
 
 from __future__ import annotations
@@ -24,8 +25,8 @@ from zraft.protocol.node import Campaign
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("strace")]
 
 WRITES = 50
-LEADER_CALLS = 80  # per write, in the thread of the loop
-FOLLOWER_CALLS = 45
+LEADER_CALLS = 66  # per write, in the thread of the loop
+FOLLOWER_CALLS = 35
 
 AT_ONCE = 2_000
 TOGETHER = {

@@ -205,7 +205,6 @@ class ClientSockets:
             if is_enough or frames == MAX_FRAMES:
                 self._poller.used(router)
                 return batches
-        self._poller.drained(router)
         return batches
 
     def _receive_at_limit(

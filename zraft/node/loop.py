@@ -160,10 +160,8 @@ class Loop:
         self._telemetry.flush(now_ms)
 
     def _after_messages(self) -> None:
-        """Tell the poller that the inbox was read; measure the gaps in the leader's contacts."""
-        if self._peers.is_drained:
-            self._poller.drained(self._peers.inbox)
-        else:
+        """Tell the poller if messages were left; measure the gaps in the leader's contacts."""
+        if not self._peers.is_drained:
             self._poller.used(self._peers.inbox)
         last_ms = self._contact_ms
         contact_ms = self._contact_ms = self._server.raft.state.leader_contact_ms

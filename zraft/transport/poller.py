@@ -102,10 +102,6 @@ class Poller:
         """Record a call on a registered socket, which may have consumed its signal."""
         self._to_ask[socket] = None
 
-    def drained(self, socket: zmq.Socket[bytes]) -> None:
-        """Record that the last call on a socket found no message, which saves one query."""
-        self._to_ask.pop(socket, None)
-
     def set_clock_rate(self, rate: float) -> None:
         """Take timeouts as times on a clock that runs at `rate`, under a clock fault."""
         wait = self._poll.poll

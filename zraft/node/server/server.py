@@ -271,18 +271,19 @@ class Server:
         them together. This raises what `flush` raises, and `send_commits` must follow.
         """
         routing = self.routing
+        is_watched = bool(routing.watching)
         if self.raft.has_work or self._applier.batch is not None:
             st = self.raft.state
             if self._steady_in != (st.term, st.leader_id, st.configurations.newest):
                 self.flush(now_ms=now_ms)
                 return now_ms
-            applies = st.leadership is not None or routing.waiting > 0 or bool(routing.watching)
+            applies = st.leadership is not None or is_watched or routing.waiting > 0
             self._process(now_ms, self._clock_ns() + self._slice_ns, applies=applies)
             if applies and self._applier.batch is not None:
                 return now_ms
             self._log_deadline_ms = self._next_log_deadline_ms()
         routing.answer_reads(now_ms)
-        more = routing.watching and routing.answer_watches(now_ms, self._clock_ns)
+        more = is_watched and routing.answer_watches(now_ms, self._clock_ns)
         if more or self._needs_upkeep:
             return now_ms
         return min(
