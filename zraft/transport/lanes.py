@@ -150,11 +150,14 @@ class OutgoingLane:
             crashpoints.reach("send.one")
         self._ack_pending_since_ms = None
         if awaited_seq:
-            self._sent_seq = awaited_seq
-            if not self._unacked_seq:
-                self._unacked_seq = awaited_seq
-                self._unacked_since_ms = now_ms
+            self._note_sent(awaited_seq, now_ms)
         return True
+
+    def _note_sent(self, seq: int, now_ms: int) -> None:
+        self._sent_seq = seq
+        if not self._unacked_seq:
+            self._unacked_seq = seq
+            self._unacked_since_ms = now_ms
 
     def schedule_ack(self, now_ms: int) -> None:
         """Record that a frame arrived from the peer and must be acknowledged soon."""
