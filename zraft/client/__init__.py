@@ -8,6 +8,7 @@ too. Locks, elections and the other recipes are built on the key-value store, in
     core          request routing, retries and timeouts, without I/O
     pending       records of pending requests and of nodes
     nodes         connection states and node selection
+    witnesses     confirming reads without ReadIndex; witness_choice: whom to ask
     sessions      request ids, and the results that are still needed
     outcomes      the errors for failed requests
     results       result types of client calls

@@ -23,6 +23,8 @@ after a backoff of 20 to 500 ms (full jitter). The timeout that it sends to a no
 shorter than its own (by a tenth, at most 100 ms), so that the node's "no leader in time" arrives
 before the deadline: that reply is a definite outcome, and a timeout is not.
 
+The first attempt of a linearizable read may be confirmed by witnesses (`zraft.client.witnesses`).
+
 A watch request is a read that the node answers after `wait_ms` if nothing has changed. Its deadline
 is that much later, and until then a missing reply does not count against the node.
 
@@ -44,8 +46,9 @@ from weakref import WeakValueDictionary
 
 from zraft.client import outcomes
 from zraft.client.nodes import SILENCE_MS, WATCH_MS, Member, NodeTable, Random
-from zraft.client.pending import Finished, Node, Pending, State, Subscription
+from zraft.client.pending import Finished, Inquiry, Node, Pending, State, Subscription
 from zraft.client.sessions import ClientSession
+from zraft.client.witnesses import Witnesses
 from zraft.errors import ControlError, DecodeError, OutcomeUnknown, Withdrawn, ZraftError
 from zraft.machine.session_ops import SessionOp, decode_opened, encode_op
 from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
@@ -65,6 +68,7 @@ REQUEST_OVERHEAD_BYTES = 80  # at most, around a body in a frame
 
 _WAIT = int(Flag.WAIT)
 _OK, _STALE, _UP = Code.OK, Consistency.STALE, State.UP  # faster than through the class
+_LINEARIZABLE, _UNCONFIRMED = int(Consistency.LINEARIZABLE), int(Code.UNCONFIRMED)
 _new = tuple.__new__  # skips a NamedTuple's constructor, which is written in Python
 _RETRIED = frozenset({Code.UNAVAILABLE, Code.NOT_LEADER, Code.BUSY})
 _REFUSED = frozenset(
@@ -91,6 +95,7 @@ class ClientCore:
         """How many requests have failed because the cluster could not serve them."""
         self.cluster = cluster
         self.counters: Counter[str] = Counter()
+        self.witnesses = Witnesses(self.nodes, self._new_id, self.counters)
         self._rng = rng
         self._nonce = rng.getrandbits(32) | WITHOUT_SESSION
         self._count = 0
@@ -259,6 +264,8 @@ class ClientCore:
                     pending.node.waiting_since_ms, now_ms - SILENCE_MS - WATCH_MS
                 )
         self._expire(now_ms)
+        if self.witnesses.holding:
+            self._settle_held(now_ms)
         while self._later and self._later[0][0] <= now_ms:
             pending = heappop(self._later)[2]
             if now_ms < self._retry_cutoff_ms(pending):
@@ -293,6 +300,7 @@ class ClientCore:
         routes: dict[bool, Node | None] = {}
         frames: list[tuple[int, list[Request]]] = []
         open_frames: dict[int, tuple[list[Request], int]] = {}
+        inquiry: Inquiry | None = None  # asked after all of these reads began, and only for them
         for pending in queue:
             if pending.done or (pending.attempts and self._end_started_subscription(pending)):
                 continue
@@ -307,6 +315,11 @@ class ClientCore:
             if node is None or node.state is not _UP:
                 self._queue.append(pending)
                 continue
+            if pending.consistency == _LINEARIZABLE:
+                if pending.attempts or pending.flags or pending.target is not None:
+                    pending.inquiry = None
+                else:
+                    pending.inquiry = inquiry = inquiry or self.witnesses.begin(node, now_ms)
             request = self._attempt(pending, node, now_ms)
             size_bytes = len(pending.body) + REQUEST_OVERHEAD_BYTES
             batch, used_bytes = open_frames.get(node.key, (None, 0))
@@ -319,6 +332,8 @@ class ClientCore:
                 frames.append((node.key, batch))
             batch.append(request)
             open_frames[node.key] = (batch, used_bytes + size_bytes)
+        if inquiry is not None:
+            frames += inquiry.frames
         return frames
 
     def _attempt(self, pending: Pending, node: Node, now_ms: int) -> Request:
@@ -338,6 +353,9 @@ class ClientCore:
                     self._overdue, (now_ms + node_timeout_ms + OVERDUE_MS, pending.wire_id, pending)
                 )
         session_id, sequence = pending.name
+        flags = pending.flags
+        if pending.inquiry is not None:
+            flags, sequence = pending.inquiry.flags, pending.inquiry.sequence
         fields = (
             pending.wire_id,
             session_id,
@@ -345,7 +363,7 @@ class ClientCore:
             _ack_below(pending) if session_id else 0,
             node_timeout_ms,
             pending.consistency,
-            pending.flags,
+            flags,
             pending.body,
             pending.max_staleness_ms,
         )
@@ -365,6 +383,8 @@ class ClientCore:
                 times.append(heap[0][0])
         if not self._table:
             return None
+        if self.witnesses.holding:
+            times.append(self.witnesses.next_deadline_ms())
         silence_ms = self.nodes.next_silence_ms()
         if silence_ms is not None:
             times.append(silence_ms)
@@ -384,6 +404,8 @@ class ClientCore:
     def on_members(self, members: Sequence[Member]) -> list[int]:
         """Update the members; return the nodes whose connections the shell must close."""
         former = self.nodes.update(members)
+        for gone in former:
+            self.witnesses.choice.drop(gone)
         for pending in list(self._table.values()) if former else ():
             node = pending.target
             if node is not None and node in former:
@@ -435,11 +457,14 @@ class ClientCore:
                 return
             self.cluster = cluster
         node = self.nodes[key]
-        node.waiting_since_ms, node.failures, node.silent = now_ms, 0, False
+        testimonies = 0
         for reply in replies:
             pending = node.take(reply.request_id)
             if pending is None:
-                self.counters["replies_late"] += 1
+                if self.witnesses.on_answer(node, reply, now_ms):
+                    testimonies += 1
+                else:
+                    self.counters["replies_late"] += 1
                 continue
             pending.node = None
             if pending.consistency == _STALE:  # stale reads are never forwarded
@@ -447,10 +472,16 @@ class ClientCore:
             self.nodes.learn_leader(reply.leader, reply.term)
             if reply.code == _OK:
                 self._finish(pending, reply, node.name)
+            elif reply.code == _UNCONFIRMED and pending.inquiry is not None:
+                self.witnesses.hold(pending.inquiry, pending, reply, node.name, now_ms)
             elif reply.code == Code.PART and pending.subscription is not None:
                 self._on_part(pending, pending.subscription, node, reply, now_ms)
             else:
                 self._settle(pending, node, reply, now_ms)
+        if not testimonies or testimonies < len(replies):  # a node that is cut off testifies too
+            node.waiting_since_ms, node.failures, node.silent = now_ms, 0, False
+        if self.witnesses.holding:
+            self._settle_held(now_ms)
 
     def results(self) -> list[Finished]:
         """Return the requests that ended since the last call."""
@@ -465,6 +496,7 @@ class ClientCore:
         """
         requests = [p for p in self._table.values() if not p.done and p.opens is None]
         self.nodes.reset()
+        self.witnesses = Witnesses(self.nodes, self._new_id, self.counters)
         self._table, self._openings = {}, {}
         self._queue, self._later, self._deadlines, self._overdue = deque(), [], [], []
         for pending in requests:
@@ -496,6 +528,16 @@ class ClientCore:
         self._openings.clear()
 
     # Retries and completion
+
+    def _settle_held(self, now_ms: int) -> None:
+        """Finish the reads that witnesses have confirmed, and repeat those that they will not."""
+        for pending, reply, via in self.witnesses.decide(now_ms):
+            if pending.done:
+                continue
+            if reply is None:
+                self._queue.append(pending)
+            else:
+                self._finish(pending, reply, via)
 
     def _on_part(
         self, pending: Pending, subscription: Subscription, node: Node, reply: Reply, now_ms: int

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from enum import Enum
 from typing import NamedTuple
 
 from zraft.client.sessions import ClientSession
 from zraft.errors import ZraftError
-from zraft.protocol.client import Consistency, Flag, Reply
+from zraft.protocol.client import Consistency, Flag, Reply, Request
 from zraft.protocol.request_ids import NO_WRITE_ID, WriteId, display_id
+from zraft.protocol.voters import Voters
 
 _WRITE = int(Consistency.WRITE)
 _SESSION = int(Flag.SESSION)  # operations on a flag make objects
@@ -91,6 +92,7 @@ class Pending:
     name: WriteId = NO_WRITE_ID
     opens: ClientSession | None = None
     subscription: Subscription | None = None
+    inquiry: Inquiry | None = None  # of a linearizable read, during its first attempt
     node: Node | None = None
     sent_ms: int = 0
     attempts: int = 0
@@ -114,6 +116,32 @@ class Pending:
     def shown_id(self) -> str:
         """The request id as it is printed."""
         return display_id(self.name, self.wire_id)
+
+
+class Inquiry:
+    """One question to witnesses, and the reads that left with it; see `zraft.client.witnesses`."""
+
+    flags = 0  # of the reads; 0 if they use ReadIndex
+    sequence = 0  # of the reads
+    witnesses: Sequence[Node] = ()
+    frames: Sequence[tuple[int, list[Request]]] = ()  # the question, for each node that is asked
+    is_survey = False
+    proven: tuple[int, int] | None = None  # the leader and term that a majority follows
+
+    def __init__(self, voters: Voters, asked_ms: int) -> None:
+        self.voters = voters
+        self.asked_ms = asked_ms
+        self.awaited: set[Node] = set()
+        self.followers: dict[tuple[int, int], set[int]] = {}  # member ids, by leader and term
+        self.held: list[tuple[Pending, Reply, str]] = []  # unconfirmed answers, and their node
+
+    def count(self, answer: Reply) -> None:
+        """Count an answer to the question. A leader vouches for itself when it answers a read."""
+        follows, voters = (answer.leader, answer.term), self.voters.ids
+        followers = self.followers.setdefault(follows, {answer.leader})
+        followers.add(answer.member_id)
+        if 2 * len(followers & voters) > len(voters):
+            self.proven = follows
 
 
 class Finished(NamedTuple):

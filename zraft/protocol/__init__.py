@@ -2,6 +2,7 @@
 
 client       requests and replies of a node's client socket
 request_ids  formatting and parsing of request ids
+voters       the voters, as a leader tells them to clients
 node         requests and replies of a node's control socket
 supervisor   requests and replies of the supervisor's control socket
 entries      the encoding of log entries and configurations, shared with the storage layer

@@ -29,6 +29,7 @@ class Consistency(IntEnum):
     LINEARIZABLE = 1  # ReadIndex (thesis §6.4)
     LEASE = 2  # answered only by the leader, if allowed; relies on clocks (thesis §6.4.1)
     STALE = 3  # any node, as of its applied index
+    QUESTION = 4  # no query: "whom do you follow?", alone in its frame (docs/adr/0018)
 
 
 class Flag(IntFlag):
@@ -41,7 +42,7 @@ class Flag(IntFlag):
     FORBIDDEN = 8  # set by the receiving node: the sender is only authorized to read
     WAIT = 16  # a watch: answered when something changes, or at the deadline
     SUBSCRIBE = 32  # with WAIT: answered by a stream of `Part`s
-
+    WITNESSED = 64  # a read that the client can confirm; `sequence` is the `index` of its `Voters`
     KEEP_ALIVE = 128  # with WAIT: the body is a `KeepAlive`, and that of the reply a `KeptAlive`
 
 
@@ -59,6 +60,7 @@ class Code(IntEnum):
     SESSION_EXPIRED = 8  # not applied now; an earlier attempt may have been
     WITHDRAWN = 9  # not applied, and never will be: a query for its outcome withdrew it
     PART = 10  # one of the replies to a subscription: its body is a `Part`
+    UNCONFIRMED = 11  # the result of a WITNESSED read; valid only if the witnesses agree
 
 
 class Request(NamedTuple):

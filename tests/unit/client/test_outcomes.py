@@ -330,7 +330,7 @@ def test_answers_at_the_deadline_are_neither_lost_nor_doubled() -> None:
     for number in range(1000):
         kind = rng.choice([WRITE, READ])
         request_id = shell.submit(kind, timeout_ms=20)
-        (sent,) = shell.turn()
+        (sent,) = [one for one in shell.turn() if one[1].consistency != Consistency.QUESTION]
         due_ms = shell.now_ms + 20
         shell.now_ms = due_ms + rng.randrange(-1, 2)
         if rng.random() < 0.5:

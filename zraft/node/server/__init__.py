@@ -13,6 +13,7 @@ The real event loop and the simulator both run this package, and inject all I/O.
     proposals            writes that are in the log and undecided
     forwards             requests that this node has passed on to a leader
     reads                linearizable, lease and stale reads
+    witnessed            reads that the client confirms with witnesses
     watches              requests that wait for a change in the store
     subscriptions        watches with many replies, and their keep-alives
     lessor               lease expiry and renewal on the leader

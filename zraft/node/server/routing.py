@@ -1,6 +1,7 @@
 """Request routing: where each client request is served, and which reply it gets.
 
     read       on this node, once its index is confirmed and applied (`zraft.node.server.reads`)
+               or at once, if its client asks witnesses (`zraft.node.server.witnessed`)
     propose    this node leads: add it to the log
     forward    another node leads: send it to that node's client socket, once
     park       this node knows no leader, or leadership is being transferred: hold it
@@ -37,6 +38,7 @@ from zraft.node.server.reads import ReadQueue
 from zraft.node.server.tickets import DONE, PROPOSED, WATCHING, Deadlines, Ticket, TicketState
 from zraft.node.server.tracing import RequestTrace
 from zraft.node.server.watches import WatchRegistry
+from zraft.node.server.witnessed import WitnessedReads
 from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
 from zraft.protocol.wire import MAX_REQUEST_BYTES
 
@@ -67,6 +69,7 @@ class RequestRouter:
         limits: Limits,
     ) -> None:
         self.reading = ReadQueue(raft)
+        self.witnessed = WitnessedReads(raft.state, replica, replies, limits.max_request_bytes)
         self.watching = WatchRegistry(replica.machine, limits.park_ms)
         self.trace: RequestTrace | None = None
         self._raft = raft
@@ -114,7 +117,12 @@ class RequestRouter:
 
     def next_deadline_ms(self) -> int:
         """Return when `on_timer` or `retry` has something to do."""
-        deadline_ms = min(self._deadlines.next_ms, self._retry_ms, self.watching.next_deadline_ms())
+        deadline_ms = min(
+            self._deadlines.next_ms,
+            self._retry_ms,
+            self.witnessed.due_ms,
+            self.watching.next_deadline_ms(),
+        )
         return min(deadline_ms, self._park_ends_ms()) if self._parked else deadline_ms
 
     def _park_ends_ms(self) -> int:
@@ -130,6 +138,13 @@ class RequestRouter:
 
     def on_requests(self, client: bytes, requests: list[Request], *, now_ms: int) -> None:
         """Handle the requests of one client frame, in order."""
+        if requests and requests[0].consistency:
+            requests = self.witnessed.take(client, requests, now_ms, self.trace)
+        if requests:
+            self._admit(client, requests, now_ms)
+
+    def _admit(self, client: bytes, requests: list[Request], now_ms: int) -> None:
+        """Refuse, answer or route each request."""
         tickets: list[Ticket] = []
         leads, waited_ms = self._raft.leader_id == self._me, self._proposals.waited_ms(now_ms)
         uncommitted_bytes = self._proposals.uncommitted_bytes if leads else 0
@@ -225,6 +240,9 @@ class RequestRouter:
 
     def on_timer(self, now_ms: int) -> None:
         """Answer the requests whose deadline has passed."""
+        if self.witnessed.due_ms <= now_ms:
+            for client, requests in self.witnessed.give_up():
+                self._admit(client, requests, now_ms)
         for ticket in self._deadlines.expired(now_ms):
             if ticket.place is WATCHING:
                 self.watching.expire(ticket)
@@ -416,6 +434,8 @@ class RequestRouter:
         """Answer the confirmed reads whose index is applied."""
         applied_index = self._replica.applied.index
         self.reading.update_staleness(applied_index)
+        if self.witnessed.put_off:
+            self.witnessed.resume(self.trace)
         for ticket in (*self.reading.release(), *self.reading.due(applied_index)):
             self._finish(ticket)
             self._query(ticket, now_ms)
@@ -434,7 +454,7 @@ class RequestRouter:
 
     def refuse_new(self) -> None:
         """Refuse new requests; those in the log may still be decided."""
-        self._admission.stopping = True
+        self._admission.stopping = self.witnessed.stopping = True
         for ticket in [*self._parked.values(), *self.watching.waiting()]:
             self._refuse(ticket, Code.NOT_LEADER, "the node is stopping")
         self._retry_ms = FAR_MS

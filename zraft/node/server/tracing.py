@@ -12,7 +12,8 @@ from zraft.core.messages import AppendEntries, AppendEntriesResponse, Message, f
 from zraft.core.model import MemberId
 from zraft.events.writer import Telemetry
 from zraft.node.server.tickets import DONE, Ticket, TicketState
-from zraft.protocol.client import Code
+from zraft.protocol.client import Code, Reply
+from zraft.protocol.request_ids import format_request_id
 from zraft.transport.reports import Direction, FrameInfo
 
 EVENTS: Mapping[Direction, str] = {
@@ -118,6 +119,20 @@ class RequestTrace:
             name = _code_name(code)
             self._telemetry.trace("request.rejected", code=name, request=ticket.shown_id)
         self.relayed(ticket, code, index)
+
+    def answered_at_once(self, replies: list[Reply]) -> None:
+        """Trace the replies to reads that had no ticket."""
+        telemetry = self._telemetry
+        for position, reply in enumerate(replies):
+            if not telemetry.takes("request.answered", len(replies) - position):
+                return
+            telemetry.trace(
+                "request.answered",
+                request=format_request_id(reply.request_id),
+                index=reply.index,
+                code=_code_name(reply.code),
+                elapsed_ms=0,
+            )
 
     def relayed(self, ticket: Ticket, code: int, index: int) -> None:
         """Trace a request's result and its entry's index, even if the outcome is undecided."""
