@@ -107,6 +107,7 @@ FOUND_BY = {
     "commit-old-term-by-counting": 1,
     "wiped-node-keeps-its-id": 4,
     "commit-past-match": 2,
+    "lagging-follower-never-fed": 2,
     "old-snapshot-rolls-back": 13,
     "acknowledge-own-last-index": 5,
     "stale-read-without-quorum": 4,

@@ -1,0 +1,58 @@
+"""Faults in the middle of a burst, while a follower lags because its leader is thrifty."""
+
+from itertools import count
+
+import pytest
+
+from tests.cluster.harness import live_cluster, wait_until
+from zraft import Client
+from zraft.protocol.node import Accepted, TransferLeadership
+
+pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.thorough]
+
+
+class Burst:
+    """One client that increments a counter in a session, so every write counts exactly once."""
+
+    def __init__(self, live, client):
+        self._live, self._session, self._expected = live, client.session(), count(1)
+
+    def write(self, times):
+        for _ in range(times):
+            assert self._session.kv.incr("n").value == next(self._expected)
+
+    def roles(self):
+        """Write until a follower lacks several acknowledged writes; return leader, prompt, held."""
+
+        def look():
+            self.write(30)
+            leader = self._live.leader_now()
+            if leader is None:
+                return None
+            self.write(20)
+            status = self._live.status(leader)
+            held, prompt = sorted(status.peers, key=lambda peer: peer.next_index)
+            return (leader, prompt.name, held.name) if held.next_index < status.commit else None
+
+        return wait_until("a follower is held", look, timeout_ms=30_000)
+
+
+@pytest.mark.timeout(120)
+def test_no_write_is_lost_to_a_pause_a_transfer_or_a_kill_while_a_follower_lags():
+    with live_cluster(3) as live, Client(live.cluster.name, environ=live.environ) as client:
+        burst = Burst(live, client)
+        _, prompt, _ = burst.roles()
+        live.cluster.act("pause", [prompt])
+        burst.write(50)
+        live.cluster.act("resume", [prompt])
+
+        leader, _, held = burst.roles()
+        assert isinstance(live.cluster.ask(leader, TransferLeadership(to=held)), Accepted)
+        burst.write(50)
+        wait_until(f"{held} leads", lambda: live.leader_now() == held or None, timeout_ms=10_000)
+
+        leader, _, _ = burst.roles()
+        live.cluster.act("kill", [leader])
+        burst.write(50)
+        live.bring_up()
+        assert len({status.state_hash for status in live.converged().values()}) == 1
