@@ -16,7 +16,7 @@ import signal
 import tempfile
 from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 import msgspec
 import psutil
@@ -123,7 +123,12 @@ def open_place(wanted: str | None) -> Iterator[Place]:
 
 @contextlib.contextmanager
 def open_cluster(
-    place: Place, nodes: int, *, settings: Settings | None = None, http: str | None = None
+    place: Place,
+    nodes: int,
+    *,
+    settings: Settings | None = None,
+    http: str | None = None,
+    transport: Literal["ipc", "tcp"] | None = None,
 ) -> Iterator[Cluster]:
     """Bring a new cluster up, with a leader; afterwards it is stopped and its data deleted.
 
@@ -132,7 +137,14 @@ def open_cluster(
     environ = place.environ()
     supervisor: Foreground | None = None
     try:
-        spec = UpSpec(name=NAME, nodes=nodes, settings=settings, foreground=True, http=http)
+        spec = UpSpec(
+            name=NAME,
+            nodes=nodes,
+            settings=settings,
+            foreground=True,
+            http=http,
+            transport=transport,
+        )
         supervisor = _bring_up(spec, environ)
         yield Cluster.open(NAME, environ)
     finally:

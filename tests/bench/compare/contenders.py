@@ -85,12 +85,18 @@ def check_out(commit: str, place: Place) -> Path:
 
 @contextlib.contextmanager
 def zraft(
-    place: Place, *, source: Path = ROOT, nodes: int = NODES, keys: int = 1000, age: int = WARM_UP
+    place: Place,
+    *,
+    source: Path = ROOT,
+    nodes: int = NODES,
+    transport: str = "ipc",
+    keys: int = 1000,
+    age: int = WARM_UP,
 ) -> Iterator[Measure]:
     """Run the nodes and the client of `source`, after `age` writes. All loads use `keys` keys."""
     path = os.pathsep.join(map(str, (source, source / "supervisor")))
     environ = {**place.environ(), "PYTHONPATH": path}
-    words = [str(nodes), str(place.sockets), str(place.data)]
+    words = [str(nodes), transport, str(place.sockets), str(place.data)]
     with Helper("tests.bench.compare.holder", words, environ, end_ms=STEP_MS) as holder:
         pids = [int(word) for word in holder.read_line(STEP_MS).split()]
         with start_generators(NAME, 1, environ) as generators:

@@ -1,6 +1,7 @@
-"""A helper that runs a zraft cluster and prints its nodes' pids: `<nodes> <sockets> <data>`.
+"""A helper that runs a zraft cluster and prints its nodes' pids.
 
-It is a process of its own so that PYTHONPATH can give it the zraft of another commit.
+Its arguments are `<nodes> <transport> <sockets> <data>`. It is a process of its own so that
+PYTHONPATH can give it the zraft of another commit.
 """
 
 from __future__ import annotations
@@ -12,7 +13,8 @@ from tests.bench.helper import say
 from tests.bench.place import Place, open_cluster
 
 if __name__ == "__main__":
-    nodes, sockets, data = sys.argv[1:]
-    with open_cluster(Place(Path(sockets), Path(data), ""), int(nodes)) as cluster:
+    nodes, transport, sockets, data = sys.argv[1:]
+    place = Place(Path(sockets), Path(data), "")
+    with open_cluster(place, int(nodes), transport=transport) as cluster:
         say(" ".join(str(row.pid) for row in cluster.table().values()))
         sys.stdin.read()

@@ -13,12 +13,13 @@ from statistics import median
 from typing import NamedTuple
 
 from tests.bench.compare.contenders import Sample
-from tests.bench.compare.parts import CONTROL, PAGE_PARTS, Result
+from tests.bench.compare.parts import CONTROL, LARGE_WRITES, PAGE_PARTS, Result
 from zraft.bench.plot import Chart, figure, svg
 
 NOISE = 0.1  # smaller differences are not significant
 FAILOVER_AIMS_MS = {50: 40, 95: 150}  # by percentile
 STARTUP_AIM = 2.0
+BATCHED = "PySyncObj, 1 ms batches"
 GATEWAY_CPU_AIM = 1.2  # times that of the nodes
 GATEWAY_IDLE_AIM_MB = 50
 AXES = {"nodes": "nodes", "sizes": "bytes per value", "keys": "keys"}
@@ -39,14 +40,23 @@ class Aim(NamedTuple):
 
 AIMS = (
     Aim("the commit before", "before", "writes × 1", "before", 1.2),
-    Aim("etcd", "peers", "writes × 1", "etcd", None),
-    Aim("etcd", "peers", "reads × 1", "etcd", None),
+    Aim("etcd", "peers", "writes × 1", "etcd", 1),
+    Aim("etcd", "peers", "reads × 1", "etcd", 1.15),
     Aim("etcd", "peers", "writes × 64", "etcd", 2),
-    Aim("etcd", "peers", "writes × 128", "etcd", 2),
-    Aim("etcd", "peers", "reads × 128", "etcd", 1.2),
+    Aim("etcd", "peers", "writes × 1000", "etcd", 2.4),
+    Aim("etcd", "peers", "reads × 128", "etcd", 3),
+    Aim("etcd", "peers", LARGE_WRITES, "etcd", 1.1),
+    Aim("etcd, with snapshots", "long", "writes × 1000", "etcd", None),
     Aim("etcd, through the gateway", "gateway", "writes × 64", "etcd", None),
-    Aim("PySyncObj at its best", "peers", "writes × 64", "PySyncObj", 7),
-    Aim("PySyncObj at its best", "peers", "writes × 1000", "PySyncObj", 1.2),
+    *(
+        Aim(BATCHED, "peers", f"writes × {count}", BATCHED, bound)
+        for count, bound in ((1, 1.3), (64, 1.1), (1000, 1.5))
+    ),
+    *(
+        Aim("plain, in a session", "sessions", f"writes × {count}", "plain", 0.8, "in a session")
+        for count in (1, 64, 1000)
+    ),
+    Aim("ipc, over tcp", "tcp", "writes × 64", "ipc", None, "tcp"),
     Aim("the bare loop", "peers", "writes × 64", "bare loop", 0.5),
     Aim("the bare loop", "peers", "writes × 1000", "bare loop", 0.4),
     Aim("3 nodes, with 5", "nodes", "writes × 64", "3", 0.55, "5"),
@@ -65,10 +75,8 @@ def aim_row(aim: Aim, results: Mapping[str, Result]) -> list[str]:
     row = [f"{aim.load}, {'CPU of the nodes' if aim.is_cost else 'rate'}", aim.text]
     row.append("" if aim.bound is None else f"{'≤' if aim.is_cost else '≥'} {aim.bound:g}×")
     samples = results.get(aim.part, Result()).samples.get(aim.load, {})
-    settings = [found for name, found in samples.items() if name.split(", ")[0] == aim.theirs]
-    if not settings:
+    if (theirs := samples.get(aim.theirs)) is None:
         return [*row, "", "not measured"]
-    theirs = max(settings, key=lambda found: _median(found, "per_s"))
     ratios = _ratios(samples[aim.ours], theirs, field)
     control = _ratios(samples[CONTROL], theirs, field) if CONTROL in samples else [1]
     ratio = median(ratios)
@@ -98,11 +106,10 @@ def _verdict(is_met: bool) -> str:
 
 
 def _time_aims(results: Mapping[str, Result]) -> Iterator[list[str]]:
-    if "failover" in results:
-        times_ms = sorted(results["failover"].times_ms["failover"])
+    for load, times_ms in results.get("failover", Result()).times_ms.items():
         for percent, aim_ms in FAILOVER_AIMS_MS.items():
-            ms = times_ms[math.ceil(len(times_ms) * percent / 100) - 1]
-            text = f"failover, p{percent} of {len(times_ms)}"
+            ms = sorted(times_ms)[math.ceil(len(times_ms) * percent / 100) - 1]
+            text = f"failover, {load}, p{percent} of {len(times_ms)}"
             yield [text, "", f"≤ {aim_ms} ms", f"**{ms:.0f} ms**", _verdict(ms <= aim_ms)]
     if "startup" in results:
         ours_ms, theirs_ms = map(median, results["startup"].times_ms.values())

@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import subprocess
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import NamedTuple
 
@@ -25,21 +25,28 @@ from tests.bench.compare.contenders import (
     ROOT,
     STEP_MS,
     Contender,
+    Measure,
     Sample,
     bare_loop,
     check_out,
     zraft,
 )
 from tests.bench.cpu import children_cpu_s
-from tests.bench.place import Place, open_cluster, open_place
+from tests.bench.helper import Helper
+from tests.bench.place import NAME, Place, open_cluster, open_place
+from zraft.bench import generator
 from zraft.bench.generator import Load
+from zraft.storage.snapshots.format import parse_snapshot_name
 
 NODE_COUNTS = (1, 3, 5, 7, 9)
 SIZES_BYTES = (16, 256, 4096, 65_536)
 KEY_COUNTS = (10**3, 10**4, 10**5, 10**6)
 STEADY_AGE = 250_000  # writes, after which the history is full and a snapshot was taken
 REPEATS = 20  # of failovers per round; commands get a quarter of that
+LONG_FACTOR = 10  # how many times longer the loads of the part `long` run
 CONTROL = "control"
+IDLE = "idle"
+LARGE_WRITES = "writes × 64, 64 KiB"
 
 Samples = dict[str, dict[str, list[Sample]]]
 """By load and contender, one for each round."""
@@ -126,22 +133,68 @@ def cost(plan: Plan) -> Result:
     return result
 
 
-def peers(plan: Plan) -> Result:
-    """zraft, etcd, PySyncObj and the bare loop."""
-    entrants: list[Entrant] = [("zraft", zraft, writes(1, 64, 128, 1000) | reads(1, 128))]
+def _with_peers(
+    plan: Plan, entrants: list[Entrant], of_etcd: Mapping[str, Load], of_syncobj: Mapping[str, Load]
+) -> Result:
+    """Run the entrants beside those of etcd and PySyncObj that are installed."""
     if etcd.version():
-        entrants.append(("etcd", etcd.contender, writes(1, 64, 128) | reads(1, 128)))
-    entrants.append(("bare loop", bare_loop, writes(64, 1000)))
+        entrants.append(("etcd", etcd.contender, of_etcd))
     if syncobj.version():
         for name, period_ms in syncobj.SETTINGS.items():
             contender = partial(syncobj.contender, period_ms=period_ms)
-            entrants.append((f"PySyncObj, {name}", contender, writes(64, 1000)))
+            entrants.append((f"PySyncObj, {name}", contender, of_syncobj))
     notes = [
         f"{etcd.version() or f'etcd or h2load is missing: `{etcd.INSTALL}`'}.",
         f"{syncobj.version() or f'PySyncObj is missing: `{syncobj.INSTALL}`'}.",
     ]
     tell("\n".join(notes))
     return replace(alternate(plan, entrants), notes=notes)
+
+
+def peers(plan: Plan) -> Result:
+    """zraft, etcd, PySyncObj and the bare loop."""
+    small = writes(1, 64, 1000)
+    loads = small | reads(1, 128) | {LARGE_WRITES: Load(size_bytes=65_536)}
+    entrants: list[Entrant] = [("zraft", zraft, loads), ("bare loop", bare_loop, writes(64, 1000))]
+    return _with_peers(plan, entrants, loads, small)
+
+
+def long(plan: Plan) -> Result:
+    """Runs that are long enough to include snapshots."""
+    loads, plan = writes(1000), plan._replace(duration_ms=LONG_FACTOR * plan.duration_ms)
+    snapshot_indices: list[int] = []
+
+    @contextlib.contextmanager
+    def with_snapshots(place: Place) -> Iterator[Measure]:
+        with zraft(place) as measure:
+            yield measure
+            names = (parse_snapshot_name(path.name) for path in place.data.rglob("*"))
+            snapshot_indices.append(max((name[0] for name in names if name), default=0))
+
+    entrants: list[Entrant] = [("zraft", with_snapshots, loads)]
+    if etcd.version():
+        entrants.append(("etcd", etcd.contender, loads))
+    result = alternate(plan, entrants)
+    result.notes.append(
+        f"Each load ran for {plan.duration_ms / 1000:g} s. In every round, zraft took snapshots up "
+        f"to index {min(snapshot_indices):,} or later."
+    )
+    return result
+
+
+def sessions(plan: Plan) -> Result:
+    """Plain writes, and writes in a session."""
+    plain = writes(1, 64, 1000)
+    named = {title: replace(load, in_session=True) for title, load in plain.items()}
+    return alternate(plan, [("plain", zraft, plain), ("in a session", zraft, named)])
+
+
+def tcp(plan: Plan) -> Result:
+    """Unix sockets, and tcp on loopback, which is encrypted."""
+    loads = writes(1, 64, 1000) | reads(1, 128)
+    return alternate(
+        plan, [(name, partial(zraft, transport=name), loads) for name in ("ipc", "tcp")]
+    )
 
 
 def gateway(plan: Plan) -> Result:
@@ -184,13 +237,23 @@ def keys(plan: Plan) -> Result:
 
 
 def failover(plan: Plan) -> Result:
-    """From kill -9 of the leader to the next accepted write."""
-    rounds = REPEATS * plan.rounds
-    tell(f"killing the leader {rounds} times")
-    with open_cluster(plan.place, NODES):
-        words = ["bench", "failover", "--yes", "--rounds", str(rounds)]
-        document = type_command(plan.place, words, timeout_ms=rounds * STEP_MS)
-    return Result(times_ms={"failover": [round(ms, 1) for ms in document["rounds_ms"]]})
+    """From kill -9 of the leader to the next accepted write: idle, and under load."""
+    rounds, result = REPEATS * plan.rounds, Result()
+    words = ["bench", "failover", "--yes", "--rounds", str(rounds)]
+    for title, load in ({IDLE: None} | writes(1, 64)).items():
+        tell(f"{title}: killing the leader {rounds} times")
+        with open_cluster(plan.place, NODES), contextlib.ExitStack() as stack:
+            if load is not None:
+                writer = Helper(generator.__name__, [NAME], plan.place.environ(), end_ms=0)
+                stack.enter_context(writer).wait_ready()
+                endless = replace(load, duration_ms=rounds * STEP_MS, interval_ms=rounds * STEP_MS)
+                writer.tell(msgspec.json.encode(endless).decode())
+            document = type_command(plan.place, words, timeout_ms=rounds * STEP_MS)
+            if load is not None:
+                revision = type_command(plan.place, ["kv", "put", "key", "value"])["rev"]
+                result.notes.append(f"{title}: {revision:,} writes were applied meanwhile.")
+        result.times_ms[title] = [round(ms, 1) for ms in document["rounds_ms"]]
+    return result
 
 
 def startup(plan: Plan) -> Result:
@@ -213,7 +276,20 @@ def startup(plan: Plan) -> Result:
 
 PARTS: dict[str, Callable[[Plan], Result]] = {
     part.__name__: part
-    for part in (before, peers, gateway, cost, nodes, sizes, keys, failover, startup)
+    for part in (
+        before,
+        peers,
+        sessions,
+        tcp,
+        long,
+        gateway,
+        cost,
+        nodes,
+        sizes,
+        keys,
+        failover,
+        startup,
+    )
 }
 PAGE_PARTS = [name for name in PARTS if name not in {"before", "cost"}]
 """The parts that describe this checkout. Comparisons with other commits are only printed."""

@@ -28,12 +28,11 @@ def verdict(values: dict[str, list[float]], bound: float, *, is_cost: bool = Fal
         ({"other": [10, 10, 99]}, "met"),
         ({"other": [11, 11, 1]}, "**open**"),
         ({"other": [10, 10, 10], "control": [9, 10, 14]}, "**open**; no difference"),
-        ({"other, slow": [1, 1, 1], "other, best": [20, 20, 20]}, "**open**"),
         ({}, "not measured"),
     ],
 )
 def test_verdicts(others: dict[str, list[float]], expected: str) -> None:
-    """The median counts, against a peer's best setting, and only beyond the control's spread."""
+    """The median counts, and only beyond the control's spread."""
     assert verdict({"zraft": [13, 13, 13], **others}, 1.2) == expected
 
 
