@@ -163,9 +163,11 @@ def pack_records(records: Sequence[PackedRecord]) -> bytes:
     return _encoder.encode(records)
 
 
-def pack_records_into(records: Sequence[PackedRecord], batch: bytearray) -> None:
-    """Replace what follows the header of `batch` by the body of a records batch."""
+def start_batch(records: Sequence[PackedRecord]) -> bytearray:
+    """Return room for a header, followed by the body of a records batch; see `finish_batch`."""
+    batch = bytearray(HEADER_BYTES)  # not reused: resizing a large one costs a fault for each page
     _encoder.encode_into(records, batch, HEADER_BYTES)
+    return batch
 
 
 def unpack_records(body: memoryview) -> Iterator[Record]:

@@ -63,9 +63,9 @@ from zraft.storage.segment import (
     SegmentHeader,
     encode_segment_header,
     pack_record,
-    pack_records_into,
     read_segment,
     segment_name,
+    start_batch,
 )
 
 SEGMENT_BYTES = 16 << 20
@@ -113,7 +113,6 @@ class Wal:
         self._synced = _State(HardState(), 0, EntryId(0, 0))
         self._saved = self._synced
         self._pending: list[PackedRecord] = []
-        self._batch = bytearray(HEADER_BYTES)  # reused: fresh memory costs a fault for each page
         self._mean_bytes = 0  # of recent batches, a moving average
         self._restarts = False  # the current batch empties the log
         self._term_starts = [EntryId(0, 0)]  # where each run of entries of one term starts
@@ -260,8 +259,7 @@ class Wal:
         kind = self._pending_kind() if crashpoints.armed else ""
         if kind:
             crashpoints.reach(f"persist.{kind}.before")
-        batch = self._batch
-        pack_records_into(self._pending, batch)
+        batch = start_batch(self._pending)
         end_offset = self._tail_offset + batch_bytes(len(batch) - HEADER_BYTES)
         if end_offset + SEAL_BYTES > self._segment_bytes:
             self._rotate()
