@@ -31,6 +31,7 @@ def test_keys_are_in_order_whatever_comes_and_goes(
             inside = [key for key in model if start <= key and (not end or key < end)]
             assert list(order.range(start, end)) == inside
             assert order.count(start, end) == len(inside)
+            assert order.after(start, most) == [key for key in model if key > start][:most]
             if kind == "add":
                 for key in new:
                     order.add(key)

@@ -137,6 +137,15 @@ class KeyOrder:
                 return
             yield from run[begin:] if begin else run
 
+    def after(self, key: bytes, most: int) -> list[bytes]:
+        """Return the first `most` keys that are greater than `key`."""
+        at, begin = self._locate(key + b"\0")
+        keys: list[bytes] = []
+        while len(keys) < most and at < len(self._runs):
+            keys += self._runs[at][begin : begin + most - len(keys)]
+            at, begin = at + 1, 0
+        return keys
+
     def count(self, start: bytes, end: bytes) -> int:
         """Return how many keys `range` would yield."""
         if end and end <= start:

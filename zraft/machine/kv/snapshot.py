@@ -81,6 +81,7 @@ class FrozenView:
         self._kept_keys = KeyOrder()  # their keys, which may be gone from `keys`
         self._written = b""  # every key up to here is in a chunk; no key is empty
         self._has_keys = True
+        self._stride = KEYS_PER_STEP  # keys to fetch for a step; few large values fill a chunk
         self._done = False
         self._buffer = bytearray()
         _pack_into(header, self._buffer)
@@ -118,16 +119,18 @@ class FrozenView:
         """Pack the next items: enough for a chunk, or as many keys as one step may examine."""
         keys, kept = self._next_keys()
         get, buffer = self._items.get, self._buffer
-        for key in keys:
+        for count, key in enumerate(keys, 1):
             self._written = key
             item = kept[key] if key in kept else get(key)
             if item is not None:
                 value, created, modified, version, lease, _ = item
                 _pack_into((key, value, created, modified, version, lease), buffer, _END)
                 if len(buffer) >= CHUNK_BYTES:
+                    self._stride = min(2 * count, KEYS_PER_STEP)
                     break
         else:
-            self._has_keys = len(keys) == KEYS_PER_STEP
+            self._has_keys = len(keys) == self._stride
+            self._stride = KEYS_PER_STEP
         for key in kept:
             if key <= self._written:
                 del self._kept[key]
@@ -147,14 +150,13 @@ class FrozenView:
     def _next_keys(self) -> tuple[list[bytes], dict[bytes, Item | None]]:
         """Return the next keys in order, and their saved items.
 
-        There are fewer than `KEYS_PER_STEP` only if no more are left.
+        There are fewer than `_stride` only if no more are left.
         """
-        after = self._written + b"\0"
-        keys = list(islice(self._keys.range(after, b""), KEYS_PER_STEP))
-        changed = list(islice(self._kept_keys.range(after, b""), KEYS_PER_STEP))
+        keys = self._keys.after(self._written, self._stride)
+        changed = self._kept_keys.after(self._written, self._stride)
         if not changed:
             return keys, {}
-        keys = sorted({*keys, *changed})[:KEYS_PER_STEP]
+        keys = sorted({*keys, *changed})[: self._stride]
         last = keys[-1]
         return keys, {key: self._kept[key] for key in changed if key <= last}
 
