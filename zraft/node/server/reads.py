@@ -1,7 +1,8 @@
 """Read requests on one node: linearizable, lease and stale reads.
 
     linearizable   any node with a leader: it requests a read index (ReadIndex, thesis §6.4), and
-                   replies once it has applied it; one request serves all reads of a turn
+                   replies once it has applied it; one request serves all reads of a turn.
+                   A client with witnesses spares the leader that (`zraft.node.server.witnessed`)
     lease          a leader with a lease replies immediately, by its own clock (thesis §6.4.1); a
                    leader without one uses ReadIndex; a follower forwards the request
     stale          any node, immediately, from its applied state
@@ -122,6 +123,11 @@ class ReadQueue:
             if asked is not None:
                 again += [t for t in asked.tickets if t.place is TicketState.READING]
         return again
+
+    @property
+    def has_due(self) -> bool:
+        """Whether `release` or `due` may return reads."""
+        return bool(self._confirmed or self._held)
 
     def due(self, applied_index: int) -> list[Ticket]:
         """Return the confirmed reads whose index is applied, and record what that proves."""
