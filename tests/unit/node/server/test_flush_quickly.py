@@ -1,0 +1,67 @@
+"""What a quick turn does in a server, what it leaves to a full one, and that nothing is left."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.support.server_bench import ServerBench
+from zraft.core.messages import RequestVote
+from zraft.core.model import Settings
+from zraft.machine.kv.commands import encode_get, encode_put
+from zraft.node.server.ports import Limits
+from zraft.protocol.client import Code, Consistency
+
+
+@pytest.fixture
+def bench():
+    bench = ServerBench(3)
+    bench.run_for(1_000)
+    assert all(server.note_if_steady() for server in bench.servers.values())
+    return bench
+
+
+def settle_quickly(bench):
+    """Run only quick turns until no message is left."""
+    while True:
+        for server in bench.servers.values():
+            assert server.flush_quickly(now_ms=bench.now_ms) > bench.now_ms
+            server.send_commits()
+        network, bench.network = bench.network, []
+        if not network:
+            return
+        for message in network:
+            bench.servers[message.dst].on_message(message, now_ms=bench.now_ms)
+
+
+def test_a_follower_applies_in_a_quick_turn_only_if_somebody_waits(bench):
+    follower = bench.servers[bench.follower()]
+    write = bench.request(bench.leader(), encode_put(b"k", b"v"))
+    settle_quickly(bench)
+    index = bench.only_answer(write).index
+    assert follower.applied_index < follower.raft.commit_index == index
+
+    read = bench.request(bench.follower(), encode_get(b"k"), consistency=Consistency.LINEARIZABLE)
+    settle_quickly(bench)
+    assert (bench.only_answer(read).code, bench.only_answer(read).index) == (Code.OK, index)
+
+
+def test_a_new_term_gets_a_full_turn_at_once(bench):
+    me, leader = bench.follower(), bench.leader()
+    server = bench.servers[me]
+    term = server.raft.term + 1
+    vote = RequestVote(leader, me, term, False, term, 1000, term - 1, transfer=True)
+    server.on_message(vote, now_ms=bench.now_ms)
+    assert server.flush_quickly(now_ms=bench.now_ms) == bench.now_ms
+    assert server.raft.state.durable == (term, leader)
+    assert not server.note_if_steady()
+
+
+@pytest.mark.parametrize("batch_entries", range(2, 7))
+def test_flush_asks_for_turns_until_all_that_is_committed_is_applied(batch_entries):
+    """However the time slices and the core's batches fall, the next batch needs no new input."""
+    settings = Settings(apply_batch_entries=batch_entries)
+    bench = ServerBench(1, Limits(apply_slice_ms=0), settings=settings, thorough=False)
+    bench.run_for(1_000)
+    writes = [bench.request(1, encode_put(b"k", b"v")) for _ in range(20)]
+    bench.settle()
+    assert [bench.only_answer(write).code for write in writes] == [Code.OK] * 20
