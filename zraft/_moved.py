@@ -666,6 +666,7 @@ NAMES: dict[str, dict[str, str]] = {
     },
     "zraft.node.server.routing": {
         "GATHER_MS": "zraft.node.server.lessor:GATHER_MS",
+        "MAX_DEADLINE_MS": "zraft.node.server.tickets:MAX_DEADLINE_MS",
         "MAX_GATHERED": "zraft.node.server.lessor:MAX_GATHERED",
         "Routing": "RequestRouter",
     },

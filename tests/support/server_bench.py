@@ -106,7 +106,11 @@ class FakePort:
 
     def reply(self, client: bytes, reply: Reply) -> None:
         """Answer a client, or the node that forwarded."""
-        self._bench.on_reply(self._me, client, reply)
+        self.reply_all(client, [reply])
+
+    def reply_all(self, client: bytes, replies: list[Reply]) -> None:
+        """Answer several requests in one frame."""
+        self._bench.on_replies(self._me, client, replies)
 
     def forward(self, leader: MemberId, requests: list[Request]) -> bool:
         """Pass on to a node that is up and not cut off."""
@@ -196,14 +200,19 @@ class ServerBench:
         gone = self.down | self.cut
         return a not in gone and b not in gone
 
-    def on_reply(self, node: MemberId, client: bytes, reply: Reply) -> None:
-        """A reply to a node that forwarded goes back through it; others are answers."""
+    def on_replies(self, node: MemberId, client: bytes, replies: list[Reply]) -> None:
+        """Replies to a node that forwarded go back through it; others are answers."""
         if client.startswith(b"node"):
             follower = int(client[4:])
             if self.reachable(node, follower):
-                self.servers[follower].on_forward_replies(node, [reply], now_ms=self.now_ms)
+                self.servers[follower].on_forward_replies(node, replies, now_ms=self.now_ms)
         else:
-            self.answers[reply.request_id].append(reply)
+            for reply in replies:
+                self.on_reply(node, client, reply)
+
+    def on_reply(self, node: MemberId, client: bytes, reply: Reply) -> None:
+        """Record the answer to a client."""
+        self.answers[reply.request_id].append(reply)
 
     def request(
         self,

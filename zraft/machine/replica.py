@@ -4,6 +4,9 @@
 and returns an `Outcome` that is the same on every node, including the machine's errors. A command
 with a request id (session, sequence) runs once; a retry gets the first outcome (`SessionTable`).
 
+    runs       consecutive commands of one term are applied in one loop; a single command is a run
+               of one. Where a log is cut into runs differs from node to node, and changes no
+               result, digest or snapshot
     snapshot   sections, in this order: "sessions" (a header with the running digest, then the
                client sessions), from level 3 on "access" (the authorized keys), then "machine"
                (the machine's own chunks). "moved" follows if the state comes from another cluster
@@ -22,9 +25,10 @@ stored in a snapshot.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
-from itertools import chain
+from itertools import chain, count, groupby, repeat, takewhile
+from operator import attrgetter
 from typing import NamedTuple
 from zlib import crc32
 
@@ -34,7 +38,8 @@ from zraft.machine.access import KeyTable
 from zraft.machine.apply import (
     INTERRUPTED,
     OnError,
-    apply_safely,
+    apply_each_safely,
+    apply_run_safely,
     apply_steps_safely,
     query_safely,
     restore_safely,
@@ -42,7 +47,7 @@ from zraft.machine.apply import (
 )
 from zraft.machine.base import Ctx, StateMachine, Steps, run_steps
 from zraft.machine.digests import DigestHistory
-from zraft.machine.kv.commands import may_take_long
+from zraft.machine.kv.commands import count_bounded, may_take_long
 from zraft.machine.kv.store import KV
 from zraft.machine.levels import (
     FIRST,
@@ -58,9 +63,9 @@ from zraft.machine.levels import (
     encode_level,
     leap,
 )
-from zraft.machine.sessions import SWEEP_MS, Session, SessionTable, StoredResult
+from zraft.machine.sessions import SWEEP_MS, SessionTable, StoredResult
 from zraft.protocol.client import Code
-from zraft.protocol.entries import decode_entry, naturals, pack, unpack
+from zraft.protocol.entries import Entry, decode_entry, naturals, pack, unpack
 
 FORMAT = 2  # of the section "sessions"; 1, without a level, is what level 1 has
 SESSIONS = "sessions"
@@ -76,6 +81,8 @@ _SESSION = int(EntryType.SESSION)
 _LEVEL = int(EntryType.LEVEL)
 _ACCESS = int(EntryType.ACCESS)
 _new = tuple.__new__  # a NamedTuple made without its Python-level constructor: a third of the time
+_TYPE_AND_TERM = attrgetter("type", "term")
+_LOG_TIME, _BODY = attrgetter("log_time_ms"), attrgetter("body")
 _OK, _INVALID = Code.OK, Code.INVALID
 
 Section = tuple[str, bytes]
@@ -107,6 +114,17 @@ class Outcome(NamedTuple):
     code: Code
     result: bytes
     index: int  # type: ignore[assignment]  # a field, not tuple.index
+
+
+class RunOutcome(NamedTuple):
+    """The results of consecutive entries of one term, from `first_index` on.
+
+    A refusal or a retry ends a run. So all entries but the `last` ran at their index, and are OK.
+    """
+
+    first_index: int
+    results: list[bytes]
+    last: Outcome
 
 
 @dataclass(slots=True)
@@ -145,7 +163,7 @@ class Replica:
         self._running = 0
         self._next_sweep_ms = SWEEP_MS
         self._has_moved = False  # restored into a new cluster; `on_new_cluster` is still due
-        self._unfinished: Steps[Outcome] | None = None
+        self._unfinished: Steps[RunOutcome] | None = None
         self._digest_before = 0  # of the state before the unfinished entry
 
     def apply(self, index: int, payload: bytes) -> Outcome:
@@ -154,78 +172,132 @@ class Replica:
         Raises:
             LevelError: it raises the level beyond what this version knows; nothing was applied.
         """
-        outcome = self.start(index, payload)
+        outcome = self.start(index, [decode_entry(payload)], lambda: 0, 0)
         while outcome is None:
             outcome = self.resume()
-        return outcome
+        return outcome.last
 
     @property
     def is_mid_entry(self) -> bool:
         """Whether an entry is partly applied. Do not query the machine or start a snapshot then."""
         return self._unfinished is not None
 
-    def start(self, index: int, payload: bytes) -> Outcome | None:
-        """Like `apply`, but return None if the entry needs more steps; call `resume` for those."""
-        entry_type, term, log_time_ms, session, sequence, ack_below, body = decode_entry(payload)
-        ctx = _new(Ctx, (index, term, log_time_ms))
-        if entry_type == _COMMAND and type(self.machine) is KV and may_take_long(body):
-            self._digest_before = self.digest()
-            steps = self.machine.apply_in_steps(ctx, body)
-            self._unfinished = self._apply_in_steps(ctx, steps, session, sequence, ack_below)
-            return self.resume()
-        if log_time_ms >= self._next_sweep_ms:
-            self._sweep(log_time_ms)
-        code, result, at_index = _OK, b"", index
-        if entry_type == _COMMAND:
-            if session:
-                at_index, code, result = self._apply_once(ctx, session, sequence, ack_below, body)
-            else:
-                ok, result = apply_safely(
-                    self.machine, ctx, body, self._on_error, guarded=self._is_guarded
-                )
-                code = _OK if ok else _INVALID
-        elif entry_type == _SESSION:
-            named = session, sequence, body
-            at_index, code, result = self.sessions.run(index, log_time_ms, named)
-        elif entry_type == _LEVEL:
-            self._raise_level(index, decode_level(body))
-            if isinstance(self.machine, Versioned) and (version := decode_class_version(body)):
-                self.machine.raise_version(version, ctx)
-        elif entry_type == _ACCESS and self.level.number >= WITH_KEYS:
-            code, result = self.keys.apply(log_time_ms, body)
-        return self._finish(ctx, entry_type, code, result, at_index)
+    def start(
+        self,
+        index: int,
+        entries: list[Entry],
+        clock_ns: Callable[[], int],
+        ends_ns: int,
+    ) -> RunOutcome | None:
+        """Apply the first run of `entries`: one entry at least, and no more after `ends_ns`.
 
-    def resume(self) -> Outcome | None:
+        Returns:
+            None if the first entry needs more steps; call `resume` for those.
+        """
+        first = entries[0]
+        is_command, machine = first.type == _COMMAND, self.machine
+        if is_command and type(machine) is KV and may_take_long(first.body):
+            self._digest_before = self.digest()
+            self._unfinished = self._apply_in_steps(index, first, machine)
+            return self.resume()
+        if first.log_time_ms >= self._next_sweep_ms:
+            self._sweep(first.log_time_ms)
+        if not is_command:
+            return self._apply_own(index, first)
+        run = entries if len(entries) == 1 else self._first_run(entries)
+        return self._apply_commands(index, run, clock_ns, ends_ns)
+
+    def resume(self) -> RunOutcome | None:
         """Take one step of the partly applied entry; return its outcome after the last one."""
         assert self._unfinished is not None, "an entry was started"
         try:
             next(self._unfinished)
         except StopIteration as end:
             self._unfinished = None
-            outcome: Outcome = end.value
+            outcome: RunOutcome = end.value
             return outcome
         return None
 
-    def _apply_in_steps(
-        self, ctx: Ctx, steps: Steps[bytes], session: int, sequence: int, ack_below: int
-    ) -> Steps[Outcome]:
-        """Apply a COMMAND entry as `start` would, with these steps in place of `machine.apply`."""
-        if ctx.log_time_ms >= self._next_sweep_ms:
-            self._sweep(ctx.log_time_ms)
-        begun = None
-        if session:
-            begun = self.sessions.begin(session, sequence, ack_below, ctx.log_time_ms)
+    def _first_run(self, entries: list[Entry]) -> list[Entry]:
+        """Return the first commands of one term, up to a sweep or a command that may take long."""
+        _, alike = next(groupby(entries, _TYPE_AND_TERM))
+        run = [*alike] if self.runs_users_code else entries[: count_bounded(map(_BODY, alike))]
+        return run[: len([*takewhile(self._next_sweep_ms.__gt__, map(_LOG_TIME, run))])]
+
+    def _apply_commands(
+        self, first_index: int, run: list[Entry], clock_ns: Callable[[], int], ends_ns: int
+    ) -> RunOutcome:
+        """Run commands, each with a request id only once, until one is refused or is a retry."""
+        machine, sessions, term = self.machine, self.sessions, run[0].term
+        _, _, times_ms, _, _, _, bodies = zip(*run, strict=True)
+        results: list[bytes] = []
+        if type(machine) is KV:
+            effects = apply_run_safely(
+                machine,
+                machine.apply_run(first_index, term, times_ms, bodies),
+                lambda: Ctx(first_index + len(results), term, times_ms[len(results)]),
+                self._on_error,
+            )
+        else:
+            contexts = map(_new, repeat(Ctx), zip(count(first_index), repeat(term), times_ms))
+            commands = zip(contexts, bodies, strict=True)
+            effects = apply_each_safely(machine, commands, self._on_error, guarded=self._is_guarded)
+        running, note, rest = self._running, self.history.append, self.keys.digest + 1
+        index = first_index - 1
+        for _, _, log_time_ms, session, sequence, ack_below, _ in run:
+            ran_at = index = index + 1
+            if not session:
+                code, result, state = next(effects)
+            elif isinstance(
+                begun := sessions.begin(session, sequence, ack_below, log_time_ms), StoredResult
+            ):
+                (ran_at, code, result), state = begun, machine.digest() or 0
+            else:
+                code, result, state = next(effects)
+                sessions.keep(begun, sequence, _new(StoredResult, (index, code, result)))
+            mixed = (index << 32 ^ crc32(result, code)) + state + sessions.digest + rest
+            note(running := (running * _ODD + mixed) & _MASK)  # as in `_finish`
+            results.append(result)
+            if code or ran_at != index or clock_ns() >= ends_ns:  # one may take milliseconds
+                break
+        self._running, self.applied = running, _new(Ctx, (index, term, log_time_ms))
+        last = _new(Outcome, (_COMMAND, term, code, result, ran_at))
+        return _new(RunOutcome, (first_index, results, last))
+
+    def _apply_in_steps(self, index: int, entry: Entry, store: KV) -> Steps[RunOutcome]:
+        """Apply a command of the store that may take long, as a run of one."""
+        _, term, log_time_ms, session, sequence, ack_below, body = entry
+        ctx = _new(Ctx, (index, term, log_time_ms))
+        if log_time_ms >= self._next_sweep_ms:
+            self._sweep(log_time_ms)
+        begun = self.sessions.begin(session, sequence, ack_below, log_time_ms) if session else None
         if isinstance(begun, StoredResult):
-            return self._finish(ctx, _COMMAND, begun.code, begun.result, begun.index)
+            return self._finish(ctx, _COMMAND, *begun)
+        steps = store.apply_in_steps(ctx, body)
         ok, result = yield from apply_steps_safely(steps, ctx, self._on_error)
         code = _OK if ok else _INVALID
         if begun is not None:
-            self.sessions.keep(begun, sequence, StoredResult(ctx.index, code, result))
-        return self._finish(ctx, _COMMAND, code, result, ctx.index)
+            self.sessions.keep(begun, sequence, _new(StoredResult, (index, code, result)))
+        return self._finish(ctx, _COMMAND, index, code, result)
+
+    def _apply_own(self, index: int, entry: Entry) -> RunOutcome:
+        """Apply an entry that is not for the machine, as a run of one."""
+        entry_type, term, log_time_ms, session, sequence, _, body = entry
+        ctx = _new(Ctx, (index, term, log_time_ms))
+        ran_at, code, result = index, _OK, b""
+        if entry_type == _SESSION:
+            ran_at, code, result = self.sessions.run(index, log_time_ms, (session, sequence, body))
+        elif entry_type == _LEVEL:
+            self._raise_level(index, decode_level(body))
+            if isinstance(self.machine, Versioned) and (version := decode_class_version(body)):
+                self.machine.raise_version(version, ctx)
+        elif entry_type == _ACCESS and self.level.number >= WITH_KEYS:
+            code, result = self.keys.apply(log_time_ms, body)
+        return self._finish(ctx, entry_type, ran_at, code, result)
 
     def _finish(
-        self, ctx: Ctx, entry_type: int, code: Code, result: bytes, at_index: int
-    ) -> Outcome:
+        self, ctx: Ctx, entry_type: int, ran_at: int, code: Code, result: bytes
+    ) -> RunOutcome:
         """Add an applied entry to the running digest, and return its outcome."""
         index, term, _ = ctx
         state = self.sessions.digest + self.keys.digest + (self.machine.digest() or 0)
@@ -233,20 +305,8 @@ class Replica:
         self._running = running = (self._running * _ODD + mixed + 1) & _MASK
         self.history.append(running)
         self.applied = ctx
-        return _new(Outcome, (entry_type, term, code, result, at_index))
-
-    def _apply_once(
-        self, ctx: Ctx, session: int, sequence: int, ack_below: int, body: bytes
-    ) -> StoredResult:
-        """Run a command that has a request id, unless it ran before or its session expired."""
-        begun = self.sessions.begin(session, sequence, ack_below, ctx.log_time_ms)
-        if type(begun) is StoredResult:
-            return begun
-        assert type(begun) is Session
-        ok, result = apply_safely(self.machine, ctx, body, self._on_error, guarded=self._is_guarded)
-        kept = _new(StoredResult, (ctx.index, _OK if ok else _INVALID, result))
-        self.sessions.keep(begun, sequence, kept)
-        return kept
+        last = _new(Outcome, (entry_type, term, code, result, ran_at))
+        return _new(RunOutcome, (index, [result], last))
 
     def _raise_level(self, index: int, level: Level) -> None:
         """Put a level in force from the next entry on. Two leaders may raise it to the same one."""

@@ -17,14 +17,16 @@ enters a new second.
 The least recently used sessions are evicted when there are more than `max_sessions`, or when the
 stored results exceed `max_bytes`.
 
-The hash of the table is a sum expired its sessions, weighted by their ids. Each change costs three
+The hash of the table is a sum over its sessions, weighted by their ids. Each change costs three
 multiplications. The hash covers use, acknowledgement and which results are stored.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass, field
+from itertools import takewhile
+from operator import attrgetter
 from typing import NamedTuple
 
 from zraft.errors import DecodeError
@@ -47,6 +49,7 @@ WITHDRAWN_TEXT = b"it was not applied, and was withdrawn when somebody asked wha
 EXPIRED_TEXT = b"the session is unknown, expired or closed, or its client needs this result no more"
 
 _MASK = (1 << 64) - 1
+_RESULT = attrgetter("result")
 _CODES = frozenset(Code)
 _ODD = 0x9E3779B97F4A7C15  # 2^64 / golden ratio
 
@@ -99,6 +102,11 @@ class SessionTable:
         if session is None or sequence < session.ack_below:
             return None
         return session.results.get(sequence)
+
+    def has_any(self, session_id: int, sequences: Iterable[int]) -> bool:
+        """Return False if `find` finds none of these sequences."""
+        session = self._table.get(session_id)
+        return session is not None and not session.results.keys().isdisjoint(sequences)
 
     # Changes by applied entries
 
@@ -213,13 +221,9 @@ class SessionTable:
         still needed. Acknowledged results after it are no longer returned, and are dropped later.
         """
         results = session.results
-        change = ack_below - session.ack_below << 20
-        while results:
-            sequence = next(iter(results))
-            if sequence >= ack_below:
-                break
-            self.kept_bytes -= len(results.pop(sequence).result) + RESULT_OVERHEAD_BYTES
-            change -= sequence
+        dropped = [*takewhile(ack_below.__gt__, results)]
+        self.kept_bytes -= _size_bytes([*map(results.pop, dropped)])
+        change = (ack_below - session.ack_below << 20) - sum(dropped)
         session.ack_below = ack_below
         return change
 
@@ -231,8 +235,7 @@ class SessionTable:
         del self._table[session.session_id]
         if session is self._newest:
             self._newest = None
-        sizes = [len(kept.result) + RESULT_OVERHEAD_BYTES for kept in session.results.values()]
-        self.kept_bytes -= sum(sizes)
+        self.kept_bytes -= _size_bytes(session.results.values())
         self._mix(session, -_number(session))
 
     def _mix(self, session: Session, change: int) -> None:
@@ -291,6 +294,10 @@ class SessionTable:
                 raise DecodeError("a snapshot's session has a duplicate or invalid result")
             session.results[sequence] = StoredResult(index, Code(code), item[3])
             self.kept_bytes += len(item[3]) + RESULT_OVERHEAD_BYTES
+
+
+def _size_bytes(results: Collection[StoredResult]) -> int:
+    return sum(map(len, map(_RESULT, results))) + len(results) * RESULT_OVERHEAD_BYTES
 
 
 def _number(session: Session) -> int:

@@ -32,9 +32,11 @@ sends (TooLargeError, InvalidCommand), and on decoding.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from enum import IntEnum, IntFlag
+from itertools import repeat, takewhile
+from operator import itemgetter
 from typing import Annotated, Any, Literal, NamedTuple
 
 import msgpack
@@ -773,16 +775,27 @@ def level_of(data: bytes) -> int:
     return 1
 
 
-_BOUNDED = frozenset(bytes([kind]) for kind in (PUT, DELETE, CAS, INCR, SET, GRANT, RENEW))
+_HEAD = itemgetter(slice(2))  # of a short array: its length in one byte, then the command's type
+_BOUNDED = frozenset(
+    bytes([0x90 + length, kind])
+    for length in range(16)
+    for kind in (PUT, DELETE, CAS, INCR, SET, GRANT, RENEW)
+)
 
 
 def may_take_long(data: bytes) -> bool:
-    """Return whether a command's work may grow with the store, without decoding it."""
-    return data[1:2] not in _BOUNDED  # the type, after the one byte that starts a short array
+    """Return whether a command's work or result may grow with the store, without decoding it."""
+    return _HEAD(data) not in _BOUNDED
+
+
+def count_bounded(commands: Iterable[bytes]) -> int:
+    """Return the number of commands before the first one that may take long."""
+    return len([*takewhile(_BOUNDED.__contains__, map(_HEAD, commands))])
 
 
 _Key = Annotated[bytes, msgspec.Meta(min_length=1, max_length=MAX_KEY_BYTES)]
 _decode_put = msgspec.msgpack.Decoder(tuple[Literal[1], _Key, bytes]).decode
+_PUT_FIELDS = itemgetter(1, 2)
 _GET_HEAD = bytes((0x93, GET))
 _decode_get = msgspec.msgpack.Decoder(tuple[int, _Key, Natural]).decode
 
@@ -800,6 +813,18 @@ def decode_command(data: bytes, level: int = NEWEST.number) -> Command:
         except msgspec.MsgspecError:
             pass  # `decode_checked` raises the refusal
     return decode_checked(data, level)
+
+
+def decode_commands(commands: Sequence[bytes], level: int) -> Iterable[Command]:
+    """Decode each command as `decode_command` does; a refusal is raised when it is its turn."""
+    if (
+        len(commands) > 1
+        and all(map(bytes.startswith, commands, repeat(_PUT_HEAD)))
+        and max(map(len, commands)) <= MAX_REQUEST_BYTES
+    ):
+        with suppress(msgspec.MsgspecError):
+            return [*map(_new, repeat(Put), map(_PUT_FIELDS, map(_decode_put, commands)))]
+    return map(decode_command, commands, repeat(level))
 
 
 def decode_checked(data: bytes, level: int) -> Command:

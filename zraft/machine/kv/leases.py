@@ -26,7 +26,7 @@ PARTS = 509  # a prime, because ids may come in any stride
 NEVER_MS = 1 << 62
 
 _MASK = (1 << 64) - 1
-_ODD = 0x9E3779B97F4A7C15  # 2^64 / golden ratio: spreads small numbers expired 64 bits
+_ODD = 0x9E3779B97F4A7C15  # 2^64 / golden ratio: spreads small numbers over 64 bits
 _DEADLINE = Struct(">QQ")  # ends_ms and id, as bytes that sort by time
 
 

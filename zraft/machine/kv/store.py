@@ -23,6 +23,7 @@ from itertools import islice
 from typing import TypeVar
 
 from zraft.errors import DecodeError
+from zraft.machine.apply import Effect
 from zraft.machine.base import CommandError, Ctx, Steps, run_steps
 from zraft.machine.kv import commands as kv_codec
 from zraft.machine.kv import quota, refusals
@@ -35,7 +36,6 @@ from zraft.machine.kv.commands import (
     RENEW_ONE,
     Advance,
     Cas,
-    Command,
     Compact,
     Delete,
     DeleteAll,
@@ -57,14 +57,15 @@ from zraft.machine.kv.commands import (
     Txn,
     Watch,
     decode_command,
+    decode_commands,
     decode_query,
     encode_bounds,
     encode_expire,
     encode_renew,
     is_number,
 )
-from zraft.machine.kv.history import Bounds, History, RevisionView
-from zraft.machine.kv.keyspace import Keyspace, item_hash
+from zraft.machine.kv.history import CHANGE_BYTES, Block, Bounds, History, RevisionView
+from zraft.machine.kv.keyspace import KEY_BYTES, Keyspace, item_hash
 from zraft.machine.kv.leases import Lease, LeaseKind
 from zraft.machine.kv.results import encode_result
 from zraft.machine.kv.snapshot import (
@@ -91,6 +92,7 @@ from zraft.machine.kv.txn import (
     steps_of,
 )
 from zraft.machine.levels import LEAP, WITH_BULK, WITH_HISTORY, WITH_KEY_TTL, leap
+from zraft.protocol.client import Code
 from zraft.protocol.entries import pack
 
 T = TypeVar("T")
@@ -105,8 +107,12 @@ LEASE_ID_STRIDE = (1 << 50) + 1  # past every index, so no other entry arrives a
 _MASK = (1 << 64) - 1
 _ODD = 0x9E3779B97F4A7C15  # 2^64 / golden ratio: spreads small numbers over 64 bits
 
+_OK = Code.OK
+_NO_BLOCK = Block(0)
+_new = tuple.__new__  # skips a NamedTuple's constructor, which is written in Python
+
 _Long = Txn | Revoke | Expire | Compact
-_Short = Put | Set | Delete | Cas | Incr | Grant | Renew | SetBounds | Advance
+_Short = Set | Delete | Cas | Incr | Grant | Renew | SetBounds | Advance
 
 
 class KV:
@@ -162,19 +168,49 @@ class KV:
 
     def apply(self, ctx: Ctx, command: bytes) -> bytes:
         """Run one command; see `StateMachine.apply`."""
-        decoded, keys = self._prepare(ctx, command), self._keys
-        if isinstance(decoded, Put):
-            self._make_room(decoded)
-            keys.put(decoded.key, decoded.value, self._revision + 1)
-            self._revision += 1
-            result = pack((self._revision,))  # the bytes of `encode_result`, in less time
-        elif isinstance(decoded, _Long):
-            result = run_steps(self._run_long(decoded, ctx, len(command)))
-        else:
-            result = self._run(decoded, ctx)
-        if keys.vacated:
-            run_steps(keys.end_vacated())
+        index, term, log_time_ms = ctx
+        [(_, result, _)] = self.apply_run(index, term, [log_time_ms], [command])
         return result
+
+    def apply_run(
+        self, first_index: int, term: int, times_ms: Sequence[int], commands: Sequence[bytes]
+    ) -> Iterator[Effect]:
+        """Run the commands of consecutive entries, which have these log times.
+
+        Each one runs when its effect is requested, so the caller may stop after any of them.
+
+        Raises:
+            CommandError: the next command is refused, which ends the run.
+        """
+        keys, block = self._keys, _NO_BLOCK
+        # Puts skip the housekeeping, and update the digest, while they are within these limits.
+        last_revision = block_bytes = digest = 0
+        for number, command in enumerate(decode_commands(commands, self._level)):
+            if type(command) is Put:
+                if self._revision >= last_revision or block.size_bytes >= block_bytes:
+                    self._tidy(times_ms[number])
+                    self._make_room(command)
+                    digest = self.digest()
+                    if len(commands) > 1:
+                        block, last_revision, block_bytes = self._room(commands, max(times_ms))
+                key, value = command
+                self._revision = revision = self._revision + 1
+                digest += keys.put(key, value, revision) + _ODD
+                result = pack((revision,))  # the bytes of `encode_result`, in less time
+                if not keys.vacated:
+                    yield _OK, result, digest
+                    continue
+            else:
+                ctx = _new(Ctx, (first_index + number, term, times_ms[number]))
+                self._tidy(ctx.log_time_ms)
+                if isinstance(command, _Long):
+                    result = run_steps(self._run_long(command, ctx, len(commands[number])))
+                else:
+                    result = self._run(command, ctx)  # type: ignore[arg-type]  # it is no Put
+            if keys.vacated:
+                run_steps(keys.end_vacated())
+            last_revision = 0
+            yield _OK, result, self.digest()
 
     def apply_in_steps(self, ctx: Ctx, command: bytes) -> Steps[bytes]:
         """Do what `apply` does, a few keys at a time. Most commands never yield.
@@ -182,24 +218,36 @@ class KV:
         Between two steps the state is inconsistent. The caller must not query it, take its digest
         or start a snapshot. A snapshot that was started before can be read.
         """
-        decoded = self._prepare(ctx, command)
-        if isinstance(decoded, _Long):
-            result = yield from self._run_long(decoded, ctx, len(command))
-        else:
-            result = self._run(decoded, ctx)
+        decoded = decode_command(command, self._level)
+        if not isinstance(decoded, _Long):
+            return self.apply(ctx, command)
+        self._tidy(ctx.log_time_ms)
+        result = yield from self._run_long(decoded, ctx, len(command))
         if self._keys.vacated:
             yield from self._keys.end_vacated()
         return result
 
-    def _prepare(self, ctx: Ctx, command: bytes) -> Command:
-        """Decode a command, and do the history's housekeeping that precedes each one."""
-        decoded = decode_command(command, self._level)
+    def _tidy(self, log_time_ms: int) -> None:
+        """Do the history's housekeeping, which precedes each well-formed command."""
         history = self._keys.history
         if history is not None:
-            history.rotate(self._revision, ctx.log_time_ms)
+            history.rotate(self._revision, log_time_ms)
             if history.dropped:
                 self._keys.clean(history)
-        return decoded
+
+    def _room(self, commands: Sequence[bytes], log_time_ms: int) -> tuple[Block, int, int]:
+        """Return how far the puts of a run can go before `_tidy` or `_make_room` may have work.
+
+        That is the history's open block, a revision, and a size of that block. `log_time_ms` is the
+        latest of the run.
+        """
+        history = self._keys.history
+        if history is None or history.dropped:
+            return _NO_BLOCK, 0, 0
+        most_bytes = 2 * sum(map(len, commands)) + len(commands) * (KEY_BYTES + CHANGE_BYTES)
+        if self._keys.total_bytes + most_bytes >= history.max_bytes:
+            return _NO_BLOCK, 0, 0
+        return history.open, *history.room(self._revision, log_time_ms)
 
     def level_of(self, command: bytes) -> int:
         """Return the level that a command needs; see `zraft.machine.levels`."""
@@ -346,10 +394,6 @@ class KV:
         keys, following = self._keys, self._revision + 1
         answer: Fields = ()
         match command:
-            case Put():
-                self._make_room(command)
-                keys.put(command.key, command.value, following)
-                self._revision = following
             case Set():
                 self._make_room(command)
                 check_set(keys, command)

@@ -15,6 +15,7 @@ from typing import NamedTuple
 from zraft.errors import DecodeError
 from zraft.machine.session_ops import decode_op
 from zraft.node.server.ports import Limits
+from zraft.node.server.tickets import BODY, SEQUENCE, Ticket
 from zraft.protocol.client import Code, Consistency, Flag, Request
 from zraft.protocol.wire import MAX_LARGE_REQUEST_BYTES, MAX_REQUEST_BYTES
 
@@ -50,21 +51,35 @@ class Admission:
         self.waiting = 0
         """The number of admitted requests that have no reply yet."""
 
-    def enter(self, request: Request) -> None:
-        """Count a request that starts to wait."""
-        self.waiting += 1
-        if request.session:
-            self._of_session[request.session] = self._of_session.get(request.session, 0) + 1
+    def enter(self, ticket: Ticket) -> None:
+        """Count requests that start to wait."""
+        count, session = len(ticket.requests), ticket.request.session
+        self.waiting += count
+        if session:
+            self._of_session[session] = self._of_session.get(session, 0) + count
 
-    def leave(self, request: Request) -> None:
-        """Count a request that no longer waits."""
-        self.waiting -= 1
-        if request.session:
-            left = self._of_session[request.session] - 1
+    def leave(self, ticket: Ticket) -> None:
+        """Count requests that no longer wait."""
+        count, session = len(ticket.requests), ticket.request.session
+        self.waiting -= count
+        if session:
+            left = self._of_session[session] - count
             if left:
-                self._of_session[request.session] = left
+                self._of_session[session] = left
             else:
-                del self._of_session[request.session]
+                del self._of_session[session]
+
+    def is_uniform(self, ticket: Ticket) -> bool:
+        """Return whether each request of a run is admitted if its first one is."""
+        requests, session, limits = ticket.requests, ticket.request.session, self._limits
+        if self.waiting + len(requests) > limits.max_waiting_requests:
+            return False
+        if max(map(len, map(BODY, requests))) > min(self._max_bytes, MAX_REQUEST_BYTES):
+            return False
+        return not session or (
+            self._of_session.get(session, 0) + len(requests) <= limits.max_session_requests
+            and all(map(SEQUENCE, requests))
+        )
 
     def refusal(
         self, request: Request, *, uncommitted_bytes: int, waited_ms: int

@@ -1,8 +1,14 @@
-"""Applies committed entries in time slices, and answers the requests that wait for them."""
+"""Applies committed entries in time slices, and answers the requests that wait for them.
+
+The replica takes the entries run by run (`Replica.start`). A run never passes the entry after which
+a snapshot is due. While a crash point is armed, each entry is a run of its own.
+"""
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Callable
+from itertools import accumulate
 
 from zraft.core.model import Entries
 from zraft.core.raft import Raft
@@ -10,6 +16,10 @@ from zraft.faults import crashpoints
 from zraft.machine.replica import ApplyBatch, Replica
 from zraft.node.server.routing import RequestRouter
 from zraft.node.server.snapshots import Snapshotter
+from zraft.protocol.entries import Entry, decode_each
+
+MAX_RUN_ENTRIES = 256  # decoded at once; what a time slice leaves of them is decoded again
+MAX_RUN_BYTES = 256 << 10  # the same, plus one entry
 
 
 class Applier:
@@ -42,33 +52,45 @@ class Applier:
 
     def apply_until(self, slice_ends_ns: int) -> None:
         """Apply entries until the time slice is used up; reply to their requests."""
-        applying = self.batch
-        assert applying is not None, "ask `batch` first"
-        entries, position = applying.entries, applying.position
-        payloads, count = entries.payloads, len(entries.payloads)
-        is_mid_entry = self._replica.is_mid_entry
-        while position < count:
-            index, payload = entries.first_index + position, payloads[position]
+        batch, replica, clock_ns = self.batch, self._replica, self._clock_ns
+        assert batch is not None, "ask `batch` first"
+        (first_index, _, payloads), position = batch.entries, batch.position
+        entries: list[Entry] = []
+        is_mid_entry = replica.is_mid_entry
+        while True:
             if is_mid_entry:
-                outcome, is_mid_entry = self._replica.resume(), False
+                outcome, is_mid_entry = replica.resume(), False
             else:
-                if crashpoints.armed:
-                    crashpoints.reach("apply.before-entry")
-                outcome = self._replica.start(index, payload)
-            while outcome is None and self._clock_ns() < slice_ends_ns:
-                outcome = self._replica.resume()
+                entries = entries or self._decode_next(payloads, position)
+                outcome = replica.start(first_index + position, entries, clock_ns, slice_ends_ns)
+            while outcome is None and clock_ns() < slice_ends_ns:
+                outcome = replica.resume()
             if outcome is None:
                 break  # a large delete: the next turn continues it
-            self._routing.on_entry(index, outcome)
+            end = position + len(outcome.results)
+            self._routing.on_run(outcome)
             if crashpoints.armed:
                 crashpoints.reach("apply.entry-applied")
-            self._snapshots.on_entry(len(payload))
-            position += 1
-            if self._clock_ns() >= slice_ends_ns:  # after each one: a command may take milliseconds
+            self._snapshots.on_entries(sum(map(len, payloads[position:end])))
+            if end == len(payloads):
+                self.batch = None
                 break
-        applying.position = position
-        if position == count:
-            self.batch = None
-        self._raft.on_applied(self._replica.applied.index)
-        self._routing.on_applied(self._replica.applied.index)
+            del entries[: end - position]
+            batch.position = position = end
+            if clock_ns() >= slice_ends_ns:
+                break
+        applied_index = replica.applied.index
+        self._raft.on_applied(applied_index)
+        self._routing.on_applied(applied_index)
         crashpoints.reach("apply.slice-done")
+
+    def _decode_next(self, payloads: list[bytes], position: int) -> list[Entry]:
+        """Return the next entries, up to the first one after which something else is due."""
+        if crashpoints.armed:
+            crashpoints.reach("apply.before-entry")
+            return decode_each(payloads[position : position + 1])
+        following = payloads[position : position + MAX_RUN_ENTRIES]
+        if len(following) > 1:
+            most_bytes = self._snapshots.bytes_until_due(MAX_RUN_BYTES)
+            del following[bisect_left([*accumulate(map(len, following))], most_bytes) + 1 :]
+        return decode_each(following)

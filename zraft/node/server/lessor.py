@@ -19,15 +19,16 @@ The state machine builds each command, and validates it again when it is applied
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import repeat
 
 from zraft.core.model import Command, EntryId, EntryType
 from zraft.core.raft import Raft
 from zraft.core.state import FAR_MS, Leadership
-from zraft.machine.kv.commands import encode_advance
+from zraft.machine.kv.commands import RENEW_ONE, encode_advance
 from zraft.machine.kv.history import Bounds
 from zraft.machine.kv.leases import NEVER_MS, LeaseStore
 from zraft.machine.replica import Replica
-from zraft.node.server.tickets import DONE, Ticket, TicketState
+from zraft.node.server.tickets import BODY, DONE, Ticket, TicketState
 from zraft.protocol.client import Flag, Request
 
 TICK_MS = 1000
@@ -79,10 +80,10 @@ class Lessor:
     def next_deadline_ms(self) -> int:
         """Return when the next lease expires or the next tick is due."""
         leadership = self._raft.state.leadership
-        if self._machine is None or leadership is None or not self._can_propose():
+        if self._machine is None or leadership is None:
             return FAR_MS
         expiry_ms = self._machine.next_expiry_ms()
-        if expiry_ms == NEVER_MS:
+        if expiry_ms == NEVER_MS or not self._can_propose():
             return FAR_MS
         log_time_ms = min(expiry_ms, self._next_tick_ms(leadership))
         return leadership.started_ms + max(0, log_time_ms - leadership.log_time_base_ms)
@@ -139,19 +140,22 @@ class RenewalBatcher:
         """Return whether a write only renews a lease, so that it is safe to repeat."""
         return self._machine is not None and _is_renewal(request, self._machine)
 
-    def hold(self, writes: list[Ticket]) -> list[Ticket]:
-        """Hold the renewals among `writes` for the next batch; return the other writes."""
+    def may_hold(self, ticket: Ticket) -> bool:
+        """Return False if no request of a run is a renewal."""
+        if self._machine is None or ticket.request.session:
+            return False
+        return any(map(bytes.startswith, map(BODY, ticket.requests), repeat(RENEW_ONE)))
+
+    def hold(self, ticket: Ticket) -> bool:
+        """Hold a write for the next batch if it is a renewal; return whether it is held."""
         machine = self._machine
-        if machine is None or machine.next_expiry_ms() == NEVER_MS:
-            return writes
-        others: list[Ticket] = []
-        for ticket in writes:
-            if _is_renewal(ticket.request, machine):
-                ticket.place, ticket.key = TicketState.PARKED, 0
-                self._held.append(ticket)
-            else:
-                others.append(ticket)
-        return others
+        if machine is None or not _is_renewal(ticket.request, machine):
+            return False
+        if machine.next_expiry_ms() == NEVER_MS:
+            return False
+        ticket.place, ticket.key = TicketState.PARKED, 0
+        self._held.append(ticket)
+        return True
 
     def take_batch(self, now_ms: int) -> list[Ticket] | None:
         """Remove and return the next batch, without timed-out tickets; None if none is due."""

@@ -20,6 +20,10 @@ class ReplyPort(Protocol):
         """Queue a reply. If it cannot be sent, it is dropped and counted."""
         ...
 
+    def reply_all(self, client: bytes, replies: list[Reply]) -> None:
+        """Queue several replies, in order."""
+        ...
+
 
 class ForwardPort(Protocol):
     """Forwards requests to the leader's client socket."""

@@ -1,22 +1,22 @@
 """Pending proposals: writes that this node appended as the leader and that are undecided.
 
-Tickets are found by the index of their entry. More than one can wait for the same entry: if a
-client repeats a write while the first copy is still in progress, the second joins it instead of
-going into the log again. The request ids of such writes, and the count of unapplied bytes, are
-valid for one term. They are counted by proposal, not by entry, so none of them can leak into the
-next term.
+The requests of a ticket have consecutive entries, and it is found by the index of the first one.
+More than one ticket can wait for the same entry: if a client repeats a write while the first copy
+is still in progress, the second joins it instead of going into the log again. The request ids of
+such writes, and the count of unapplied bytes, are valid for one term. They are counted by proposal,
+not by entry, so none of them can leak into the next term.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator
-from itertools import pairwise
+from collections.abc import Iterable, Iterator
+from itertools import chain, repeat
 from typing import NamedTuple
 
 from zraft.core.model import Command, EntryType
 from zraft.machine.session_ops import SessionLimits, SessionOp, decode_op, encode_open
-from zraft.node.server.tickets import PROPOSED, Ticket
+from zraft.node.server.tickets import PROPOSED, SEQUENCE, Deadlines, Ticket
 from zraft.protocol.client import Flag, Request
 
 SessionSequence = tuple[int, int]
@@ -40,97 +40,125 @@ class ProposalBatch(NamedTuple):
 class Proposals:
     """The tickets of undecided writes, by log index."""
 
-    def __init__(self) -> None:
+    def __init__(self, deadlines: Deadlines) -> None:
+        self._deadlines = deadlines
         self._tickets: dict[int, Ticket] = {}  # the first ticket that waits for each entry
-        self._names: dict[SessionSequence, int] = {}
-        self._runs: deque[ProposalBatch] = deque()
+        self._names: dict[SessionSequence, tuple[int, Ticket]] = {}  # its index and its ticket
+        self._batches: deque[ProposalBatch] = deque()
         self._term = 0
         self.uncommitted_bytes = 0
 
     def __len__(self) -> int:
-        return len(self._tickets)
+        """Return the number of entries for which a ticket waits."""
+        indices: set[int] = set()
+        for ticket in self:
+            indices.update(range(ticket.key, ticket.key + len(ticket.requests)))
+        return len(indices)
 
     def __iter__(self) -> Iterator[Ticket]:
-        """Yield all tickets."""
-        for ticket in [*self._tickets.values()]:
-            yield from chain_of(ticket)
+        """Yield all tickets; each may be removed meanwhile."""
+        return iter([*chain.from_iterable(map(chain_of, self._tickets.values()))])
 
     def waited_ms(self, now_ms: int) -> int:
         """Return how long the oldest write of this leadership has been waiting."""
-        return now_ms - self._runs[0].taken_ms if self._runs else 0
+        return now_ms - self._batches[0].taken_ms if self._batches else 0
 
     def begin(self, term: int) -> None:
         """Record the term in which proposals are made from now on."""
         if term != self._term:
             self._term = term
             self._names.clear()
-            self._runs.clear()
+            self._batches.clear()
             self.uncommitted_bytes = 0
+            self.split()  # new entries may take the indices of a part of a run
+
+    def split(self) -> None:
+        """Give each request a ticket of its own."""
+        tickets, self._tickets = [*self], {}
+        for ticket in tickets:
+            for single in self._deadlines.split(ticket):
+                self._link(single)
+
+    def _link(self, ticket: Ticket) -> None:
+        """Let a ticket wait for its entry, with any others that do."""
+        first = self._tickets.setdefault(ticket.key, ticket)
+        if first is ticket:
+            ticket.following = None
+        else:
+            ticket.following, first.following = first.following, ticket
+
+    def may_join(self, ticket: Ticket) -> bool:
+        """Return False if no request of a run in a session repeats one that is in the log."""
+        return not self._names.keys().isdisjoint(_names_of(ticket))
 
     def join(self, ticket: Ticket) -> bool:
         """Let a repeated write wait with its first copy, if that is in the log of this term."""
         request = ticket.request
-        if not request.session or request.flags & _SESSION:
+        found = self._names.get((request.session, request.sequence))
+        if found is None or request.flags & _SESSION:
             return False
-        index = self._names.get((request.session, request.sequence))
-        first = None if index is None else self._tickets.get(index)
-        if index is None or first is None:
-            return False
+        index, first = found
+        if index not in self._tickets and (first.place is not PROPOSED or first.key > index):
+            return False  # nobody waits for that entry any more
         ticket.place, ticket.key, ticket.term = PROPOSED, index, self._term
-        ticket.following, first.following = first.following, ticket
+        self._link(ticket)
         return True
 
-    def add(self, first_index: int, tickets: list[Ticket]) -> list[Ticket]:
+    def add(self, first_index: int, tickets: list[Ticket], size_bytes: int) -> list[Ticket]:
         """Store the tickets of entries from `first_index` on; return the ones they replace."""
         replaced: list[Ticket] = []
         request_ids: list[SessionSequence] = []
-        size_bytes = 0
-        for index, ticket in enumerate(tickets, first_index):
-            older = self._tickets.pop(index, None)
-            if older is not None:
-                replaced += chain_of(older)
-            request = ticket.request
+        index = first_index
+        for ticket in tickets:
+            end = index + len(ticket.requests)
+            if not self._tickets.keys().isdisjoint(range(index, end)):
+                replaced += self.take(index, end)
             ticket.place, ticket.key, ticket.term = PROPOSED, index, self._term
             self._tickets[index] = ticket
-            size_bytes += len(request.body)
-            if request.session and not request.flags & _SESSION:
-                request_id = request.session, request.sequence
-                self._names[request_id] = index
-                request_ids.append(request_id)
+            if ticket.request.session and not ticket.request.flags & _SESSION:
+                names = [*_names_of(ticket)]
+                self._names.update(zip(names, zip(range(index, end), repeat(ticket)), strict=True))
+                request_ids += names
+            index = end
         self.uncommitted_bytes += size_bytes
-        self._runs.append(
-            ProposalBatch(
-                first_index + len(tickets) - 1, tickets[0].taken_ms, size_bytes, request_ids
-            )
-        )
+        batch = index - 1, tickets[0].taken_ms, size_bytes, request_ids
+        self._batches.append(_new(ProposalBatch, batch))
         return replaced
 
     def add_shared(self, index: int, tickets: list[Ticket]) -> list[Ticket]:
-        """Store tickets that all wait for one entry; return the ones that they replace."""
-        for ticket, following in pairwise(tickets):
-            ticket.following = following
-        for ticket in tickets[1:]:
+        """Store single tickets that all wait for one entry; return the ones that they replace."""
+        replaced = self.add(index, tickets[:1], len(tickets[0].request.body))
+        for ticket in reversed(tickets[1:]):
             ticket.place, ticket.key, ticket.term = PROPOSED, index, self._term
-        return self.add(index, tickets[:1])
+            self._link(ticket)
+        return replaced
 
-    def take(self, index: int) -> Ticket | None:
-        """Remove the tickets that wait for an entry that is now applied; return the first one.
+    def take(self, first_index: int, end: int) -> list[Ticket]:
+        """Remove and return the tickets of the entries from `first_index` to before `end`.
 
-        The others are linked to it.
+        Of a run that goes on past them, the rest keeps waiting.
         """
-        return self._tickets.pop(index, None)
+        taken: list[Ticket] = []
+        for index in filter(self._tickets.__contains__, range(first_index, end)):
+            for ticket in chain_of(self._tickets.pop(index)):
+                if index + len(ticket.requests) <= end:
+                    taken.append(ticket)
+                else:
+                    taken.append(ticket.cut(end - index))
+                    self._link(ticket)
+        return taken
 
     def on_applied(self, applied_index: int) -> None:
         """Release the request ids and bytes of applied entries."""
-        runs = self._runs
-        while runs and runs[0].last_index <= applied_index:
-            run = runs.popleft()
-            self.uncommitted_bytes -= run.size_bytes
-            for request_id in run.request_ids:
+        batches = self._batches
+        while batches and batches[0].last_index <= applied_index:
+            batch = batches.popleft()
+            self.uncommitted_bytes -= batch.size_bytes
+            for request_id in batch.request_ids:
                 self._names.pop(request_id, None)
 
     def remove(self, ticket: Ticket) -> None:
-        """Remove a ticket that no longer waits."""
+        """Remove a ticket that no longer waits, unless it was taken."""
         first = self._tickets.get(ticket.key)
         if first is ticket:
             if ticket.following is None:
@@ -143,6 +171,19 @@ class Proposals:
                 first.following = ticket.following
                 return
             first = first.following
+
+
+def _names_of(ticket: Ticket) -> Iterator[SessionSequence]:
+    return zip(repeat(ticket.request.session), map(SEQUENCE, ticket.requests))
+
+
+def commands_of(ticket: Ticket, terms: SessionLimits) -> Iterable[Command]:
+    """Return the writes of a run as the log stores them."""
+    if len(ticket.requests) == 1:
+        return (command_of(ticket.request, terms),)
+    _, sessions, sequences, acks, _, _, _, bodies, _ = zip(*ticket.requests, strict=True)
+    named = sequences if ticket.request.session else repeat(0)
+    return map(_new, repeat(Command), zip(bodies, repeat(_COMMAND), sessions, named, acks))
 
 
 def command_of(request: Request, terms: SessionLimits) -> Command:

@@ -7,7 +7,8 @@
     park       this node knows no leader, or leadership is being transferred: hold it
     watch      on this node, once something changes (`zraft.node.server.watches`)
 
-A write has exactly one of three outcomes:
+Each step handles a run of writes as one (`zraft.node.server.tickets`), and gives each of them the
+reply that it would get alone. A write has exactly one of three outcomes:
 
     ok        the entry with the index *and* the term of the proposal was applied
     failed    it was not applied and never will be: refused, or another entry has its index
@@ -19,23 +20,38 @@ same term means ok, another term means failed. Only the deadline makes such a pr
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from itertools import chain, repeat
+from operator import attrgetter
 
-from zraft.core.model import NOBODY, MemberId
+from zraft.core.model import NOBODY, Command, MemberId
 from zraft.core.raft import Raft
 from zraft.core.ready import Ready
 from zraft.core.state import FAR_MS
 from zraft.events.spec import EventReporter
 from zraft.machine.base import CommandError
 from zraft.machine.levels import WITH_BULK
-from zraft.machine.replica import Outcome, Replica
+from zraft.machine.replica import Replica, RunOutcome
 from zraft.node.server.admission import MAX_DELAY_MS, Admission
+from zraft.node.server.forwards import Forwards, with_own_ids
 from zraft.node.server.lessor import RenewalBatcher
 from zraft.node.server.levels import LevelUpgrader
-from zraft.node.server.ports import ForwardPort, Limits, ReplyPort, RequestBatch
-from zraft.node.server.proposals import Proposals, chain_of, command_of
+from zraft.node.server.ports import ForwardPort, Limits, ReplyPort
+from zraft.node.server.proposals import Proposals, commands_of
 from zraft.node.server.reads import ReadQueue
-from zraft.node.server.tickets import DONE, PROPOSED, WATCHING, Deadlines, Ticket, TicketState
+from zraft.node.server.tickets import (
+    BODY,
+    DONE,
+    FORWARDED,
+    ID,
+    PARKED,
+    PROPOSED,
+    SEQUENCE,
+    WATCHING,
+    Deadlines,
+    Ticket,
+    tickets_of,
+)
 from zraft.node.server.tracing import RequestTrace
 from zraft.node.server.watches import WatchRegistry
 from zraft.node.server.witnessed import WitnessedReads
@@ -44,12 +60,12 @@ from zraft.protocol.wire import MAX_REQUEST_BYTES
 
 ROUTE_RETRY_MS = 5
 """How often to retry parked requests while a leader is known but cannot be reached."""
-MAX_DEADLINE_MS = 600_000
 
 _BARRIER = int(Flag.BARRIER)  # plain numbers: every operation on a flag creates an object
 _SESSION = int(Flag.SESSION)
 _WAIT = int(Flag.WAIT)
-_STALE = int(Consistency.STALE)
+_WRITE, _STALE = int(Consistency.WRITE), int(Consistency.STALE)
+_SESSION_OF, _INDEX_OF = attrgetter("session"), attrgetter("index")
 _new = tuple.__new__  # skips a NamedTuple's constructor, which is written in Python
 
 
@@ -78,15 +94,14 @@ class RequestRouter:
         self._levels = levels
         self._renewals = renewals
         self._replies = replies
-        self._forwards = forwards
         self._report = report
         self._limits = limits
         self._admission = Admission(limits, has_store=not replica.runs_users_code)
         self._deadlines = Deadlines()
-        self._proposals = Proposals()
-        self._forwarded: dict[int, Ticket] = {}
+        self._proposals = Proposals(self._deadlines)
+        self._forwarded = Forwards(forwards, self._deadlines)
         self._parked: dict[int, Ticket] = {}
-        self._next_key = 1  # for forwarded and parked requests
+        self._next_key = 1  # for parked requests
         self._known_leader = NOBODY  # the last one, which stays through an election
         self._failed_writes = 0
         self._retry_ms = FAR_MS  # when to try again to reach a known leader
@@ -131,44 +146,79 @@ class RequestRouter:
 
     # Input
 
-    def on_frames(self, frames: list[RequestBatch], *, now_ms: int) -> None:
-        """Handle the requests of client frames, in order."""
-        for client, requests in frames:
-            self.on_requests(client, requests, now_ms=now_ms)
+    def on_frames(
+        self, frames: Iterable[tuple[bytes, list[Request]]], *, now_ms: int, is_new: bool = True
+    ) -> None:
+        """Handle the requests of client frames, in order. Their writes are routed together.
 
-    def on_requests(self, client: bytes, requests: list[Request], *, now_ms: int) -> None:
-        """Handle the requests of one client frame, in order."""
-        if requests and requests[0].consistency:
-            requests = self.witnessed.take(client, requests, now_ms, self.trace)
-        if requests:
-            self._admit(client, requests, now_ms)
-
-    def _admit(self, client: bytes, requests: list[Request], now_ms: int) -> None:
-        """Refuse, answer or route each request."""
-        tickets: list[Ticket] = []
-        leads, waited_ms = self._raft.leader_id == self._me, self._proposals.waited_ms(now_ms)
+        Reads that `witnessed` has given up are not new, and are not offered to it again.
+        """
+        admitted: list[Ticket] = []
+        sessions: set[int] = set()  # of the admitted writes
+        leads = self._raft.leader_id == self._me
         uncommitted_bytes = self._proposals.uncommitted_bytes if leads else 0
-        for request in requests:
-            deadline_ms = now_ms + min(request.deadline_ms, MAX_DEADLINE_MS)
-            ticket = Ticket(client, request, deadline_ms, taken_ms=now_ms)
-            refusal = self._admission.refusal(
-                request, uncommitted_bytes=uncommitted_bytes, waited_ms=waited_ms
-            )
-            if refusal is not None:
-                self._answer(ticket, refusal.code, refusal.why.encode(), delay_ms=refusal.delay_ms)
-                continue
-            if self._answer_locally(ticket, now_ms):
-                continue
-            if request.flags & _WAIT:
-                self._watch(ticket)
-                continue
-            self._admission.enter(request)
-            self._deadlines.add(ticket)
-            tickets.append(ticket)
-        if tickets:
-            self._route(tickets, now_ms)
-            if self.trace is not None:
-                self.trace.taken(tickets)
+        for client, received in frames:
+            requests = received
+            if is_new and requests and requests[0].consistency:
+                requests = self.witnessed.take(client, requests, now_ms, self.trace)
+                if not requests:
+                    continue
+            if sessions and not sessions.isdisjoint(map(_SESSION_OF, requests)):
+                self._take(admitted, now_ms)  # a repeated write has to find its first copy
+                admitted, sessions = [], set()
+            frame_bytes = 0
+            for run in tickets_of(client, requests, now_ms):
+                is_whole = len(run.requests) == 1 or self._is_uniform(run)
+                for ticket in (run,) if is_whole else run.singles():
+                    if not self._admit(ticket, uncommitted_bytes, now_ms):
+                        continue
+                    admitted.append(ticket)
+                    if ticket.request.session:
+                        sessions.add(ticket.request.session)
+                    if leads and ticket.request.consistency == _WRITE:
+                        frame_bytes += sum(map(len, map(BODY, ticket.requests)))
+            uncommitted_bytes += frame_bytes
+        if admitted:
+            self._take(admitted, now_ms)
+
+    def _is_uniform(self, run: Ticket) -> bool:
+        """Return whether all writes of a run go the way of the first one.
+
+        Not if a limit falls between them, or one may be a duplicate, a renewal or above the level.
+        """
+        if not (self._levels.settled and self._admission.is_uniform(run)):
+            return False
+        session = run.request.session
+        if not session:
+            return not self._renewals.may_hold(run)
+        is_applied = self._replica.sessions.has_any(session, map(SEQUENCE, run.requests))
+        return not (is_applied or self._proposals.may_join(run))
+
+    def _admit(self, ticket: Ticket, uncommitted_bytes: int, now_ms: int) -> bool:
+        """Return True if a ticket is to be routed; else it has its reply, or waits here."""
+        request = ticket.request
+        refusal = self._admission.refusal(
+            request,
+            uncommitted_bytes=uncommitted_bytes,
+            waited_ms=self._proposals.waited_ms(now_ms),
+        )
+        if refusal is not None:
+            for single in ticket.singles():
+                self._answer(single, refusal.code, refusal.why.encode(), delay_ms=refusal.delay_ms)
+            return False
+        if self._answer_locally(ticket, now_ms):
+            return False
+        if request.flags & _WAIT:
+            self._watch(ticket)
+            return False
+        self._admission.enter(ticket)
+        self._deadlines.add(ticket)
+        return True
+
+    def _take(self, tickets: list[Ticket], now_ms: int) -> None:
+        self._route(tickets, now_ms)
+        if self.trace is not None:
+            self.trace.taken(tickets)
 
     def _answer_locally(self, ticket: Ticket, now_ms: int) -> bool:
         """Reply to a duplicate of an applied write, or to a stale read; return whether it was."""
@@ -180,8 +230,9 @@ class RequestRouter:
                 self._answer(ticket, kept.code, kept.result, index=kept.index)
                 return True
         if request.consistency == _STALE and self.reading.is_recent(request, now_ms):
+            self._raft.on_client(now_ms)
             if self._replica.is_mid_entry:
-                self._admission.enter(request)
+                self._admission.enter(ticket)
                 self._deadlines.add(ticket)
                 self.reading.hold(ticket)
             else:
@@ -191,7 +242,7 @@ class RequestRouter:
 
     def _watch(self, ticket: Ticket) -> None:
         """Register a watch. Watches have a limit of their own, apart from other requests."""
-        if len(self.watching) >= self._limits.max_waiting_requests:
+        if not self.watching.has_room(ticket, self._limits.max_waiting_requests):
             why = f"{len(self.watching)} watches are pending"
             self._answer(ticket, Code.BUSY, why.encode(), delay_ms=MAX_DELAY_MS)
             return
@@ -209,40 +260,39 @@ class RequestRouter:
         Requests that reached a node that no longer leads go to the next leader, once it is known.
         """
         again: list[Ticket] = []
-        for reply in replies:
-            ticket = self._forwarded.get(reply.request_id)
-            if ticket is None:
-                continue
-            if reply.code == Code.NOT_LEADER and self._raft.leader_id != leader:
-                del self._forwarded[ticket.key]
-                ticket.place = TicketState.PARKED
+        for ticket, answers in self._forwarded.match(replies):
+            code = answers[0].code
+            if code == Code.NOT_LEADER and self._raft.leader_id != leader:
+                self._forwarded.remove(ticket)
+                ticket.place = PARKED
                 again.append(ticket)
                 continue
             self._finish(ticket)
             if self.trace is not None:
-                self.trace.relayed(ticket, reply.code, reply.index)
-            request_id = ticket.request.request_id
-            self._replies.reply(ticket.client, reply._replace(request_id=request_id))
+                if code == Code.OK:
+                    self.trace.all_ok(ticket, map(_INDEX_OF, answers))
+                else:
+                    self.trace.relayed(ticket, code, answers[0].index)
+            self._replies.reply_all(ticket.client, with_own_ids(ticket, answers))
         self._park(again, now_ms)
 
     def on_forward_lost(self, leader: MemberId, *, now_ms: int) -> None:
         """Handle a lost connection to a leader: retry reads; writes may have been applied."""
-        lost = [ticket for ticket in self._forwarded.values() if ticket.leader == leader]
+        lost = [ticket for ticket in self._forwarded if ticket.leader == leader]
         again: list[Ticket] = []
         for ticket in lost:
             if ticket.request.consistency == Consistency.WRITE:
                 self._refuse(ticket, Code.UNKNOWN, "the connection to the leader was lost")
             else:
-                del self._forwarded[ticket.key]
-                ticket.place = TicketState.PARKED
+                self._forwarded.remove(ticket)
+                ticket.place = PARKED
                 again.append(ticket)
         self._park(again, now_ms)
 
     def on_timer(self, now_ms: int) -> None:
         """Answer the requests whose deadline has passed."""
         if self.witnessed.due_ms <= now_ms:
-            for client, requests in self.witnessed.give_up():
-                self._admit(client, requests, now_ms)
+            self.on_frames(self.witnessed.give_up(), now_ms=now_ms, is_new=False)
         for ticket in self._deadlines.expired(now_ms):
             if ticket.place is WATCHING:
                 self.watching.expire(ticket)
@@ -277,14 +327,18 @@ class RequestRouter:
         if not self._levels.settled:
             writes = [ticket for ticket in writes if self._check_level(ticket, now_ms)]
         self._proposals.begin(self._raft.term)
-        new = [ticket for ticket in writes if not self._proposals.join(ticket)]
-        new = self._renewals.hold(new)
+        new: list[Ticket] = []
+        commands: list[Command] = []
+        for ticket in writes:
+            wait = self._proposals.join if ticket.request.session else self._renewals.hold
+            if not wait(ticket):
+                new.append(ticket)
+                commands += commands_of(ticket, self._limits.session_terms)
         if not new:
             return
-        commands = [command_of(ticket.request, self._limits.session_terms) for ticket in new]
         first = self._raft.propose(commands, now_ms=now_ms)
         assert first is not None, "only a leader takes requests"
-        for older in self._proposals.add(first.index, new):
+        for older in self._proposals.add(first.index, new, sum(map(len, map(BODY, commands)))):
             self._expire(older, "this node led again before it was decided")
 
     def propose_batch(self, now_ms: int) -> None:
@@ -320,6 +374,7 @@ class RequestRouter:
 
     def _forward(self, leader: MemberId, tickets: list[Ticket], now_ms: int) -> None:
         """Forward requests to the leader, but refuse those that were forwarded to this node."""
+        self._raft.on_client(now_ms)
         once = []
         for ticket in tickets:
             if ticket.was_forwarded:
@@ -328,24 +383,16 @@ class RequestRouter:
                 self._park([ticket], now_ms)  # an older leader would cut the connection
             else:
                 once.append(ticket)
-        if not once:
-            return
-        first_id = self._next_key
-        requests = [ticket.passed_on(key, now_ms) for key, ticket in enumerate(once, first_id)]
-        if not self._forwards.forward(leader, requests):
+        if once and not self._forwarded.send(leader, once, now_ms):
             self._park(once, now_ms)
-            return
-        self._next_key += len(once)
-        for forward_id, ticket in enumerate(once, first_id):
-            ticket.place, ticket.key, ticket.leader = TicketState.FORWARDED, forward_id, leader
-            self._forwarded[forward_id] = ticket
 
     def _park(self, tickets: list[Ticket], now_ms: int) -> None:
         """Hold requests until there is a leader, for as long as two elections may take.
 
-        Then they fail as not applied, because this node may be the one that is partitioned.
+        Then they fail as not applied, because this node may be the one that is partitioned. Each
+        request gets a ticket of its own, since a limit or a duplicate may set it apart meanwhile.
         """
-        for ticket in tickets:
+        for ticket in chain.from_iterable(map(self._deadlines.split, tickets)):
             if ticket.was_forwarded and self._raft.leader_id != self._me:
                 self._refuse(ticket, Code.NOT_LEADER, "this node knows no leader")
             elif self._admission.stopping:
@@ -353,7 +400,7 @@ class RequestRouter:
             elif len(self._parked) >= self._limits.max_parked_requests:
                 self._refuse(ticket, Code.BUSY, f"{len(self._parked)} requests wait for a leader")
             else:
-                ticket.place, ticket.key = TicketState.PARKED, self._next_key
+                ticket.place, ticket.key = PARKED, self._next_key
                 ticket.parked_ms = ticket.parked_ms or now_ms
                 self._parked[ticket.key] = ticket
                 self._next_key += 1
@@ -375,7 +422,7 @@ class RequestRouter:
         tickets, self._parked = list(self._parked.values()), {}
         self._route(tickets, now_ms)
         if self.trace is not None:
-            self.trace.taken([t for t in tickets if t.place is not TicketState.PARKED])
+            self.trace.taken([t for t in tickets if t.place is not PARKED])
 
     # Results from the core and the state machine
 
@@ -396,7 +443,7 @@ class RequestRouter:
         deadline, because for their clients a late answer is better than an unknown outcome.
         """
         deadline_ms = now_ms + self._limits.park_ms
-        for ticket in self._forwarded.values():
+        for ticket in self._forwarded:
             request = ticket.request
             is_write = request.consistency == Consistency.WRITE
             can_retry = not is_write or request.session or self._renewals.is_renewal(request)
@@ -406,19 +453,26 @@ class RequestRouter:
                 ticket.deadline_ms = deadline_ms
                 self._deadlines.add(ticket)
 
-    def on_entry(self, index: int, outcome: Outcome) -> None:
-        """Answer the requests that wait for this index, whose entry was applied."""
-        first = self._proposals.take(index)
-        if first is None:
-            return
-        for ticket in chain_of(first):
-            if ticket.term != outcome.term:
+    def on_run(self, run: RunOutcome) -> None:
+        """Answer the requests that wait for entries that were applied."""
+        if not self._admission.waiting:
+            return  # as on most followers
+        first_index, results, last = run
+        end = first_index + len(results)
+        for ticket in self._proposals.take(first_index, end):
+            if ticket.term != last.term:
                 self._refuse(ticket, Code.UNAVAILABLE, "another leader's entry took its place")
                 continue
             self._finish(ticket)
-            if outcome.index != index:
-                self._report("request.repeated", index=outcome.index, request=ticket.shown_id)
-            self._answer(ticket, outcome.code, outcome.result, index=outcome.index)
+            start, count = ticket.key - first_index, len(ticket.requests)
+            if start + count < len(results):
+                self._answer_ok(ticket, results[start : start + count])
+                continue
+            if count > 1:
+                self._answer_ok(ticket.cut(count - 1), results[start:-1])
+            if last.index != end - 1:
+                self._report("request.repeated", index=last.index, request=ticket.shown_id)
+            self._answer(ticket, last.code, last.result, index=last.index)
 
     def on_applied(self, applied_index: int) -> None:
         """Record that all entries up to an index are applied and their requests answered."""
@@ -426,6 +480,7 @@ class RequestRouter:
 
     def on_restored(self, applied_index: int) -> None:
         """End the proposals that a restored snapshot covers; their outcome is unknown."""
+        self._proposals.split()
         for ticket in [ticket for ticket in self._proposals if ticket.key <= applied_index]:
             self._expire(ticket, "a snapshot took the place of its entry")
         self._proposals.on_applied(applied_index)
@@ -461,7 +516,7 @@ class RequestRouter:
 
     def end(self) -> None:
         """End every pending request, because the node has stopped."""
-        undecided = [*self._proposals, *self._forwarded.values()]
+        undecided = [*self._proposals, *self._forwarded]
         waiting = *self.reading.waiting(), *self._parked.values(), *self._renewals.waiting()
         for ticket in [*undecided, *waiting, *self.watching.waiting()]:
             if ticket.place is not DONE:
@@ -475,12 +530,12 @@ class RequestRouter:
         if ticket.place is WATCHING:
             self.watching.remove(ticket)
         else:
-            self._admission.leave(ticket.request)
+            self._admission.leave(ticket)
         if ticket.place is PROPOSED:
             self._proposals.remove(ticket)
-        elif ticket.place is TicketState.FORWARDED:
-            del self._forwarded[ticket.key]
-        elif ticket.place is TicketState.PARKED:
+        elif ticket.place is FORWARDED:
+            self._forwarded.remove(ticket)
+        elif ticket.place is PARKED:
             self._parked.pop(ticket.key, None)
         ticket.place = DONE
         self._deadlines.remove(ticket)
@@ -488,14 +543,15 @@ class RequestRouter:
     def _refuse(self, ticket: Ticket, code: Code, why: str) -> None:
         self._finish(ticket)
         if ticket.request.consistency == Consistency.WRITE and code is not Code.NOT_LEADER:
-            self._failed_writes += 1  # with NOT_LEADER, it is tried elsewhere
-        self._answer(ticket, code, why.encode())
+            self._failed_writes += len(ticket.requests)  # with NOT_LEADER, it is tried elsewhere
+        for single in ticket.singles():
+            self._answer(single, code, why.encode())
 
     def _expire(self, ticket: Ticket, why: str) -> None:
         """Fail a request that will get no result: UNKNOWN if it may be applied, or UNAVAILABLE."""
         is_write = ticket.request.consistency == Consistency.WRITE
-        handed_on = ticket.place in (PROPOSED, TicketState.FORWARDED)
-        if ticket.place is TicketState.PARKED:
+        handed_on = ticket.place in (PROPOSED, FORWARDED)
+        if ticket.place is PARKED:
             why = f"{why}: no leader was reached"
         self._refuse(ticket, Code.UNKNOWN if is_write and handed_on else Code.UNAVAILABLE, why)
 
@@ -505,6 +561,27 @@ class RequestRouter:
         age_ms = self.reading.age_ms(ticket, now_ms)
         index = self._replica.applied.index
         self._answer(ticket, code, answer, index=index, staleness_ms=age_ms)
+
+    def _answer_ok(self, ticket: Ticket, results: list[bytes]) -> None:
+        """Reply to writes that were each applied at their own index."""
+        indices = range(ticket.key, ticket.key + len(results))
+        if self.trace is not None:
+            self.trace.all_ok(ticket, indices)
+        st = self._raft.state
+        ok, me, term, leader, zero = map(repeat, (Code.OK, st.me, st.term, st.leader_id, 0))
+        fields = zip(
+            map(ID, ticket.requests),
+            ok,
+            me,
+            term,
+            indices,
+            leader,
+            results,
+            zero,
+            zero,
+            strict=False,
+        )
+        self._replies.reply_all(ticket.client, [*map(_new, repeat(Reply), fields)])
 
     def _answer(
         self,

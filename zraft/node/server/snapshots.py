@@ -9,11 +9,11 @@
                 node appends, votes and keeps its old state, which is then freed in slices too
     transfers   `zraft.node.server.snapshot_transfers`
 
-The size of the log is checked after each applied entry, so nodes with equal histories take their
-snapshots at equal indices. If the log is too large again when a snapshot is done, the next one
-starts immediately, without waiting for another write, which may never come. If writing a snapshot
-fails, or the machine raises while it creates one, only that snapshot fails. Nothing was promised
-and the log still holds everything, so the node tries again after applying as much again.
+A run of applied entries ends with the one that makes a snapshot due, so nodes with equal histories
+take their snapshots at equal indices. If the log is too large again when a snapshot is done, the
+next one starts immediately, without waiting for another write, which may never come. If writing a
+snapshot fails, or the machine raises while it creates one, only that snapshot fails. Nothing was
+promised and the log still holds everything, so the node tries again after applying as much again.
 """
 
 from __future__ import annotations
@@ -148,8 +148,14 @@ class Snapshotter:
 
     # Input
 
-    def on_entry(self, size_bytes: int) -> None:
-        """Handle an applied entry: start a snapshot here if the log has grown enough."""
+    def bytes_until_due(self, most: int) -> int:
+        """Return after how many more bytes of entries a snapshot begins, or `most` if later."""
+        if self._taking is not None or self._to_compact:
+            return most
+        return min(most, self._limit_bytes - self._log_bytes)
+
+    def on_entries(self, size_bytes: int) -> None:
+        """Handle applied entries: start a snapshot here if the log has grown enough."""
         self._log_bytes += size_bytes
         if self._log_bytes >= self._limit_bytes and self._taking is None and not self._to_compact:
             self.begin()

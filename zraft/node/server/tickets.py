@@ -4,22 +4,34 @@ A ticket is in exactly one state: parked (no leader is available), forwarded (th
 reply), proposed (in the log, undecided), reading (waiting for a read index), watching (waiting for
 a change) or done. The state shows whether the request may have been applied, so it determines the
 reply when the deadline passes.
+
+A ticket holds a *run*: consecutive commands of one frame with the same session, flags and deadline.
+They are admitted, proposed or forwarded, and answered together. Every other request is a run of
+one. If the requests of a run come to differ, its ticket is cut in two or split into single ones.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from collections.abc import Iterable, Iterator, Sequence
 from enum import Enum
+from itertools import groupby
+from operator import attrgetter
 
 from zraft.core.model import NOBODY, MemberId
 from zraft.core.state import FAR_MS
-from zraft.protocol.client import Flag, Request
+from zraft.protocol.client import Consistency, Flag, Request
 from zraft.protocol.request_ids import format_request_id, format_write_id
 
 BUCKET_MS = 16
 """The width of the buckets in which deadlines are checked: a timeout may be this late."""
+MAX_DEADLINE_MS = 600_000
 
+ID, SEQUENCE, BODY = attrgetter("request_id"), attrgetter("sequence"), attrgetter("body")
+"""For `map` over the requests of a run, which needs no Python code for each of them."""
+
+_SHARED = attrgetter("consistency", "flags", "session", "deadline_ms")  # by the requests of a run
+_new = tuple.__new__  # skips a NamedTuple's constructor, which is written in Python
+_WRITE = int(Consistency.WRITE)
 _FORWARDED = int(Flag.FORWARDED)  # plain numbers: every operation on a flag creates an object
 _SESSION = int(Flag.SESSION)
 
@@ -35,24 +47,44 @@ class TicketState(Enum):
     DONE = "done"
 
 
-PROPOSED, WATCHING, DONE = TicketState.PROPOSED, TicketState.WATCHING, TicketState.DONE
+PARKED, FORWARDED, PROPOSED = TicketState.PARKED, TicketState.FORWARDED, TicketState.PROPOSED
+WATCHING, DONE = TicketState.WATCHING, TicketState.DONE
 """For code that runs for every write: finding a member through its class is slow."""
 
 
-@dataclass(slots=True, eq=False)
 class Ticket:
-    """One pending request. The meaning of `key`, `term` and `leader` depends on its state."""
+    """A run of pending requests. The meaning of `key`, `term` and `leader` depends on its state."""
 
-    client: bytes
-    request: Request
-    deadline_ms: int
-    place: TicketState = TicketState.PARKED
-    key: int = 0  # in the table for its state: its entry's index, or a serial number
-    term: int = 0  # of its entry, if proposed
-    leader: MemberId = NOBODY  # the node that has it, if forwarded
-    parked_ms: int = 0  # when it was first parked
-    taken_ms: int = 0
-    following: Ticket | None = None  # the next ticket that waits for the same entry
+    __slots__ = (
+        "client",
+        "deadline_ms",
+        "following",
+        "key",
+        "leader",
+        "parked_ms",
+        "parts",
+        "place",
+        "request",
+        "requests",
+        "taken_ms",
+        "term",
+    )
+
+    def __init__(
+        self, client: bytes, requests: list[Request], deadline_ms: int, taken_ms: int
+    ) -> None:
+        self.client = client
+        self.requests = requests
+        self.request = requests[0]  # it stands for all in what they share
+        self.deadline_ms = deadline_ms
+        self.taken_ms = taken_ms
+        self.place = PARKED
+        self.key = 0  # of its first request in the table for its state: an index or a serial number
+        self.term = 0  # of its entries, if proposed
+        self.leader: MemberId = NOBODY  # the node that has it, if forwarded
+        self.parked_ms = 0  # when it was first parked
+        self.following: Ticket | None = None  # the next ticket that waits for the same entry
+        self.parts: Sequence[Ticket] = ()  # the single tickets that took its place, if it was split
 
     @property
     def was_forwarded(self) -> bool:
@@ -61,25 +93,59 @@ class Ticket:
 
     @property
     def shown_id(self) -> str:
-        """The request's id as its client shows it, here and at the leader."""
+        """The first request's id as its client shows it, here and at the leader."""
         request = self.request
         if request.session and not request.flags & _SESSION:
             return format_write_id((request.session, request.sequence))
         forwarded = self.was_forwarded and not request.session
         return format_request_id(request.sequence if forwarded else request.request_id)
 
-    def passed_on(self, request_id: int, now_ms: int) -> Request:
-        """Return the request as it is forwarded to the leader, whose reply echoes `request_id`.
+    def passed_on(self, first_id: int, now_ms: int) -> list[Request]:
+        """Return the requests as they are forwarded to the leader, with ids from `first_id` on.
 
         The field `sequence` of a request without a session is free: it keeps the client's own id.
         """
-        request = self.request
-        return request._replace(
-            request_id=request_id,
-            sequence=request.sequence if request.session else request.request_id,
-            flags=request.flags | _FORWARDED,
-            deadline_ms=max(0, self.deadline_ms - now_ms),
-        )
+        _, session, _, _, _, consistency, flags, _, staleness_ms = self.request
+        shared = max(0, self.deadline_ms - now_ms), consistency, flags | _FORWARDED
+        return [
+            _new(
+                Request,
+                (key, session, number if session else own, ack, *shared, body, staleness_ms),
+            )
+            for key, (own, _, number, ack, _, _, _, body, _) in enumerate(self.requests, first_id)
+        ]
+
+    def singles(self) -> list[Ticket]:
+        """Return a ticket in the same state for each request. No table knows the new ones."""
+        if len(self.requests) == 1:
+            return [self]
+        return [self.part([request], offset) for offset, request in enumerate(self.requests)]
+
+    def cut(self, count: int) -> Ticket:
+        """Move the first requests, not all, to a new ticket that no table knows; return it."""
+        head = self.part(self.requests[:count], 0)
+        del self.requests[:count]
+        self.request = self.requests[0]
+        self.key += count
+        return head
+
+    def part(self, requests: list[Request], offset: int) -> Ticket:
+        """Return a ticket in the same state for its requests from position `offset` on."""
+        part = Ticket(self.client, requests, self.deadline_ms, self.taken_ms)
+        part.place, part.term, part.leader = self.place, self.term, self.leader
+        part.key = self.key and self.key + offset
+        return part
+
+
+def tickets_of(client: bytes, requests: list[Request], now_ms: int) -> Iterator[Ticket]:
+    """Divide the requests of a frame into runs, in order."""
+    for (consistency, flags, _, timeout_ms), run in groupby(requests, _SHARED):
+        deadline_ms = now_ms + min(timeout_ms, MAX_DEADLINE_MS)
+        if consistency == _WRITE and not flags & ~_FORWARDED:
+            yield Ticket(client, [*run], deadline_ms, now_ms)
+        else:
+            for request in run:
+                yield Ticket(client, [request], deadline_ms, now_ms)
 
 
 class Deadlines:
@@ -115,6 +181,17 @@ class Deadlines:
             tickets.pop(ticket, None)
             if not tickets:
                 del self._buckets[bucket]
+
+    def split(self, ticket: Ticket) -> Sequence[Ticket]:
+        """Replace a ticket by one for each of its requests, and return those."""
+        if len(ticket.requests) == 1:
+            return [ticket]
+        self.remove(ticket)
+        ticket.parts = ticket.singles()
+        ticket.place = DONE
+        for part in ticket.parts:
+            self.add(part)
+        return ticket.parts
 
     def expired(self, now_ms: int) -> Iterable[Ticket]:
         """Return the tickets that still wait and whose deadline has passed."""

@@ -6,7 +6,8 @@ is built for one that would not, and use only values at hand.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from operator import attrgetter
 
 from zraft.core.messages import AppendEntries, AppendEntriesResponse, Message, facts
 from zraft.core.model import MemberId
@@ -21,6 +22,7 @@ EVENTS: Mapping[Direction, str] = {
     "received": "rpc.received",
     "dropped": "rpc.dropped",
 }
+_REQUESTS = attrgetter("requests")
 _NO_ERRORS = frozenset({int(Code.OK), int(Code.PART)})
 
 
@@ -87,11 +89,10 @@ class RequestTrace:
         telemetry = self._telemetry
         if not telemetry.tracing:
             return
-        waiting = [ticket for ticket in tickets if ticket.place is not DONE]
+        parts = [part for ticket in tickets for part in ticket.parts or [ticket]]
+        waiting = [ticket for ticket in parts if ticket.place is not DONE]
         self._count_waiting(waiting)
-        for position, ticket in enumerate(waiting):
-            if not telemetry.takes("request.taken", len(waiting) - position):
-                return
+        for ticket in self._taken_by("request.taken", waiting):
             place = ticket.place
             telemetry.trace(
                 "request.taken",
@@ -101,6 +102,16 @@ class RequestTrace:
                 peer=self._name_of(ticket.leader) if place is TicketState.FORWARDED else "",
             )
 
+    def _taken_by(self, event: str, tickets: list[Ticket]) -> Iterator[Ticket]:
+        """Yield a single ticket for each request, for as long as the trace takes the event."""
+        takes, left = self._telemetry.takes, sum(map(len, map(_REQUESTS, tickets)))
+        for ticket in tickets:
+            for offset, request in enumerate(ticket.requests):
+                if not takes(event, left):
+                    return
+                left -= 1
+                yield ticket.part([request], offset)
+
     def _count_waiting(self, tickets: list[Ticket]) -> None:
         """Trace how many requests of a batch were parked, and how many were forwarded."""
         # Renewals that wait for a shared entry are parked too, but have no key.
@@ -108,10 +119,11 @@ class RequestTrace:
             1 for ticket in tickets if ticket.place is TicketState.PARKED and ticket.key
         ):
             self._telemetry.trace("request.parked", requests=parked)
-        leaders = [ticket.leader for ticket in tickets if ticket.place is TicketState.FORWARDED]
-        if leaders:  # a batch goes to one leader
-            peer = self._name_of(leaders[0])
-            self._telemetry.trace("request.forwarded", requests=len(leaders), peer=peer)
+        forwarded = [ticket for ticket in tickets if ticket.place is TicketState.FORWARDED]
+        if forwarded:  # a batch goes to one leader
+            count = sum(map(len, map(_REQUESTS, forwarded)))
+            peer = self._name_of(forwarded[0].leader)
+            self._telemetry.trace("request.forwarded", requests=count, peer=peer)
 
     def answered(self, ticket: Ticket, code: int, index: int) -> None:
         """Trace this node's reply to a request."""
@@ -133,6 +145,13 @@ class RequestTrace:
                 code=_code_name(reply.code),
                 elapsed_ms=0,
             )
+
+    def all_ok(self, ticket: Ticket, indices: Iterable[int]) -> None:
+        """Trace that the requests of a run were applied at these indices."""
+        for single, index in zip(
+            self._taken_by("request.answered", [ticket]), indices, strict=False
+        ):
+            self.relayed(single, Code.OK, index)
 
     def relayed(self, ticket: Ticket, code: int, index: int) -> None:
         """Trace a request's result and its entry's index, even if the outcome is undecided."""

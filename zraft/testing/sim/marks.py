@@ -36,6 +36,7 @@ REQUIRED = {
     "stale_frame": "a frame of an older incarnation was dropped",
     "parked_request": "a request waited for a leader",
     "forwarded_request": "a follower forwarded a request",
+    "run_of_writes": "a client's frame held a run of several writes",
     "busy_refusal": "a node refused a request because too many wait",
     "replaced_proposal": "a proposal failed because another entry overwrote it",
     "unknown_applied": "a write with an unknown outcome turned out to be applied",

@@ -5,11 +5,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from itertools import count
 
 from zraft.core.messages import DigestPurpose, StateDigest
 from zraft.events.spec import EventReporter
-from zraft.machine.replica import Outcome, Replica
+from zraft.machine.replica import Replica, RunOutcome
 from zraft.machine.sessions import (
     EXPIRED,
     RESULT_OVERHEAD_BYTES,
@@ -18,7 +19,9 @@ from zraft.machine.sessions import (
     StoredResult,
 )
 from zraft.node.server.digests import CoreView, DigestChecker
+from zraft.node.server.routing import RequestRouter
 from zraft.node.server.server import Server
+from zraft.protocol.entries import Entry
 from zraft.storage.snapshots.store import SnapshotStore
 from zraft.testing.bare.core_disk import Disk
 from zraft.testing.sim.env.node import SimNode
@@ -93,16 +96,35 @@ def begin_by_the_clock(
     return _begin(self, session_id, sequence, ack_below, log_time_ms)
 
 
+# Runs
+
+_on_run = RequestRouter.on_run
+
+
+def trust_the_rest_of_a_run(self: RequestRouter, run: RunOutcome) -> None:
+    """Compare the term of a run of writes only with that of its first entries."""
+    for ticket in self._proposals:
+        if ticket.key == run.first_index and not ticket.term:
+            ticket.term = run.last.term
+    begun = {ticket: ticket.key for ticket in self._proposals if ticket.term == run.last.term}
+    _on_run(self, run)
+    for ticket, key in begun.items():
+        if ticket.key > key:
+            ticket.term = 0  # stands for any
+
+
 # States
 
 _apply = Replica.start
 _ticks = count(1)
 
 
-def apply_by_the_clock(self: Replica, index: int, payload: bytes) -> Outcome | None:
+def apply_by_the_clock(
+    self: Replica, index: int, entries: list[Entry], clock_ns: Callable[[], int], ends_ns: int
+) -> RunOutcome | None:
     """Let the state depend on when it is computed, as by `time.time()` in a machine."""
     self._running ^= next(_ticks)
-    return _apply(self, index, payload)
+    return _apply(self, index, entries, clock_ns, ends_ns)
 
 
 def report_newest_digest(self: DigestChecker, view: CoreView) -> None:

@@ -42,6 +42,7 @@ if TYPE_CHECKING:
 KINDS = (("put", 4.0), ("get", 4.0), ("cas", 1.5), ("delete", 0.5), ("incr", 0.5))
 COUNTED = 0.1
 """The share of gets that read the counter."""
+PIPELINING = 2  # the client whose processes start together, so that a frame holds several requests
 LEASED = 8
 """One in this many writes attaches a lease to its key, if it is a put."""
 LEASE_MS = 3_600_000
@@ -85,9 +86,17 @@ class SimClient(ClientShell):
         plan = self._plan
         for process in range(self._number - 1, plan.processes, plan.clients):
             self._incarnations[process] = 0
-            self._scheduler.after(self._draws.exponential(plan.think_us), self._step, process)
+            self._think(process)
 
     # Operations
+
+    def _think(self, process: int) -> None:
+        """Schedule the next operation of a process."""
+        scheduler, think_us = self._scheduler, self._plan.think_us
+        if self._number == PIPELINING:
+            scheduler.after(think_us - scheduler.now_us % think_us, self._step, process)
+        else:
+            scheduler.after(1 + self._draws.exponential(think_us), self._step, process)
 
     def _step(self, process: int) -> None:
         """Let one process start its next operation."""
@@ -152,7 +161,10 @@ class SimClient(ClientShell):
         )
         self._open[request_id] = (process, operation)
         self._trace.state(now_us, self._number, request_id, operation.floor)
-        self._pump()
+        if self._number == PIPELINING:
+            self._scheduler.after(1, lambda _: self._pump(), None)
+        else:
+            self._pump()
 
     def _level(self) -> Consistency:
         """Draw the consistency level of a read."""
@@ -182,8 +194,7 @@ class SimClient(ClientShell):
         else:
             self._history.on_fail(operation)
         self._sessions.maybe_end()
-        pause_us = 1 + self._draws.exponential(self._plan.think_us)
-        self._scheduler.after(pause_us, self._step, process)
+        self._think(process)
 
     def _output(self, operation: SimOperation, body: bytes) -> object:
         key = operation.key

@@ -9,6 +9,7 @@ from zraft.client.core import ClientCore
 from zraft.client.nodes import Member
 from zraft.client.pending import Finished
 from zraft.core.model import MemberId
+from zraft.node.server.tickets import tickets_of
 from zraft.protocol.client import Reply, Request
 from zraft.protocol.wire import decode_replies, decode_requests, encode_replies, encode_requests
 from zraft.testing.rng import RandomStream
@@ -29,6 +30,7 @@ class ClientShell(ABC):
         self.quiet = False
         self._scheduler = scene.scheduler
         self._plan = scene.plan
+        self._marks = scene.marks
         self._nodes = nodes
         self._number = number
         self._draws = draws
@@ -110,6 +112,8 @@ class ClientShell(ABC):
         self._scheduler.events += 1
         if self._plan.codec:
             _, requests = decode_requests(encode_requests(CLUSTER, requests))
+        if any(len(run.requests) > 1 for run in tickets_of(b"", requests, 0)):
+            self._marks.reach("run_of_writes")
         node.on_requests(b"c%d.%d" % (self._number, incarnation), requests)
 
     def on_replies(self, args: tuple[MemberId, int, list[Reply]]) -> None:

@@ -126,6 +126,10 @@ class SimClients:
         """Add a reply to this turn's frame for a client."""
         self._replies.setdefault(client, []).append(reply)
 
+    def reply_all(self, client: bytes, replies: list[Reply]) -> None:
+        """Add replies to this turn's frame for a client."""
+        self._replies.setdefault(client, []).extend(replies)
+
     def flush_replies(self) -> None:
         """Send the replies, one frame per client."""
         if self._replies:

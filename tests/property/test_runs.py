@@ -1,0 +1,135 @@
+"""Where a log is cut into runs changes no result, digest or snapshot."""
+
+import random
+from itertools import count
+from zlib import crc32
+
+import pytest
+
+from tests.support.kv_commands import KEYS, draw
+from zraft.core.model import Command, EntryType
+from zraft.machine.kv.store import KV
+from zraft.machine.levels import NEWEST, encode_level
+from zraft.machine.replica import Replica
+from zraft.machine.session_ops import SessionLimits, SessionOp, encode_op, encode_open
+from zraft.protocol.client import Code
+from zraft.protocol.entries import EntryCodec, decode_each, pack
+
+MALFORMED = [b"", b"\x93\x01", pack([1, b"", b"v"]), pack([1, b"k", 5]), pack([99])]
+
+RELEASED = {
+    1: [0x386A3D22, 0xF39457DD, 0xDF2F0161, 0xBB1D3A9D],
+    2: [0xF0CAEA5D, 0xBCB8A274, 0xC65A6568, 0xF29F5BA6],
+    3: [0x7E620DA1, 0x02E07860, 0x434A9312, 0x5B1C4A1D],
+    4: [0x956B6278, 0x906D6180, 0x4E4910A9, 0x048777EA],
+}
+"""The fingerprints that 0.4.3 computes entry by entry, by level and seed."""
+
+
+class Subclass(KV):
+    """Counts as a user's machine, so the replica calls `apply` for each command."""
+
+
+def draw_bounds(rng):
+    """Return a command that makes blocks end, or the store fill up, in the middle of a run."""
+    limits = [160, 10**6], [8, 800, 10**6], [40_000, 10**5, 10**8], [9000, 60_000, 10**9, 10**9]
+    return Command(pack([10, *map(rng.choice, limits)]))
+
+
+def draw_frame(rng, index, sessions):
+    """Return the commands of a frame; `sessions` holds the next sequence of each session."""
+    session = rng.choice([0, 0, *sorted(sessions)[-3:]])
+    puts = rng.choice([0.3, 0.9, 1, 1])
+    for at in range(index, index + rng.choice([1, 3, 20, 70])):
+        body = pack([1, rng.choice(KEYS), bytes(rng.randrange(300))])
+        if rng.random() >= puts:
+            body = rng.choice(MALFORMED) if rng.random() < 0.1 else draw(rng, at, at // 2)
+        if not session:
+            yield Command(body)
+            continue
+        sessions[session] += 1
+        sequence = max(1, sessions[session] - (rng.randrange(30) if rng.random() < 0.05 else 0))
+        yield Command(body, EntryType.COMMAND, session, sequence, max(0, sessions[session] - 20))
+
+
+def draw_log(level, seed, length=2500):
+    """Return the payloads of a log whose proposals hold several frames, as a busy leader's do."""
+    rng, codec = random.Random(seed), EntryCodec()
+    payloads, sessions, term, log_time_ms = [], {}, 1, 0
+    commands = [Command(encode_level(level), EntryType.LEVEL)]
+    while len(payloads) < length:
+        payloads += [codec.encode(one, term=term, log_time_ms=log_time_ms) for one in commands]
+        term += rng.random() < 0.05
+        log_time_ms += rng.choice([0, 0, 1, 30, 400])
+        index, chance = len(payloads) + 1, rng.random()
+        if chance < 0.15:
+            terms = SessionLimits(rng.choice([500, 10**6]), 3, rng.choice([3000, 10**6, 10**6]))
+            commands, sessions[index] = [Command(encode_open(terms), EntryType.SESSION)], 0
+        elif chance < 0.2 and sessions:
+            session = max(sessions)
+            body = encode_op(SessionOp.RESOLVE)
+            commands = [Command(body, EntryType.SESSION, session, sessions[session] + 2)]
+        elif chance < 0.3:
+            commands = [draw_bounds(rng)]
+        else:
+            commands = [*draw_frame(rng, index, sessions)]
+    return payloads
+
+
+def state_of(replica):
+    return replica.applied, replica.digest(), b"".join(chunk for _, chunk in replica.snapshot())
+
+
+def fingerprint(replica):
+    """Return a hash of the running digest after each entry, and of the last snapshot."""
+    return crc32(replica.history.values.tobytes() + state_of(replica)[2])
+
+
+def apply_in_runs(replica, payloads, rng):
+    """Yield the outcome of each run; random cuts and time slices end them."""
+    entries, clock = decode_each(payloads), count()
+    while (done := replica.applied.index) < len(entries):
+        following = entries[done : done + rng.choice([2, 9, 100, 100])]
+        ends = next(clock) + rng.choice([3, 1000, 1000])
+        run = replica.start(done + 1, following, clock.__next__, ends)
+        while run is None:
+            run = replica.resume()
+        yield run
+
+
+@pytest.mark.parametrize(
+    "seed", [0, *(pytest.param(n, marks=pytest.mark.thorough) for n in (1, 2, 3))]
+)
+@pytest.mark.parametrize(
+    ("machine", "level"), [*((KV, level) for level in range(1, NEWEST.number + 1)), (Subclass, 4)]
+)
+def test_runs_equal_single_entries_and_the_release(machine, level, seed):
+    payloads, rng = draw_log(level, seed), random.Random(seed)
+    whole, single, lengths = Replica(machine()), Replica(KV()), []
+    for first_index, results, last in apply_in_runs(whole, payloads, rng):
+        indices = range(first_index, first_index + len(results))
+        *earlier, expected = (single.apply(index, payloads[index - 1]) for index in indices)
+        assert last == expected
+        assert results == [one.result for one in (*earlier, expected)]
+        for index, one in enumerate(earlier, first_index):
+            assert (one.code, one.index, one.term) == (Code.OK, index, last.term)
+        assert state_of(whole) == state_of(single)
+        lengths.append(len(results))
+    assert whole.history.values == single.history.values
+    assert max(lengths) >= 50
+    if level <= 4:
+        assert fingerprint(whole) == RELEASED[level][seed]
+
+
+def test_a_defect_of_the_store_is_the_result_of_its_own_entry(monkeypatch):
+    def fail(*_):
+        raise ZeroDivisionError
+
+    monkeypatch.setattr(KV, "_run", fail)
+    reported = []
+    replica = Replica(KV(), lambda ctx, _: reported.append(ctx.index))
+    commands = [Command(pack(one)) for one in ([1, b"a", b""], [2, b"a"], [1, b"b", b""])]
+    entries = decode_each(EntryCodec().encode_all(commands, term=1, log_time_ms=0))
+    run = replica.start(1, entries, lambda: 0, 1)
+    assert run.results == [pack([2]), b"the state machine raised ZeroDivisionError"]
+    assert (run.last.code, reported) == (Code.INVALID, [2])

@@ -1,0 +1,81 @@
+"""Forwarded requests: those that this node has passed on to a leader, which has not replied yet.
+
+Each request gets a serial number as its id, which the leader's reply echoes. A leader usually
+answers the requests of a run in order, and their replies are then passed on together.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import count, repeat, takewhile
+from operator import add, attrgetter, eq, itemgetter
+
+from zraft.core.model import MemberId
+from zraft.node.server.ports import ForwardPort
+from zraft.node.server.tickets import FORWARDED, ID, Deadlines, Ticket
+from zraft.protocol.client import Code, Reply, Request
+
+_ID_AND_CODE = attrgetter("request_id", "code")
+_AFTER_ID = itemgetter(slice(1, None))
+_new = tuple.__new__  # skips a NamedTuple's constructor, which is written in Python
+
+
+class Forwards:
+    """The tickets of forwarded requests, by the id of each request."""
+
+    def __init__(self, port: ForwardPort, deadlines: Deadlines) -> None:
+        self._port = port
+        self._deadlines = deadlines
+        self._tickets: dict[int, Ticket] = {}
+        self._next_id = 1
+
+    def __len__(self) -> int:
+        return len(self._tickets)
+
+    def __iter__(self) -> Iterator[Ticket]:
+        """Yield all tickets; each may be removed meanwhile."""
+        return iter(dict.fromkeys(self._tickets.values()))
+
+    def send(self, leader: MemberId, tickets: list[Ticket], now_ms: int) -> bool:
+        """Forward requests in one frame; False means that nothing was sent."""
+        requests: list[Request] = []
+        for ticket in tickets:
+            requests += ticket.passed_on(self._next_id + len(requests), now_ms)
+        if not self._port.forward(leader, requests):
+            return False
+        for ticket in tickets:
+            ticket.place, ticket.key, ticket.leader = FORWARDED, self._next_id, leader
+            self._next_id += len(ticket.requests)
+            self._tickets.update(zip(range(ticket.key, self._next_id), repeat(ticket)))
+        return True
+
+    def match(self, replies: list[Reply]) -> Iterator[tuple[Ticket, list[Reply]]]:
+        """Yield each ticket that is answered, with its replies; several replies are all OK."""
+        position = 0
+        while position < len(replies):
+            ticket = self._tickets.get(replies[position].request_id)
+            if ticket is None:  # its deadline has passed
+                position += 1
+                continue
+            answered = replies[position : position + len(ticket.requests)]
+            if len(ticket.requests) > 1:
+                expected = zip(count(ticket.key), repeat(Code.OK))
+                in_order = len([*takewhile(bool, map(eq, map(_ID_AND_CODE, answered), expected))])
+                if not in_order:
+                    self._tickets.update(enumerate(self._deadlines.split(ticket), ticket.key))
+                    continue
+                if in_order < len(ticket.requests):
+                    ticket, answered = ticket.cut(in_order), answered[:in_order]
+            yield ticket, answered
+            position += len(answered)
+
+    def remove(self, ticket: Ticket) -> None:
+        """Remove a ticket that no longer waits for the leader."""
+        for key in range(ticket.key, ticket.key + len(ticket.requests)):
+            del self._tickets[key]
+
+
+def with_own_ids(ticket: Ticket, replies: list[Reply]) -> list[Reply]:
+    """Return a leader's replies with the ids that the client gave its requests."""
+    fields = map(add, zip(map(ID, ticket.requests)), map(_AFTER_ID, replies))
+    return [*map(_new, repeat(Reply), fields)]
