@@ -36,6 +36,7 @@ from zraft.cluster.up import Foreground, Settings, UpEvent, UpFailed, UpOperatio
 from zraft.cluster.view import DEFAULT_TIMEOUT_MS, ClusterView, WaitResult
 from zraft.errors import (
     EXIT_LOCKED,
+    ControlError,
     NotFound,
     SupervisorError,
     ZraftError,
@@ -201,6 +202,8 @@ class Cluster(ClusterView):
         owner: str = "script",
     ) -> list[ActionResult]:
         """Do what `Faults.power_cut` describes, but return the results of `act`."""
+        if track_ms < 0:
+            raise ControlError(f"writes cannot be tracked for {track_ms} ms")
         tracking = self.faults.track_writes(
             names, seed=seed, for_ms=track_ms + CUT_GRACE_MS, owner=owner
         )

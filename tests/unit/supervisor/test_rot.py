@@ -1,0 +1,57 @@
+"""Rot flips one bit of real data, and the log notices every such bit."""
+
+from __future__ import annotations
+
+import os
+
+import pytest
+
+from zraft.core.model import Entries, HardState
+from zraft.errors import Conflict, NotFound
+from zraft.protocol.supervisor import RotFile
+from zraft.storage.directory import NamedMember, create_member, lock
+from zraft.storage.inspection import inspect_log
+from zraft.storage.wal import Wal
+from zraft_supervisor.rot import rot_file
+
+
+@pytest.fixture
+def member(tmp_path):
+    """A member whose log has two segments."""
+    member = create_member(
+        tmp_path, "n1", member_id=1, cluster="c", cluster_id=2, members=[NamedMember("n1", 1)]
+    )
+    wal = Wal(member.wal_directory, member.identity, segment_bytes=4096)
+    wal.load()
+    for index in range(1, 9):
+        wal.save(HardState(1, 1), Entries(index, [1], [b"entry"]))
+        wal.sync()
+    wal.close()
+    return member
+
+
+def test_every_flipped_bit_is_damage_and_a_seed_chooses_it_again(member):
+    paths = set()
+    for seed in range(1, 200):
+        request = RotFile(name="n1", file="wal", seed=seed)
+        rot = rot_file(member.directory, request)
+        damage = inspect_log(member.wal_directory).damage
+        assert damage is not None, rot
+        assert (damage.path, damage.offset) == (rot.path, rot.offset // 512 * 512)
+        with open(rot.path, "r+b") as file:
+            byte = os.pread(file.fileno(), 1, rot.offset)[0]
+            os.pwrite(file.fileno(), bytes([byte ^ 1 << rot.bit]), rot.offset)
+        paths.add(rot.path)
+    assert len(paths) == 2
+    assert inspect_log(member.wal_directory).damage is None
+    assert rot_file(member.directory, request) == rot
+
+
+def test_a_directory_in_use_and_a_missing_snapshot_are_refused(member):
+    with pytest.raises(NotFound, match="no intact snapshot"):
+        rot_file(member.directory, RotFile(name="n1", file="snapshot"))
+    fd = lock(member.directory)
+    with pytest.raises(Conflict, match="is running"):
+        rot_file(member.directory, RotFile(name="n1", file="wal"))
+    os.close(fd)
+    assert inspect_log(member.wal_directory).damage is None
