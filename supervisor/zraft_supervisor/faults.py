@@ -465,10 +465,13 @@ class PendingFault:
         self._nodes = nodes
         self._reply = reply
         self._version = registry.version
+        # A process that starts later, for example because this request heals its disk, never had
+        # the old list.
+        self._pids = {node.child.pid for node in nodes() if node.child is not None}
 
     def poll(self) -> FaultsReply | ControlFailure | None:
         """Return the reply, or None while acknowledgements are outstanding."""
-        nodes = self._nodes()
+        nodes = [node for node in self._nodes() if node.child and node.child.pid in self._pids]
         if self._reply.node_faults and not self._reply.faults:
             named = {name for held in self._reply.node_faults for name in held.rule.nodes}
             nodes = [node for node in nodes if node.name in named]

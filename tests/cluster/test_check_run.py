@@ -119,6 +119,20 @@ def test_transactions_watches_locks_and_queues_hold(place: Path) -> None:
 
 
 @pytest.mark.thorough
+def test_everything_holds_while_disks_power_and_clocks_fail(place: Path) -> None:
+    """A node that stops on an injected error has not crashed."""
+    words = "--workload mixed --clients 12 --nemesis disk,power,clock --time 12s -n 3 --seed 1"
+    arguments, environ = command(place, *words.split(), "--json")
+    done = subprocess.run(arguments, env=environ, capture_output=True, text=True, check=False)
+    document = json.loads(done.stdout)
+    assert (document["check"]["verdict"], document["crashes"]) == ("consistent", []), done.stderr
+    assert sum(document["faults"].values()) >= 3
+    history = Path(document["directory"]) / "history.jsonl"
+    again = [*arguments[:4], "file", str(history), "--clock-faults"]
+    assert subprocess.run(again, capture_output=True, check=False).returncode == 0
+
+
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("workload", "verdict"), [("register", "linearizable"), ("txn", "consistent")]
 )

@@ -29,6 +29,12 @@ NONSENSE = (
     ("crash-at", "n1"),
     ("crash-at", "n1", "nowhere"),
     ("slow-disk", "n4"),
+    ("disk-slow", "n4", "--ms", "0"),
+    ("disk-error", "n4", "--on", "fsync"),
+    ("disk-rot", "all"),
+    ("clock", "n4"),
+    ("clock", "n4", "--rate", "nan"),
+    ("clock", "n4", "--jump", "10"),
 )
 
 

@@ -89,7 +89,8 @@ def test_a_node_with_a_failing_disk_stays_down_until_it_is_healed(live, client, 
     assert error in row.last_exit.stderr_tail
     (start,) = live.cluster.act("start", [name])
     assert error in start.failure.why, "the fault acts on the start too"
-    assert live.cluster.faults.heal(fault["id"])[0].hits == 2
+    (healed,) = live.cluster.faults.heal(fault["id"])
+    assert (healed.hits, healed.missed) == (2, [])
     live.converged()
     assert client.kv.get("failing", consistency="stale", at=name) == error.encode()
 

@@ -482,7 +482,8 @@ class Faults:
             raise error_of((refused or [*failures.values()])[0])
         if isinstance(remote, PutFault) and remote.lease:
             keep_renewing(self._cluster.link, self._environ)
-        silent = [name for host in failures if host is not None for name in host.nodes]
+        quiet = [host for host, one in failures.items() if one.code in {SILENT, UNKNOWN}]
+        silent = [name for host in quiet if host is not None for name in host.nodes]
         return [msgspec.structs.replace(one, silent=silent) for one in _views(done)]
 
     def _ask(

@@ -18,8 +18,8 @@ from zraft.core.model import Command
 from zraft.machine.kv.commands import encode_put
 from zraft.machine.kv.describe import entry_text
 from zraft.protocol.entries import EntryCodec
-from zraft.protocol.node import NodeStatus, PeerStatus
-from zraft.protocol.supervisor import Desired, GatewayRow, NodeRow
+from zraft.protocol.node import FaultStatus, NodeStatus, PeerStatus, PowerLoss
+from zraft.protocol.supervisor import Desired, GatewayRow, LastExit, NodeRow
 from zraft.web import health
 from zraft.web.app import is_ours
 from zraft.web.feed import Feed
@@ -76,6 +76,20 @@ def test_metrics_show_which_gateways_run() -> None:
         sample.rows[name] = msgspec.structs.replace(sample.rows[name], etcd=gateway)
     (up,) = (one for one in HostCollector(sample).collect() if one.name == "zraft_etcd_gateway_up")
     assert {one.labels["node"]: one.value for one in up.samples} == {"n1": 1, "n2": 0}
+
+
+def test_metrics_show_faults_and_what_a_power_cut_lost() -> None:
+    slow = FaultStatus("disk-slow", [], hits=7, left_ms=None)
+    sample = host(msgspec.structs.replace(view("n1", "n1", 1), node_faults=[slow]))
+    loss = PowerLoss(unsynced_bytes=1024, lost_bytes=512, unsynced_names=0, lost_names=0)
+    last = LastExit(pid=1, power_loss=loss)
+    sample.rows["n1"] = msgspec.structs.replace(sample.rows["n1"], last_exit=last)
+    metrics = (one for one in HostCollector(sample).collect() if "_faults_" in one.name)
+    assert {one.name: one.samples[0].value for one in metrics} == {
+        "zraft_faults_active": 1,
+        "zraft_faults_hits": 7,
+        "zraft_faults_power_cut_lost_bytes": 512,
+    }
 
 
 def test_metrics_are_what_prometheus_can_read() -> None:

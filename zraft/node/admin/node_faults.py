@@ -75,8 +75,7 @@ class NodeFaults:
         wanted = [rule for rule in rules if me in rule.nodes and not rule.is_over(host_ms)]
         for rule in wanted:
             check_node_fault(rule)
-        before, self._held = self._held, {}
-        new = []
+        before, held, new = dict(self._held), {}, []
         for rule in wanted:
             if rule.id in before and before[rule.id].rule.is_same(rule):
                 fault = before.pop(rule.id)
@@ -85,7 +84,8 @@ class NodeFaults:
                 fault = NodeFault(rule, random.Random(f"{rule.seed}:{me}"))
                 fault.hits = int(rule.kind == "clock")
                 new.append(rule)
-            self._held[rule.id] = fault
+            held[rule.id] = fault
+        self._held = held  # in one step, because a power cut may interrupt this method
         self._apply(new, ended=[fault.rule for fault in before.values()])
         return {status.id: status.hits for status in self.statuses()}
 

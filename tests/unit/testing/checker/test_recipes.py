@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from zraft.testing.checker.history import Status
 from zraft.testing.checker.store import check_store
@@ -71,6 +72,26 @@ def test_verdict_names_the_broken_rule(lines: list[Line], rule: str | None) -> N
         result = check_store(decode_line(encode_line(line)) for line in order)
         assert {complaint.rule for complaint in result.complaints} == ({rule} if rule else set())
         assert result.verdict == ("inconsistent" if rule else "consistent")
+
+
+def asked(invoke_ns: int, held: Locked) -> Locked:
+    return replace(held, invoke_ns=invoke_ns)
+
+
+@pytest.mark.parametrize(
+    ("lines", "rule"),
+    [
+        (HISTORIES["at once"][0], None),
+        (HISTORIES["visible too early"][0], None),
+        (HISTORIES["a token that goes back"][0], None),  # both asked before either got it
+        ([lock(4, (1, 2)), lock(3, (5, 6)), asked(2, lock(2, (3, 4)))], "token"),
+        HISTORIES["one token twice"],
+        HISTORIES["a late write is accepted"],
+    ],
+)
+def test_under_clock_faults_only_tokens_count(lines: list[Line], rule: str | None) -> None:
+    complaints = check_store(lines, clock_faults=True).complaints
+    assert {complaint.rule for complaint in complaints} == ({rule} if rule else set())
 
 
 @pytest.mark.parametrize(
