@@ -373,6 +373,10 @@ NAMES: dict[str, dict[str, str]] = {
     "zraft.client.keepalive": {
         "Hold": "HeldLease",
     },
+    "zraft.client.core": {
+        "MAX_FRAME_REQUESTS": "zraft.client.attempts:MAX_FRAME_REQUESTS",
+        "REQUEST_OVERHEAD_BYTES": "zraft.client.attempts:REQUEST_OVERHEAD_BYTES",
+    },
     "zraft.client.nodes": {
         "PATIENCE_MS": "SLOW_CONNECT_MS",
     },

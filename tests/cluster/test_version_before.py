@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
+import os
 import random
+import subprocess
+import sys
 from collections import Counter
 from pathlib import Path
 
@@ -133,3 +137,41 @@ def test_two_versions_share_a_log_until_the_upgrade(version: Version, tmp_path: 
             agree(nodes)
         else:
             assert nodes.runs[OLD].end() != 0, "it goes on with a state that it does not understand"
+
+
+IDLE_WATCHER = """
+import sys, zraft
+node = sys.argv[1]
+with zraft.Client("c", timeout=30) as client:
+    for number, changes in enumerate(client.kv.changes(node, at=node)):
+        if changes.events:
+            break
+        if number == 3:
+            client.kv.put(node, "heard")
+print(changes.events[0].value.decode())
+"""
+
+
+@pytest.mark.thorough
+def test_idle_watches_work_between_clients_and_nodes_of_both_versions(tmp_path):
+    """Each reports progress for longer than a short subscription lasts, and then a change."""
+    old = python(unpack(LAST, tmp_path))
+    with bare_nodes(3) as nodes:
+        for name in nodes.names:
+            command = {"command": (*old, "-m", "zraft.node")} if name == OLD else {}
+            assert nodes.start(name, **command).ready, nodes.err(name)
+        nodes.leader()
+        environ = {**os.environ, "ZRAFT_HOME": str(nodes.base)}
+
+        async def watch(program, node):
+            words = *program, "-c", IDLE_WATCHER, node
+            done = await asyncio.to_thread(
+                subprocess.run, words, env=environ, capture_output=True, text=True, timeout=50
+            )
+            return done.stdout + done.stderr
+
+        async def watch_all():
+            new = (sys.executable,)
+            return await asyncio.gather(watch(old, "n1"), watch(new, OLD), watch(new, "n3"))
+
+        assert asyncio.run(watch_all()) == ["heard\n"] * 3

@@ -69,6 +69,9 @@ SCENES = {"repeats-known-at-the-door-only", "only-the-last-result-kept"}
 WORLDS = {"nobody-hears-of-moves"}
 """Found by `test_hosts.py`, in worlds in which nothing else goes wrong."""
 
+DROPPED = {"progress-hides-a-dropped-reply"}
+"""Found by `test_subscriptions.py`: simulated nodes drop no replies to a connected client."""
+
 STORE = {
     "watch-resumes-at-now": "missed",
     "watch-repeats-a-revision": "order",
@@ -157,7 +160,7 @@ def first_violation(bug: str) -> str | None:
     [
         pytest.param(bug, marks=[] if bug in QUICK else pytest.mark.thorough)
         for bug in ZOO
-        if bug not in {*RARE, *STORE, *RECOVERY}
+        if bug not in {*RARE, *DROPPED, *STORE, *RECOVERY}
     ],
 )
 def test_random_search_finds_the_planted_bug(bug: str) -> None:
@@ -363,6 +366,6 @@ def test_zoo_names_a_real_system_for_each_bug() -> None:
     """A bug that nobody ever had proves less."""
     assert len(ZOO) >= 10
     assert [name for name, bug in ZOO.items() if not (bug.what and bug.known_from)] == []
-    found = [*DIRECTED, *SCENES, *COMPARED, *SKIPPED, *WORLDS, *STORE, *RECOVERY]
+    found = [*DIRECTED, *SCENES, *COMPARED, *SKIPPED, *WORLDS, *DROPPED, *STORE, *RECOVERY]
     assert sorted(found) == sorted(ZOO)
     assert {*DIRECTED} >= RARE

@@ -7,10 +7,13 @@ too. Locks, elections and the other recipes are built on the key-value store, in
     sync/         the blocking client, mostly generated from aio/
     core          request routing, retries and timeouts, without I/O
     pending       records of pending requests and of nodes
+    timers        deadlines, retries, and pauses of this process
+    attempts      the wire form of requests, and their frames
+    subscriptions the keep-alives that prolong subscriptions
     nodes         connection states and node selection
     witnesses     confirming reads without ReadIndex; witness_choice: whom to ask
     sessions      request ids, and the results that are still needed
-    outcomes      the errors for failed requests
+    outcomes      the errors for failed requests; failures: which facts go into them
     results       result types of client calls
     arguments     validation of arguments
     sockets       the ZeroMQ sockets that both clients use

@@ -19,56 +19,50 @@ id, so a late or duplicate reply to an earlier attempt is not mistaken for the c
 first write that needs a session opens it, and waits until it is open.
 
 The client follows at most three leader hints in a row; then it tries the next node in the ring,
-after a backoff of 20 to 500 ms (full jitter). The timeout that it sends to a node is a little
-shorter than its own (by a tenth, at most 100 ms), so that the node's "no leader in time" arrives
-before the deadline: that reply is a definite outcome, and a timeout is not.
-
-The first attempt of a linearizable read may be confirmed by witnesses (`zraft.client.witnesses`).
+after a backoff of 20 to 500 ms (full jitter).
 
 A watch request is a read that the node answers after `wait_ms` if nothing has changed. Its deadline
 is that much later, and until then a missing reply does not count against the node.
 
-A subscription is a watch request with many replies. After the first reply its start revision is
-outdated, so where another read would be retried, it ends, and the caller subscribes again.
-
-A pause of this process (SIGSTOP, a suspended machine, a blocked event loop) is no failure of the
-cluster. When the shell wakes much later than scheduled, requests that would now time out get back
-the time that they had left.
+A subscription is a watch request with many replies. After a reply its start revision is outdated,
+so where another read would be retried, it ends, and the caller subscribes again. A keep-alive
+(`zraft.client.subscriptions`) brings it up to date again.
 """
 
 from __future__ import annotations
 
-from collections import Counter, deque
+from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from heapq import heappop, heappush
 from weakref import WeakValueDictionary
 
 from zraft.client import outcomes
+from zraft.client.attempts import in_frames, inquire, retry_cutoff_ms, wire_form
+from zraft.client.failures import context_of, timed_out
 from zraft.client.nodes import SILENCE_MS, WATCH_MS, Member, NodeTable, Random
-from zraft.client.pending import Finished, Inquiry, Node, Pending, State, Subscription
+from zraft.client.pending import Finished, Node, Pending, State, Subscription
 from zraft.client.sessions import ClientSession
+from zraft.client.subscriptions import MIN_TIMEOUT_MS, KeepAlives, resume
+from zraft.client.timers import NEVER_MS, STALL_MS, Timers
 from zraft.client.witnesses import Witnesses
 from zraft.errors import ControlError, DecodeError, OutcomeUnknown, Withdrawn, ZraftError
 from zraft.machine.session_ops import SessionOp, decode_opened, encode_op
 from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
 from zraft.protocol.request_ids import NO_WRITE_ID, WITHOUT_SESSION, WriteId
-from zraft.protocol.wire import MAX_CLIENT_FRAME_BYTES, decode_part
+from zraft.protocol.wire import decode_part
 
 ANY_CLUSTER = bytes(8)  # in a request frame: a node of any cluster may reply
 MAX_HINTS = 3  # followed in a row
 BACKOFF_MIN_MS = 20
 BACKOFF_MAX_MS = 500
-MAX_FRAME_REQUESTS = 1000
-MARGIN_MAX_MS = 100  # a node's timeout is shorter by this, or by a tenth if that is less
-STALL_MS = 50  # waking this late means that this process was paused
-OVERDUE_MS = 500  # grace after `wait_ms` before a watch near its deadline tries another node
-NEVER_MS = 1 << 62
-REQUEST_OVERHEAD_BYTES = 80  # at most, around a body in a frame
 
-_WAIT = int(Flag.WAIT)
+Frames = list[tuple[int, list[Request]]]
+"""What to send, in order: the key of a node, and the requests of one frame."""
+
+_WAIT, _SESSION = int(Flag.WAIT), int(Flag.SESSION)  # operations on flags make objects
+_WRITE = int(Consistency.WRITE)
 _OK, _STALE, _UP = Code.OK, Consistency.STALE, State.UP  # faster than through the class
-_LINEARIZABLE, _UNCONFIRMED = int(Consistency.LINEARIZABLE), int(Code.UNCONFIRMED)
+_UNCONFIRMED = int(Code.UNCONFIRMED)
 _new = tuple.__new__  # skips a NamedTuple's constructor, which is written in Python
 _RETRIED = frozenset({Code.UNAVAILABLE, Code.NOT_LEADER, Code.BUSY})
 _REFUSED = frozenset(
@@ -97,15 +91,12 @@ class ClientCore:
         self.counters: Counter[str] = Counter()
         self.witnesses = Witnesses(self.nodes, self._new_id, self.counters)
         self._rng = rng
-        self._nonce = rng.getrandbits(32) | WITHOUT_SESSION
-        self._count = 0
+        self._last_id = (rng.getrandbits(32) | WITHOUT_SESSION) << 32  # a nonce, and a count
         self._now_ms = 0  # of the last `outgoing`
         self._table: dict[int, Pending] = {}
-        self._queue: deque[Pending] = deque()
-        self._later: list[tuple[int, int, Pending]] = []  # (when, request id, …)
-        self._deadlines: list[tuple[int, int, Pending]] = []
-        self._overdue: list[tuple[int, int, Pending]] = []  # (when, wire id, …)
-        self._wake_ms = NEVER_MS  # the last result of `next_deadline_ms`
+        self._queue: list[Pending] = []
+        self._timers = Timers()
+        self._keep_alives = KeepAlives(self._new_id)
         self._finished: list[Finished] = []
         self._openings: dict[ClientSession, _Opening] = {}
         self._sessions: WeakValueDictionary[int, ClientSession] = WeakValueDictionary()  # open ones
@@ -147,16 +138,26 @@ class ClientCore:
         if type(body) is not bytes:
             raise TypeError(f"the body of a request is bytes, not {type(body).__name__}")
         request_id = self._new_id()
-        wait_ms = min(wait_ms, WATCH_MS)
-        flags = int(flags) | _WAIT if wait_ms else int(flags)  # operations on flags make objects
-        deadline_ms = now_ms + max(0, timeout_ms) + wait_ms
-        node = None if target is None else self._named(target)
-        pending = Pending(
-            request_id, body, consistency, flags, now_ms, deadline_ms, request_id, node
+        flags = int(flags)
+        pending = Pending(  # without keywords, which are slow
+            request_id,
+            body,
+            consistency,
+            flags,
+            now_ms,
+            now_ms + timeout_ms if timeout_ms > 0 else now_ms,
+            request_id,
+            consistency == _WRITE and not flags & _SESSION,
+            None if target is None else self._named(target),
+            max_staleness_ms,
+            idempotent,
+            session,
+            name,
         )
-        pending.max_staleness_ms, pending.wait_ms = max_staleness_ms, wait_ms  # keywords are slow
-        pending.idempotent, pending.session, pending.name = idempotent, session, name
-        pending.wait_ends_ms = now_ms + wait_ms
+        if wait_ms:
+            pending.flags, pending.wait_ms = flags | _WAIT, min(wait_ms, WATCH_MS)
+            pending.wait_ends_ms = now_ms + pending.wait_ms
+            pending.deadline_ms += pending.wait_ms
         try:
             self._enter(pending)
             self._begin(pending, now_ms)
@@ -185,10 +186,12 @@ class ClientCore:
         now_ms: int,
         target: str | None = None,
         on_news: Callable[[], object] = lambda: None,
+        progress: bool = True,
     ) -> Subscription:
         """Accept a watch request that gets a reply for each change, up to `wait_ms`; see `submit`.
 
-        Its replies and its end are reported in the returned object, not in `results`.
+        Its replies and its end are reported in the returned object, not in `results`. `wait_ms` may
+        exceed WATCH_MS. With `progress`, an empty reply then comes at least that often.
         """
         request_id = self.submit(
             body,
@@ -199,7 +202,12 @@ class ClientCore:
             target=target,
             wait_ms=max(1, wait_ms),
         )
-        subscription = self._table[request_id].subscription = Subscription(request_id, on_news)
+        subscription = Subscription(
+            request_id, on_news, timeout_ms=timeout_ms, wants_progress=progress
+        )
+        if wait_ms > WATCH_MS and timeout_ms >= MIN_TIMEOUT_MS:
+            subscription.ends_ms = now_ms + wait_ms
+        self._table[request_id].subscription = subscription
         return subscription
 
     def _named(self, target: str) -> Node:
@@ -213,7 +221,7 @@ class ClientCore:
 
     def _enter(self, pending: Pending) -> None:
         self._table[pending.request_id] = pending
-        heappush(self._deadlines, (pending.deadline_ms, pending.request_id, pending))
+        self._timers.add_deadline(pending.deadline_ms)
 
     def _wait_for_session(self, session: ClientSession, write: Pending) -> None:
         """Queue a write until its session is open. The open request gets the latest deadline."""
@@ -224,7 +232,7 @@ class ClientCore:
                 request_id=request_id,
                 body=encode_op(SessionOp.OPEN),
                 consistency=Consistency.WRITE,
-                flags=int(Flag.SESSION),
+                flags=_SESSION,
                 submitted_ms=write.submitted_ms,
                 deadline_ms=write.deadline_ms,
                 wire_id=request_id,
@@ -233,9 +241,7 @@ class ClientCore:
             opening = self._openings[session] = _Opening(request)
             self._enter(request)
             self._queue.append(request)
-        elif write.deadline_ms > opening.request.deadline_ms:
-            opening.request.deadline_ms = write.deadline_ms
-            self._enter(opening.request)
+        opening.request.deadline_ms = max(opening.request.deadline_ms, write.deadline_ms)
         opening.writes.append(write)
 
     def cancel(self, request_id: int) -> None:
@@ -247,60 +253,58 @@ class ClientCore:
                 pending.session.abandon(pending.name)
 
     def _new_id(self) -> int:
-        self._count += 1
-        if self._count >> 32:
-            self._nonce, self._count = self._rng.getrandbits(32) | WITHOUT_SESSION, 1
-        return self._nonce << 32 | self._count
+        request_id = self._last_id = self._last_id + 1
+        if not request_id & 0xFFFFFFFF:
+            request_id = self._last_id = (self._rng.getrandbits(32) | WITHOUT_SESSION) << 32 | 1
+        return request_id
 
     # Timers and sending
 
-    def outgoing(self, now_ms: int) -> list[tuple[int, list[Request]]]:
-        """Process the timers, and return what to send now: one frame per item, in order."""
+    def outgoing(self, now_ms: int) -> Frames:
+        """Process the timers, and return what to send now."""
         self._now_ms = now_ms
-        while self._overdue and self._overdue[0][0] <= now_ms:
-            _, wire_id, pending = heappop(self._overdue)
-            if pending.node is not None and pending.wire_id == wire_id:
-                pending.node.waiting_since_ms = min(
-                    pending.node.waiting_since_ms, now_ms - SILENCE_MS - WATCH_MS
-                )
-        self._expire(now_ms)
+        frames = self._run_timers(now_ms) if now_ms >= self._timers.due_ms else []
         if self.witnesses.holding:
             self._settle_held(now_ms)
-        while self._later and self._later[0][0] <= now_ms:
-            pending = heappop(self._later)[2]
-            if now_ms < self._retry_cutoff_ms(pending):
+        if self._queue:
+            for node, requests in self._route_queued(now_ms).items():
+                inquiry = inquire(self.witnesses, node, requests, now_ms)
+                for frame in in_frames([self._attempt(one, node, now_ms) for one in requests]):
+                    frames.append((node.key, frame))
+                if inquiry is not None:
+                    frames += inquiry.frames
+            self._timers.wake_at(now_ms + SILENCE_MS)
+        return frames
+
+    def _run_timers(self, now_ms: int) -> Frames:
+        """Do what is due, which is often nothing; return the keep-alives to send."""
+        timers = self._timers
+        for node in timers.overdue(now_ms):
+            node.waiting_since_ms = min(node.waiting_since_ms, now_ms - SILENCE_MS - WATCH_MS)
+        for pending in timers.expired(self._table.values(), now_ms):
+            self._expire(pending, now_ms)
+        for pending in timers.retries(now_ms):
+            if now_ms < retry_cutoff_ms(pending):
                 self._queue.append(pending)
-            elif not pending.done:  # it ends as refused, unless its deadline is postponed
-                heappush(self._later, (pending.deadline_ms, pending.request_id, pending))
+            else:  # it ends as refused, unless its deadline is postponed
+                timers.add_retry(pending, max(pending.deadline_ms, now_ms + 1))
         for node in self.nodes.newly_silent(now_ms):
             self.counters["nodes_silent"] += 1
             self._move_repeatable(node)
-        return self._send_queued(now_ms) if self._queue else []
+        frames = list(self._keep_alives.take_due(self.nodes.ring, now_ms))
+        timers.recompute(self.nodes.next_silence_ms() or NEVER_MS, self._keep_alives.next_ms)
+        return frames
 
     def notice_stall(self, now_ms: int) -> None:
-        """Postpone deadlines if this process was paused. Call it first after each wait.
+        """Postpone deadlines if this process was paused. Call it first after each wait."""
+        if now_ms - self._timers.due_ms >= STALL_MS:
+            self._timers.forgive_stall(list(self._table.values()), self._now_ms, now_ms)
 
-        A request gets back the time that it had left, but no more than four times the delay, and
-        half as much with each further stall: a loop that is always late still sees its timeouts.
-        """
-        wake_ms = min(self._wake_ms, self._deadlines[0][0]) if self._deadlines else NEVER_MS
-        if now_ms - wake_ms < STALL_MS:
-            return
-        self._wake_ms = NEVER_MS
-        for pending in list(self._table.values()):
-            late_ms = now_ms - max(wake_ms, pending.submitted_ms)
-            left_ms = pending.deadline_ms - max(self._now_ms, pending.submitted_ms)
-            deadline_ms = now_ms + (min(left_ms, 4 * late_ms) >> pending.stalls)
-            if pending.deadline_ms < min(deadline_ms, now_ms + SILENCE_MS) and late_ms >= STALL_MS:
-                pending.deadline_ms, pending.stalls = deadline_ms, pending.stalls + 1
-                self._enter(pending)
-
-    def _send_queued(self, now_ms: int) -> list[tuple[int, list[Request]]]:
-        queue, self._queue = self._queue, deque()
+    def _route_queued(self, now_ms: int) -> dict[Node, list[Pending]]:
+        """Take the requests that can be sent now off the queue, and return them by node."""
+        queue, self._queue = self._queue, []
         routes: dict[bool, Node | None] = {}
-        frames: list[tuple[int, list[Request]]] = []
-        open_frames: dict[int, tuple[list[Request], int]] = {}
-        inquiry: Inquiry | None = None  # asked after all of these reads began, and only for them
+        by_node: dict[Node, list[Pending]] = {}
         for pending in queue:
             if pending.done or (pending.attempts and self._end_started_subscription(pending)):
                 continue
@@ -310,64 +314,35 @@ class ClientCore:
                 if waits not in routes:
                     routes[waits] = self.nodes.route(now_ms, spread=waits)
                 node = routes[waits]
-            elif node.state is not State.UP or (node.silent and not node.in_flight):
+            elif node.state is not _UP or (node.silent and not node.in_flight):
                 self.nodes.want(node, now_ms)
-            if node is None or node.state is not _UP:
+            if node in by_node:
+                by_node[node].append(pending)
+            elif node is not None and node.state is _UP:
+                by_node[node] = [pending]
+            else:
                 self._queue.append(pending)
-                continue
-            if pending.consistency == _LINEARIZABLE:
-                if pending.attempts or pending.flags or pending.target is not None:
-                    pending.inquiry = None
-                else:
-                    pending.inquiry = inquiry = inquiry or self.witnesses.begin(node, now_ms)
-            request = self._attempt(pending, node, now_ms)
-            size_bytes = len(pending.body) + REQUEST_OVERHEAD_BYTES
-            batch, used_bytes = open_frames.get(node.key, (None, 0))
-            if (
-                batch is None
-                or used_bytes + size_bytes > MAX_CLIENT_FRAME_BYTES
-                or len(batch) >= MAX_FRAME_REQUESTS
-            ):
-                batch, used_bytes = [], 0
-                frames.append((node.key, batch))
-            batch.append(request)
-            open_frames[node.key] = (batch, used_bytes + size_bytes)
-        if inquiry is not None:
-            frames += inquiry.frames
-        return frames
+        return by_node
 
     def _attempt(self, pending: Pending, node: Node, now_ms: int) -> Request:
         """Mark a request as in flight, and return its wire form."""
         if pending.attempts:
             pending.wire_id = self._new_id()
             self.counters["retries"] += 1
+            if pending.subscription is not None:
+                resume(pending, pending.subscription)
         pending.attempts += 1
-        pending.node, pending.sent_ms = node, now_ms
+        pending.sent_ms = now_ms
         node.give(pending, now_ms)
-        left_ms = pending.deadline_ms - now_ms
-        node_timeout_ms = max(1, left_ms - min(left_ms // 10, MARGIN_MAX_MS))
+        request = wire_form(pending, now_ms)
         if pending.wait_ms:
-            node_timeout_ms = max(1, min(node_timeout_ms, pending.wait_ends_ms - now_ms))
-            if left_ms < WATCH_MS + 2 * SILENCE_MS:  # silence would be noticed too late
-                heappush(
-                    self._overdue, (now_ms + node_timeout_ms + OVERDUE_MS, pending.wire_id, pending)
-                )
-        session_id, sequence = pending.name
-        flags = pending.flags
-        if pending.inquiry is not None:
-            flags, sequence = pending.inquiry.flags, pending.inquiry.sequence
-        fields = (
-            pending.wire_id,
-            session_id,
-            sequence,
-            _ack_below(pending) if session_id else 0,
-            node_timeout_ms,
-            pending.consistency,
-            flags,
-            pending.body,
-            pending.max_staleness_ms,
-        )
-        return _new(Request, fields)
+            if pending.deadline_ms - now_ms < WATCH_MS + 2 * SILENCE_MS:
+                # Silence would be noticed too late.
+                self._timers.expect_reply(pending, now_ms + request.deadline_ms)
+            if pending.subscription is not None and pending.subscription.ends_ms:
+                self._keep_alives.start(now_ms)
+                self._timers.wake_at(self._keep_alives.next_ms)
+        return request
 
     def take_connects(self) -> list[int]:
         """Return the nodes to connect to now; the shell closes an older socket first."""
@@ -375,37 +350,28 @@ class ClientCore:
 
     def next_deadline_ms(self) -> int | None:
         """Return the latest time to call `outgoing`; None: no request is pending."""
-        times = []
-        for heap in (self._deadlines, self._later, self._overdue):
-            while heap and heap[0][2].done:
-                heappop(heap)
-            if heap:
-                times.append(heap[0][0])
         if not self._table:
             return None
-        if self.witnesses.holding:
-            times.append(self.witnesses.next_deadline_ms())
-        silence_ms = self.nodes.next_silence_ms()
-        if silence_ms is not None:
-            times.append(silence_ms)
         if self._queue:
-            connect_ms = self.nodes.next_connect_ms(self._now_ms)
-            if connect_ms is not None:
-                times.append(connect_ms)
-        self._wake_ms = min(times)
-        return self._wake_ms
+            self._timers.wake_at(self.nodes.next_connect_ms(self._now_ms) or NEVER_MS)
+        if self.witnesses.holding:
+            return min(self._timers.due_ms, self.witnesses.next_deadline_ms())
+        return self._timers.due_ms
 
     # Events from the shell
 
     def on_connected(self, key: int, now_ms: int) -> None:
         """The handshake with a node is done: requests can be sent there."""
         self.nodes.on_connected(self.nodes[key], now_ms)
+        self._keep_alives.forget(self.nodes[key])
+        self._timers.wake_at(now_ms + SILENCE_MS)
 
     def on_members(self, members: Sequence[Member]) -> list[int]:
         """Update the members; return the nodes whose connections the shell must close."""
         former = self.nodes.update(members)
         for gone in former:
             self.witnesses.choice.drop(gone)
+            self._keep_alives.forget(gone)
         for pending in list(self._table.values()) if former else ():
             node = pending.target
             if node is not None and node in former:
@@ -446,7 +412,6 @@ class ClientCore:
         for wire_id in wire_ids:
             pending = node.take(wire_id)
             if pending is not None:
-                pending.node = None
                 self._delay(pending, now_ms)
 
     def on_replies(self, key: int, cluster: bytes, replies: Sequence[Reply], now_ms: int) -> None:
@@ -457,31 +422,48 @@ class ClientCore:
                 return
             self.cluster = cluster
         node = self.nodes[key]
+        self._timers.wake_at(now_ms + SILENCE_MS)
         testimonies = 0
+        hint = None  # of several successes in a row, the last one's is enough
         for reply in replies:
             pending = node.take(reply.request_id)
             if pending is None:
                 if self.witnesses.on_answer(node, reply, now_ms):
                     testimonies += 1
                 else:
-                    self.counters["replies_late"] += 1
+                    self._on_other_reply(node, reply, now_ms)
                 continue
-            pending.node = None
             if pending.consistency == _STALE:  # stale reads are never forwarded
                 self.nodes.learn_member(node, reply.member_id)
-            self.nodes.learn_leader(reply.leader, reply.term)
             if reply.code == _OK:
+                hint = reply
                 self._finish(pending, reply, node.name)
-            elif reply.code == _UNCONFIRMED and pending.inquiry is not None:
+                continue
+            hint = None
+            self.nodes.learn_leader(reply.leader, reply.term)
+            if reply.code == _UNCONFIRMED and pending.inquiry is not None:
                 self.witnesses.hold(pending.inquiry, pending, reply, node.name, now_ms)
             elif reply.code == Code.PART and pending.subscription is not None:
                 self._on_part(pending, pending.subscription, node, reply, now_ms)
             else:
                 self._settle(pending, node, reply, now_ms)
+        if hint is not None:
+            self.nodes.learn_leader(hint.leader, hint.term)
         if not testimonies or testimonies < len(replies):  # a node that is cut off testifies too
             node.waiting_since_ms, node.failures, node.silent = now_ms, 0, False
         if self.witnesses.holding:
             self._settle_held(now_ms)
+
+    def _on_other_reply(self, node: Node, reply: Reply, now_ms: int) -> None:
+        """Handle a reply to no request in flight: one to a keep-alive, or a late one."""
+        broken = self._keep_alives.on_reply(node, reply, now_ms)
+        if broken is None:
+            self.counters["replies_late"] += 1
+            return
+        self.nodes.learn_leader(reply.leader, reply.term)
+        for pending in broken:
+            node.take(pending.wire_id)
+            self._delay(pending, now_ms)
 
     def results(self) -> list[Finished]:
         """Return the requests that ended since the last call."""
@@ -498,7 +480,7 @@ class ClientCore:
         self.nodes.reset()
         self.witnesses = Witnesses(self.nodes, self._new_id, self.counters)
         self._table, self._openings = {}, {}
-        self._queue, self._later, self._deadlines, self._overdue = deque(), [], [], []
+        self._queue, self._timers, self._keep_alives = [], Timers(), KeepAlives(self._new_id)
         for pending in requests:
             self._enter(pending)
             node, pending.node = pending.node, None
@@ -551,19 +533,20 @@ class ClientCore:
         if part.number != subscription.received + 1:  # the node dropped one: our socket was full
             self._delay(pending, now_ms)
             return
+        subscription.progress = None
         subscription.received += 1
         answer = reply._replace(code=_OK, body=part.body)
         subscription.news.append(Finished(pending.request_id, answer, node.name))
         if part.is_last:
             self._close(pending)
         else:
-            pending.node = node
             node.give(pending, now_ms)
             subscription.on_news()
 
     def _end_started_subscription(self, pending: Pending) -> bool:
-        """End a subscription that has had replies; return False for any other request."""
-        if pending.subscription is not None and pending.subscription.received:
+        """End a subscription whose start is outdated; return False for any other request."""
+        subscription = pending.subscription
+        if subscription is not None and subscription.received and subscription.progress is None:
             self._close(pending)
         return pending.done
 
@@ -574,7 +557,7 @@ class ClientCore:
         if is_full:
             self.nodes.on_full(node, reply.delay_ms, now_ms)
         certain = reply.code in _RETRIED or not pending.is_write
-        is_last = pending.target is not None or now_ms >= self._retry_cutoff_ms(pending)
+        is_last = pending.target is not None or now_ms >= retry_cutoff_ms(pending)
         if is_last and reply.code in _RETRIED and self._end_started_subscription(pending):
             return
         if reply.code == Code.SESSION_EXPIRED and pending.session is not None:
@@ -616,18 +599,7 @@ class ClientCore:
         """Try again after a random pause: full jitter, doubling from 20 to 500 ms."""
         ceiling_ms = min(BACKOFF_MAX_MS, BACKOFF_MIN_MS << min(pending.refusals, 10))
         due_ms = now_ms + 1 + least_ms + int(self._rng.random() * ceiling_ms)
-        heappush(self._later, (due_ms, pending.request_id, pending))
-
-    def _retry_cutoff_ms(self, pending: Pending) -> int:
-        """Return the time after which a refused request is no longer retried.
-
-        A node would have too little time to refuse it before the deadline, and a write that was
-        certainly not applied would end as unknown. Reads have no such risk.
-        """
-        if not pending.is_write:
-            return pending.deadline_ms
-        timeout_ms = pending.deadline_ms - pending.submitted_ms
-        return pending.deadline_ms - min(timeout_ms // 5, 2 * MARGIN_MAX_MS)
+        self._timers.add_retry(pending, due_ms)
 
     def _move_repeatable(self, node: Node) -> None:
         """Send a silent node's requests elsewhere, except writes that may not be repeated."""
@@ -637,59 +609,28 @@ class ClientCore:
             if pending.repeatable and pending.target is None:
                 pending.unsure = pending.unsure or pending.is_write
                 node.take(wire_id)
-                pending.node = None
                 self._queue.append(pending)
 
-    def _expire(self, now_ms: int) -> None:
-        """End every request that ran out of time."""
-        while self._deadlines and self._deadlines[0][0] <= now_ms:
-            pending = heappop(self._deadlines)[2]
-            if not pending.done and pending.deadline_ms <= now_ms:
-                if self._end_started_subscription(pending):
-                    continue
-                node = pending.node
-                error = self._timeout_error(pending, now_ms)
-                if node is not None:
-                    self.nodes.on_unanswered(node, pending.sent_ms, now_ms)
-                self._finish(pending, error, "" if node is None else node.name)
-
-    def _timeout_error(self, pending: Pending, now_ms: int) -> ZraftError:
-        """Return the error for a request that has timed out."""
-        case, node = self._case(pending), pending.node
-        waited_ms = now_ms - pending.submitted_ms
-        if node is not None:
-            sent_ms_ago = now_ms - pending.sent_ms
-            if pending.is_write:
-                return outcomes.unknown_by_time(case, node.name, sent_ms_ago)
-            return outcomes.not_read(case, node.name, sent_ms_ago)
-        if pending.refusal is not None:
-            return outcomes.refused(case, *pending.refusal)
-        if pending.attempts:  # its nodes were lost, one after the other
-            return outcomes.not_read(case, None, waited_ms)
+    def _expire(self, pending: Pending, now_ms: int) -> None:
+        """End a request that ran out of time."""
+        if pending.done or self._end_started_subscription(pending):
+            return
+        node = pending.node
         opening = None if pending.session is None else self._openings.get(pending.session)
-        if opening is not None and opening.request.attempts:
-            return outcomes.no_session(case, str(self._timeout_error(opening.request, now_ms).why))
-        nodes = self.nodes.ring if pending.target is None else [pending.target]
-        states = ", ".join(f"{node.name} {node.condition}" for node in nodes)
-        return outcomes.not_reached(case, waited_ms, states)
+        error = timed_out(pending, self.nodes, now_ms, None if opening is None else opening.request)
+        if node is not None:
+            self.nodes.on_unanswered(node, pending.sent_ms, now_ms)
+        self._finish(pending, error, "" if node is None else node.name)
 
     def _lose_target(self, pending: Pending, node: Node, state: str) -> None:
         self._finish(pending, outcomes.target_lost(self._case(pending), node.name, state), "")
 
     def _case(self, pending: Pending) -> outcomes.RequestContext:
-        leader = self.nodes.leader
-        leader_name = None if leader is None else leader.name
-        return outcomes.RequestContext(
-            is_write=pending.is_write,
-            request_id=pending.shown_id,
-            leader_hint=leader_name,
-            named=pending.name != NO_WRITE_ID,
-            unsure=pending.unsure,
-        )
+        return context_of(pending, self.nodes)
 
     def _finish(self, pending: Pending, outcome: Reply | ZraftError, via: str) -> None:
         if pending.subscription is not None:
-            pending.subscription.news.append(Finished(pending.request_id, outcome, via))
+            pending.subscription.fail(Finished(pending.request_id, outcome, via))
             self._close(pending)
             return
         self._close(pending)
@@ -732,17 +673,6 @@ class ClientCore:
         self._table.pop(pending.request_id, None)
         if pending.node is not None:
             pending.node.take(pending.wire_id)
-            pending.node = None
         if pending.subscription is not None:
             pending.subscription.has_ended = True
             pending.subscription.on_news()
-
-
-def _ack_below(pending: Pending) -> int:
-    """Return the request's `ack_below`: the first sequence whose result is still needed."""
-    if not pending.is_write:
-        return 0
-    session = pending.session
-    if session is None or session.session_id != pending.name[0]:
-        return 1  # only the session's own client knows which results it still needs
-    return session.ack_below()

@@ -35,6 +35,8 @@ FULL_MS = 30_000  # to prefer others to a node with too many clients, even if it
 RETRY_MIN_MS = 50
 RETRY_MAX_MS = 500
 
+_UP = State.UP  # faster than through the class
+
 
 class Random(Protocol):
     """The part of `random.Random` that the client uses."""
@@ -142,6 +144,9 @@ class NodeTable:
         If it is not UP, it is still connecting, and worth waiting for. None: no node can be
         reached at the moment.
         """
+        leader = None if spread else self.leader
+        if leader and leader.state is _UP and not leader.silent and leader.full_until_ms <= now_ms:
+            return leader  # as for most requests
         for node in self._preferred(spread, now_ms):
             if node.state is State.UP and not node.silent:
                 if node is not self.leader:

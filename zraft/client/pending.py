@@ -8,14 +8,13 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import NamedTuple
 
+import msgspec
+
 from zraft.client.sessions import ClientSession
 from zraft.errors import ZraftError
-from zraft.protocol.client import Consistency, Flag, Reply, Request
+from zraft.protocol.client import Reply, Request
 from zraft.protocol.request_ids import NO_WRITE_ID, WriteId, display_id
 from zraft.protocol.voters import Voters
-
-_WRITE = int(Consistency.WRITE)
-_SESSION = int(Flag.SESSION)  # operations on a flag make objects
 
 
 class State(Enum):
@@ -38,41 +37,51 @@ class Node:
     retry_ms: int = 0  # when DOWN: not before this
     full_until_ms: int = 0  # it had too many clients: others are asked first until then
     failures: int = 0  # in a row
-    slow: bool = False  # CONNECTING for longer than `PATIENCE_MS`
+    slow: bool = False  # CONNECTING for longer than `SLOW_CONNECT_MS`
     silent: bool = False
     problem: str = ""  # when DOWN: why, if it did not simply refuse the connection
     waiting_since_ms: int = 0  # no answer since this, while something is in flight
     in_flight: dict[int, Pending] = field(default_factory=dict)
-    urgent: int = 0  # how many of those in flight are not watch requests
+    watches: int = 0  # how many of those in flight are watch requests
 
     @property
     def condition(self) -> str:
         """The state, worded for error messages."""
         return (self.state is State.DOWN and self.problem) or self.state.value
 
+    @property
+    def urgent(self) -> int:
+        """How many of the requests in flight are not watch requests."""
+        return len(self.in_flight) - self.watches
+
     def give(self, pending: Pending, now_ms: int) -> None:
         """Note that a request is in flight here."""
-        urgent = not pending.wait_ms
-        if not self.in_flight or (urgent and not self.urgent):
+        in_flight = self.in_flight
+        if pending.wait_ms:
+            self.watches += 1
+            if not in_flight:
+                self.waiting_since_ms = now_ms
+        elif len(in_flight) == self.watches:
             self.waiting_since_ms = now_ms
-        self.in_flight[pending.wire_id] = pending
-        self.urgent += urgent
+        in_flight[pending.wire_id] = pending
+        pending.node = self
 
     def take(self, wire_id: int) -> Pending | None:
         """Remove and return a request in flight; None if there is none with this id."""
         pending = self.in_flight.pop(wire_id, None)
         if pending is not None:
-            self.urgent -= not pending.wait_ms
+            pending.node = None
+            if pending.wait_ms:
+                self.watches -= 1
         return pending
 
     def take_all(self) -> list[Pending]:
         """Remove and return all requests in flight."""
-        lost, self.in_flight, self.urgent = list(self.in_flight.values()), {}, 0
+        lost, self.in_flight, self.watches = list(self.in_flight.values()), {}, 0
         return lost
 
 
-@dataclass(slots=True, eq=False)
-class Pending:
+class Pending(msgspec.Struct, eq=False):
     """A pending request. `node` is where it is in flight; `wire_id` identifies that attempt."""
 
     request_id: int
@@ -82,14 +91,16 @@ class Pending:
     submitted_ms: int
     deadline_ms: int
     wire_id: int
+    is_write: bool = False  # a command or a barrier, and not a session operation
     target: Node | None = None  # the only node to ask
     max_staleness_ms: int = 0
-    wait_ms: int = 0  # of a watch request: how long a healthy node may take to reply
-    wait_ends_ms: int = 0  # a later attempt waits only for the rest
-    stalls: int = 0  # how often a pause of this process postponed the deadline
     idempotent: bool = False  # a write that may be applied twice
     session: ClientSession | None = None  # assigns the request id, and records the outcome
     name: WriteId = NO_WRITE_ID
+    wait_ms: int = 0  # of a watch request: how long a healthy node may take to reply
+    wait_ends_ms: int = 0  # a later attempt waits only for the rest
+    was_renewed: bool = False  # a keep-alive has postponed `wait_ends_ms`
+    stalls: int = 0  # how often a pause of this process postponed the deadline
     opens: ClientSession | None = None
     subscription: Subscription | None = None
     inquiry: Inquiry | None = None  # of a linearizable read, during its first attempt
@@ -101,11 +112,6 @@ class Pending:
     refusal: tuple[str, Reply] | None = None  # the last one, and the node that sent it
     unsure: bool = False  # an attempt of this write may have been applied
     done: bool = False
-
-    @property
-    def is_write(self) -> bool:
-        """Whether it is a command or a barrier, and not a session operation."""
-        return self.consistency == _WRITE and not self.flags & _SESSION
 
     @property
     def repeatable(self) -> bool:
@@ -164,5 +170,25 @@ class Subscription:
     request_id: int
     on_news: Callable[[], object]
     news: deque[Finished] = field(default_factory=deque)
-    received: int = 0
+    received: int = 0  # parts of the current attempt
     has_ended: bool = False
+    ends_ms: int = 0  # keep-alives prolong it until about then
+    timeout_ms: int = 0
+    wants_progress: bool = True
+    progress: Finished | None = None  # from the latest keep-alive, unless a part has followed
+    through: int = 0  # the revision that `progress` reaches
+
+    def note_progress(self, progress: Finished, through: int, *, report: bool) -> None:
+        """Record that nothing has changed up to a revision; with `report`, the caller may hear."""
+        if report and self.wants_progress:
+            if self.news and self.news[-1].request_id != self.request_id:
+                self.news.pop()  # older progress, which a slow program has not taken
+            self.news.append(progress)
+            self.on_news()
+        self.progress, self.through = progress, through
+
+    def fail(self, error: Finished) -> None:
+        """Report the last outcome, after the progress from which the caller would resume."""
+        if self.progress is not None and not self.wants_progress:
+            self.news.append(self.progress)
+        self.news.append(error)

@@ -13,6 +13,7 @@ from __future__ import annotations
 import os
 import select
 import weakref
+from collections.abc import Collection
 from contextlib import suppress
 
 from zraft.client.threads import Event, Eventlet, Gevent, green_library, original
@@ -45,10 +46,10 @@ class Poller:
         with suppress(FileNotFoundError):
             self._epoll.unregister(descriptor)
 
-    def wait(self, timeout_ms: int) -> list[int]:
+    def wait(self, timeout_ms: int) -> Collection[int]:
         """Return the readable descriptors, after waiting up to `timeout_ms` for one or a `wake`."""
         if not timeout_ms:
-            return [descriptor for descriptor, _ in self._epoll.poll(0, MAX_EVENTS)]
+            return dict(self._epoll.poll(0, MAX_EVENTS))
         timeout_s = min(timeout_ms, MAX_WAIT_MS) / 1000
         green = green_library()
         try:
@@ -59,7 +60,7 @@ class Poller:
                     return []
                 self._watch_as_first(green, timeout_s)
                 timeout_s = 0
-            ready = [descriptor for descriptor, _ in self._epoll.poll(timeout_s, MAX_EVENTS)]
+            ready = dict(self._epoll.poll(timeout_s, MAX_EVENTS))
             if self._wakeup in ready:
                 with suppress(BlockingIOError):
                     os.eventfd_read(self._wakeup)

@@ -44,6 +44,7 @@ __all__ = ["FRAMES_PER_TURN", "Connection", "Process", "Sockets", "check_descrip
 CONNECTION_DESCRIPTORS = 8  # for the first one of a context, which starts two threads
 MEMBERS_MS = 1000  # between two membership checks, while no connection is lost
 FRAMES_PER_TURN = 64  # of one node
+_NOBLOCK = int(zmq.NOBLOCK)
 _FAILURES = (
     zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL
     | zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL
@@ -167,7 +168,7 @@ class Sockets:
     def send(self, now_ms: int) -> list[Connection]:
         """Run the core's timers, send its requests, and open the connections that it needs.
 
-        Returns the connections on which it sent.
+        Returns the connections on which it sent, unless it has replaced them.
         """
         core, used = self.core, []
         core.notice_stall(now_ms)
@@ -178,11 +179,12 @@ class Sockets:
             frame, connection = encode_requests(core.cluster, requests), self.connections[key]
             used.append(connection)
             try:
-                connection.socket.send(frame, zmq.NOBLOCK)
+                connection.socket.send(frame, _NOBLOCK)
             except zmq.Again:
                 core.on_send_failed(key, [request.request_id for request in requests], now_ms)
         for key in core.take_connects():
             self._open(key, now_ms)
+            used = [connection for connection in used if self.is_open(connection)]
         return used
 
     def look_for(self, name: str) -> None:
@@ -203,24 +205,25 @@ class Sockets:
 
     def receive(self, connection: Connection, most: int | None) -> bool:
         """Read up to `most` frames; None: all there are. Return whether more may wait."""
-        received = 0
-        while connection.has_frames():
-            if received == most:
-                return True
+        for _ in count() if most is None else range(most):
             try:
-                frame = connection.socket.recv(zmq.NOBLOCK)
-            except zmq.Again:  # a signal handler has just read it
-                break
-            received += 1
-            try:
-                cluster, replies = decode_replies(frame)
-            except (DecodeError, VersionError):
-                self.core.counters["frames_bad"] += 1
-                continue
-            now_ms = clock.now_ms()
-            self.core.notice_stall(now_ms)
-            self.core.on_replies(connection.key, cluster, replies, now_ms)
-        return False
+                frame = connection.socket.recv(_NOBLOCK)
+            except zmq.Again:
+                return False
+            self._on_frame(connection, frame)
+            if not has_message(connection.socket):
+                return False
+        return True
+
+    def _on_frame(self, connection: Connection, frame: bytes) -> None:
+        try:
+            cluster, replies = decode_replies(frame)
+        except (DecodeError, VersionError):
+            self.core.counters["frames_bad"] += 1
+            return
+        now_ms = clock.now_ms()
+        self.core.notice_stall(now_ms)
+        self.core.on_replies(connection.key, cluster, replies, now_ms)
 
     def take_events(self, connection: Connection) -> None:
         """Pass a connection's monitor events to the core."""

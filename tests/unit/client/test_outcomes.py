@@ -407,6 +407,6 @@ def test_finished_requests_leave_nothing_behind() -> None:
     core = shell.core
     assert not core._table
     assert not core._queue
-    assert not core._deadlines
-    assert not core._later
+    assert not core._timers._retries
+    assert not core._timers._overdue
     assert all(not node.in_flight for node in core.nodes.ring)

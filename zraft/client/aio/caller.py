@@ -35,6 +35,7 @@ class AsyncCaller(Protocol):
         wait_ms: int,
         timeout: float | None = None,
         at: str | None = None,
+        progress: bool = True,
     ) -> AsyncIterator[CallResult]:
         """Send a watch request, and yield its answers until the last one."""
 

@@ -32,6 +32,7 @@ from zraft.client.pending import Finished
 from zraft.client.results import CallResult, call_result
 from zraft.client.sessions import ClientSession
 from zraft.client.sockets import FRAMES_PER_TURN, Connection, Process, Sockets
+from zraft.client.timers import NEVER_MS
 from zraft.errors import ControlError, LockLost
 from zraft.protocol.client import Consistency, Flag
 from zraft.protocol.request_ids import NO_WRITE_ID, WriteId
@@ -67,7 +68,8 @@ class AsyncClient(AsyncRequests):
         self._thread = 0  # in which that loop was last seen to run
         self._process = Process.current
         self._next_pump: asyncio.Handle | None = None  # in this turn of the loop
-        self._alarm: asyncio.TimerHandle | None = None  # at the core's next deadline
+        self._alarm: asyncio.TimerHandle | None = None  # at the core's next deadline, or before
+        self._alarm_ms = NEVER_MS
         self._jobs: set[asyncio.Task[None]] = set()
         self._closed = False
 
@@ -167,12 +169,15 @@ class AsyncClient(AsyncRequests):
         )
         future: asyncio.Future[Finished] = loop.create_future()
         self._waiting[request_id] = future
-        self._pump_soon()
+        if self._next_pump is None:
+            self._pump_soon()
         try:
             finished = await future
+        except BaseException:  # the caller was cancelled
+            self.core.cancel(request_id)
+            raise
         finally:
             del self._waiting[request_id]
-            self.core.cancel(request_id)  # in case the caller was cancelled
         result = call_result(self.core, finished)
         self._last, self._revision = result, 0
         return result
@@ -184,6 +189,7 @@ class AsyncClient(AsyncRequests):
         wait_ms: int,
         timeout: float | None = None,
         at: str | None = None,
+        progress: bool = True,
     ) -> AsyncIterator[CallResult]:
         """Yield the replies to a watch request; see `AsyncRequests.subscribe`."""
         self._running_loop()
@@ -197,6 +203,7 @@ class AsyncClient(AsyncRequests):
             now_ms=clock.now_ms(),
             target=at,
             on_news=woken.set,
+            progress=progress,
         )
         self._pump_soon()
         try:
@@ -269,9 +276,6 @@ class AsyncClient(AsyncRequests):
         """Run the core: process its timers, send queued requests, and resolve finished ones."""
         assert self._loop is not None
         self._next_pump = None
-        if self._alarm is not None:
-            self._alarm.cancel()
-            self._alarm = None
         try:
             now_ms = clock.now_ms()
             for connection in self._sockets.send(now_ms):
@@ -279,12 +283,19 @@ class AsyncClient(AsyncRequests):
                     self._loop.call_soon(self._read, connection)
             self._collect()
             deadline_ms = self.core.next_deadline_ms()
-            if deadline_ms is not None:
+            if deadline_ms is not None and deadline_ms < self._alarm_ms:
+                if self._alarm is not None:
+                    self._alarm.cancel()
                 wait_s = max(1, deadline_ms - now_ms) / 1000
-                self._alarm = self._loop.call_later(wait_s, self._pump)
+                self._alarm = self._loop.call_later(wait_s, self._on_alarm)
+                self._alarm_ms = deadline_ms
         except BaseException:
             self._repair()
             raise
+
+    def _on_alarm(self) -> None:
+        self._alarm_ms = NEVER_MS
+        self._pump_soon()
 
     def _collect(self) -> None:
         for finished in self.core.results():
@@ -313,6 +324,7 @@ class AsyncClient(AsyncRequests):
 
     def _repair(self) -> None:
         """Recover after Ctrl-C has interrupted a callback: the program may run the loop again."""
+        self._alarm_ms = NEVER_MS
         self._sockets.repair()
         self._pump_soon()
 

@@ -100,6 +100,8 @@ LEVEL_WAIT_MS = 500  # a new cluster raises its level right after its first elec
 LEVEL_POLL_MS = 50
 SCAN_ATTEMPTS = 10  # then the history is too short for a scan of this size
 
+_WRITE = Consistency.WRITE  # faster than through the class
+
 
 class AsyncKvClient:
     """The key-value store of a cluster.
@@ -131,7 +133,7 @@ class AsyncKvClient:
                 0, and is rounded up to a millisecond.
         """
         found, data = as_bytes(key), as_bytes(value)
-        lease = as_natural(lease or 0, "lease")
+        lease = as_natural(lease, "lease") if lease else 0
         ttl_ms = 0 if ttl is None else to_ttl_ms(ttl)
         if lease and ttl_ms:
             raise ControlError(
@@ -511,13 +513,14 @@ class AsyncKvClient:
             Unavailable: no node could answer within `timeout`, or by the end of `within`. Resume at
                 the revision after that of the last event.
         """
-        async for changes in self.changes(
-            prefix,
-            from_revision=from_revision,
+        async for changes in follow_changes(
+            self._caller,
+            WatchPosition(prefix, from_revision),
             within=within,
             timeout=timeout,
             at=at,
             keep_waiting=keep_waiting,
+            progress=False,
         ):
             for event in changes.events:
                 yield event
@@ -584,7 +587,7 @@ class AsyncKvClient:
     ) -> Result:
         if len(body) > MAX_REQUEST_BYTES:
             timeout = await self._check_large(len(body), timeout, at)
-        answer = await self._caller.call(body, Consistency.WRITE, timeout=timeout, at=at)
+        answer = await self._caller.call(body, _WRITE, timeout=timeout, at=at)
         return self._result(decode, answer)
 
     async def _check_large(self, size_bytes: int, timeout: float | None, at: str | None) -> float:

@@ -6,9 +6,10 @@ from collections.abc import AsyncIterator
 
 from zraft import clock
 from zraft.client.aio.caller import AsyncCaller
-from zraft.client.arguments import MAX_TIMEOUT_S, to_timeout_ms
+from zraft.client.arguments import to_timeout_ms
 from zraft.client.nodes import WATCH_MS
 from zraft.client.results import store_result
+from zraft.client.timers import NEVER_MS
 from zraft.client.watches import WatchPosition
 from zraft.errors import Busy, Unavailable
 from zraft.machine.kv.results import ChangesResult, decode_changes_result
@@ -26,9 +27,13 @@ async def follow_changes(
     timeout: float | None,
     at: str | None,
     keep_waiting: bool,
+    progress: bool = True,
 ) -> AsyncIterator[ChangesResult]:
-    """Yield the changes after a position. Arguments and errors are those of `kv.changes`."""
-    ends_ms = clock.now_ms() + to_timeout_ms(MAX_TIMEOUT_S if within is None else within)
+    """Yield the changes after a position. Arguments and errors are those of `kv.changes`.
+
+    Without `progress`, an idle watch yields seldom, and so costs nothing.
+    """
+    ends_ms = NEVER_MS if within is None else clock.now_ms() + to_timeout_ms(within)
     timeout_ms = to_timeout_ms(caller.timeout if timeout is None else timeout)
     is_first = True
     while (left_ms := max(0, ends_ms - clock.now_ms())) or is_first:
@@ -44,7 +49,10 @@ async def follow_changes(
                 )
                 yield position.take(store_result(decode_changes_result, answer))
                 continue
-            answers = caller.subscribe(request, wait_ms=wait_ms, timeout=timeout_s, at=at)
+            wait_ms = max(wait_ms, left_ms - timeout_ms)  # its timeout must end with the watch
+            answers = caller.subscribe(
+                request, wait_ms=wait_ms, timeout=timeout_s, at=at, progress=progress
+            )
             async for answer in answers:
                 yield position.take(store_result(decode_changes_result, answer))
         except (Unavailable, Busy):

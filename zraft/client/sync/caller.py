@@ -36,6 +36,7 @@ class Caller(Protocol):
         wait_ms: int,
         timeout: float | None = None,
         at: str | None = None,
+        progress: bool = True,
     ) -> Iterator[CallResult]:
         """Send a watch request, and yield its answers until the last one."""
 

@@ -10,14 +10,13 @@ handlers may use it while another call waits (`zraft.client.polling`).
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from types import TracebackType
 from typing import TYPE_CHECKING
 
 from zraft import clock
 from zraft.protocol.client import Consistency, Flag
 from zraft.client.arguments import to_timeout_ms
-from zraft.client.core import NEVER_MS
 from zraft.client.deprecated import old_timeout
 from zraft.client.discovery import DiscoveredCluster, find_nodes
 from zraft.client.outcomes import watch_closed
@@ -28,6 +27,7 @@ from zraft.client.sessions import ClientSession
 from zraft.client.sockets import FRAMES_PER_TURN, Connection, Process, Sockets
 from zraft.client.sync.requests import Requests, Result
 from zraft.client.threads import Event, make_event, original
+from zraft.client.timers import NEVER_MS
 from zraft.errors import ControlError
 from zraft.protocol.request_ids import NO_WRITE_ID, WriteId
 
@@ -180,6 +180,7 @@ class Client(Requests):
         wait_ms: int,
         timeout: float | None = None,
         at: str | None = None,
+        progress: bool = True,
     ) -> Iterator[CallResult]:
         """Yield the replies to a watch request; see `Requests.subscribe`."""
         self._check_owner()
@@ -189,7 +190,12 @@ class Client(Requests):
                 if at is not None:
                     self._sockets.look_for(at)
                 subscription = self.core.subscribe(
-                    body, wait_ms=wait_ms, timeout_ms=timeout_ms, now_ms=clock.now_ms(), target=at
+                    body,
+                    wait_ms=wait_ms,
+                    timeout_ms=timeout_ms,
+                    now_ms=clock.now_ms(),
+                    target=at,
+                    progress=progress,
                 )
         except BaseException as error:
             self._repair(error)
@@ -204,6 +210,7 @@ class Client(Requests):
                 yield call_result(self.core, subscription.news.popleft())
                 self._check_owner()
         finally:
+            subscription.ends_ms = 0  # so its node ends it, even if it cannot be cancelled here
             if self._thread == self._get_ident():  # the collector may close this generator anywhere
                 self._cancel(subscription.request_id)
 
@@ -325,7 +332,8 @@ class Client(Requests):
                 while not self._closed and not is_done():
                     now_ms = clock.now_ms()
                     for connection in self._sockets.send(now_ms):
-                        self._unchecked.append(connection.socket_descriptor)
+                        if connection.has_frames():  # the send may have consumed its signal
+                            self._unchecked.append(connection.socket_descriptor)
                     self._collect()
                     deadline_ms = self.core.next_deadline_ms()
                     if deadline_ms is None or is_done():
@@ -360,12 +368,14 @@ class Client(Requests):
 
     def _receive(self, timeout_ms: int) -> None:
         """Wait for the sockets and process them: replies first, then lost connections."""
-        unchecked, self._unchecked = self._unchecked, []
-        if unchecked and self._read(unchecked):
-            timeout_ms = 0
-        self._read(self._poller.wait(timeout_ms))
+        if self._unchecked:
+            unchecked, self._unchecked = self._unchecked, []
+            if self._read(unchecked):
+                timeout_ms = 0
+        if ready := self._poller.wait(timeout_ms):
+            self._read(ready)
 
-    def _read(self, descriptors: list[int]) -> bool:
+    def _read(self, descriptors: Iterable[int]) -> bool:
         """Read the sockets of these descriptors; return whether there may have been anything."""
         monitors: list[Connection] = []
         has_read = False
@@ -388,8 +398,9 @@ class Client(Requests):
         return False
 
     def _collect(self) -> None:
-        for finished in self.core.results():
-            self._finished[finished.request_id] = finished
+        if results := self.core.results():
+            for finished in results:
+                self._finished[finished.request_id] = finished
             self._wake_others()
 
     def _wake_others(self) -> None:

@@ -138,12 +138,13 @@ class Requests(ABC):
         wait_ms: int,
         timeout: float | None = None,
         at: str | None = None,
+        progress: bool = True,
     ) -> Iterator[CallResult]:
         """Send a watch request, and yield its replies until the last one.
 
-        A subscription is short: it ends after `wait_ms`, after a few replies, or when its node
-        fails. Then subscribe again from the last revision. Arguments and errors are those of
-        `call`.
+        A subscription ends after `wait_ms` at the latest, and earlier after a few replies or when
+        its node fails. Then subscribe again from the last revision. With `progress`, an idle one
+        gets an empty reply every two seconds. Other arguments and errors are those of `call`.
         """
 
     @abstractmethod
@@ -561,9 +562,12 @@ class Repeat:
         wait_ms: int,
         timeout: float | None = None,
         at: str | None = None,
+        progress: bool = True,
     ) -> Iterator[CallResult]:
         """Send a watch request through the client, and yield its replies."""
-        return self._client.subscribe(body, wait_ms=wait_ms, timeout=timeout, at=at)
+        return self._client.subscribe(
+            body, wait_ms=wait_ms, timeout=timeout, at=at, progress=progress
+        )
 
     def command(
         self,

@@ -70,6 +70,7 @@ class WatchRegistry:
         self._subscriptions = Subscriptions()
         self._keep_alives: dict[Ticket, None] = {}  # in order of arrival
         self._asked_ms = -timeout_ms
+        self._timer_ms = 0  # of the last full turn: only such a turn ends watches by the clock
         self.has_more = False
         """Whether `answers` has work left for the next turn."""
 
@@ -93,6 +94,7 @@ class WatchRegistry:
 
     def take_confirmation(self, now_ms: int) -> bool:
         """Return whether a read index request is due. If so, the caller must make it."""
+        self._timer_ms = now_ms
         if now_ms < self.next_deadline_ms():
             return False
         self._asked_ms = now_ms
@@ -168,7 +170,7 @@ class WatchRegistry:
         machine = self._machine
         assert machine is not None, "only a machine with watches has pending ones"
         self._mark_changed(machine)
-        for ticket in self._subscriptions.lapsed(now_ms):
+        for ticket in self._subscriptions.lapsed(self._timer_ms):
             self._expired[ticket] = None
         replies = self._answer_due(machine, clock_ns) if self._due else []
         is_left = len(self._due) > sum(one.is_last for one in replies)
@@ -191,8 +193,11 @@ class WatchRegistry:
                 else:
                     yield self._answer(ticket, machine.no_changes())
             return
+        cut_off_ms = self._timer_ms - self._timeout_ms
+        if cut_off_ms < proven_ms:
+            return
         for tickets in (self._watches, self._keep_alives):
-            for ticket in takewhile(lambda one: one.taken_ms + self._timeout_ms <= now_ms, tickets):
+            for ticket in takewhile(lambda one: one.taken_ms <= cut_off_ms, tickets):
                 if ticket not in self._due:
                     yield WatchReply(ticket, Code.UNAVAILABLE, b"this node reached no leader")
 

@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from itertools import count
 from typing import Any, NamedTuple
 
-from zraft.client import wait_queue
+from zraft.client import subscriptions, wait_queue
 from zraft.core import (
     election,
     leases,
@@ -514,6 +514,11 @@ ZOO = {
         "a watcher receives only one of the changes of a transaction",
         "a revision taken for the id of an event",
         (Patch(KV, "changes", store_bugs.one_event_per_revision),),
+    ),
+    "progress-hides-a-dropped-reply": Bug(
+        "a progress notification moves a watcher past an event that never reached it",
+        "etcd #15220: progress was not in step with the stream of events",
+        (Patch(subscriptions, "_has_all_parts", store_bugs.trust_any_progress),),
     ),
     "lease-ends-at-election": Bug(
         "leases expire early under a new leader whose clock is ahead",

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from heapq import heappop, heappush
 
+from zraft.client.pending import Subscription
 from zraft.client.wait_queue import Place, in_order
 from zraft.core.roles import _last_log_time_ms
 from zraft.core.state import RaftState
@@ -24,6 +25,7 @@ from zraft.machine.kv.results import FULL, KeyValue
 from zraft.machine.kv.store import KV
 from zraft.machine.kv.txn import Fields, Plan, check_set, do_set
 from zraft.node.server.lessor import Lessor
+from zraft.protocol.client import KeptAlive
 
 # Watches
 
@@ -60,6 +62,11 @@ def one_event_per_revision(self: KV, watch: Watch) -> bytes | None:
     found = kv_watch.changes_after(self._keys, watch, self.revision)
     by_revision = {event[3]: event for event in found.events}
     return self._encoded(found._replace(events=[*by_revision.values()]))
+
+
+def trust_any_progress(kept: KeptAlive, wire_id: int, subscription: Subscription) -> bool:
+    """Take the progress of a keep-alive without comparing how many replies were sent."""
+    return wire_id in kept.current
 
 
 def _oldest(store: KV) -> int:

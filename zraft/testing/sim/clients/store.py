@@ -32,6 +32,7 @@ if TYPE_CHECKING:
 KEYS = 5
 WRITERS = 3
 PAUSE_US = 100_000  # before a watcher retries a refused request
+SUBSCRIPTION_MS = (WATCH_MS, 5_000, 3_600_000)  # the first needs no keep-alives
 LEASE_MS = (200, 3_000)
 KINDS = (("ask", 90.0), ("lease", 9.0), ("compact", 1.0))
 
@@ -207,11 +208,12 @@ class StoreClient(ClientShell):
 
         subscription = self._core.subscribe(
             watcher.position.question(),
-            wait_ms=WATCH_MS,
+            wait_ms=self._draws.pick(SUBSCRIPTION_MS),
             timeout_ms=WATCH_MS,
             now_ms=asked_us // 1000,
             target=self._target(),
             on_news=take,
+            progress=watcher.prefix != PREFIX or self._draws.chance(0.5),
         )
         self._send_soon(subscription.request_id)
 

@@ -1,0 +1,42 @@
+"""What the client knows about a request that fails. `zraft.client.outcomes` words the error."""
+
+from __future__ import annotations
+
+from zraft.client import outcomes
+from zraft.client.nodes import NodeTable
+from zraft.client.pending import Pending
+from zraft.errors import ZraftError
+from zraft.protocol.request_ids import NO_WRITE_ID
+
+
+def context_of(pending: Pending, nodes: NodeTable) -> outcomes.RequestContext:
+    """Return the facts that every error of a request states."""
+    return outcomes.RequestContext(
+        is_write=pending.is_write,
+        request_id=pending.shown_id,
+        leader_hint=None if nodes.leader is None else nodes.leader.name,
+        named=pending.name != NO_WRITE_ID,
+        unsure=pending.unsure,
+    )
+
+
+def timed_out(
+    pending: Pending, nodes: NodeTable, now_ms: int, opening: Pending | None = None
+) -> ZraftError:
+    """Return the error for a request that has timed out. `opening` would open its session."""
+    case, node = context_of(pending, nodes), pending.node
+    waited_ms = now_ms - pending.submitted_ms
+    if node is not None:
+        sent_ms_ago = now_ms - pending.sent_ms
+        if pending.is_write:
+            return outcomes.unknown_by_time(case, node.name, sent_ms_ago)
+        return outcomes.not_read(case, node.name, sent_ms_ago)
+    if pending.refusal is not None:
+        return outcomes.refused(case, *pending.refusal)
+    if pending.attempts:  # its nodes were lost, one after the other
+        return outcomes.not_read(case, None, waited_ms)
+    if opening is not None and opening.attempts:
+        return outcomes.no_session(case, str(timed_out(opening, nodes, now_ms).why))
+    tried = nodes.ring if pending.target is None else [pending.target]
+    states = ", ".join(f"{node.name} {node.condition}" for node in tried)
+    return outcomes.not_reached(case, waited_ms, states)
