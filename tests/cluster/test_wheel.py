@@ -40,7 +40,7 @@ def test_a_cluster_runs_from_the_wheel(home: Path) -> None:
     (wheel,) = home.glob("zraft-*.whl")
     run(sys.executable, "-m", "venv", "--without-pip", home / "venv")
     pip = [sys.executable, "-m", "pip", "--python", str(home / "venv")]
-    run(*pip, "install", "--quiet", "--no-compile", f"{wheel}[web]")
+    run(*pip, "install", "--quiet", "--no-compile", f"{wheel}[web,etcd]")
 
     zraft = home / "venv" / "bin" / "zraft"
     assert run(zraft, "version").startswith(f"zraft {__version__}\n")

@@ -34,7 +34,7 @@
     # A directory for each version: a running process may still import modules of its own.
     - name: Install the wheel
       ansible.builtin.pip:
-        name: /opt/zraft-{{ version }}/{{ wheel }}[web]
+        name: /opt/zraft-{{ version }}/{{ wheel }}[web,etcd]
         virtualenv: /opt/zraft-{{ version }}
         virtualenv_command: python3 -m venv
 
