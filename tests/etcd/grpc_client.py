@@ -12,24 +12,30 @@ from zraft.etcd.messages import pb
 
 TIMEOUT_S = 60
 METHODS = {
-    "RangeRequest": ("KV/Range", pb.RangeResponse),
-    "PutRequest": ("KV/Put", pb.PutResponse),
-    "DeleteRangeRequest": ("KV/DeleteRange", pb.DeleteRangeResponse),
-    "TxnRequest": ("KV/Txn", pb.TxnResponse),
-    "CompactionRequest": ("KV/Compact", pb.CompactionResponse),
-    "LeaseGrantRequest": ("Lease/LeaseGrant", pb.LeaseGrantResponse),
-    "LeaseRevokeRequest": ("Lease/LeaseRevoke", pb.LeaseRevokeResponse),
-    "LeaseKeepAliveRequest": ("Lease/LeaseKeepAlive", pb.LeaseKeepAliveResponse),
-    "LeaseTimeToLiveRequest": ("Lease/LeaseTimeToLive", pb.LeaseTimeToLiveResponse),
-    "LeaseLeasesRequest": ("Lease/LeaseLeases", pb.LeaseLeasesResponse),
-    "MemberListRequest": ("Cluster/MemberList", pb.MemberListResponse),
-    "StatusRequest": ("Maintenance/Status", pb.StatusResponse),
-    "AlarmRequest": ("Maintenance/Alarm", pb.AlarmResponse),
-    "HashRequest": ("Maintenance/Hash", pb.HashResponse),
-    "HashKVRequest": ("Maintenance/HashKV", pb.HashKVResponse),
-    "MoveLeaderRequest": ("Maintenance/MoveLeader", pb.MoveLeaderResponse),
-    "DefragmentRequest": ("Maintenance/Defragment", pb.DefragmentResponse),
-    "AuthenticateRequest": ("Auth/Authenticate", pb.AuthenticateResponse),
+    "RangeRequest": ("etcdserverpb.KV/Range", pb.RangeResponse),
+    "PutRequest": ("etcdserverpb.KV/Put", pb.PutResponse),
+    "DeleteRangeRequest": ("etcdserverpb.KV/DeleteRange", pb.DeleteRangeResponse),
+    "TxnRequest": ("etcdserverpb.KV/Txn", pb.TxnResponse),
+    "CompactionRequest": ("etcdserverpb.KV/Compact", pb.CompactionResponse),
+    "LeaseGrantRequest": ("etcdserverpb.Lease/LeaseGrant", pb.LeaseGrantResponse),
+    "LeaseRevokeRequest": ("etcdserverpb.Lease/LeaseRevoke", pb.LeaseRevokeResponse),
+    "LeaseKeepAliveRequest": ("etcdserverpb.Lease/LeaseKeepAlive", pb.LeaseKeepAliveResponse),
+    "LeaseTimeToLiveRequest": ("etcdserverpb.Lease/LeaseTimeToLive", pb.LeaseTimeToLiveResponse),
+    "LeaseLeasesRequest": ("etcdserverpb.Lease/LeaseLeases", pb.LeaseLeasesResponse),
+    "MemberListRequest": ("etcdserverpb.Cluster/MemberList", pb.MemberListResponse),
+    "StatusRequest": ("etcdserverpb.Maintenance/Status", pb.StatusResponse),
+    "AlarmRequest": ("etcdserverpb.Maintenance/Alarm", pb.AlarmResponse),
+    "HashRequest": ("etcdserverpb.Maintenance/Hash", pb.HashResponse),
+    "HashKVRequest": ("etcdserverpb.Maintenance/HashKV", pb.HashKVResponse),
+    "MoveLeaderRequest": ("etcdserverpb.Maintenance/MoveLeader", pb.MoveLeaderResponse),
+    "DefragmentRequest": ("etcdserverpb.Maintenance/Defragment", pb.DefragmentResponse),
+    "AuthenticateRequest": ("etcdserverpb.Auth/Authenticate", pb.AuthenticateResponse),
+    "LockRequest": ("v3lockpb.Lock/Lock", pb.LockResponse),
+    "UnlockRequest": ("v3lockpb.Lock/Unlock", pb.UnlockResponse),
+    "CampaignRequest": ("v3electionpb.Election/Campaign", pb.CampaignResponse),
+    "ProclaimRequest": ("v3electionpb.Election/Proclaim", pb.ProclaimResponse),
+    "LeaderRequest": ("v3electionpb.Election/Leader", pb.LeaderResponse),
+    "ResignRequest": ("v3electionpb.Election/Resign", pb.ResignResponse),
 }
 
 
@@ -62,7 +68,7 @@ class GrpcClient:
 
     def begin(self, request, **metadata):
         method, response_type = METHODS[request.DESCRIPTOR.name]
-        stream = self.open(f"/etcdserverpb.{method}", response_type, **metadata)
+        stream = self.open(f"/{method}", response_type, **metadata)
         stream.send(request, is_last=True)
         return stream
 

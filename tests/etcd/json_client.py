@@ -12,6 +12,11 @@ def b64(text):
     return base64.b64encode(text.encode()).decode()
 
 
+def with_error(document):
+    """Add the field `error` if etcd left it out. Debian's 3.5 does, but clients of 3.4 read it."""
+    return {"error": document["message"], **document} if "code" in document else document
+
+
 @contextmanager
 def opened(url, path, body=None, *, method="POST"):
     """Send a request, and yield the response before its body is read."""

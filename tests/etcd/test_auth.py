@@ -3,14 +3,16 @@
 import base64
 import http.client
 import json
+import socket
 import ssl
 import subprocess
 import sys
-from contextlib import closing
+from contextlib import ExitStack, closing, suppress
 from types import SimpleNamespace
 
 import pytest
 
+from tests.cluster.harness import live_cluster, wait_until
 from tests.etcd.gateways import etcd_cluster
 from tests.etcd.grpc_client import GrpcClient, StatusError
 from zraft.etcd.messages import pb
@@ -22,6 +24,7 @@ NO_USER = 3, "etcdserver: user name is empty"
 BAD_TOKEN = 16, "etcdserver: invalid auth token"
 BAD_LOGIN = 3, "etcdserver: authentication failed, invalid user ID or password"
 FAILED_LOGINS_PER_S = 10
+CONNECTIONS = 20
 
 PUT, GET = pb.PutRequest(key=b"k", value=b"v"), pb.RangeRequest(key=b"k")
 WATCH = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"quiet"))
@@ -45,7 +48,8 @@ def port(tmp_path_factory):
     for name in ("ca", "foreign", "server", "kube", "unlisted"):
         make_certificate(files, name, is_signed=name not in {"ca", "foreign"})
     tls = {"cert": f"{files}/server.pem", "key": f"{files}/server.key", "ca": f"{files}/ca.pem"}
-    with etcd_cluster(transport="tcp", settings={"etcd": tls}) as (live, urls):
+    settings = {"etcd": {**tls, "connections": CONNECTIONS, "handshake_ms": 60_000}}
+    with etcd_cluster(transport="tcp", settings=settings) as (live, urls):
         live.cluster.close()
 
         def key(line, exits=0):
@@ -160,6 +164,47 @@ def test_revoking_a_password_ends_its_streams_and_no_others(port, client):
     assert len(watches[1].receive().events) == 1
 
 
+@pytest.mark.parametrize("request_type", [pb.LockRequest, pb.CampaignRequest])
+def test_revoking_a_password_takes_a_waiting_contender_out_of_the_queue(port, client, request_type):
+    name = request_type.DESCRIPTOR.name.lower()
+    brief = log_in(client, name, port.key(f"add {name} --etcd-password"))
+    lasting = log_in(client, "client", port.passwords["client"])
+    queue = pb.RangeRequest(key=f"{name}/".encode(), range_end=f"{name}0".encode())
+
+    def wait_for_length(length):
+        def has_it():
+            return client.call(queue, token=lasting).count == length or None
+
+        wait_until(f"{length} keys are queued", has_it, timeout_ms=10_000)
+
+    client.call(request_type(name=name.encode()), token=lasting)
+    waiter = client.begin(request_type(name=name.encode()), token=brief)
+    wait_for_length(2)
+    port.key(f"revoke {name}")
+    wait_for_length(1)
+    assert status_of(waiter.result) == BAD_TOKEN
+
+
+@pytest.mark.parametrize("stage", ["before TLS", "after TLS", "after a public call"])
+def test_clients_without_a_credential_cannot_keep_others_out(port, client, stage):
+    def stranger():
+        if stage == "before TLS":
+            return socket.create_connection(client.socket.getpeername(), timeout=10)
+        other = connect(port)
+        if stage == "after a public call":
+            other.call(pb.MemberListRequest())
+        return other.socket
+
+    token = log_in(client, "reader", port.passwords["reader"])
+    with ExitStack() as stack:
+        strangers = [stack.enter_context(stranger()) for _ in range(2 * CONNECTIONS)]
+        with connect(port) as newcomer:
+            newcomer.call(GET, token=token)
+        client.call(GET, token=token)
+        with suppress(ConnectionResetError):
+            assert strangers[0].recv(100) == b""
+
+
 def test_a_certificate_must_be_signed_and_listed(port):
     assert "holds no certificate" in port.key("add kube --etcd-certificate kube.key", exits=78)
     port.key("add kube --role reader --etcd-certificate kube.pem")
@@ -170,6 +215,43 @@ def test_a_certificate_must_be_signed_and_listed(port):
         assert status_of(client.call, GET) == DENIED
     with pytest.raises((ssl.SSLError, ConnectionError)), connect(port, "foreign") as client:
         client.call(GET)
+
+
+@pytest.mark.thorough
+def test_up_sets_and_replaces_the_authority_of_a_running_cluster(port):
+    def zraft(line):
+        words = [sys.executable, "-m", "zraft", *line.split(), "-C", live.cluster.name]
+        return subprocess.run(
+            words, env=live.environ, cwd=port.files, capture_output=True, text=True, check=False
+        )
+
+    def get_as(certificate):
+        url = zraft("cluster status --etcd-urls").stdout.strip()
+        try:
+            with connect(SimpleNamespace(url=url, files=port.files), certificate) as client:
+                return status_of(client.call, GET)
+        except (ssl.SSLError, ConnectionError):
+            return "no handshake"
+
+    with live_cluster(1, transport="tcp") as live:
+        for name in ("kube", "foreign"):
+            assert zraft(f"key add {name} --etcd-certificate {name}.pem").returncode == 0
+        tls = "--etcd 0 --etcd-cert server.pem --etcd-key server.key"
+        for line, text in (
+            ("--etcd-ca ca.pem", "needs a certificate and its key"),
+            (f"{tls} --etcd-ca absent.pem", f"cannot use {port.files}/absent.pem"),
+            (f"{tls} --etcd-ca ca.key", f"cannot use {port.files}/ca.key"),
+        ):
+            refused = zraft(f"cluster up {line}")
+            assert (refused.returncode, text in refused.stderr) == (78, True), refused.stderr
+        for line, of_kube, of_foreign in (
+            (tls, NO_USER, NO_USER),  # without an authority, no certificate is asked for
+            ("--etcd-ca ca.pem", None, "no handshake"),
+            ("", None, "no handshake"),
+            ("--etcd-ca foreign.pem", "no handshake", None),
+        ):
+            assert zraft(f"cluster up {line}").returncode == 0
+            assert (get_as("kube"), get_as("foreign")) == (of_kube, of_foreign), line
 
 
 def test_failed_logins_are_limited_for_each_connection(port, client):

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from tests.etcd.gateways import etcd_cluster
-from tests.etcd.json_client import b64, opened
+from tests.etcd.json_client import b64, opened, with_error
 from tests.support.etcd_server import etcd
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("etcd")]
@@ -62,4 +62,6 @@ def answer(url, path, body):
 def test_documents_are_those_of_etcd():
     with etcd() as real, etcd_cluster() as (_, urls):
         for path, body in STEPS:
-            assert answer(urls["n1"], path, body) == answer(real.url, path, body), (path, body)
+            *head, documents = answer(real.url, path, body)
+            expected = *head, [*map(with_error, documents)]
+            assert answer(urls["n1"], path, body) == expected, (path, body)

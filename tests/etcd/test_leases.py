@@ -2,20 +2,12 @@
 
 import pytest
 
-from tests.etcd.gateways import etcd_cluster
-from tests.etcd.grpc_client import GrpcClient, StatusError
+from tests.etcd.grpc_client import StatusError
 from zraft.etcd.messages import EventType, pb
 
 pytestmark = pytest.mark.cluster
 
 MANY = 1_100  # more than a page of keys or leases, and than the renewals that run at a time
-
-
-@pytest.fixture(scope="module")
-def client():
-    with etcd_cluster() as (cluster, urls), GrpcClient(urls["n1"]) as connected:
-        cluster.cluster.close()
-        yield connected
 
 
 def call_all(client, requests):

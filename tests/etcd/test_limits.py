@@ -47,12 +47,6 @@ def url():
         yield found
 
 
-@pytest.fixture
-def client(url):
-    with GrpcClient(url) as connected:
-        yield connected
-
-
 def connect(url):
     host, _, port = url.removeprefix("http://").partition(":")
     return socket.create_connection((host, int(port)), timeout=TIMEOUT_S)

@@ -9,7 +9,7 @@ import pytest
 from tests.cluster.harness import wait_until
 from tests.etcd.gateways import etcd_cluster
 from tests.etcd.grpc_client import GrpcClient, StatusError
-from tests.etcd.json_client import b64, opened, post
+from tests.etcd.json_client import b64, opened, post, with_error
 from tests.support.etcd_server import etcd
 from zraft.etcd.messages import pb
 
@@ -18,30 +18,9 @@ pytestmark = pytest.mark.cluster
 _numbers = count()
 
 
-@pytest.fixture(scope="module")
-def url():
-    with etcd_cluster() as (cluster, urls):
-        cluster.cluster.close()
-        yield urls["n1"]
-
-
-@pytest.fixture
-def client(url):
-    with GrpcClient(url) as connected:
-        yield connected
-
-
 @pytest.fixture
 def name():
     return b"name%d" % next(_numbers)
-
-
-def begin(client, request):
-    method = request.DESCRIPTOR.name.removesuffix("Request")
-    service = "v3lockpb.Lock" if method in {"Lock", "Unlock"} else "v3electionpb.Election"
-    stream = client.open(f"/{service}/{method}", getattr(pb, f"{method}Response"))
-    stream.send(request, is_last=True)
-    return stream
 
 
 def grant(client):
@@ -65,7 +44,7 @@ def line_up(client, name, number):
     contenders, before = [], len(queue(client, name))
     for position in range(1, number + 1):
         lease = grant(client)
-        contenders.append((lease, begin(client, pb.LockRequest(name=name, lease=lease))))
+        contenders.append((lease, client.begin(pb.LockRequest(name=name, lease=lease))))
         wait_for_length(client, name, before + position)
     return contenders
 
@@ -76,21 +55,21 @@ def test_waiters_get_the_lock_in_order_and_only_after_its_release(client, name):
         held = call.result()
         assert held.key == b"%s/%x" % (name, lease)
         assert held.header.revision >= released
-        released = begin(client, pb.UnlockRequest(key=held.key)).result().header.revision
+        released = client.begin(pb.UnlockRequest(key=held.key)).result().header.revision
 
 
 def test_a_cancelled_waiter_leaves_and_lets_nobody_pass_the_holder(client, name):
     (_, holder), (_, cancelled), (_, last) = line_up(client, name, 3)
     cancelled.cancel()
     wait_for_length(client, name, 2)
-    released = begin(client, pb.UnlockRequest(key=holder.result().key)).result().header.revision
+    released = client.begin(pb.UnlockRequest(key=holder.result().key)).result().header.revision
     assert last.result().header.revision >= released
 
 
 def test_calls_cancelled_during_their_put_leave_no_key(client, name):
     line_up(client, name, 1)
     leases = [grant(client) for _ in range(20)]
-    calls = [begin(client, pb.LockRequest(name=name, lease=lease)) for lease in leases]
+    calls = [client.begin(pb.LockRequest(name=name, lease=lease)) for lease in leases]
     client.call(pb.StatusRequest())  # so that they have begun
     for call in calls:
         call.cancel()
@@ -100,14 +79,14 @@ def test_calls_cancelled_during_their_put_leave_no_key(client, name):
 
 def test_cancelling_a_call_does_not_remove_the_key_of_its_repetition(client, name):
     (_, holder), (lease, first) = line_up(client, name, 2)
-    second = begin(client, pb.LockRequest(name=name, lease=lease))
+    second = client.begin(pb.LockRequest(name=name, lease=lease))
     wait_until(
         "it has written",
         lambda: any(kv.version == 2 for kv in queue(client, name)) or None,
         timeout_ms=30_000,
     )
     first.cancel()
-    begin(client, pb.UnlockRequest(key=holder.result().key)).result()
+    client.begin(pb.UnlockRequest(key=holder.result().key)).result()
     key = second.result().key
     assert [item.key for item in queue(client, name)] == [key]
 
@@ -134,19 +113,19 @@ def test_a_waiter_and_an_observer_outlast_the_leader():
             key = observer.receive().kv.key
             assert holder.result().key == key
             cluster.cluster.act("kill", [leader])
-            begin(client, pb.UnlockRequest(key=key)).result()
+            client.begin(pb.UnlockRequest(key=key)).result()
             assert observer.receive().kv.key == waiter.result().key
 
 
 def test_an_observer_sees_each_value_of_each_leader(client, name):
     observer = client.open("/v3electionpb.Election/Observe", pb.LeaderResponse)
     observer.send(pb.LeaderRequest(name=name), is_last=True)
-    first = begin(client, pb.CampaignRequest(name=name, lease=grant(client), value=b"a")).result()
+    first = client.begin(pb.CampaignRequest(name=name, lease=grant(client), value=b"a")).result()
     assert observer.receive().kv.value == b"a"
-    second = begin(client, pb.CampaignRequest(name=name, lease=grant(client), value=b"d"))
+    second = client.begin(pb.CampaignRequest(name=name, lease=grant(client), value=b"d"))
     for value in (b"b", b"c"):
-        begin(client, pb.ProclaimRequest(leader=first.leader, value=value)).result()
-    resigned = begin(client, pb.ResignRequest(leader=first.leader)).result().header.revision
+        client.begin(pb.ProclaimRequest(leader=first.leader, value=value)).result()
+    resigned = client.begin(pb.ResignRequest(leader=first.leader)).result().header.revision
     assert second.result().header.revision >= resigned
     assert [observer.receive().kv.value for _ in range(3)] == [b"b", b"c", b"d"]
 
@@ -160,7 +139,7 @@ def test_etcdctl_and_the_service_exclude_each_other(url, client, name, words):
         try:
             wait_for_length(client, name, 2)
             ((_, after),) = line_up(client, name, 1)
-            begin(client, pb.UnlockRequest(key=before.result().key)).result()
+            client.begin(pb.UnlockRequest(key=before.result().key)).result()
             key = etcdctl.stdout.readline().strip()
             held = client.call(pb.RangeRequest(key=key))
             assert held.count == 1
@@ -212,7 +191,8 @@ def story(url):
 @pytest.mark.needs("etcd")
 def test_answers_and_errors_are_those_of_etcd():
     with etcd() as real, etcd_cluster() as (_, urls):
-        assert story(urls["n1"]) == story(real.url)
+        expected = [(*head, with_error(document)) for *head, document in story(real.url)]
+        assert story(urls["n1"]) == expected
 
 
 def test_a_lock_without_a_lease_gets_one_of_a_minute(url, client, name):

@@ -4,27 +4,12 @@ from itertools import count
 
 import pytest
 
-from tests.etcd.gateways import etcd_cluster
-from tests.etcd.grpc_client import GrpcClient
 from zraft.etcd.messages import EventType, FilterType, pb
 
 pytestmark = pytest.mark.cluster
 
 PROGRESS = pb.WatchRequest(progress_request=pb.WatchProgressRequest())
 _numbers = count()
-
-
-@pytest.fixture(scope="module")
-def url():
-    with etcd_cluster() as (cluster, urls):
-        cluster.cluster.close()
-        yield urls["n1"]
-
-
-@pytest.fixture
-def client(url):
-    with GrpcClient(url) as connected:
-        yield connected
 
 
 @pytest.fixture

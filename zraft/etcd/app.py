@@ -6,7 +6,8 @@ import asyncio
 import ipaddress
 import re
 import traceback
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from contextlib import asynccontextmanager
 
 from zraft.errors import ZraftError
 from zraft.etcd import grpc, json_api
@@ -131,28 +132,36 @@ class Gateway:
                 return RpcError(*NO_LEADER)
             if method.uses_store:
                 await self._backend.require_level(call)
-            if method.unary is None:
-                await self._run_streaming(method, call, stream, credential)
-            elif (request := await stream.receive()) is None:
+            if method.streaming is not None:
+                async with self._guarded(method, credential, requires_leader=call.requires_leader):
+                    await method.streaming(call, stream)
+                return None
+            assert method.unary is not None
+            if (request := await stream.receive()) is None:
                 return RpcError(Code.INTERNAL, "grpc: the call has no request")
+            await self._auth.check_request(exchange, method, credential, request)
+            if method.waits:
+                async with self._guarded(method, credential):
+                    stream.send(await method.unary(call, request))
             else:
-                await self._auth.check_request(exchange, method, credential, request)
                 stream.send(await method.unary(call, request))
         except Exception as error:  # noqa: BLE001  # the client must get a status
             return _as_rpc_error(error)
         return None
 
-    async def _run_streaming(
-        self, method: Method, call: Call, stream: Stream, credential: Credential | None
-    ) -> None:
-        assert method.streaming is not None
+    @asynccontextmanager
+    async def _guarded(
+        self, method: Method, credential: Credential | None, *, requires_leader: bool = False
+    ) -> AsyncIterator[None]:
+        """End a long call with RpcError if it loses its credential, or a leader that it needs."""
         async with asyncio.TaskGroup() as tasks:
             guards: list[asyncio.Task[None]] = []
-            if call.requires_leader:
+            if requires_leader:
                 guards.append(tasks.create_task(self._fail_without_leader()))
             if credential is not None:
-                guards.append(tasks.create_task(self._auth.fail_when_revoked(credential)))
-            await method.streaming(call, stream)
+                revoked = self._auth.fail_when_revoked(credential, method.access)
+                guards.append(tasks.create_task(revoked))
+            yield
             for guard in guards:
                 guard.cancel()
 

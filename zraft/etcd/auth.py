@@ -144,11 +144,16 @@ class Authenticator:
             key = login_key(login_of(request.name, request.password))
             await self._verify(exchange.connection, Credential(key, AUTH_FAILED))
 
-    async def fail_when_revoked(self, credential: Credential) -> NoReturn:
-        """Raise RpcError once a credential is no longer in the table."""
-        while credential.key in self._access:
+    def is_trusted(self, connection: Connection | None) -> bool:
+        """Return whether a connection has shown a credential that still holds, or needs none."""
+        key = connection.credential_key if connection else None
+        return not self.is_required or key in self._access
+
+    async def fail_when_revoked(self, credential: Credential, needed: Access) -> NoReturn:
+        """Raise RpcError once the table no longer gives a credential this access."""
+        while True:
+            self._require(credential, needed)
             await self._next_read.wait()
-        raise RpcError(*credential.refusal)
 
     async def _authenticate(self, call: Call, request: Message) -> Message:
         """Return the token for a login that `check_request` has accepted."""
@@ -164,14 +169,14 @@ class Authenticator:
         failures, limit = connection.failed_logins, self._limits.failed_logins_per_s
         if failures.count >= limit:
             raise RpcError(*TOO_MANY_REQUESTS)
-        if credential.key in self._access:
-            return
-        self._wanted.set()  # it may have been added a moment ago
-        await self._next_read.wait()
+        if credential.key not in self._access:
+            self._wanted.set()  # it may have been added a moment ago
+            await self._next_read.wait()
         if credential.key not in self._access:
             if not self._is_current:
                 raise RpcError(*TIMED_OUT)
             raise RpcError(*(TOO_MANY_REQUESTS if failures.add() > limit else credential.refusal))
+        connection.credential_key = credential.key
 
     def _require(self, credential: Credential, needed: Access) -> None:
         access = self._access.get(credential.key)

@@ -42,6 +42,8 @@ class Method(NamedTuple):
     unary: Callable[[Call, Message], Awaitable[Message]] | None = None
     streaming: Callable[[Call, Stream], Awaitable[None]] | None = None
     uses_store: bool = True
+    waits: bool = False
+    """Whether a unary call may last indefinitely, as a stream does."""
 
 
 def make_methods(backend: Backend, limits: Limits, client_urls: ClientUrls = dict) -> list[Method]:
@@ -147,7 +149,7 @@ def _concurrency_methods(backend: Backend, limits: Limits) -> list[Method]:
     read, write = Access.READ, Access.WRITE
     election = "v3electionpb.Election"
     return [
-        Method("v3lockpb.Lock/Lock", "lock/lock", pb.LockRequest, write, locks.lock),
+        Method("v3lockpb.Lock/Lock", "lock/lock", pb.LockRequest, write, locks.lock, waits=True),
         Method("v3lockpb.Lock/Unlock", "lock/unlock", pb.UnlockRequest, write, locks.unlock),
         Method(
             f"{election}/Campaign",
@@ -155,6 +157,7 @@ def _concurrency_methods(backend: Backend, limits: Limits) -> list[Method]:
             pb.CampaignRequest,
             write,
             elections.campaign,
+            waits=True,
         ),
         Method(
             f"{election}/Proclaim",

@@ -47,10 +47,10 @@ async def serving(
         auth = Authenticator(monitor, limits, required=needs_credentials(file, settings))
         stack.callback(asyncio.create_task(auth.run()).cancel)
         gateway = Gateway(backend, budget, methods, make_routes(backend), authenticator=auth)
-        server = HttpServer(gateway, limits, budget)
+        server = HttpServer(gateway, limits, budget, auth.is_trusted)
         stack.callback(server.close)
         tls = make_tls(settings.cert, settings.key, settings.ca) if settings.cert else None
-        await server.start(listener, tls)
+        server.start(listener, tls)
         yield server
 
 

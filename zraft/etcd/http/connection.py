@@ -122,6 +122,8 @@ class Connection(ABC):
         self.backlog_bytes = 0
         self.drained_ms = 0
         self.failed_logins = RateCounter()
+        self.credential_key: str | None = None
+        """Names the last valid credential that the client has shown."""
         tls = transport.get_extra_info("ssl_object")
         self.is_encrypted = tls is not None
         self.certificate: bytes | None = tls and tls.getpeercert(binary_form=True)

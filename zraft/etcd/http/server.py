@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import socket
 import ssl
+from collections.abc import Callable
+from contextlib import suppress
 from typing import cast
 
 from zraft.etcd.http.connection import Application, Connection
@@ -13,88 +15,137 @@ from zraft.etcd.http.http2 import Http2Connection
 from zraft.etcd.limits import Limits, MemoryBudget
 
 KEEPALIVE_IDLE_S = 60
-PREFACE = b"PRI "
+ACCEPT_RETRY_S = 0.1
+HTTP2_START = b"PRI "
 
 
 class HttpServer:
-    """Serves one application over both versions of HTTP, on one port."""
+    """Serves one application over both versions of HTTP, on one port.
 
-    def __init__(self, application: Application, limits: Limits, budget: MemoryBudget) -> None:
+    It accepts connections itself, because asyncio's server hides those that are in a TLS handshake.
+    """
+
+    def __init__(
+        self,
+        application: Application,
+        limits: Limits,
+        budget: MemoryBudget,
+        is_trusted: Callable[[Connection | None], bool],
+    ) -> None:
+        """At the limit of connections, the oldest that is not trusted makes room for a new one.
+
+        `is_trusted` gets None for a client that has not begun to speak HTTP.
+        """
         self.application = application
         self.limits = limits
         self.budget = budget
-        self.transports: set[asyncio.Transport] = set()
-        self._server: asyncio.Server | None = None
+        self.clients: dict[_Client, None] = {}  # the oldest first
+        self._is_trusted = is_trusted
+        self._accepting: asyncio.Task[None] | None = None
 
-    async def start(self, listener: socket.socket, tls: ssl.SSLContext | None = None) -> None:
+    def start(self, listener: socket.socket, tls: ssl.SSLContext | None = None) -> None:
         """Begin to accept connections on a socket that listens."""
-        loop = asyncio.get_running_loop()
         # Connections inherit these. Keepalives free the slots of clients whose machine is gone.
         listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEPALIVE_IDLE_S)
-        self._server = await loop.create_server(
-            lambda: _Protocol(self),
-            sock=listener,
-            backlog=self.limits.connections,
-            ssl=tls,
-            ssl_handshake_timeout=None if tls is None else self.limits.handshake_ms / 1000,
-        )
+        listener.setblocking(False)
+        listener.listen(self.limits.connections)
+        self._accepting = asyncio.create_task(self._accept(listener, tls))
 
     def close(self) -> None:
-        """Close the port and every connection."""
-        if self._server is not None:
-            self._server.close()
-        for transport in [*self.transports]:
-            transport.abort()
+        """Stop accepting, and close every connection."""
+        if self._accepting is not None:
+            self._accepting.cancel()
+        for client in [*self.clients]:
+            client.abort()
+
+    async def _accept(self, listener: socket.socket, tls: ssl.SSLContext | None) -> None:
+        loop = asyncio.get_running_loop()
+        while True:
+            try:
+                accepted, _ = await loop.sock_accept(listener)
+            except OSError:  # no descriptor is free, or the client has given up
+                await asyncio.sleep(ACCEPT_RETRY_S)
+                continue
+            if self._make_room():
+                self.clients[_Client(self, accepted, tls)] = None
+            else:
+                accepted.close()
+            await asyncio.sleep(0)  # `sock_accept` does not yield while connections wait
+
+    def _make_room(self) -> bool:
+        """Return whether another connection fits, after closing an untrusted one if needed."""
+        if len(self.clients) < self.limits.connections:
+            return True
+        stranger = next((one for one in self.clients if not self._is_trusted(one.connection)), None)
+        if stranger is not None:
+            stranger.abort()
+        return stranger is not None
 
 
-class _Protocol(asyncio.Protocol):
+class _Client(asyncio.Protocol):
     """Waits for the first bytes of a connection, then passes everything on to its `Connection`."""
 
-    _transport: asyncio.Transport
-    _timer: asyncio.TimerHandle
-
-    def __init__(self, server: HttpServer) -> None:
+    def __init__(
+        self, server: HttpServer, accepted: socket.socket, tls: ssl.SSLContext | None
+    ) -> None:
+        self.connection: Connection | None = None
         self._server = server
+        self._socket = accepted
+        self._transport: asyncio.Transport | None = None  # during the handshake
         self._first = b""
-        self._connection: Connection | None = None
+        loop, wait_s = asyncio.get_running_loop(), server.limits.handshake_ms / 1000
+        self._timer = loop.call_later(wait_s, self.abort)
+        self._handshake = loop.create_task(self._shake_hands(tls, wait_s))
 
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        server = self._server
-        self._transport = cast("asyncio.Transport", transport)
-        wait_s = server.limits.handshake_ms / 1000
-        self._timer = asyncio.get_running_loop().call_later(wait_s, self._transport.abort)
-        if len(server.transports) >= server.limits.connections:
+    async def _shake_hands(self, tls: ssl.SSLContext | None, wait_s: float) -> None:
+        try:
+            await asyncio.get_running_loop().connect_accepted_socket(
+                lambda: self, self._socket, ssl=tls, ssl_handshake_timeout=wait_s if tls else None
+            )
+        except OSError:
+            self._leave()
+
+    def abort(self) -> None:
+        """Close the connection, and give up its place at once."""
+        self._leave()
+        if self._transport is not None:
             self._transport.abort()
         else:
-            server.transports.add(self._transport)
+            with suppress(OSError):  # it is closed already
+                self._socket.shutdown(socket.SHUT_RDWR)  # the handshake fails, and closes it
+
+    def _leave(self) -> None:
+        self._timer.cancel()
+        self._server.clients.pop(self, None)
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast("asyncio.Transport", transport)
 
     def data_received(self, data: bytes) -> None:
-        if self._connection is None:
+        if self.connection is None:
             data = self._first = self._first + data
-            if len(data) < len(PREFACE):
+            if len(data) < len(HTTP2_START):
                 return
             self._first = b""
             self._timer.cancel()
-            server = self._server
-            kind = Http2Connection if data.startswith(PREFACE) else Http1Connection
-            self._connection = kind(
-                self._transport, server.application, server.limits, server.budget
-            )
-        if not self._connection.is_closed:
-            self._connection.on_data(data)
+            server, transport = self._server, self._transport
+            assert transport is not None
+            kind = Http2Connection if data.startswith(HTTP2_START) else Http1Connection
+            self.connection = kind(transport, server.application, server.limits, server.budget)
+        if not self.connection.is_closed:
+            self.connection.on_data(data)
 
     def pause_writing(self) -> None:
-        if self._connection is not None and not self._connection.is_closed:
-            self._connection.on_paused()
+        if self.connection is not None and not self.connection.is_closed:
+            self.connection.on_paused()
 
     def resume_writing(self) -> None:
-        if self._connection is not None and not self._connection.is_closed:
-            self._connection.on_resumed()
+        if self.connection is not None and not self.connection.is_closed:
+            self.connection.on_resumed()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        self._timer.cancel()
-        self._server.transports.discard(self._transport)
-        if self._connection is not None:
-            self._connection.on_closed()
+        self._leave()
+        if self.connection is not None:
+            self.connection.on_closed()
