@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Protocol
 
 from zraft import clock
-from zraft.etcd.errors import TOO_MANY_REQUESTS, RpcError
+from zraft.etcd.errors import NoMemoryError
 from zraft.etcd.limits import MemoryBudget
 from zraft.etcd.messages import Message
 
@@ -43,17 +43,22 @@ class Call:
         return max(1, min(REQUEST_TIMEOUT_MS, self._deadline_ms - clock.now_ms())) / 1000
 
     @property
+    def held_bytes(self) -> int:
+        """How much of the budget is reserved for this call."""
+        return self._held_bytes
+
+    @property
     def holds_half_of_budget(self) -> bool:
         """Whether waiting for other calls to release memory is of little use to this one."""
         return 2 * self._held_bytes >= self._budget.limit_bytes
 
     def require_room(self, size_bytes: int) -> None:
-        """Raise RpcError unless the gateway has that much memory left."""
+        """Raise NoMemoryError unless the gateway has that much memory left."""
         if not self._budget.has_room(size_bytes):
-            raise RpcError(*TOO_MANY_REQUESTS)
+            raise NoMemoryError
 
     def reserve(self, size_bytes: int) -> None:
-        """Count memory until `release`; RpcError if the gateway has too little left."""
+        """Count memory until `release`; NoMemoryError if the gateway has too little left."""
         self.require_room(size_bytes)
         self._budget.used_bytes += size_bytes
         self._held_bytes += size_bytes

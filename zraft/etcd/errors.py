@@ -64,6 +64,13 @@ class CompactedError(RpcError):
         self.oldest = oldest
 
 
+class NoMemoryError(RpcError):
+    """The gateway's memory budget has too little left."""
+
+    def __init__(self) -> None:
+        super().__init__(*TOO_MANY_REQUESTS)
+
+
 TIMED_OUT = Code.UNAVAILABLE, "etcdserver: request timed out"
 NO_LEADER = Code.UNAVAILABLE, "etcdserver: no leader"
 NOT_CAPABLE = Code.UNAVAILABLE, "etcdserver: not capable"

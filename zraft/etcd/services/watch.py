@@ -15,7 +15,7 @@ from itertools import count
 
 from zraft.etcd.backend import Backend
 from zraft.etcd.call import Call, Stream
-from zraft.etcd.errors import TOO_MANY_REQUESTS, Code, CompactedError, RpcError
+from zraft.etcd.errors import TOO_MANY_REQUESTS, Code, CompactedError, NoMemoryError, RpcError
 from zraft.etcd.messages import ONEOF, Message, pb
 from zraft.etcd.services.keys import range_end
 from zraft.etcd.services.watcher import Watcher
@@ -37,7 +37,7 @@ class WatchService:
     def __init__(self, backend: Backend, max_watches: int) -> None:
         self.backend = backend
         self.max_watches = max_watches
-        self.watches = 0
+        self.watchers: set[Watcher] = set()
 
     async def watch(self, call: Call, stream: Stream) -> None:
         """Serve a stream until the client cancels it. The end of its requests ends no watch."""
@@ -92,7 +92,7 @@ class _WatchStream:
         self._send(pb.WatchResponse(watch_id=watch_id, created=True), revision)
         task = self._tasks.create_task(self._follow(watcher))
         self._watchers[watch_id] = watcher, task
-        self._service.watches += 1
+        self._service.watchers.add(watcher)
         task.add_done_callback(lambda _: self._release(watcher))
 
     def _refusal(self, request: Message) -> str:
@@ -103,12 +103,12 @@ class _WatchStream:
             return DUPLICATE_ID
         if max(len(start), len(end or b"")) > MAX_KEY_BYTES:
             return f"zraft: a key has at most {MAX_KEY_BYTES} bytes"
-        if self._service.watches >= self._service.max_watches:
+        if len(self._service.watchers) >= self._service.max_watches:
             return TOO_MANY_REQUESTS[1]
         return ""
 
     def _release(self, watcher: Watcher) -> None:
-        self._service.watches -= 1
+        self._service.watchers.remove(watcher)
         watcher.call.release()
 
     def _is_active(self, watcher: Watcher) -> bool:
@@ -147,11 +147,29 @@ class _WatchStream:
                 else:
                     is_behind = not await self._subscribe(watcher)
             except RpcError as error:
-                if _is_transient(error, watcher):
-                    is_behind = True
-                    await asyncio.sleep(RETRY_S)
-                else:
+                if isinstance(error, NoMemoryError):
+                    await self._settle_memory(watcher)
+                elif error.code is not Code.UNAVAILABLE and error.status != TOO_MANY_REQUESTS:
                     self._fail(watcher, error)
+                is_behind = True
+                await asyncio.sleep(RETRY_S)
+
+    async def _settle_memory(self, watcher: Watcher) -> None:
+        """Keep watches that each hold a part of a large revision from waiting for each other.
+
+        The one with the largest part keeps it, and the others begin again. A revision that does
+        not fit even then counts as compacted, so that its client reads the keys anew.
+        """
+        if not (held_bytes := watcher.call.held_bytes):
+            return
+        others = (one.call.held_bytes for one in self._service.watchers if one is not watcher)
+        most_bytes = max(others, default=0)
+        if most_bytes >= held_bytes:
+            async with self._turn:
+                watcher.drop_partial_revision()
+        elif not most_bytes and watcher.call.holds_half_of_budget:
+            too_large = watcher.position.after + 1
+            self._fail(watcher, CompactedError(too_large + 1))
 
     async def _check_first_revision(self, watcher: Watcher) -> None:
         """Raise CompactedError for a start before all changes, unless nothing is compacted."""
@@ -222,10 +240,3 @@ class _WatchStream:
             is_current = watcher.position.after == revision >= watcher.start_revision
             if is_current and watcher.is_idle and self._is_active(watcher):
                 self._send(pb.WatchResponse(watch_id=watcher.watch_id), revision)
-
-
-def _is_transient(error: RpcError, watcher: Watcher) -> bool:
-    """Return whether to ask again. A revision that outgrows the budget would never get through."""
-    if error.status == TOO_MANY_REQUESTS:
-        return not watcher.call.holds_half_of_budget
-    return error.code is Code.UNAVAILABLE

@@ -44,7 +44,7 @@ class Watcher:
     def take(self, answer: ChangesResult, ceiling: int | None = None) -> list[Change]:
         """Advance by an answer; return the changes of the revisions that are now complete.
 
-        Changes after `ceiling` are left for a later answer. RpcError if the gateway has no memory
+        Changes after `ceiling` are left for a later answer. NoMemoryError if there is no room
         for the part of a revision; nothing has advanced then.
         """
         through, extra = answer.through, answer.extra
@@ -73,6 +73,12 @@ class Watcher:
         self._partial.update((change[0].key, change) for change in rest)
         self.position = self.position._replace(after=through, extra=extra)
         return complete
+
+    def drop_partial_revision(self) -> None:
+        """Free the events that are held back. No answer to an earlier query may follow."""
+        self.call.release()
+        self._partial = {}
+        self.position = self.position._replace(extra=0)
 
     def responses(self, changes: list[Change]) -> Iterator[Message]:
         """Yield the responses for changes. Only fragments split a revision."""
