@@ -85,6 +85,25 @@ def test_sigterm_reaches_the_command_and_the_recording_is_kept(zraft_run):
     assert (Path(stderr.split()[-1]) / "logs" / "n1" / "log.jsonl").exists()
 
 
+@pytest.mark.parametrize(
+    "script",
+    [
+        "true",
+        pytest.param(
+            f"{sys.executable} -m zraft node pause n1 >&2; trap '' TERM", marks=pytest.mark.thorough
+        ),
+    ],
+    ids=["plain", "paused node, deaf command"],
+)
+def test_kill_9_leaves_nothing_running(zraft_run, place, script):  # noqa: F811
+    script += "; (echo ready; exec sleep 600) & wait"
+    with zraft_run("--etcd", "-n1", "--", "sh", "-c", script) as process:
+        assert process.stdout.readline() == "ready\n"
+        assert len(processes_in(place)) >= 6  # zraft, supervisor, node, gateway, sh and sleep
+        process.kill()
+    wait_until("nothing runs", lambda: not processes_in(place) or None, timeout_ms=60_000)
+
+
 @pytest.mark.thorough
 def test_the_command_reads_the_terminal_and_ctrl_c_ends_it(zraft_run):
     keyboard, terminal = pty.openpty()

@@ -13,10 +13,12 @@ import pytest
 
 import zraft
 from tests.cluster.harness import NAME, live_cluster, wait_until
+from tests.cluster.test_check_run import place, processes_in  # noqa: F401
 from tests.etcd.gateways import etcd_cluster
 from zraft.cluster.gateways import find_gateway
 from zraft.cluster.supervisors.record import find_supervisor
 from zraft.errors import ConfigError
+from zraft.inputs.text import install_hint
 from zraft.system import procfs
 
 
@@ -158,6 +160,28 @@ def test_a_host_that_joined_has_a_gateway():
         assert here == there
         assert len({*here}) == 2
         assert all(map(put, here))
+
+
+@pytest.mark.parametrize(
+    ("missing", "line"),
+    [
+        ("hpack", "cluster up --etcd 0"),
+        ("google", "run --etcd -- true"),
+        pytest.param("h11", "check run --etcd", marks=pytest.mark.thorough),
+    ],
+)
+def test_without_the_extra_nothing_starts(missing, line, place):  # noqa: F811
+    (place / "sitecustomize.py").write_text(f"import sys; sys.modules[{missing!r}] = None")
+    places = dict.fromkeys(("PYTHONPATH", "TMPDIR", "ZRAFT_HOME", "XDG_RUNTIME_DIR"), str(place))
+    command = [sys.executable, "-m", "zraft", *line.split()]
+    done = subprocess.run(
+        command, env=os.environ | places, cwd=place, capture_output=True, text=True, check=False
+    )
+    assert done.returncode == 78, done.stderr
+    assert "installed without its etcd part" in done.stderr
+    assert install_hint("etcd") in " ".join(done.stderr.split())
+    wait_until("nothing runs", lambda: not processes_in(place) or None, timeout_ms=10_000)
+    assert [*place.rglob("cluster.toml")] == []
 
 
 def test_a_program_starts_gateways(tmp_path):

@@ -3,4 +3,5 @@
 procfs      process state from /proc, pidfds, and mount types
 signals     signal delivery to an event loop, through a pipe
 interrupts  deferring terminating signals, and turning them into SystemExit
+reaper      ending what a command started, after `zraft run` was killed
 """

@@ -66,6 +66,7 @@ def run(
 
     from zraft.cli.commands.lock.child import find_program
     from zraft.local import start
+    from zraft.system.reaper import reaping
     from zraft.testing.live.directory import make_directory
     from zraft.testing.live.schedule import FaultSchedule
     from zraft.testing.live.target import TargetCluster
@@ -77,9 +78,9 @@ def run(
     seed = secrets.randbits(32) if seed is None else seed
     cluster = start(nodes=nodes, etcd=etcd, environ=run.environ)
     directory = make_directory(out, "run", seed)
-    with exit_on_signals(), _recorded(cluster, directory):
+    with exit_on_signals(), _recorded(cluster, directory), reaping() as marker:
         schedule = FaultSchedule(TargetCluster(cluster.up(), random.Random(seed)), kinds, directory)
-        variables = {"ZRAFT_CLUSTER": cluster.name}
+        variables = {"ZRAFT_CLUSTER": cluster.name, **marker}
         if etcd:
             variables["ETCDCTL_ENDPOINTS"] = ",".join(cluster.etcd_urls)
         if run.out.mode != "json":
