@@ -39,6 +39,7 @@ class WitnessChoice:
     """The results of the surveys, and the witnesses that follow from them."""
 
     def __init__(self, nodes: NodeTable) -> None:
+        self.survey_rounds = SURVEY_ROUNDS
         self._nodes = nodes
         self._surveyed: dict[Node, _Surveyed] = {}
         self._unanswered: set[Node] = set()  # in the last survey
@@ -81,7 +82,7 @@ class WitnessChoice:
         ids only an answer tells.
         """
         self._rounds += 1
-        if self._rounds < SURVEY_ROUNDS or now_ms < self._due_ms or len(self._nodes.ring) == 1:
+        if self._rounds < self.survey_rounds or now_ms < self._due_ms or len(self._nodes.ring) == 1:
             return None
         self._rounds, self._due_ms = 0, now_ms + self._pause_ms
         self._pause_ms = min(2 * self._pause_ms, MAX_PAUSE_MS)

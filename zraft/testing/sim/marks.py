@@ -68,6 +68,8 @@ REQUIRED = {
     "lease_read": "a leader answered a read under its lease",
     "lease_dropped": "a leader stalled and gave up its lease",
     "follower_read": "a node that did not lead answered a linearizable read",
+    "witnessed_read": "a client accepted a leader's answer because its witnesses agreed",
+    "witness_disagreed": "a client dropped a leader's answer because of what a witness said",
     "stale_read_by_proof": "a bounded stale read was answered by an earlier proof",
     "repeated_in_log": "a write of a session is in the log more than once",
     "expired_in_log": "a write of an expired session reached the log",

@@ -36,6 +36,8 @@ class ClientShell(ABC):
         self._draws = draws
         members = [Member(member_id, f"n{member_id}", "") for member_id in scene.ids]
         self._core = ClientCore(members, rng=draws)
+        if number % 2:  # runs are short: the others mostly stay with ReadIndex
+            self._core.witnesses.choice.survey_rounds = 1
         self._connected: dict[MemberId, int] = {}  # the incarnation of each connected node
         self._wake_us = -1
 
@@ -124,5 +126,11 @@ class ClientShell(ABC):
         self._scheduler.events += 1
         if self._plan.codec:
             _, replies = decode_replies(encode_replies(CLUSTER, replies))
+        counters = self._core.counters
+        before = counters["reads_witnessed"], counters["reads_unconfirmed"]
         self._core.on_replies(key, CLUSTER, replies, self._scheduler.now_us // 1000)
+        if counters["reads_unconfirmed"] > before[1]:
+            self._marks.reach("witness_disagreed")
+        elif counters["reads_witnessed"] > before[0]:
+            self._marks.reach("witnessed_read")
         self._pump()
