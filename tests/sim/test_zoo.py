@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support import witness_bench
 from tests.support.server_bench import ServerBench
 from zraft.core.model import Command, EntryType, Settings
 from zraft.errors import DivergedError
@@ -65,6 +66,14 @@ DIRECTED = {
 
 SCENES = {"repeats-known-at-the-door-only", "only-the-last-result-kept"}
 """Found by a scene of the replica instead, which the interaction language does not have."""
+
+WITNESSED = {
+    "witness-term-ignored": witness_bench.read_at_a_deposed_leader,
+    "read-shares-an-earlier-question": witness_bench.read_while_an_earlier_answer_is_on_its_way,
+    "witnessed-during-a-change": witness_bench.read_while_a_deposed_leader_removes_the_others,
+    "witnesses-of-former-voters": witness_bench.read_with_the_voters_of_before_a_change,
+}
+"""Found by a scene of servers and a client. A search rarely has a read at just that moment."""
 
 WORLDS = {"nobody-hears-of-moves"}
 """Found by `test_hosts.py`, in worlds in which nothing else goes wrong."""
@@ -160,7 +169,7 @@ def first_violation(bug: str) -> str | None:
     [
         pytest.param(bug, marks=[] if bug in QUICK else pytest.mark.thorough)
         for bug in ZOO
-        if bug not in {*RARE, *DROPPED, *STORE, *RECOVERY}
+        if bug not in {*RARE, *WITNESSED, *DROPPED, *STORE, *RECOVERY}
     ],
 )
 def test_random_search_finds_the_planted_bug(bug: str) -> None:
@@ -206,6 +215,14 @@ def test_directed_scene_finds_the_planted_bug(bug: str) -> None:
     with planted(bug):
         assert repeat_behind_another() == [1, 2, 3, 4]
     assert repeat_behind_another() == [1, 2, 3, 2], "the bug was not taken out again"
+
+
+@pytest.mark.parametrize("bug", WITNESSED)
+def test_a_deposed_leader_shows_the_planted_bug(bug):
+    """Only with the bug does the client accept a value that has been overwritten."""
+    assert WITNESSED[bug]() in {None, b"new"}
+    with planted(bug):
+        assert WITNESSED[bug]() == b"old"
 
 
 def compare_states() -> None:
@@ -367,5 +384,6 @@ def test_zoo_names_a_real_system_for_each_bug() -> None:
     assert len(ZOO) >= 10
     assert [name for name, bug in ZOO.items() if not (bug.what and bug.known_from)] == []
     found = [*DIRECTED, *SCENES, *COMPARED, *SKIPPED, *WORLDS, *DROPPED, *STORE, *RECOVERY]
+    found += WITNESSED
     assert sorted(found) == sorted(ZOO)
     assert {*DIRECTED} >= RARE

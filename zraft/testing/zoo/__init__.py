@@ -1,7 +1,8 @@
 """The bug zoo: bugs of real systems, planted in our own code to test the tests.
 
-catalog     the list of bugs, `planted`, and the patches for the Raft core
-node_bugs   patches for disks, sessions and state digests
-turn_bugs   patches for quick turns and skipped passes
-store_bugs  patches for watches, leases, the quota, transactions and locks
+catalog       the list of bugs, `planted`, and the patches for the Raft core
+node_bugs     patches for disks, sessions and state digests
+turn_bugs     patches for quick turns and skipped passes
+store_bugs    patches for watches, leases, the quota, transactions and locks
+witness_bugs  patches for reads with witnesses
 """

@@ -14,6 +14,7 @@ from itertools import count
 from typing import Any, NamedTuple
 
 from zraft.client import subscriptions, wait_queue
+from zraft.client.witnesses import Witnesses
 from zraft.core import (
     election,
     leases,
@@ -48,6 +49,7 @@ from zraft.machine.kv.store import KV
 from zraft.machine.replica import Replica
 from zraft.machine.sessions import SessionTable
 from zraft.node.discovery.gossip import Gossip
+from zraft.node.server import witnessed
 from zraft.node.server.digests import DigestChecker
 from zraft.node.server.lessor import Lessor
 from zraft.node.server.server import Server
@@ -55,7 +57,7 @@ from zraft.node.server.turn import Turn
 from zraft.protocol.wire import Here
 from zraft.testing.bare.core_disk import Disk
 from zraft.testing.sim.env import node as sim_node
-from zraft.testing.zoo import store_bugs, turn_bugs
+from zraft.testing.zoo import store_bugs, turn_bugs, witness_bugs
 from zraft.testing.zoo.node_bugs import (
     apply_by_the_clock,
     begin_by_the_clock,
@@ -382,6 +384,26 @@ ZOO = {
         "a follower reuses the id of an earlier ReadIndex request",
         "etcd #20418, #21399",
         (Patch(reads, "_next_id", _reuse_read_ids),),
+    ),
+    "witness-term-ignored": Bug(
+        "a client takes any answer of a witness for a yes, whatever term it names",
+        "thesis §6.4 read without its third step",
+        (Patch(Witnesses, "decide", witness_bugs.decide_by_any_answer),),
+    ),
+    "read-shares-an-earlier-question": Bug(
+        "a read is confirmed by a question that was asked before it began",
+        "etcd #20418, for ReadIndex",
+        (Patch(Witnesses, "begin", witness_bugs.join_an_open_inquiry),),
+    ),
+    "witnessed-during-a-change": Bug(
+        "a leader counts the new voters alone for a read, as soon as a change has begun",
+        "etcd e515a67, for joint quorums",
+        (Patch(witnessed, "settled_configuration", witness_bugs.settled_at_once),),
+    ),
+    "witnesses-of-former-voters": Bug(
+        "a leader does not check which voters its client counts",
+        "Raft §6, Figure 10: two disjoint majorities",
+        (Patch(witnessed.WitnessedReads, "_answer", witness_bugs.answer_for_any_voters),),
     ),
     "lease-from-answers": Bug(
         "a lease counts from when the answers arrived",
