@@ -282,7 +282,8 @@ class Server:
             if applies and self._applier.batch is not None:
                 return now_ms
             self._log_deadline_ms = self._next_log_deadline_ms()
-        routing.answer_reads(now_ms)
+        if routing.reading.has_due or routing.witnessed.put_off:
+            routing.answer_reads(now_ms)
         more = is_watched and routing.answer_watches(now_ms, self._clock_ns)
         if more or self._needs_upkeep:
             return now_ms
