@@ -374,6 +374,7 @@ NAMES: dict[str, dict[str, str]] = {
         "Hold": "HeldLease",
     },
     "zraft.client.core": {
+        "MARGIN_MAX_MS": "zraft.client.attempts:MARGIN_MAX_MS",
         "MAX_FRAME_REQUESTS": "zraft.client.attempts:MAX_FRAME_REQUESTS",
         "REQUEST_OVERHEAD_BYTES": "zraft.client.attempts:REQUEST_OVERHEAD_BYTES",
     },
