@@ -17,7 +17,6 @@ from typing import Protocol, TypeVar
 
 from zraft import clock
 from zraft.client.aio.client import AsyncClient
-from zraft.client.nodes import WATCH_MS
 from zraft.client.results import CallResult
 from zraft.errors import ZraftError
 from zraft.etcd.call import REQUEST_TIMEOUT_MS, Call
@@ -38,6 +37,7 @@ from zraft.protocol.client import Consistency
 LEVEL = 5  # of the store: the first with etcd's request size and atomic deletes
 LEVEL_WAIT_MS = 2_000  # a new cluster raises its level just after its first election
 LEVEL_POLL_S = 0.02
+SUBSCRIPTION_MS = 3_600_000  # the client's keep-alives prolong an idle one for this long
 MAX_PAGES = 16  # on their way from the node, for local and for linearizable reads each
 
 
@@ -161,9 +161,9 @@ class Backend:
         return (await self.read(call, query, decode, serializable=serializable)).revision
 
     async def subscribe(self, watch: Watch) -> AsyncGenerator[ChangesResult]:
-        """Yield the changes after a position, for a short while; then subscribe again."""
+        """Yield the changes after a position, in a few answers; then subscribe again."""
         answers = self._client.subscribe(
-            encode_watch(watch), wait_ms=WATCH_MS, timeout=REQUEST_TIMEOUT_MS / 1000
+            encode_watch(watch), wait_ms=SUBSCRIPTION_MS, timeout=REQUEST_TIMEOUT_MS / 1000
         )
         try:
             async for answer in answers:
