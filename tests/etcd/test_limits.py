@@ -14,6 +14,7 @@ from tests.cluster.harness import wait_until
 from tests.etcd.gateways import etcd_cluster
 from tests.etcd.grpc_client import TIMEOUT_S, GrpcClient, StatusError
 from zraft.config import KIB, MIB
+from zraft.etcd.http.frames import PING, SETTINGS, frame
 from zraft.etcd.messages import pb
 
 pytestmark = pytest.mark.cluster
@@ -179,6 +180,20 @@ def test_a_flood_of_resets_ends_the_connection(client):
         client.h2.reset_stream(stream_id)
     client.flush()
     assert goaway_of(client).error_code == 11
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize(
+    "asked", [frame(PING, 0, 0, bytes(8)), frame(SETTINGS, 0, 0)], ids=["PING", "SETTINGS"]
+)
+def test_a_flood_whose_answers_are_not_read_is_not_read_either(url, asked):
+    flood = asked * (MIB // len(asked))
+    with GrpcClient(url) as flooder:
+        flooder.call(GET)
+        flooder.socket.settimeout(3)
+        with pytest.raises(TimeoutError):  # once the buffers of both sockets are full
+            [flooder.socket.sendall(flood) for _ in range(64)]
+        assert post(url)[0] == 200
 
 
 def test_watches_are_limited_across_connections(url, client):
