@@ -30,12 +30,14 @@ class Load(NamedTuple):
     outstanding: int = 1
     round_ms: int = 1
     rounds: int = 100
-    warm_up_rounds: int = 400  # until the trace is over its rate limit
+    # Until the trace is over its rate limit, and a follower that forwarded the first request no
+    # longer counts as having clients.
+    warm_up_rounds: int = 700
     is_read: bool = False
     in_session: bool = False
 
 
-_MANY = Load(outstanding=64, round_ms=4, rounds=12, warm_up_rounds=60)
+_MANY = Load(outstanding=64, round_ms=4, rounds=12, warm_up_rounds=170)
 LOADS = {
     "write": Load(),
     "read": Load(is_read=True),

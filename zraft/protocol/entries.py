@@ -105,6 +105,18 @@ class Entry(NamedTuple):
     body: bytes
 
 
+class _EntryView(NamedTuple):
+    """An entry that is only checked, so its body is not copied."""
+
+    type: Natural
+    term: Natural
+    log_time_ms: Natural
+    session: Natural
+    sequence: Natural
+    ack_below: Natural
+    body: memoryview
+
+
 _CONFIG = int(EntryType.CONFIG)
 _LEVEL = EntryType.LEVEL
 _STOPS_OLD = msgspec.msgpack.Ext(1, b"\0")
@@ -116,6 +128,7 @@ like every extra trailing field.
 _SECOND = itemgetter(1)
 _TYPE, _TERM = attrgetter("type"), attrgetter("term")
 _decode_entry = msgspec.msgpack.Decoder(Entry).decode
+_view_entry = msgspec.msgpack.Decoder(_EntryView).decode
 _decode_longer_entry = msgspec.msgpack.Decoder(open_ended(Entry)).decode
 
 
@@ -182,14 +195,18 @@ def decode_entries(first_index: int, payloads: list[bytes], limit_term: int) -> 
     """
     if not payloads:
         return _new(Entries, (first_index, [], payloads))
-    entries = decode_each(payloads)
+    entries: Sequence[_EntryView | Entry]
+    try:
+        entries = [*map(_view_entry, payloads)]
+    except (msgspec.MsgspecError, RecursionError):  # extra fields, or malformed
+        entries = [*map(decode_entry, payloads)]
     terms = [*map(_TERM, entries)]
     if terms != sorted(terms) or terms[0] == 0 or terms[-1] > limit_term:
         raise DecodeError("entry terms decrease, or exceed the sender's term")
     if _CONFIG in map(_TYPE, entries):
         for entry in entries:
             if entry.type == _CONFIG:
-                decode_configuration(entry.body)
+                decode_configuration(bytes(entry.body))
     return _new(Entries, (first_index, terms, payloads))
 
 

@@ -66,7 +66,7 @@ from zraft.machine.kv.commands import (
 )
 from zraft.machine.kv.history import CHANGE_BYTES, Block, Bounds, History, RevisionView
 from zraft.machine.kv.keyspace import KEY_BYTES, Keyspace, item_hash
-from zraft.machine.kv.leases import Lease, LeaseKind
+from zraft.machine.kv.leases import NEVER_MS, Lease, LeaseKind
 from zraft.machine.kv.results import encode_result
 from zraft.machine.kv.snapshot import (
     FORMAT,
@@ -286,7 +286,8 @@ class KV:
 
     def next_expiry_ms(self) -> int:
         """Return the log time at which the next lease expires."""
-        return self._keys.leases.next_expiry_ms()
+        leases = self._keys.leases
+        return leases.next_expiry_ms() if leases.count else NEVER_MS  # asked in every turn
 
     def is_renewal(self, command: bytes) -> bool:
         """Return whether a command renews one lease. A malformed one must fail on its own."""

@@ -65,6 +65,7 @@ _BARRIER = int(Flag.BARRIER)  # plain numbers: every operation on a flag creates
 _SESSION = int(Flag.SESSION)
 _WAIT = int(Flag.WAIT)
 _WRITE, _STALE = int(Consistency.WRITE), int(Consistency.STALE)
+_CONSISTENCY_OF = attrgetter("request.consistency")
 _SESSION_OF, _INDEX_OF = attrgetter("session"), attrgetter("index")
 _new = tuple.__new__  # skips a NamedTuple's constructor, which is written in Python
 
@@ -312,7 +313,8 @@ class RequestRouter:
         if leader == NOBODY or self._levels.awaits_first_version():
             self._park(tickets, now_ms)
             return
-        tickets = self.reading.take(tickets, now_ms)
+        if any(map(_CONSISTENCY_OF, tickets)):  # not only writes
+            tickets = self.reading.take(tickets, now_ms)
         if not tickets:
             return
         if leader != self._me:
@@ -491,9 +493,10 @@ class RequestRouter:
         self.reading.update_staleness(applied_index)
         if self.witnessed.put_off:
             self.witnessed.resume(self.trace)
-        for ticket in (*self.reading.release(), *self.reading.due(applied_index)):
-            self._finish(ticket)
-            self._query(ticket, now_ms)
+        if self.reading.has_due:
+            for ticket in (*self.reading.release(), *self.reading.due(applied_index)):
+                self._finish(ticket)
+                self._query(ticket, now_ms)
 
     def answer_watches(self, now_ms: int, clock_ns: Callable[[], int]) -> bool:
         """Reply to the watches whose keys have changed; return whether there are more."""

@@ -6,13 +6,14 @@ is built for one that would not, and use only values at hand.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from operator import attrgetter
+from collections.abc import Callable, Iterable, Mapping
+from itertools import repeat
+from operator import attrgetter, is_not
 
 from zraft.core.messages import AppendEntries, AppendEntriesResponse, Message, facts
 from zraft.core.model import MemberId
 from zraft.events.writer import Telemetry
-from zraft.node.server.tickets import DONE, Ticket, TicketState
+from zraft.node.server.tickets import DONE, PROPOSED, Ticket, TicketState
 from zraft.protocol.client import Code, Reply
 from zraft.protocol.request_ids import format_request_id
 from zraft.transport.reports import Direction, FrameInfo
@@ -22,7 +23,7 @@ EVENTS: Mapping[Direction, str] = {
     "received": "rpc.received",
     "dropped": "rpc.dropped",
 }
-_REQUESTS = attrgetter("requests")
+_REQUESTS, _PLACE = attrgetter("requests"), attrgetter("place")
 _NO_ERRORS = frozenset({int(Code.OK), int(Code.PART)})
 
 
@@ -89,10 +90,21 @@ class RequestTrace:
         telemetry = self._telemetry
         if not telemetry.tracing:
             return
-        parts = [part for ticket in tickets for part in ticket.parts or [ticket]]
-        waiting = [ticket for ticket in parts if ticket.place is not DONE]
-        self._count_waiting(waiting)
-        for ticket in self._taken_by("request.taken", waiting):
+        waiting: list[Ticket] = []
+        count = 0
+        for whole in tickets:
+            for ticket in whole.parts or (whole,):
+                if ticket.place is not DONE:
+                    waiting.append(ticket)
+                    count += len(ticket.requests)
+        if any(map(is_not, map(_PLACE, waiting), repeat(PROPOSED))):
+            self._count_waiting(waiting)
+        if not waiting or not telemetry.takes("request.taken", count):
+            return
+        singles = (single for ticket in waiting for single in ticket.singles())
+        for position, ticket in enumerate(singles):
+            if not telemetry.takes("request.taken", count - position):
+                return
             place = ticket.place
             telemetry.trace(
                 "request.taken",
@@ -101,16 +113,6 @@ class RequestTrace:
                 index=ticket.key if place is TicketState.PROPOSED else 0,
                 peer=self._name_of(ticket.leader) if place is TicketState.FORWARDED else "",
             )
-
-    def _taken_by(self, event: str, tickets: list[Ticket]) -> Iterator[Ticket]:
-        """Yield a single ticket for each request, for as long as the trace takes the event."""
-        takes, left = self._telemetry.takes, sum(map(len, map(_REQUESTS, tickets)))
-        for ticket in tickets:
-            for offset, request in enumerate(ticket.requests):
-                if not takes(event, left):
-                    return
-                left -= 1
-                yield ticket.part([request], offset)
 
     def _count_waiting(self, tickets: list[Ticket]) -> None:
         """Trace how many requests of a batch were parked, and how many were forwarded."""
@@ -148,10 +150,11 @@ class RequestTrace:
 
     def all_ok(self, ticket: Ticket, indices: Iterable[int]) -> None:
         """Trace that the requests of a run were applied at these indices."""
-        for single, index in zip(
-            self._taken_by("request.answered", [ticket]), indices, strict=False
-        ):
-            self.relayed(single, Code.OK, index)
+        requests = ticket.requests
+        for offset, index in enumerate(indices):
+            if not self._telemetry.takes("request.answered", len(requests) - offset):
+                return
+            self.relayed(ticket.part([requests[offset]], offset), Code.OK, index)
 
     def relayed(self, ticket: Ticket, code: int, index: int) -> None:
         """Trace a request's result and its entry's index, even if the outcome is undecided."""
