@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from tests.support import witness_bench
+from tests.support.frames import lose_the_end_of_a_run
 from tests.support.server_bench import ServerBench
 from zraft.core.model import Command, EntryType, Settings
 from zraft.errors import DivergedError
@@ -74,6 +75,9 @@ WITNESSED = {
     "witnesses-of-former-voters": witness_bench.read_with_the_voters_of_before_a_change,
 }
 """Found by a scene of servers and a client. A search rarely has a read at just that moment."""
+
+FRAMES = {"run-judged-by-its-first-entry"}
+"""Found by a scene of servers, in which only a part of a frame reaches the next leader."""
 
 WORLDS = {"nobody-hears-of-moves"}
 """Found by `test_hosts.py`, in worlds in which nothing else goes wrong."""
@@ -169,7 +173,7 @@ def first_violation(bug: str) -> str | None:
     [
         pytest.param(bug, marks=[] if bug in QUICK else pytest.mark.thorough)
         for bug in ZOO
-        if bug not in {*RARE, *WITNESSED, *DROPPED, *STORE, *RECOVERY}
+        if bug not in {*RARE, *FRAMES, *WITNESSED, *DROPPED, *STORE, *RECOVERY}
     ],
 )
 def test_random_search_finds_the_planted_bug(bug: str) -> None:
@@ -223,6 +227,16 @@ def test_a_deposed_leader_shows_the_planted_bug(bug):
     assert WITNESSED[bug]() in {None, b"new"}
     with planted(bug):
         assert WITNESSED[bug]() == b"old"
+
+
+@pytest.mark.parametrize("bug", sorted(FRAMES))
+def test_a_run_that_was_partly_replaced_finds_the_planted_bug(bug: str) -> None:
+    """Three of five writes were never applied, and with the bug their client is told otherwise."""
+    sound = [Code.OK] * 2 + [Code.UNAVAILABLE] * 3
+    assert lose_the_end_of_a_run() == sound
+    with planted(bug):
+        assert lose_the_end_of_a_run()[2] == Code.OK
+    assert lose_the_end_of_a_run() == sound, "the bug was not taken out again"
 
 
 def compare_states() -> None:
@@ -384,6 +398,6 @@ def test_zoo_names_a_real_system_for_each_bug() -> None:
     assert len(ZOO) >= 10
     assert [name for name, bug in ZOO.items() if not (bug.what and bug.known_from)] == []
     found = [*DIRECTED, *SCENES, *COMPARED, *SKIPPED, *WORLDS, *DROPPED, *STORE, *RECOVERY]
-    found += WITNESSED
+    found += [*WITNESSED, *FRAMES]
     assert sorted(found) == sorted(ZOO)
     assert {*DIRECTED} >= RARE

@@ -52,6 +52,7 @@ from zraft.node.discovery.gossip import Gossip
 from zraft.node.server import witnessed
 from zraft.node.server.digests import DigestChecker
 from zraft.node.server.lessor import Lessor
+from zraft.node.server.routing import RequestRouter
 from zraft.node.server.server import Server
 from zraft.node.server.turn import Turn
 from zraft.protocol.wire import Here
@@ -67,6 +68,7 @@ from zraft.testing.zoo.node_bugs import (
     lose_and_forget,
     open_or_make,
     report_newest_digest,
+    trust_the_rest_of_a_run,
 )
 
 
@@ -475,6 +477,11 @@ ZOO = {
         "a session keeps only its newest result, although several writes are in flight",
         "thesis §6.3 for clients with one request at a time, used for others",
         (Patch(SessionTable, "keep", keep_the_last),),
+    ),
+    "run-judged-by-its-first-entry": Bug(
+        "a run of writes is answered ok, although another leader's entries replaced its end",
+        "Raft §5.3: a leader may be deposed with only a part of a batch replicated",
+        (Patch(RequestRouter, "on_run", trust_the_rest_of_a_run),),
     ),
     "session-expires-by-local-clock": Bug(
         "each node decides by its own clock whether a session has expired",
