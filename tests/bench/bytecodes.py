@@ -30,14 +30,12 @@ class Load(NamedTuple):
     outstanding: int = 1
     round_ms: int = 1
     rounds: int = 100
-    # Until the trace is over its rate limit, and a follower that forwarded the first request no
-    # longer counts as having clients.
-    warm_up_rounds: int = 700
+    warm_up_rounds: int = 400  # until the trace is over its rate limit
     is_read: bool = False
     in_session: bool = False
 
 
-_MANY = Load(outstanding=64, round_ms=4, rounds=12, warm_up_rounds=170)
+_MANY = Load(outstanding=64, round_ms=4, rounds=12, warm_up_rounds=60)
 LOADS = {
     "write": Load(),
     "read": Load(is_read=True),
@@ -87,7 +85,7 @@ def counting_cluster() -> Iterator[Callable[[Load], Costs]]:
             command = [sys.executable, "-m", counted.__name__, str(nodes.base), name]
             assert nodes.start(name, command=command).ready, nodes.err(name)
         leader = nodes.leader()
-        words = [str(nodes.base), counted.CLIENT, nodes.directory.name]
+        words = [str(nodes.base), counted.CLIENT, nodes.directory.name, leader]
 
         def cost_of(name: str, phase: str, requests: int) -> Cost:
             path = nodes.base / f"{name}.{phase}"

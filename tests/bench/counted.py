@@ -126,7 +126,7 @@ def _name_of(code):
     return f"{code.co_filename.rpartition('/zraft/')[2]}:{code.co_qualname}:{code.co_firstlineno}"
 
 
-def run_client(counting, cluster):
+def run_client(counting, cluster, leader):
     """Run each load from stdin twice: to warm up, and counted. Answer with the counted phase."""
     from zraft import Client
     from zraft.client.sessions import ClientSession
@@ -152,6 +152,9 @@ def run_client(counting, cluster):
         counting.follow_phase()
 
     with Client(cluster, timeout=60) as client:
+        # Finds the leader. A follower that forwarded a request would not be held for seconds.
+        client.submit(encode_put(b"first", value), Consistency.WRITE, at=leader)
+        run_round(0, False, None)
         run_round(1000, False, None)
         shared[TIME_NS] = counting.now_ns() + 1_000_000
         next_phase()
