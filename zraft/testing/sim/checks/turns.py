@@ -10,12 +10,13 @@ if TYPE_CHECKING:
     from zraft.testing.sim.env.node import SimNode
 
 
-def check_skipped_passes(node: SimNode, *, full_turn_ms: int) -> None:
+def check_skipped_passes(node: SimNode, *, now_ms: int, full_turn_ms: int) -> None:
     """Run the passes that a quick turn may have skipped; they must find nothing.
 
-    `full_turn_ms` is when the node will run a full turn, on its own clock.
+    `now_ms` is the time of that turn, not of its end: after a sync, a pass could find a watch that
+    has timed out since. `full_turn_ms` is when the node will run a full turn.
     """
-    server, now_ms = node.server, node.now_ms()
+    server = node.server
     assert server is not None
     if full_turn_ms <= now_ms:
         return  # that turn follows at once

@@ -445,12 +445,13 @@ class SimNode:
 
     def _run_quick_turn(self) -> None:
         self._reach("quick_turn")
+        now_ms = self.now_ms()
         self._turn.run_quickly(
-            self.now_ms(),
+            now_ms,
             has_messages=bool(self.peers.inbox),
             has_requests=bool(self.clients.requests),
         )
-        check_skipped_passes(self, full_turn_ms=self._turn.quick_until_ms)
+        check_skipped_passes(self, now_ms=now_ms, full_turn_ms=self._turn.quick_until_ms)
 
     def _schedule_wake(self) -> None:
         """Schedule a wake-up at the next deadline; `_on_wake` reschedules it if that has moved."""
