@@ -80,7 +80,6 @@ def check_power_cuts(live, cuts):
 @pytest.mark.timeout(120 + 20 * CUTS)
 def test_power_cuts_of_all_nodes_under_load_lose_no_acknowledged_write():
     with live_cluster(3, settings=OFTEN_NEW_FILES) as live:
-        live.cluster.faults.disk_slow("all", 25)  # so that most cuts come before a sync is done
         assert any(loss.unsynced_bytes for loss in check_power_cuts(live, CUTS))
 
 

@@ -343,7 +343,7 @@ class Faults:
     def track_writes(self, nodes: Targets, **options: Unpack[NodeOptions]) -> FaultView:
         """Track from now on what is not synced, so that a later power cut can lose it.
 
-        Meanwhile each sync takes 2 ms longer, and a crash point cuts the power too.
+        Meanwhile each sync takes 10 ms longer, and a crash point cuts the power too.
         """
         return self._put_on_nodes("track-writes", nodes, {}, **options)
 

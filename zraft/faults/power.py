@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from zraft.storage.files import Files
 
 SECTOR_BYTES = 512
-SYNC_MS = 2
+SYNC_MS = 10
 """What tracking adds to each sync. On a fast disk, a cut would rarely find anything unsynced."""
 
 _Inode = tuple[int, int]  # device and number

@@ -80,7 +80,9 @@ def test_metrics_show_which_gateways_run() -> None:
 
 def test_metrics_show_faults_and_what_a_power_cut_lost() -> None:
     slow = FaultStatus("disk-slow", [], hits=7, left_ms=None)
-    sample = host(msgspec.structs.replace(view("n1", "n1", 1), node_faults=[slow]))
+    counters = {"storage.syncs": 0, "storage.total_sync_us": 0}
+    seen = msgspec.structs.replace(view("n1", "n1", 1), node_faults=[slow], counters=counters)
+    sample = host(seen)
     loss = PowerLoss(unsynced_bytes=1024, lost_bytes=512, unsynced_names=0, lost_names=0)
     last = LastExit(pid=1, power_loss=loss)
     sample.rows["n1"] = msgspec.structs.replace(sample.rows["n1"], last_exit=last)

@@ -63,7 +63,7 @@ def explain_node_fault(fault: FaultView, leader: str | None, settings: Settings)
             return _clock(fault, has_lease_reads=settings.get("reads", {}).get("lease", False))
         case "track-writes":
             return [
-                "each sync takes 2ms longer, and a crash point cuts the power",
+                "each sync takes 10ms longer, and a crash point cuts the power",
                 f"cut it yourself: zraft node kill {','.join(fault.nodes)} --power-cut",
             ]
         case _ if fault.on == ["read"]:

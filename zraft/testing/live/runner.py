@@ -47,6 +47,7 @@ PROCESSES = 2
 MAX_KEYS = 1_000
 OPERATION_MS = 800
 SETTLE_MS = 1_000  # of traffic after everything was healed
+RECONNECT_MS = 10_000
 RECOVERY_MS = 30_000
 REPORT_EVERY_MS = 2_000
 ENOUGH_EVERY_MS = 6_000  # at least one fault per this time, shared among the kinds
@@ -218,9 +219,7 @@ class _Run:
             self._began_ms = clock.now_ms()
             self._run_faults(drivers)
             self._heal(drivers)
-            before = drivers.counts.ok
-            drivers.watch(SETTLE_MS)
-            self._ok_after_heal = drivers.counts.ok - before
+            self._settle(drivers)
             self.crashes += grown(self._resources, self._measure(), clients=self._spec.clients)
             drivers.stop()
             self.counts = drivers.counts
@@ -296,6 +295,13 @@ class _Run:
         self._note_term()
         self.counts = drivers.counts
         self._report(self.progress("everything healed"))
+
+    def _settle(self, drivers: Drivers) -> None:
+        """Let traffic flow. After a long outage, clients take a while to connect again."""
+        before, end_ms = drivers.counts.ok, clock.now_ms() + RECONNECT_MS
+        while not self._ok_after_heal and clock.now_ms() < end_ms:
+            drivers.watch(SETTLE_MS)
+            self._ok_after_heal = drivers.counts.ok - before
 
     def _read_last(self) -> None:
         with (

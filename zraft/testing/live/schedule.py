@@ -36,7 +36,10 @@ class FaultSchedule:
         kinds = [kind for kind in self._nemeses if kind not in waiting]
         if not kinds:
             return None
-        fault = self._nemeses[self._target.rng.choice(kinds)].strike(self._target)
+        # Among many kinds, a fair draw would often leave one out of a whole run.
+        weights = [1 if self.counts[kind] else len(self._nemeses) for kind in kinds]
+        (kind,) = self._target.rng.choices(kinds, weights)
+        fault = self._nemeses[kind].strike(self._target)
         if fault is not None:
             self.active.append(fault)
         return fault
