@@ -46,7 +46,7 @@ def test_a_cluster_runs_from_the_wheel(home: Path) -> None:
     assert run(zraft, "version").startswith(f"zraft {__version__}\n")
     here = run(ROOT / "scripts" / "zraft", "explain", "--json")
     assert run(zraft, "explain", "--json") == here, "docs/concepts is in the wheel"
-    run(zraft, "cluster", "up", "-n", "3")
+    run(zraft, "cluster", "up", "-n", "3", "--etcd", "0")
     try:
         run(zraft, "kv", "put", "hello", "world")
         assert run(zraft, "kv", "get", "hello") == "world\n"
