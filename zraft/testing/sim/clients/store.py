@@ -1,7 +1,7 @@
 """A simulated client for transactions, historical reads, leases, compactions and watches.
 
 Its keys are separate from those of the other clients. Writers run one request at a time, and
-watchers always have a subscription, like `client.kv.changes`. At the end,
+watchers always have a subscription, like `client.kv.changes` or `watch`. At the end,
 `zraft.testing.checker.store` checks their history together with the events from `StoreWitness`,
 which reveal the outcome of every transaction.
 """
@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from zraft.client.nodes import WATCH_MS
-from zraft.client.pending import Finished
+from zraft.client.pending import Finished, Subscription
 from zraft.client.watches import WatchPosition
 from zraft.errors import Compacted, InvalidCommand, RequestError, ZraftError
 from zraft.machine.kv.commands import encode_compact, encode_grant, encode_renew
@@ -63,6 +63,7 @@ class SimWatcher:
         self.through = 1
         self.node = 0
         self.position = WatchPosition(prefix, 1)
+        self.subscription: Subscription | None = None
 
 
 class StoreClient(ClientShell):
@@ -102,6 +103,13 @@ class StoreClient(ClientShell):
             self._scheduler.after(self._draws.exponential(self._plan.think_us), self._write, writer)
         for watcher in self._watchers:
             self._watch(watcher)
+
+    def quiesce(self) -> None:
+        """Stop writing. From now on all watchers take progress, which shows how far they are."""
+        super().quiesce()
+        for watcher in self._watchers:
+            if watcher.subscription is not None:
+                watcher.subscription.wants_progress = True
 
     def _submit(self, body: bytes, consistency: Consistency, handler: Handler) -> None:
         request_id = self._core.submit(
@@ -213,8 +221,9 @@ class StoreClient(ClientShell):
             now_ms=asked_us // 1000,
             target=self._target(),
             on_news=take,
-            progress=watcher.prefix != PREFIX or self._draws.chance(0.5),
+            progress=self.quiet or self._draws.chance(0.5),
         )
+        watcher.subscription = subscription
         self._send_soon(subscription.request_id)
 
     def _on_events(self, watcher: SimWatcher, asked_ns: int, outcome: Reply | ZraftError) -> None:
