@@ -107,8 +107,10 @@ class Command(NamedTuple):
 class EntryCodec(Protocol):
     """Creates payloads. It is injected, because the core must not import a codec."""
 
-    def encode(self, command: Command, *, term: int, log_time_ms: int) -> bytes:
-        """Return the payload `[type, term, log_time_ms, session, sequence, ack_below, body]`."""
+    def encode_all(
+        self, commands: Sequence[Command], *, term: int, log_time_ms: int
+    ) -> list[bytes]:
+        """Return each payload: `[type, term, log_time_ms, session, sequence, ack_below, body]`."""
         ...
 
     def log_time_ms(self, payload: bytes) -> int:

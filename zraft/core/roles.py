@@ -191,9 +191,8 @@ def append_own(st: RaftState, commands: list[Command]) -> int:
     assert leadership is not None
     log = st.log
     first_index = log.last_index + 1
-    log_time_ms = leadership.log_time_ms(st.now_ms)
-    encode, term = st.codec.encode, st.term
-    payloads = [encode(command, term=term, log_time_ms=log_time_ms) for command in commands]
+    term, log_time_ms = st.term, leadership.log_time_ms(st.now_ms)
+    payloads = st.codec.encode_all(commands, term=term, log_time_ms=log_time_ms)
     log.append([term] * len(payloads), payloads)
     st.notices.append(EntriesAppended(first_index, log.last_index, st.me, ((term, len(payloads)),)))
     thrift.on_proposed(st, leadership.burst, sum(map(len, payloads)))
