@@ -135,6 +135,7 @@ def on_append_entries(st: RaftState, m: AppendEntries) -> None:
         return
     _append_new(st, m)
     last_new_index = m.last_new_index
+    # A follower commits only on the leader's word: reads with witnesses rely on it (docs/adr/0018).
     advance_commit(st, min(m.leader_commit, last_new_index))
     if not m.news:
         _answer(st, m, success=True, match_index=last_new_index)
