@@ -40,6 +40,7 @@ INTERACTION = Path(__file__).parents[1] / "interaction"
 DIRECTED = {
     "double-vote-after-restart": "vote_survives_restart.txt",
     "vote-before-sync": "election.txt",
+    "reply-before-sync": "commit_news.txt",
     "commit-old-term-by-counting": "figure_8_e.txt",
     "answered-at-own-sync": "commit_news.txt",
     "idle-leader-keeps-news": "commit_news.txt",

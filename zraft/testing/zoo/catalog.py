@@ -19,6 +19,7 @@ from zraft.core import (
     election,
     leases,
     membership,
+    outbox,
     quorum,
     reads,
     replication,
@@ -31,6 +32,7 @@ from zraft.core import (
 from zraft.core.log import RaftLog, runs
 from zraft.core.messages import (
     AppendEntries,
+    AppendEntriesResponse,
     Message,
     ReadIndexResponse,
     RequestVoteResponse,
@@ -40,7 +42,7 @@ from zraft.core.model import NOBODY, Configuration, HardState, MemberId, Recover
 from zraft.core.notices import EntriesAppended, EntriesTruncated, TransferSent
 from zraft.core.progress import Progress
 from zraft.core.raft import Raft
-from zraft.core.ready import ReadState
+from zraft.core.ready import ReadState, Ready
 from zraft.core.state import Leadership, RaftState
 from zraft.machine.kv import quota, store, txn
 from zraft.machine.kv.keyspace import Keyspace
@@ -91,7 +93,7 @@ class Bug(NamedTuple):
 # Votes
 
 _init = Raft.__init__
-_say = RaftState.say
+_take = outbox.take
 _on_request_vote_response = election.on_request_vote_response
 _next_read_id = reads._next_id
 _lease_until_ms = leases.lease_until_ms
@@ -104,11 +106,18 @@ def _forget_vote(self: Raft, me: MemberId, recovered: Recovered, **rest: Any) ->
     _init(self, me, recovered._replace(hard_state=hard_state), **rest)
 
 
-def _send_votes_early(self: RaftState, message: Message) -> None:
-    if isinstance(message, RequestVoteResponse):
-        self.messages.append(message)
-    else:
-        _say(self, message)
+def _sending_early(kind: type[Message]) -> Callable[[RaftState], Ready | None]:
+    """Return an `outbox.take` that lets messages of this kind leave before the sync."""
+
+    def take(st: RaftState) -> Ready | None:
+        ready = _take(st)
+        if ready is not None:
+            held = ready.messages_after_persist
+            ready.messages += [message for message in held if type(message) is kind]
+            ready.messages_after_persist = [m for m in held if type(m) is not kind]
+        return ready
+
+    return take
 
 
 def _always_up_to_date(self: RaftLog, last_log_index: int, last_log_term: int) -> bool:
@@ -136,6 +145,11 @@ def _half(voters: Sequence[MemberId]) -> int:
 def _reached_by_half(values: Iterable[int]) -> int:
     ranked = sorted(values, reverse=True)
     return ranked[max(0, len(ranked) // 2 - 1)]
+
+
+def _count_own_disk(st: RaftState, leadership: Leadership) -> None:
+    """Count without the shortcut that needs true majorities: half of three is the leader alone."""
+    replication.maybe_commit(st)
 
 
 # The log
@@ -341,7 +355,12 @@ ZOO = {
     "vote-before-sync": Bug(
         "a vote is sent before it is on disk",
         "etcd #14370 for acknowledgements, sofa-jraft #1245",
-        (Patch(RaftState, "say", _send_votes_early),),
+        (Patch(outbox, "take", _sending_early(RequestVoteResponse)),),
+    ),
+    "reply-before-sync": Bug(
+        "a follower acknowledges entries before they are on disk",
+        "etcd #14370, where a single node answered before its sync",
+        (Patch(outbox, "take", _sending_early(AppendEntriesResponse)),),
     ),
     "commit-old-term-by-counting": Bug(
         "a leader commits entries of older terms because a majority holds them (Figure 8)",
@@ -375,6 +394,7 @@ ZOO = {
             Patch(quorum, "quorum_size", _half),
             Patch(state, "quorum_size", _half),
             Patch(quorum, "reached_by_majority", _reached_by_half),
+            Patch(replication, "on_persisted", _count_own_disk),
         ),
     ),
     "stale-read-without-quorum": Bug(
@@ -603,14 +623,19 @@ ZOO = {
 }
 
 
+def plant(name: str) -> None:
+    """Plant a bug in this process for good."""
+    for patch in ZOO[name].patches:
+        setattr(patch.owner, patch.name, patch.function)
+
+
 @contextmanager
 def planted(name: str) -> Iterator[Bug]:
     """Plant a bug in this process until the context ends."""
     bug = ZOO[name]
     before = [(patch, getattr(patch.owner, patch.name)) for patch in bug.patches]
     try:
-        for patch in bug.patches:
-            setattr(patch.owner, patch.name, patch.function)
+        plant(name)
         yield bug
     finally:
         for patch, function in before:
