@@ -181,3 +181,9 @@ def test_histories_of_the_store_are_judged_too(
     write_store_history(path, [*lines, put("c2", (4, 5), "c", "1", 5)])
     assert main(["check", "file", str(path)]) == 9
     assert "no recorded operation explains revision 4" in capsys.readouterr().out
+
+
+def test_one_operation_can_be_impossible_alone(tmp_path, capsys):
+    write_history(tmp_path / "h.jsonl", STALE[2:])
+    assert main(["check", "file", str(tmp_path / "h.jsonl")]) == 8
+    assert "this 1 of 1 ops on this key is impossible, whatever" in capsys.readouterr().out

@@ -160,7 +160,9 @@ def _write_counterexample(out: Output, found: Counterexample) -> None:
         out.line(f"  {row}".rstrip())
     out.line(f"  state before: {_spell_states(found)}")
     count = f"{len(found.core)} of {found.count} ops on this key"
-    if found.is_minimal:
+    if len(found.core) == 1:
+        out.line(f"  minimal: this {count} is impossible, whatever the others did")
+    elif found.is_minimal:
         out.line(f"  minimal: these {count} contradict each other, whatever the others did")
     else:
         out.line(f"  these {count} contradict each other; time ran out before it found fewer")
