@@ -5,6 +5,7 @@ sim/         the deterministic simulator
 zoo/         deliberate bugs that the simulator must detect
 checker/     history checkers: linearizability, the store, locks and queues
 live/        load and faults against real processes (`zraft check run`)
+broken/      bugs of the zoo in real processes (`zraft check run --break`)
 kv_workload  random transactions, shared by `sim` and `live`
 rng          named, seeded random streams
 """

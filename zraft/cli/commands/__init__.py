@@ -9,6 +9,7 @@ logs         the merged logs of all processes
 trace        the path of one request through all nodes
 fault/       break links, disks and clocks, and crash nodes at chosen points
 check        check a history, or a cluster under faults, for linearizability
+check_broken `check run --break`: real processes with a planted bug
 run          run a command against a temporary cluster under faults
 sim          run the deterministic simulator
 bench        measure throughput, latency and failover time

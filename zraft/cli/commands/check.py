@@ -89,6 +89,18 @@ Etcd = Annotated[
         "--etcd", help="Send the workload through the etcd gateways: register, txn or watch."
     ),
 ]
+Break = Annotated[
+    str | None,
+    typer.Option(
+        "--break",
+        metavar="[BUG]",
+        help="Plant this bug in the nodes, and run a schedule that exposes it. "
+        "Without a name, list the bugs.",
+    ),
+]
+Control = Annotated[
+    bool, typer.Option("--control", help="With --break: run the same schedule on sound nodes.")
+]
 OutDirectory = Annotated[
     Path, typer.Option("--out", metavar="DIR", help="Save the run below this directory.")
 ]
@@ -254,6 +266,7 @@ def _write_file(out: Output, result: CheckResult | StoreResult, history: ParsedH
         "zraft check run --nemesis disk,power,clock --workload lock",
         "zraft check run --etcd --workload txn",
         "zraft check run --nemesis none --time 5s",
+        "zraft check run --break reply-before-sync",
     ],
 )
 def run(
@@ -267,6 +280,8 @@ def run(
     workload: Workload = "register",
     out: OutDirectory = Path("runs"),
     etcd: Etcd = False,
+    bug: Break = None,
+    control: Control = False,
 ) -> int:
     """Inject faults into a temporary cluster, and check what its clients saw.
 
@@ -281,6 +296,16 @@ def run(
     from zraft.testing.live.runner import RunSpec, run_check
     from zraft.testing.live.workloads import WORKLOADS
 
+    if bug is not None:
+        from zraft.cli.commands.check_broken import check_broken
+
+        return check_broken(run, bug, out, is_control=control)
+    if control:
+        raise ControlError(
+            "--control needs --break",
+            why="it runs the schedule of a bug without that bug",
+            try_="zraft check run --break reply-before-sync --control",
+        )
     if workload not in WORKLOADS:
         raise usage_error(
             f'--workload: no workload "{printable(workload)}"', tuple(WORKLOADS), workload

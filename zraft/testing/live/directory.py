@@ -10,12 +10,13 @@ from pathlib import Path
 from zraft import clock
 
 
-def make_directory(root: Path, title: str, seed: int) -> Path:
-    """Create and return a new run directory, `<root>/<local time>-<title>-<seed>`."""
+def make_directory(root: Path, title: str, seed: int | None = None) -> Path:
+    """Create and return a new run directory, `<root>/<local time>-<title>[-<seed>]`."""
     root.mkdir(parents=True, exist_ok=True)
     now = datetime.fromtimestamp(clock.wall_time_ns() / 1e9).astimezone()
+    name = f"{now:%Y-%m-%dT%H-%M-%S}-{title}{'' if seed is None else f'-{seed}'}"
     for number in range(1000):
-        path = root / f"{now:%Y-%m-%dT%H-%M-%S}-{title}-{seed}{f'-{number}' if number else ''}"
+        path = root / (f"{name}-{number}" if number else name)
         with contextlib.suppress(FileExistsError):
             path.mkdir()
             return path.resolve()

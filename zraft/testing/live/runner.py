@@ -32,6 +32,7 @@ from zraft.cluster.conditions import leadership, members
 from zraft.cluster.control import Cluster, UpSpec
 from zraft.errors import RequestError, Unavailable
 from zraft.faults.node_faults import stopping_fault
+from zraft.protocol.supervisor import NodeRow
 from zraft.testing.checker.linearizability import CheckResult
 from zraft.testing.live.directory import keep_logs
 from zraft.testing.live.drivers import Drivers
@@ -107,8 +108,10 @@ def run_check(
         SupervisorError: the cluster did not come up, or the load did not run.
         ControlError: the numbers make no sense.
     """
-    with _own_cluster(spec, directory, environ) as (cluster, variables):
-        run = _Run(spec, directory, cluster, variables, tell)
+    with private_home(directory, environ) as (_, variables):
+        etcd = {"listen": "127.0.0.1:0"} if spec.etcd else {}
+        Cluster.up(UpSpec(name=NAME, nodes=spec.nodes, etcd=etcd, owned=True), variables)
+        run = _Run(spec, directory, Cluster.open(NAME, variables), variables, tell)
         run.work()
     tell(run.progress(f"checking {_merge_history(directory)} operations"))
     check = WORKLOADS[spec.workload].judge(directory / HISTORY, clock_faults=spec.breaks_clocks)
@@ -153,10 +156,13 @@ def _summary(result: RunResult) -> dict[str, Any]:
 
 
 @contextlib.contextmanager
-def _own_cluster(
-    spec: RunSpec, directory: Path, environ: Mapping[str, str]
-) -> Iterator[tuple[Cluster, dict[str, str]]]:
-    """Start a private cluster; on exit, keep its logs and remove everything else."""
+def private_home(
+    directory: Path, environ: Mapping[str, str]
+) -> Iterator[tuple[Path, dict[str, str]]]:
+    """Yield a new temporary directory, and an environment that puts the cluster `NAME` there.
+
+    On exit, stop that cluster, keep its logs in the run's `directory`, and remove everything else.
+    """
     base = Path(tempfile.mkdtemp(prefix="zc"))  # short: socket paths start with it
     home, sockets = base / "h", base / "r"
     for path in (home, sockets):
@@ -164,9 +170,7 @@ def _own_cluster(
     variables = {key: value for key, value in environ.items() if not key.startswith("ZRAFT_")}
     variables |= {"ZRAFT_HOME": str(home), "XDG_RUNTIME_DIR": str(sockets)}
     try:
-        etcd = {"listen": "127.0.0.1:0"} if spec.etcd else {}
-        Cluster.up(UpSpec(name=NAME, nodes=spec.nodes, etcd=etcd, owned=True), variables)
-        yield Cluster.open(NAME, variables), variables
+        yield base, variables
     finally:
         try:
             if (home / NAME / "cluster.toml").exists():
@@ -174,6 +178,19 @@ def _own_cluster(
         finally:
             keep_logs(home / NAME, directory)
             shutil.rmtree(base, ignore_errors=True)
+
+
+def crashes_of(rows: Mapping[str, NodeRow]) -> list[str]:
+    """Describe the unexpected exits of nodes and their gateways."""
+    found = []
+    for name, row in rows.items():
+        end = row.last_exit
+        if end is not None and not end.expected and not stopping_fault(end):
+            how = end.signal or f"exit code {end.code}"
+            found.append(f"{name}{CRASHED}{how}; {end.stderr_tail}".rstrip("; \n"))
+        if row.etcd is not None and row.etcd.restarts:
+            found.append(f"the etcd gateway of {name} failed; see gateway.exited in logs")
+    return found
 
 
 class _Run:
@@ -314,15 +331,7 @@ class _Run:
 
     def _note_crashes(self) -> None:
         """Record unexpected process exits, and state hashes that differ between nodes."""
-        for name, row in self._cluster.table().items():
-            end = row.last_exit
-            if end is not None and not end.expected and not stopping_fault(end):
-                how = end.signal or f"exit code {end.code}"
-                self.crashes.append(f"{name}{CRASHED}{how}; {end.stderr_tail}".rstrip("; \n"))
-            if row.etcd is not None and row.etcd.restarts:
-                self.crashes.append(
-                    f"the etcd gateway of {name} failed; see gateway.exited in logs"
-                )
+        self.crashes += crashes_of(self._cluster.table())
         with contextlib.suppress(RequestError):
             statuses = self._cluster.wait_for(["converged"], timeout_ms=10_000).statuses
             found = leadership(statuses)

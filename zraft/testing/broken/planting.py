@@ -1,0 +1,40 @@
+"""Plants a bug in the nodes of one temporary cluster.
+
+The node program has no option for that, and must never get one. Instead, the run writes a
+`sitecustomize` module into its temporary directory, which Python imports before the program. The
+module patches only nodes whose data is in that directory too, and is deleted with it.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from pathlib import Path
+
+_MODULE = """\
+import sys
+from importlib.machinery import PathFinder
+from importlib.util import module_from_spec
+
+hidden = PathFinder.find_spec(__name__, [path for path in sys.path if path != {here!r}])
+if hidden is not None:  # the installation's own module of this name
+    hidden.loader.exec_module(module_from_spec(hidden))
+
+if "zraft.node" in sys.orig_argv and any(word.startswith({below!r}) for word in sys.orig_argv):
+    try:
+        from zraft.testing.zoo.catalog import plant
+
+        plant({bug!r})
+    except Exception as error:  # Python would only print it, and start a sound node
+        raise SystemExit(f"the bug was not planted: {{error!r}}") from error
+"""
+
+
+def with_bug(bug: str, base: Path, environ: Mapping[str, str]) -> dict[str, str]:
+    """Return an environment in which the nodes with a directory below `base` have this bug."""
+    here = base.resolve() / "bug"
+    here.mkdir(mode=0o700)
+    source = _MODULE.format(bug=bug, here=str(here), below=f"{here.parent}{os.sep}")
+    (here / "sitecustomize.py").write_text(source, encoding="utf-8")
+    entries = filter(None, (str(here), environ.get("PYTHONPATH")))
+    return {**environ, "PYTHONPATH": os.pathsep.join(entries)}
