@@ -121,7 +121,9 @@ def test_a_cluster_file_is_read_back_as_it_was_written(link: Path) -> None:
     odd = msgspec.structs.replace(cluster, socket_dir='/tmp/a "b" \\c ü')
     write_cluster_file(place.directory, odd)
     assert read_cluster_file(place.directory) == odd
-    assert cluster.settings == {k: v for k, v in to_jsonable(Config()).items() if k != "etcd"}
+    expected = to_jsonable(Config())
+    del expected["etcd"], expected["replication"]["thrifty"]  # 0.4.3 would refuse them
+    assert cluster.settings == expected
     assert render_cluster_file(cluster).startswith("#")
 
 
