@@ -1,20 +1,23 @@
 """A cluster of bare cores in one process: no server, no sockets, no files, no clock.
 
 It owns N `Raft` objects, the disk that each would find after a crash, the messages in flight, and
-one clock that moves only when you move it. Nothing happens on its own. You decide which Ready is
-handled, which message arrives, is lost or arrives twice, which member crashes, and which timer
-fires. Equal seeds and equal calls give equal runs. After every call the safety properties of the
-whole cluster are checked (`zraft.testing.bare.safety`), and every core thoroughly checks itself.
+one clock that moves only when you move it; a member's own clock may follow it at another rate.
+Nothing happens on its own. You decide which Ready is handled, which message arrives, is lost or
+arrives twice, which member crashes, and which timer fires. Equal seeds and equal calls give equal
+runs. After every call the safety properties of the whole cluster are checked
+(`zraft.testing.bare.safety`), and every core thoroughly checks itself.
 
 What an advanced Ready had to persist is durable; a crash loses everything else.
 """
 
 from __future__ import annotations
 
+import math
 import random
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from enum import Enum
+from typing import NamedTuple
 
 from zraft.core.configuration import ChangeRefused
 from zraft.core.messages import InstallSnapshot, Message
@@ -55,6 +58,23 @@ class CrashPoint(Enum):
     AFTER_PERSIST = "after-persist"  # data is on disk; the answers never leave
 
 
+class MemberClock(NamedTuple):
+    """A clock that showed `shown_ms` at the cluster's time `since_ms`, and runs at `rate`."""
+
+    rate: float = 1.0
+    since_ms: int = 0
+    shown_ms: int = 0
+
+    def shown_at(self, now_ms: int) -> int:
+        """Return what it shows at a time of the cluster."""
+        return self.shown_ms + math.floor((now_ms - self.since_ms) * self.rate)
+
+    def when(self, shown_ms: int) -> int:
+        """Return the time of the cluster at which it has reached `shown_ms`."""
+        at_ms = self.since_ms + math.ceil((shown_ms - self.shown_ms) / self.rate)
+        return at_ms if self.shown_at(at_ms) >= shown_ms else at_ms + 1  # floats round
+
+
 @dataclass(slots=True)
 class Member:
     """One member: its core while it runs, its disk, and its output."""
@@ -62,6 +82,7 @@ class Member:
     member_id: MemberId
     random: random.Random
     disk: Disk = field(default_factory=Disk)
+    clock: MemberClock = field(default_factory=MemberClock)
     raft: Raft | None = None
     incarnation: int = 0
     applies: bool = True  # False: committed entries are handed out, but not applied yet
@@ -151,7 +172,7 @@ class CoreCluster:
             settings=self.settings,
             codec=_CODEC,
             random=member.random,
-            now_ms=self.now_ms,
+            now_ms=self.clock_ms(member_id),
             thorough=True,
         )
 
@@ -181,7 +202,7 @@ class CoreCluster:
     def propose(self, member_id: MemberId, *bodies: str) -> EntryId | None:
         """Propose commands in one batch; return the first one's id, or None if it does not lead."""
         commands = [Command(body.encode()) for body in bodies]
-        entry_id = self.raft(member_id).propose(commands, now_ms=self.now_ms)
+        entry_id = self.raft(member_id).propose(commands, now_ms=self.clock_ms(member_id))
         self._check(member_id)
         return entry_id
 
@@ -190,7 +211,7 @@ class CoreCluster:
     ) -> EntryId | ChangeRefused:
         """Ask a member for a change of membership; all steps are one change."""
         changes = [MemberChange(kind, MemberInfo(member, f"n{member}")) for kind, member in steps]
-        begun = self.raft(member_id).change_members(changes, now_ms=self.now_ms)
+        begun = self.raft(member_id).change_members(changes, now_ms=self.clock_ms(member_id))
         self._check(member_id)
         return begun
 
@@ -199,33 +220,33 @@ class CoreCluster:
 
         The read must see everything that any member knows to be committed now.
         """
-        read_id = self.raft(member_id).read(now_ms=self.now_ms)
+        read_id = self.raft(member_id).read(now_ms=self.clock_ms(member_id))
         if read_id is not None:
             self.members[member_id].read_floors[read_id] = len(self.safety.committed)
         return read_id
 
     def lease_read(self, member_id: MemberId) -> int | None:
         """Return the index of a read under a lease, or None without one. It sees all commits."""
-        index = self.raft(member_id).lease_read(now_ms=self.now_ms)
+        index = self.raft(member_id).lease_read(now_ms=self.clock_ms(member_id))
         if index is not None:
             assert index >= len(self.safety.committed), f"a stale lease read: {index}"
         return index
 
     def transfer(self, member_id: MemberId, target: MemberId = NOBODY) -> TransferRefusal | None:
         """Start a leadership transfer; return None, or why not."""
-        refusal = self.raft(member_id).transfer(target, now_ms=self.now_ms)
+        refusal = self.raft(member_id).transfer(target, now_ms=self.clock_ms(member_id))
         self._check(member_id)
         return refusal
 
     def stall(self, member_id: MemberId, late_ms: int) -> None:
         """Advance the clock as if a member had stalled, and report the stall to its core."""
         self.now_ms += late_ms
-        self.raft(member_id).on_stall(late_ms, now_ms=self.now_ms)
+        self.raft(member_id).on_stall(late_ms, now_ms=self.clock_ms(member_id))
         self._check(member_id)
 
     def campaign(self, member_id: MemberId) -> bool:
         """Start an election immediately, without a pre-vote."""
-        started = self.raft(member_id).campaign(now_ms=self.now_ms)
+        started = self.raft(member_id).campaign(now_ms=self.clock_ms(member_id))
         self._check(member_id)
         return started
 
@@ -233,14 +254,14 @@ class CoreCluster:
         """Tell a member that the process of `peer` is gone, whether that is true or not."""
         incarnation = self.members[peer].incarnation
         self.raft(member_id).on_peer_down(
-            peer, incarnation, now_ms=self.now_ms, round_trip_ms=round_trip_ms
+            peer, incarnation, now_ms=self.clock_ms(member_id), round_trip_ms=round_trip_ms
         )
         self._check(member_id)
 
     def receive(self, message: Message) -> None:
         """Deliver a message, which may be one that no member sent."""
         if self.members[message.dst].raft is not None:
-            self.raft(message.dst).step(message, now_ms=self.now_ms)
+            self.raft(message.dst).step(message, now_ms=self.clock_ms(message.dst))
             self._check(message.dst)
 
     # Snapshots: here a file is one chunk, whose bytes are the id of the last entry it covers
@@ -258,7 +279,7 @@ class CoreCluster:
         )
         self._snapshots[meta.last_id] = StoredSnapshot(meta, tuple(member.applied[:index]))
         member.disk.snapshot = self._snapshots[meta.last_id]
-        member.disk.compact(raft.on_snapshot_saved(meta, now_ms=self.now_ms))
+        member.disk.compact(raft.on_snapshot_saved(meta, now_ms=self.clock_ms(member_id)))
         self._check(member_id)
         return meta
 
@@ -267,7 +288,7 @@ class CoreCluster:
         raft = self.raft(member_id)
         meta = raft.snapshot
         assert meta is not None, f"{member_id} has no snapshot"
-        raft.on_snapshot_sending(peer, meta.index, now_ms=self.now_ms)
+        raft.on_snapshot_sending(peer, meta.index, now_ms=self.clock_ms(member_id))
         data = f"{meta.index}".encode()
         chunk = InstallSnapshot(
             member_id, peer, raft.term, *meta.last_id, meta.size_bytes, meta.crc, 0, 0, data
@@ -282,9 +303,21 @@ class CoreCluster:
         stored, raft = self._snapshots[chunk.last_included], self.raft(member.member_id)
         if chunk.last_included_index > raft.commit_index:
             member.disk.snapshot = stored
-        raft.on_snapshot_received(stored.meta, now_ms=self.now_ms)
+        raft.on_snapshot_received(stored.meta, now_ms=self.clock_ms(member.member_id))
 
     # Time
+
+    def clock_ms(self, member_id: MemberId) -> int:
+        """Return what a member's clock shows."""
+        return self.members[member_id].clock.shown_at(self.now_ms)
+
+    def set_clock_rate(self, member_id: MemberId, rate: float) -> None:
+        """Let a member's clock continue from where it is, at this rate."""
+        self.members[member_id].clock = MemberClock(rate, self.now_ms, self.clock_ms(member_id))
+
+    def next_deadline_ms(self, member_id: MemberId) -> int:
+        """Return when a member's timer is due, in the time of the cluster."""
+        return self.members[member_id].clock.when(self.raft(member_id).next_deadline_ms())
 
     def fire(self, member_id: MemberId, *, inbox_empty: bool = True) -> None:
         """Run a member's timer at the current time; it repeats what may be lost."""
@@ -292,39 +325,54 @@ class CoreCluster:
         for peer in self.members:
             if raft.wants_snapshot(peer):
                 self.send_snapshot(member_id, peer)
-        raft.on_timer(now_ms=self.now_ms, inbox_empty=inbox_empty)
+        raft.on_timer(now_ms=self.clock_ms(member_id), inbox_empty=inbox_empty)
         self._check(member_id)
 
     def time_out(self, member_id: MemberId) -> None:
         """Move the clock to a member's next election deadline, and run only its timer."""
         raft = self.raft(member_id)
         assert raft.role is not Role.LEADER, f"{member_id} leads: it has no election deadline"
-        self.now_ms = max(self.now_ms, raft.state.election_deadline_ms)
-        self.fire(member_id)
+        self._fire_at(member_id, raft.state.election_deadline_ms)
 
     def beat(self, member_id: MemberId) -> None:
         """Move the clock to a leader's next heartbeat, and run only its timer."""
         leadership = self.raft(member_id).state.leadership
         assert leadership is not None, f"{member_id} does not lead"
-        self.now_ms = max(self.now_ms, leadership.heartbeat_ms)
+        self._fire_at(member_id, leadership.heartbeat_ms)
+
+    def _fire_at(self, member_id: MemberId, deadline_ms: int) -> None:
+        self.now_ms = max(self.now_ms, self.members[member_id].clock.when(deadline_ms))
         self.fire(member_id)
 
     # Ready
 
     def handle_ready(self, member_id: MemberId, *, crash: CrashPoint | None = None) -> Ready | None:
         """Handle one Ready in the required order; return it, or None if there is none."""
-        member, raft = self.members[member_id], self.raft(member_id)
-        ready = raft.ready()
+        ready = self.begin_ready(member_id)
         if ready is None:
             return None
-        self._send(ready.messages)
-        if crash is CrashPoint.AFTER_MESSAGES:
-            self.crash(member_id)
+        if crash is None:
+            self.finish_ready(member_id, ready)
             return ready
-        member.disk.save(ready)
         if crash is CrashPoint.AFTER_PERSIST:
-            self.crash(member_id)
-            return ready
+            self.members[member_id].disk.save(ready)
+        self.crash(member_id)
+        return ready
+
+    def begin_ready(self, member_id: MemberId) -> Ready | None:
+        """Take a Ready, if there is one, and send what need not wait for the disk.
+
+        Until `finish_ready`, the member waits for its disk: it may crash, but takes no input.
+        """
+        ready = self.raft(member_id).ready()
+        if ready is not None:
+            self._send(ready.messages)
+        return ready
+
+    def finish_ready(self, member_id: MemberId, ready: Ready) -> None:
+        """Persist a Ready that was begun, and take its remaining steps."""
+        member, raft = self.members[member_id], self.raft(member_id)
+        member.disk.save(ready)
         self._send(ready.messages_after_persist)
         if ready.restore is not None:
             member.applied = list(self._content(ready.restore).payloads)
@@ -348,7 +396,6 @@ class CoreCluster:
             self._store(member, chunk)
         self._send(ready.news)
         self._check(member_id)
-        return ready
 
     def flush(self, member_id: MemberId) -> list[Ready]:
         """Handle every Ready of one member."""
@@ -419,7 +466,7 @@ class CoreCluster:
         end_ms = self.now_ms + for_ms
         self.stabilise()
         while True:
-            deadlines = {i: self.raft(i).next_deadline_ms() for i in self.up()}
+            deadlines = {i: self.next_deadline_ms(i) for i in self.up()}
             due_ms = min(deadlines.values(), default=end_ms + 1)
             if due_ms > end_ms:
                 break
