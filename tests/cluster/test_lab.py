@@ -17,7 +17,7 @@ from tests.cluster.supervised import home, living
 from zraft import clock
 from zraft.cluster.control import list_clusters
 from zraft.lab.figure_16 import measure
-from zraft.lab.lesson import load, names
+from zraft.lab.lesson import load, names, parse
 from zraft.lab.real_world import RealWorld
 from zraft.lab.runner import LessonRun
 
@@ -26,6 +26,25 @@ pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.slow]
 DAY_NS = 86_400 * 10**9
 LESSONS = [name for name in names() if name != "figure-16"]  # that one crashes leaders for minutes
 TODAY = LESSONS[clock.wall_time_ns() // DAY_NS % 3 :: 3]
+ONE_WRITE = """
+lesson one-write
+title  One write
+   zh  一次写入
+about  Nothing
+paper  §5.3
+page   rpcs
+nodes  3
+let    boss = leader
+let    a = follower 1
+let    b = follower 2
+do     kv put color red
+expect everywhere color = red
+do     kv put color blue
+expect event rpc.sent where node == "$boss" and peer == "$a" and count > 0
+then   event commit.advanced where node == "$boss"
+expect event rpc.sent where node == "$boss" and peer == "$b" and count > 0
+then   event commit.advanced where node == "$boss"
+"""
 KILLED_IN_A_LESSON = """
 import signal
 from zraft.cluster.supervisors.record import find_supervisor
@@ -55,8 +74,14 @@ def test_lesson_holds_on_processes(name: str, environ: dict[str, str]) -> None:
     real = partial(RealWorld, environ=environ)
     with contextlib.closing(iter(LessonRun(load(name), real))) as performance:
         for played in performance:
-            assert played.ok, f"{played.step.place}: {played.text}"
+            assert played.ok, f"{played.step.location}: {played.text}"
     assert list_clusters(environ) == []
+
+
+def test_an_occasional_write_goes_to_all_before_its_commit(environ: dict[str, str]) -> None:
+    """The lessons and the dashboard show the paper's algorithm, although a leader is thrifty."""
+    run = LessonRun(parse(ONE_WRITE, "one-write"), partial(RealWorld, environ=environ))
+    assert [played.text for played in run if not played.ok] == []
 
 
 def test_figure_16_is_measured_on_processes(environ: dict[str, str]) -> None:

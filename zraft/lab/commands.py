@@ -15,7 +15,7 @@ from zraft.lab.world import Answer, LabFault, Link, World
 
 TIMEOUT_MS = 15_000
 _TIME = re.compile(r"(\d+)(ms|s)")
-_FLAGS = ("--all",)  # options without a value
+_FLAGS = ("--all", "--power-cut")  # options without a value
 
 
 def parse_ms(text: str) -> int:
@@ -43,8 +43,10 @@ def run_command(world: World, text: str) -> Answer:
         case ["kv", "incr", key]:
             return world.incr(key, at=at, timeout_ms=timeout_ms)
         case ["kv", "get", key]:
-            stale = options.get("--consistency") == "stale"
-            return world.get(key, at=at, timeout_ms=timeout_ms, stale=stale)
+            stale, lease = (options.get("--consistency") == one for one in ("stale", "lease"))
+            return world.get(key, at=at, timeout_ms=timeout_ms, stale=stale, lease=lease)
+        case ["node", "kill", word] if "--power-cut" in options:
+            return world.cut_power(nodes(world, word), for_ms)
         case ["node", "kill" | "start" | "restart" | "pause" | "resume" as action, word]:
             return world.act(action, nodes(world, word), for_ms)
         case ["node", "campaign", word]:
@@ -68,6 +70,17 @@ def run_command(world: World, text: str) -> Answer:
                     delay_ms=int(options.get("--ms", "0")),
                     jitter_ms=int(options.get("--jitter", "0")),
                     messages=_messages(options),
+                    for_ms=for_ms,
+                )
+            )
+        case ["fault", "disk-slow" | "clock" | "track-writes" as kind_of_node, word]:
+            return world.inject_fault(
+                LabFault(
+                    kind=kind_of_node,
+                    nodes=tuple(nodes(world, word)),
+                    delay_ms=int(options.get("--ms", "0")),
+                    clock_rate=float(options.get("--rate", "1")),
+                    seed=int(options.get("--seed", "0")),
                     for_ms=for_ms,
                 )
             )

@@ -7,12 +7,14 @@ state holds no closures, so `copy.deepcopy` gives an independent simulation.
 The rest of a node is modelled in the simplest way that looks the same from outside: a message takes
 a few milliseconds, a follower forwards a write to the leader, and the other nodes notice
 immediately when a process is gone. The state machine and the log entries are the real ones.
+A sync takes no time unless the disk is slow; then it blocks the node, as it blocks a real one.
 """
 
 from __future__ import annotations
 
 import heapq
 import itertools
+import math
 import random
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
@@ -30,6 +32,7 @@ from zraft.core.messages import (
 )
 from zraft.core.model import Command, EntryId, EntryType, HardState, MemberId, Role
 from zraft.core.model import Settings as CoreSettings
+from zraft.core.ready import Ready
 from zraft.errors import NotFound, NotRunning, OutcomeUnknown, Unavailable
 from zraft.events.catalog import EVENTS
 from zraft.events.writer import with_names
@@ -69,7 +72,7 @@ class MessageInFlight(NamedTuple):
 
 
 class ScheduledAction(NamedTuple):
-    """A scheduled action on a member: `resume`, `stop`, `start`, `heal` or `noticed`."""
+    """A scheduled action on a member: `resume`, `stop`, `start`, `synced`, `heal` or `noticed`."""
 
     at_ms: int
     number: int
@@ -87,7 +90,22 @@ class ActiveLabFault(NamedTuple):
     def facts(self) -> dict[str, Any]:
         """Return the fields of the events `fault.injected` and `fault.cleared`."""
         kind = "partition" if self.bad.kind == "cut" else self.bad.kind
-        return {"fault": f"f{self.number}", "rule": kind, "links": sorted(self.bad.links)}
+        rule = f"{kind} {','.join(self.bad.nodes)}".rstrip()
+        return {"fault": f"f{self.number}", "rule": rule, "links": sorted(self.bad.links)}
+
+
+class SlowSync(NamedTuple):
+    """A Ready that is written, but not synced. Only a `tracked` one can be lost."""
+
+    ready: Ready
+    began_ms: int
+    ends_ms: int
+    tracked: bool
+
+    @property
+    def size_bytes(self) -> int:
+        """The size of its entries."""
+        return 0 if self.ready.entries is None else sum(map(len, self.ready.entries.payloads))
 
 
 class LabRequest(NamedTuple):
@@ -114,6 +132,7 @@ class CoreWorld:
         self._numbers = 0
         self._rules: list[ActiveLabFault] = []
         self._paused: dict[MemberId, int] = {}
+        self._syncing: dict[MemberId, SlowSync] = {}
         self._waiting: dict[MemberId, list[MessageInFlight]] = {}
         self._replicas: dict[MemberId, Replica] = {}
         self._outcomes: dict[MemberId, dict[int, Outcome]] = {}
@@ -147,7 +166,7 @@ class CoreWorld:
         """Return when the next thing happens; None if nothing will."""
         due = [flight.arrives_ms for flight in self._flights[:1]]
         due += [planned.at_ms for planned in self._planned[:1]]
-        due += [self.cluster.raft(member).next_deadline_ms() for member in self._awake()]
+        due += [self.cluster.next_deadline_ms(member) for member in self._awake()]
         return max(min(due), self.now_ms) if due else None
 
     def step(self) -> None:
@@ -162,7 +181,7 @@ class CoreWorld:
         elif self._flights and self._flights[0].arrives_ms <= next_ms:
             self._arrive(heapq.heappop(self._flights))
         else:
-            due = [i for i in self._awake() if self.cluster.raft(i).next_deadline_ms() <= next_ms]
+            due = [i for i in self._awake() if self.cluster.next_deadline_ms(i) <= next_ms]
             self.cluster.fire(due[0])
             self._settle(due[0])
 
@@ -188,13 +207,18 @@ class CoreWorld:
                 self._plan(self._random.randint(*STARTED_MS), "start", planned.who)
             case "resume" if planned.who in self._paused:
                 self._resume(planned.who)
+            case "synced" if planned.who in self._syncing and planned.who not in self._paused:
+                if self._syncing[planned.who].ends_ms <= self.now_ms:  # not of an earlier process
+                    self._end_sync(planned.who)
             case "noticed" if planned.who in self._awake():
                 self._report(planned.who, "peer.down", peer=planned.about)
                 round_trip_ms = 2 * self._latency_ms[1]
                 self.cluster.peer_down(planned.who, planned.about, round_trip_ms=round_trip_ms)
                 self._settle(planned.who)
-            case _:  # heal
+            case "heal":
                 self._end_faults([rule for rule in self._rules if rule.number == planned.about])
+            case _:
+                pass  # the member is no longer in the state that the action needs
 
     def _plan(self, after_ms: int, what: str, who: MemberId, about: int = 0) -> None:
         heapq.heappush(
@@ -233,7 +257,7 @@ class CoreWorld:
 
     def _arrive(self, flight: MessageInFlight) -> None:
         _, number, message = flight
-        if message.dst in self._paused:  # it waits in the socket
+        if self._is_blocked(message.dst):  # it waits in the socket
             self._waiting.setdefault(message.dst, []).append(flight)
         elif self.cluster.members[message.dst].raft is None:
             self._drop(message, number, "sent_dropped")
@@ -253,20 +277,42 @@ class CoreWorld:
     # ------------------------------------------------------------------------------------ nodes
 
     def _settle(self, member_id: MemberId) -> None:
-        """Process a core's pending output: report, apply and send."""
+        """Process a core's pending output, until there is none or a slow sync begins."""
+        while member_id in self._awake() and (ready := self.cluster.begin_ready(member_id)):
+            sync_ms = sum(bad.delay_ms for bad in self._faults_of(member_id, "disk-slow"))
+            if ready.must_persist and sync_ms:
+                tracked = bool(self._faults_of(member_id, "track-writes"))
+                sync = SlowSync(ready, self.now_ms, self.now_ms + sync_ms, tracked)
+                self._syncing[member_id] = sync
+                self._plan(sync_ms, "synced", member_id)
+                self._send(self.cluster.take(lambda _: True))
+            else:
+                self._finish(member_id, ready)
+
+    def _finish(self, member_id: MemberId, ready: Ready) -> None:
+        """Persist a Ready; then report, apply and send."""
         member = self.cluster.members[member_id]
-        while member.raft is not None and self.cluster.handle_ready(member_id) is not None:
-            notices = member.notices.copy()
-            member.notices.clear()
-            for notice in notices:
-                names = EVENTS[notice.event].fields
-                fields = {name: getattr(notice, name) for name in names}
-                self._report(member_id, notice.event, **fields)
-            replica = self._replicas[member_id]
-            for payload in member.applied[replica.applied.index :]:
-                index = replica.applied.index + 1
-                self._outcomes[member_id][index] = replica.apply(index, payload)
-            self._send(self.cluster.take(lambda _: True))
+        self.cluster.finish_ready(member_id, ready)
+        notices = member.notices.copy()
+        member.notices.clear()
+        for notice in notices:
+            names = EVENTS[notice.event].fields
+            fields = {name: getattr(notice, name) for name in names}
+            self._report(member_id, notice.event, **fields)
+        replica = self._replicas[member_id]
+        for payload in member.applied[replica.applied.index :]:
+            index = replica.applied.index + 1
+            self._outcomes[member_id][index] = replica.apply(index, payload)
+        self._send(self.cluster.take(lambda _: True))
+
+    def _end_sync(self, member_id: MemberId) -> None:
+        sync = self._syncing.pop(member_id)
+        elapsed_ms = self.now_ms - sync.began_ms
+        if elapsed_ms >= self.cluster.settings.heartbeat_ms:
+            fields = {"elapsed_ms": elapsed_ms, "bytes": sync.size_bytes}
+            self._report(member_id, "storage.sync_slow", **fields)
+        self._finish(member_id, sync.ready)
+        self._wake(member_id, elapsed_ms)
 
     def _begin(self, member_id: MemberId) -> None:
         self._replicas[member_id] = Replica(load_machine(self._machine))
@@ -281,13 +327,23 @@ class CoreWorld:
     def _resume(self, member_id: MemberId) -> None:
         late_ms = self.now_ms - self._paused.pop(member_id)
         self._supervised("process.resumed", name=self._name(member_id))
-        self.cluster.raft(member_id).on_stall(late_ms, now_ms=self.now_ms)
+        if member_id in self._syncing:
+            self._plan(0, "synced", member_id)  # in case the sync has ended during the pause
+        else:
+            self._wake(member_id, late_ms)
+
+    def _wake(self, member_id: MemberId, late_ms: int) -> None:
+        """Let a member that was blocked read the messages that have waited."""
+        self.cluster.raft(member_id).on_stall(late_ms, now_ms=self.cluster.clock_ms(member_id))
         for flight in self._waiting.pop(member_id, []):
             self._arrive(flight)
         self._settle(member_id)
 
+    def _is_blocked(self, member_id: MemberId) -> bool:
+        return member_id in self._paused or member_id in self._syncing
+
     def _awake(self) -> list[MemberId]:
-        return [member for member in self.cluster.up() if member not in self._paused]
+        return [member for member in self.cluster.up() if not self._is_blocked(member)]
 
     def _report(self, who: MemberId, event: str, **fields: Any) -> None:
         context: dict[str, Any] = {}
@@ -304,7 +360,8 @@ class CoreWorld:
                 "last": state.log.last_index,
             }
             if state.role is not Role.LEADER:
-                context["due_ms"] = state.election_deadline_ms - self.now_ms
+                due_ms = self.cluster.members[who].clock.when(state.election_deadline_ms)
+                context["due_ms"] = due_ms - self.now_ms
         self._add(self._name(who), event, context | with_names(fields, self._name))
 
     def _supervised(self, event: str, **fields: Any) -> None:
@@ -328,7 +385,7 @@ class CoreWorld:
 
     def leader(self) -> str | None:
         """Return the leader of the highest term, None without one."""
-        leaders = [member for member in self.cluster.leaders() if member not in self._paused]
+        leaders = [member for member in self.cluster.leaders() if not self._is_blocked(member)]
         if not leaders:
             return None
         return self._name(max(leaders, key=lambda member: self.cluster.raft(member).term))
@@ -395,13 +452,16 @@ class CoreWorld:
         if leader is not None and self._replicas[self._id(leader)].level != NEWEST:
             level = Command(encode_level(NEWEST.number), EntryType.LEVEL)
             self._propose(self._id(leader), level)
+            self._settle(self._id(leader))
         answer, result = self._write(encode_incr(key.encode(), 1), at, timeout_ms)
         return answer | {"value": decode_incr_result(result).value}
 
     def _propose(self, member_id: MemberId, command: Command) -> EntryId | None:
-        entry_id = self.cluster.raft(member_id).propose([command], now_ms=self.now_ms)
-        self._settle(member_id)
-        return entry_id
+        """Give a command to a core; return None if it does not lead, or takes no input now."""
+        if member_id not in self._awake():
+            return None
+        now_ms = self.cluster.clock_ms(member_id)
+        return self.cluster.raft(member_id).propose([command], now_ms=now_ms)
 
     def _write(self, body: bytes, at: str | None, timeout_ms: int) -> tuple[Answer, bytes]:
         """Commit a command, retrying like a client until the timeout.
@@ -413,7 +473,7 @@ class CoreWorld:
         proposed = False
         while (route := self._route(at, end_ms, request)) is not None:
             asked, leader = route
-            entry_id = self.cluster.raft(leader).propose([Command(body)], now_ms=self.now_ms)
+            entry_id = self._propose(leader, Command(body))
             if entry_id is not None:
                 proposed = True
                 self._take(request, leader, "proposed", index=entry_id.index)
@@ -507,12 +567,14 @@ class CoreWorld:
             "index": index,
         }
 
-    def get(self, key: str, *, at: str | None, timeout_ms: int, stale: bool) -> Answer:
-        """Read a key: locally if `stale`, otherwise after a round of heartbeats."""
+    def get(
+        self, key: str, *, at: str | None, timeout_ms: int, stale: bool, lease: bool = False
+    ) -> Answer:
+        """Read a key: locally if `stale` or under a `lease`, else after a round of heartbeats."""
         end_ms = self.now_ms + timeout_ms
         member_id = self._id(at or self.leader() or self.names[0])
         request = self._begin_request()
-        if not stale:
+        if not stale and not (lease and self._has_lease(member_id)):
             self._take(request, member_id, "reading")
             self._confirm(member_id, end_ms)
         code, found = self._replicas[member_id].query(encode_get(key.encode()))
@@ -523,12 +585,20 @@ class CoreWorld:
         served = self._served(member_id, member_id, self._replicas[member_id].applied.index)
         return served | {"key": key, "value": item.value.decode()}
 
+    def _has_lease(self, member_id: MemberId) -> bool:
+        """Ask the core itself: `CoreCluster.lease_read` would refuse to show a stale read."""
+        if member_id not in self._awake():
+            return False
+        now_ms = self.cluster.clock_ms(member_id)
+        return self.cluster.raft(member_id).lease_read(now_ms=now_ms) is not None
+
     def _confirm(self, member_id: MemberId, end_ms: int) -> None:
         """Wait until a majority confirms what a read must see, and the node has applied it."""
         member = self.cluster.members[member_id]
         read_id = None
-        while self.now_ms < end_ms and member_id in self._awake():
-            if read_id is None or read_id in member.aborted_reads:
+        while self.now_ms < end_ms and member_id in self.cluster.up():
+            is_needed = read_id is None or read_id in member.aborted_reads
+            if is_needed and not self._is_blocked(member_id):
                 read_id = self.cluster.read(member_id)
                 self._settle(member_id)
             confirmed = [read.index for read in member.reads if read.read_id == read_id]
@@ -546,7 +616,7 @@ class CoreWorld:
                 case "kill" if member_id in self.cluster.up():
                     self._kill(member_id)
                     undo = "start"
-                case "pause" if member_id in self._awake():
+                case "pause" if member_id in self.cluster.up() and member_id not in self._paused:
                     self._paused[member_id] = self.now_ms
                     self._supervised("process.paused", name=self._name(member_id))
                     undo = "resume"
@@ -567,7 +637,21 @@ class CoreWorld:
                 self._plan(for_ms, undo, member_id)
         return {"ok": True, "resolved": [*names]}
 
+    def cut_power(self, names: Sequence[str], for_ms: int | None) -> Answer:
+        """Kill nodes, and lose all tracked writes that they have not synced."""
+        for name in names:
+            member_id, lost_bytes = self._id(name), 0
+            if member_id not in self.cluster.up():
+                continue
+            if member_id in self._syncing and self._syncing[member_id].tracked:
+                lost_bytes = self._syncing.pop(member_id).size_bytes
+            loss = {"lost_bytes": lost_bytes, "unsynced_bytes": lost_bytes}
+            self._supervised("fault.power_cut", name=name, **loss)
+        return self.act("kill", names, for_ms)
+
     def _kill(self, member_id: MemberId, signal: str | None = "SIGKILL") -> None:
+        if (sync := self._syncing.pop(member_id, None)) is not None:
+            self.cluster.members[member_id].disk.save(sync.ready)  # the page cache survives
         self._paused.pop(member_id, None)
         self._waiting.pop(member_id, None)
         self.cluster.crash(member_id)
@@ -592,13 +676,14 @@ class CoreWorld:
         return {"ok": True, "resolved": [name]}
 
     def inject_fault(self, bad: LabFault) -> Answer:
-        """Inject a network fault; a partition replaces an earlier one."""
+        """Inject a fault; a partition replaces an earlier one."""
         if bad.kind == "cut":
             self._end_faults([rule for rule in self._rules if rule.bad.kind == "cut"])
         number = self._number()
         rule = ActiveLabFault(number, bad)
         self._rules.append(rule)
         self._supervised("fault.injected", **rule.facts())
+        self._set_clocks(bad.nodes)
         if bad.kind == "cut":
             self._lose(bad.links)
         if bad.for_ms is not None:
@@ -614,7 +699,7 @@ class CoreWorld:
             self._drop(flight.message, flight.number, "sent_fault")
 
     def heal(self) -> Answer:
-        """Repair the network."""
+        """End all faults."""
         healed = [f"f{rule.number}" for rule in self._rules]
         self._end_faults(self._rules.copy())
         return {"ok": True, "healed": healed}
@@ -623,6 +708,17 @@ class CoreWorld:
         for rule in rules:
             self._rules.remove(rule)
             self._supervised("fault.cleared", **rule.facts())
+            self._set_clocks(rule.bad.nodes)
+
+    def _faults_of(self, member_id: MemberId, kind: str) -> list[LabFault]:
+        name = self._name(member_id)
+        return [bad for _, bad in self._rules if bad.kind == kind and name in bad.nodes]
+
+    def _set_clocks(self, names: Sequence[str]) -> None:
+        """Run the clocks of these nodes at the combined rate of their faults."""
+        for member_id in map(self._id, names):
+            rate = math.prod(bad.clock_rate for bad in self._faults_of(member_id, "clock"))
+            self.cluster.set_clock_rate(member_id, rate)
 
     def snapshot(self, names: Sequence[str]) -> Answer:
         """Make nodes take a snapshot and compact their logs."""

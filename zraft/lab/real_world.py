@@ -13,6 +13,7 @@ from collections.abc import Mapping, Sequence
 from zraft import clock
 from zraft.client.sync.client import Client
 from zraft.cluster.control import Cluster, UpSpec
+from zraft.cluster.faults import NodeOptions
 from zraft.cluster.logs.files import LogFiles
 from zraft.cluster.logs.merge import WINDOW_NS, Merger
 from zraft.core.model import Entries, HardState
@@ -30,6 +31,7 @@ from zraft.transport.control import error_of
 POLL_MS = 20
 STATUS_MS = 300  # a paused node does not answer
 SNAPSHOT_MS = 10_000
+OWNER = "lab"
 
 
 class RealWorld:
@@ -145,11 +147,13 @@ class RealWorld:
         result = self._client.kv.incr(key, 1, at=at, timeout=timeout_ms / 1000)
         return _served(result) | {"value": result.value}
 
-    def get(self, key: str, *, at: str | None, timeout_ms: int, stale: bool) -> Answer:
+    def get(
+        self, key: str, *, at: str | None, timeout_ms: int, stale: bool, lease: bool = False
+    ) -> Answer:
         """Read a key."""
         result = self._client.kv.entry(
             key,
-            consistency="stale" if stale else "linearizable",
+            consistency="stale" if stale else "lease" if lease else "linearizable",
             at=at,
             timeout=timeout_ms / 1000,
         )
@@ -166,26 +170,40 @@ class RealWorld:
                 raise error_of(result.failure)
         return {"ok": True, "resolved": [*names]}
 
+    def cut_power(self, names: Sequence[str], for_ms: int | None) -> Answer:
+        """Kill nodes, and lose the tracked writes that they have not synced."""
+        self.cluster.faults.power_cut(names, for_ms=for_ms, owner=OWNER)
+        return {"ok": True, "resolved": [*names]}
+
     def campaign(self, name: str) -> Answer:
         """Let a node run for election now."""
         self.cluster.campaign(name, wait=False)
         return {"ok": True, "resolved": [name]}
 
     def inject_fault(self, bad: LabFault) -> Answer:
-        """Inject a network fault; a partition replaces an earlier one."""
-        fault = self.cluster.faults.put(
-            "partition" if bad.kind == "cut" else bad.kind,
-            sorted(bad.links),
-            delay_ms=bad.delay_ms,
-            jitter_ms=bad.jitter_ms,
-            messages=bad.messages,
-            for_ms=bad.for_ms,
-            owner="lab",
-        )
+        """Inject a fault; a partition replaces an earlier one."""
+        faults = self.cluster.faults
+        options: NodeOptions = {"seed": bad.seed, "for_ms": bad.for_ms, "owner": OWNER}
+        match bad.kind:
+            case "disk-slow":
+                fault = faults.disk_slow(bad.nodes, bad.delay_ms, **options)
+            case "clock":
+                fault = faults.clock(bad.nodes, rate=bad.clock_rate, **options)
+            case "track-writes":
+                fault = faults.track_writes(bad.nodes, **options)
+            case _:
+                fault = faults.put(
+                    "partition" if bad.kind == "cut" else bad.kind,
+                    sorted(bad.links),
+                    delay_ms=bad.delay_ms,
+                    jitter_ms=bad.jitter_ms,
+                    messages=bad.messages,
+                    **options,
+                )
         return {"ok": True, "id": fault.id}
 
     def heal(self) -> Answer:
-        """Repair the network."""
+        """End all faults."""
         return {"ok": True, "healed": [fault.id for fault in self.cluster.faults.heal()]}
 
     def snapshot(self, names: Sequence[str]) -> Answer:

@@ -53,10 +53,18 @@ class NodeLog(msgspec.Struct, frozen=True):
 
 
 class LabFault(msgspec.Struct, frozen=True, kw_only=True):
-    """A network fault on some links: `drop` or `delay` of messages, or `cut` for all of them."""
+    """A fault of `links` or of `nodes`.
 
-    kind: Literal["cut", "drop", "delay"]
-    links: frozenset[Link]
+    Links: `drop` or `delay` of messages, or `cut` for all of them. Nodes: `disk-slow` adds
+    `delay_ms` to each sync, `clock` sets `clock_rate`, and `track-writes` lets a power cut lose
+    what is not synced; `seed` chooses how much of it real processes lose.
+    """
+
+    kind: Literal["cut", "drop", "delay", "disk-slow", "clock", "track-writes"]
+    links: frozenset[Link] = frozenset()
+    nodes: tuple[str, ...] = ()
+    clock_rate: float = 1.0
+    seed: int = 0
     delay_ms: int = 0
     jitter_ms: int = 0
     messages: tuple[str, ...] = ()  # `append`, `append-reply`, `vote` …; none: all
@@ -103,7 +111,9 @@ class World(Protocol):
         """Add 1 to a key; see `zraft kv incr`."""
         ...
 
-    def get(self, key: str, *, at: str | None, timeout_ms: int, stale: bool) -> Answer:
+    def get(
+        self, key: str, *, at: str | None, timeout_ms: int, stale: bool, lease: bool = False
+    ) -> Answer:
         """Read a key; see `zraft kv get`. `value` is None if there is no such key."""
         ...
 
@@ -111,16 +121,20 @@ class World(Protocol):
         """Kill, start, restart, pause or resume nodes; see `zraft node`."""
         ...
 
+    def cut_power(self, names: Sequence[str], for_ms: int | None) -> Answer:
+        """Kill nodes, and lose the tracked writes that they have not synced."""
+        ...
+
     def campaign(self, name: str) -> Answer:
         """Let a node run for election now."""
         ...
 
     def inject_fault(self, bad: LabFault) -> Answer:
-        """Inject a network fault; a partition replaces an earlier one."""
+        """Inject a fault; a partition replaces an earlier one."""
         ...
 
     def heal(self) -> Answer:
-        """Repair the network."""
+        """End all faults."""
         ...
 
     def snapshot(self, names: Sequence[str]) -> Answer:

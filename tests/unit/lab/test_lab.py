@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import copy
 import json
+import random
 import re
 import shlex
 from pathlib import Path
@@ -15,9 +16,11 @@ from tests.unit.cli.test_quoted_commands import Quote, check
 from zraft.cli.commands.explain import all_topics
 from zraft.cli.commands.lab import wrap
 from zraft.cli.main import main
-from zraft.errors import ControlError, ZraftError
+from zraft.errors import ControlError, OutcomeUnknown, ZraftError
 from zraft.events.catalog import EVENTS
 from zraft.events.writer import sentence
+from zraft.faults.power import surviving_share
+from zraft.lab.commands import run_command
 from zraft.lab.core_world import CoreWorld
 from zraft.lab.lesson import LESSONS, Lesson, load, names, parse
 from zraft.lab.runner import LessonRun
@@ -34,7 +37,7 @@ paper  §1
 page   terms
 nodes  3
 """
-BREAKS = re.compile(r"node (kill|pause|campaign)|fault (partition|isolate|drop|delay)")
+BREAKS = re.compile(r"node (kill|pause|campaign)|fault (?!heal)")
 
 
 def holds(lesson: Lesson) -> bool:
@@ -132,6 +135,50 @@ def test_a_copy_of_the_core_is_a_second_future() -> None:
     assert len(world.running()) == 4
 
 
+def world_in_a_slow_sync() -> CoreWorld:
+    """Return a single node that has written x = new, and needs one more second to sync it."""
+    world = CoreWorld(Setup(nodes=1))
+    for text in ("kv put x old", "fault track-writes n1", "fault disk-slow n1 --ms 2000"):
+        run_command(world, text)
+    with pytest.raises(OutcomeUnknown):
+        run_command(world, "kv put x new --timeout 1s")
+    world.heal()
+    return world
+
+
+@pytest.mark.parametrize(("how", "value"), [("", "new"), ("--power-cut", "old")])
+def test_only_a_power_cut_loses_what_the_core_has_not_synced(how: str, value: str) -> None:
+    """As on real processes, where the page cache survives kill -9."""
+    world = world_in_a_slow_sync()
+    run_command(world, f"node kill n1 {how}")
+    run_command(world, "node start n1")
+    assert run_command(world, "kv get x")["value"] == value
+
+
+@pytest.mark.parametrize(("pause_ms", "sync_ms"), [(500, 2000), (3000, 4000)])
+def test_a_slow_sync_ends_after_its_time_and_after_a_pause(pause_ms: int, sync_ms: int) -> None:
+    """Whichever is later."""
+    world = world_in_a_slow_sync()
+    world.act("pause", ["n1"], pause_ms)
+    assert run_command(world, "kv get x")["value"] == "new"
+    syncs = [event for event in world.events if event["event"] == "storage.sync_slow"]
+    assert [event["elapsed_ms"] for event in syncs] == [sync_ms]
+
+
+def test_a_clock_of_the_core_continues_from_where_it_is() -> None:
+    """When its fault ends, it neither goes back nor keeps its rate."""
+    world = CoreWorld(Setup(nodes=3))
+    run_command(world, "fault clock n2 --rate 3 --for 1s")
+    world.wait(5_000)
+    assert [world.cluster.clock_ms(member) - world.now_ms for member in (1, 2, 3)] == [0, 2000, 0]
+
+
+def test_the_seed_of_the_lesson_on_syncs_loses_everything() -> None:
+    """Otherwise a real node could keep the write that the lesson says is gone."""
+    (seed,) = re.findall(r"--seed (\d+)", (LESSONS / "sync.lesson").read_text(encoding="utf-8"))
+    assert all(surviving_share(random.Random(f"{seed}:n{member}")) <= 0 for member in (1, 2, 3))
+
+
 def test_events_of_the_core_are_those_of_the_logs() -> None:
     """With all their fields, so that the page and `expect` need only one vocabulary."""
     worlds = []
@@ -140,7 +187,7 @@ def test_events_of_the_core_are_those_of_the_logs() -> None:
         worlds.append(CoreWorld(setup))
         return worlds[-1]
 
-    for name in ("figure-8", "install-snapshot", "timeout"):
+    for name in ("figure-8", "install-snapshot", "timeout", "sync", "slow-disk"):
         assert all(played.ok for played in LessonRun(load(name), remember))
     events = [event for world in worlds for event in world.events]
     for event in events:

@@ -19,6 +19,10 @@ const DETAILS = {
     `${e.node} has entry ${range(e)} from ${e.peer}.`,
     `${e.node} 从 ${e.peer} 得到条目 ${range(e)}。`,
   ],
+  "storage.sync_slow": e => [
+    `${e.node} has waited ${e.elapsed_ms} ms for its disk.`,
+    `${e.node} 等待磁盘用了 ${e.elapsed_ms} 毫秒。`,
+  ],
   "commit.advanced": e => [
     `${e.node} learns that entry ${e.new} is safe.`,
     `${e.node} 得知条目 ${e.new} 是安全的。`,
