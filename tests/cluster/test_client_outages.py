@@ -66,6 +66,32 @@ def test_only_a_watch_that_keeps_waiting_outlasts_an_outage(cluster):
     asyncio.run(scene())
 
 
+def test_a_watch_ignores_an_outage_that_ends_while_its_program_is_busy(cluster):
+    with cluster.client(timeout=20) as client:
+        changes = client.kv.changes("k", at="n1")
+        assert not next(changes).events  # the start
+        assert not next(changes).events  # progress, from a keep-alive
+        cluster.restart("n1")
+        client.once().kv.put("k", "after")
+        assert [event.value for event in next(changes).events] == [b"after"]
+        cluster.kill("n1")
+        with pytest.raises(zraft.Unavailable):
+            list(changes)
+
+
+def test_an_asyncio_watch_ignores_an_outage_that_ends_while_its_program_is_busy(cluster):
+    async def scene():
+        async with cluster.async_client(timeout=20) as client:
+            changes = client.kv.changes("k", at="n1")
+            assert not (await anext(changes)).events  # the start
+            assert not (await anext(changes)).events  # progress, from a keep-alive
+            await asyncio.to_thread(cluster.restart, "n1")
+            await client.once().kv.put("k", "after")
+            assert [event.value for event in (await anext(changes)).events] == [b"after"]
+
+    asyncio.run(scene())
+
+
 @pytest.mark.thorough
 def test_a_watch_survives_sigstop(cluster):
     environ = {**cluster.environ, "ZRAFT_CLUSTER": cluster.name}

@@ -11,7 +11,7 @@ from typing import NamedTuple
 import msgspec
 
 from zraft.client.sessions import ClientSession
-from zraft.errors import ZraftError
+from zraft.errors import Busy, Unavailable, ZraftError
 from zraft.protocol.client import Reply, Request
 from zraft.protocol.request_ids import NO_WRITE_ID, WriteId, display_id
 from zraft.protocol.voters import Voters
@@ -172,6 +172,7 @@ class Subscription:
     news: deque[Finished] = field(default_factory=deque)
     received: int = 0  # parts of the current attempt
     has_ended: bool = False
+    is_awaited: bool = True  # False while the program is busy with a reply
     ends_ms: int = 0  # keep-alives prolong it until about then
     timeout_ms: int = 0
     wants_progress: bool = True
@@ -188,7 +189,12 @@ class Subscription:
         self.progress, self.through = progress, through
 
     def fail(self, error: Finished) -> None:
-        """Report the last outcome, after the progress from which the caller would resume."""
+        """Report the last outcome, after the progress from which the caller would resume.
+
+        An outage is not reported to a program that was not waiting: it may be over by the time that
+        the program subscribes again.
+        """
         if self.progress is not None and not self.wants_progress:
             self.news.append(self.progress)
-        self.news.append(error)
+        if self.is_awaited or not isinstance(error.outcome, Unavailable | Busy):
+            self.news.append(error)

@@ -209,7 +209,9 @@ class AsyncClient(AsyncRequests):
         try:
             while not self._closed:
                 if subscription.news:
+                    subscription.is_awaited = False
                     yield call_result(self.core, subscription.news.popleft())
+                    subscription.is_awaited = True
                 elif subscription.has_ended:
                     return
                 else:

@@ -207,7 +207,9 @@ class Client(Requests):
                     raise watch_closed()
                 if not subscription.news:
                     return
+                subscription.is_awaited = False
                 yield call_result(self.core, subscription.news.popleft())
+                subscription.is_awaited = True
                 self._check_owner()
         finally:
             subscription.ends_ms = 0  # so its node ends it, even if it cannot be cancelled here
