@@ -22,6 +22,7 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import math
 import os
 import sys
 from collections import defaultdict
@@ -46,6 +47,13 @@ LINE_VERSION = 1
 BUFFER_LINES = 64
 BUFFER_MS = 100
 TRACE_WINDOW_NS = 1_000_000_000
+FLOOD_FACTOR = 3
+"""A window of the trace is flooded if it has more than this many times the events of its limit."""
+FLOOD_DIVISOR = 10
+"""The window after a flooded one gets the limit divided by this, unless a viewer is attached.
+
+Under such a load, the trace is a sample either way, and a smaller one takes less from the requests.
+"""
 REPEAT_WINDOW_NS = 2_000_000_000
 """A run of repeated events becomes one line this often, so that a day of them fits the files."""
 WATCHED_EVENTS_PER_S = 1000
@@ -175,6 +183,8 @@ class Telemetry:
         self._watched_until_ns = 0
         self._window_start_ns = 0
         self._window_count = 0
+        self._window_limit = self._trace_limit
+        self._window_omitted = 0  # reported as suppressed, once the window has ended
         self._suppressed: dict[str, int] = defaultdict(int)
         self._waiting_since_ms: int | None = None
         self._held: list[PendingTraceLine] = []
@@ -251,7 +261,7 @@ class Telemetry:
         now_ns = self._monotonic_ns()
         if now_ns - self._window_start_ns >= TRACE_WINDOW_NS:
             self._begin_window(now_ns)
-        if self._window_count < self._trace_limit:
+        if self._window_count < self._window_limit:
             return True
         if self.tracing:
             self._suppressed[event] += count
@@ -262,7 +272,7 @@ class Telemetry:
 
         The caller ends this within milliseconds, because no new window can begin meanwhile.
         """
-        is_over = self.tracing and self._window_count >= self._trace_limit
+        is_over = self.tracing and self._window_count >= self._window_limit
         self.is_muted = is_over and self._monotonic_ns() - self._window_start_ns < TRACE_WINDOW_NS
 
     def watch(self, mode: TraceMode, for_ms: int) -> None:
@@ -271,7 +281,7 @@ class Telemetry:
         No timer is needed: expiry is checked at the start of each one-second window.
         """
         wanted = min(self._limits[mode], WATCHED_EVENTS_PER_S)
-        self._trace_limit = max(self._trace_limit, wanted)
+        self._window_limit = self._trace_limit = max(self._trace_limit, wanted)
         until_ns = self._monotonic_ns() + for_ms * 1_000_000
         self._watched_until_ns = max(self._watched_until_ns, until_ns)
         self.tracing = self._trace_limit > 0
@@ -400,19 +410,24 @@ class Telemetry:
         """Begin the next one-second window of the trace rate limit."""
         if self._suppressed:
             self._report_suppressed(now_ns)
-        self._window_start_ns = now_ns
-        self._window_count = 0
         if self._watched_until_ns and now_ns >= self._watched_until_ns:
             self._watched_until_ns = 0
             self._trace_limit = self._limits[self.mode]
             self.tracing = self.mode != "off"
+        limit = self._trace_limit
+        was_flooded = self._window_count + self._window_omitted > FLOOD_FACTOR * limit
+        follows_it = now_ns - self._window_start_ns < 2 * TRACE_WINDOW_NS
+        if was_flooded and follows_it and not self._watched_until_ns:
+            limit = math.ceil(limit / FLOOD_DIVISOR)
+        self._window_start_ns, self._window_limit = now_ns, limit
+        self._window_count = self._window_omitted = 0
 
     def _report_suppressed(self, now_ns: int) -> None:
         if now_ns - self._window_start_ns < TRACE_WINDOW_NS:
             return
         kinds = dict(self._suppressed)
         self._suppressed.clear()
-        count = sum(kinds.values())
+        count = self._window_omitted = sum(kinds.values())
         self._hold("debug", "trace.suppressed", {"count": count, "kinds": kinds})
 
 

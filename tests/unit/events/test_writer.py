@@ -191,6 +191,36 @@ def test_trace_auto_stops_at_its_limit_and_counts_the_rest(
     assert [line["event"] for line in written[11:]] == ["commit.advanced"]
 
 
+@pytest.mark.parametrize("flushes", [False, True])
+def test_the_second_after_a_flood_gets_a_tenth_of_the_limit(tmp_path, clock, flushes):
+    telemetry = make(tmp_path, clock, "auto", trace_events_per_s=20)
+    offered = [60, 61, 500, 60, 30, 500, 0, 30]
+    for second, count in enumerate(offered):
+        if flushes:
+            telemetry.flush(second * 1000)
+        for _ in range(count):
+            telemetry.trace("commit.advanced", old=second, new=0)
+        clock.monotonic_ns += SECOND_NS
+    telemetry.close()
+    written = lines(tmp_path, "trace")
+    told = Counter(line.get("old") for line in written)
+    assert [told[second] for second in range(8)] == [20, 20, 2, 2, 20, 20, 0, 20]
+    assert sum(line.get("count", 1) for line in written) == sum(offered)
+
+
+def test_a_viewer_gets_its_limit_at_once_and_during_a_flood(tmp_path, clock):
+    telemetry = make(tmp_path, clock, "auto", trace_events_per_s=20)
+    for second in range(3):
+        for number in range(500):
+            if (second, number) == (1, 100):
+                telemetry.watch("auto", 2000)
+            telemetry.trace("commit.advanced", old=second, new=0)
+        clock.monotonic_ns += SECOND_NS
+    telemetry.close()
+    told = Counter(line.get("old") for line in lines(tmp_path, "trace"))
+    assert [told[second] for second in range(3)] == [20, 20, 20]
+
+
 def test_a_muted_trace_counts_every_event_and_keeps_the_log(tmp_path, clock):
     telemetry = make(tmp_path, clock, "auto", trace_events_per_s=1)
     telemetry.mute_if_over_limit()
@@ -233,10 +263,11 @@ def test_trace_full_has_no_limit(tmp_path: Path, clock: FakeClock) -> None:
 
 
 @pytest.mark.parametrize(
-    ("mode", "usual", "watched"), [("off", 0, 1000), ("auto", 300, 1000), ("full", 1500, 1500)]
+    ("mode", "expected"),
+    [("off", [0, 1000, 1000, 0, 0]), ("auto", [300, 1000, 1000, 30, 30]), ("full", [1500] * 5)],
 )
 def test_who_looks_sees_more_for_a_while(
-    mode: str, usual: int, watched: int, tmp_path: Path, clock: FakeClock
+    mode: str, expected: list[int], tmp_path: Path, clock: FakeClock
 ) -> None:
     """It ends by itself, by the node's own clock, and nobody ever sees less than is configured."""
     telemetry = make(tmp_path, clock, mode)
@@ -249,7 +280,7 @@ def test_who_looks_sees_more_for_a_while(
         clock.monotonic_ns += SECOND_NS
     telemetry.close()
     told = Counter(line.get("old") for line in lines(tmp_path, "trace"))
-    assert [told[second] for second in range(5)] == [usual, watched, watched, usual, usual]
+    assert [told[second] for second in range(5)] == expected
 
 
 @dataclass(frozen=True)
