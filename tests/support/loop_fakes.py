@@ -233,10 +233,13 @@ class Server(Part):
         """As the world says."""
         return self.world.is_steady
 
-    def flush_quickly(self, *, now_ms: int) -> int:
+    def flush_quickly(self, *, now_ms: int) -> None:
         """Take the time that the world says."""
         self.note("quick flush", now_ms)
         self.world.clock.advance(self.world.flush_takes_ms)
+
+    def full_turn_due_ms(self, now_ms: int) -> int:
+        """As the world says."""
         return now_ms if self.world.more else self.world.deadline_ms
 
     def prepare_stop(self) -> None:

@@ -4,7 +4,7 @@ This module owns these sockets and their monitors. It turns frames into requests
 frames. It never waits, never raises because of what arrives, and keeps only the replies of one
 turn:
 
-    client ──DEALER──▶ ROUTER  receive()  → Server.on_requests
+    client ──DEALER──▶ ROUTER  receive()  → Server.on_frames
                        ROUTER ◀── flush_replies() ◀── reply()          one frame per client and turn
     leader's ROUTER ◀── forward() ── DEALER  receive_forwarded() → Server.on_forward_replies / _lost
 

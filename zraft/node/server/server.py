@@ -80,7 +80,7 @@ class Server:
         self._slice_ns = limits.apply_slice_ms * 1_000_000
         self._steady_in: tuple[int, MemberId, Configuration] | None = None
         self._needs_upkeep = True  # until `note_if_steady` finds otherwise
-        self._log_deadline_ms = 0  # as of then, or of the last quick turn with work for the core
+        self._log_deadline_ms: int | None = None  # kept until the core has had work
         self._commit_notifications: list[Message] = []
         self.digests = DigestChecker(
             raft.state.me, self.replica.history, report, interval=limits.digest_interval
@@ -158,8 +158,17 @@ class Server:
         )
         self._steady_in = st.term, st.leader_id, configuration
         self._needs_upkeep = not is_steady
-        self._log_deadline_ms = self._next_log_deadline_ms()
+        self._log_deadline_ms = None
         return is_steady
+
+    def full_turn_due_ms(self, now_ms: int) -> int:
+        """After `flush_quickly`, return when a full turn is due. No reply should wait for this."""
+        if self._needs_upkeep:
+            return now_ms
+        if self._log_deadline_ms is None:
+            self._log_deadline_ms = self._next_log_deadline_ms()
+        requests_ms = self.routing.next_deadline_ms()
+        return min(self._log_deadline_ms, requests_ms, self._renewals.next_deadline_ms())
 
     # Input
 
@@ -264,8 +273,8 @@ class Server:
         more = is_watched and self.routing.answer_watches(now_ms, self._clock_ns)
         return more or self._applier.batch is not None or self.snapshots.is_restoring
 
-    def flush_quickly(self, *, now_ms: int) -> int:
-        """Do only the part of `flush` that others wait for; return when a full turn is due.
+    def flush_quickly(self, *, now_ms: int) -> None:
+        """Do only the part of `flush` that others wait for; see also `full_turn_due_ms`.
 
         A follower on which nobody waits leaves its committed entries to `flush`, which applies
         them together. This raises what `flush` raises, and `send_commits` must follow.
@@ -276,20 +285,17 @@ class Server:
             st = self.raft.state
             if self._steady_in != (st.term, st.leader_id, st.configurations.newest):
                 self.flush(now_ms=now_ms)
-                return now_ms
+                return
             applies = st.leadership is not None or is_watched or routing.waiting > 0
             self._process(now_ms, self._clock_ns() + self._slice_ns, applies=applies)
             if applies and self._applier.batch is not None:
-                return now_ms
-            self._log_deadline_ms = self._next_log_deadline_ms()
+                self._needs_upkeep = True
+                return
+            self._log_deadline_ms = None
         if routing.reading.has_due or routing.witnessed.put_off:
             routing.answer_reads(now_ms)
-        more = is_watched and routing.answer_watches(now_ms, self._clock_ns)
-        if more or self._needs_upkeep:
-            return now_ms
-        return min(
-            self._log_deadline_ms, routing.next_deadline_ms(), self._renewals.next_deadline_ms()
-        )
+        if is_watched and routing.answer_watches(now_ms, self._clock_ns):
+            self._needs_upkeep = True
 
     def _process(self, now_ms: int, slice_ends_ns: int, *, applies: bool) -> None:
         """Take the steps of each `Ready` (`zraft.core.ready`), and apply for one time slice."""

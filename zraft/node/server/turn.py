@@ -141,9 +141,10 @@ class Turn:
             self._take_messages(now_ms)
         if has_requests:
             now_ms = self._take_requests(now_ms)
-        due_ms = server.flush_quickly(now_ms=now_ms)
+        server.flush_quickly(now_ms=now_ms)
         self._clients.flush_replies()
         server.send_commits()
+        due_ms = server.full_turn_due_ms(now_ms)
         self.quick_until_ms = due_ms if due_ms < self._full_due_ms else self._full_due_ms
 
     def next_deadline_ms(self) -> int:

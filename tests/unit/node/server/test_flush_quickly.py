@@ -24,7 +24,8 @@ def settle_quickly(bench):
     """Run only quick turns until no message is left."""
     while True:
         for server in bench.servers.values():
-            assert server.flush_quickly(now_ms=bench.now_ms) > bench.now_ms
+            server.flush_quickly(now_ms=bench.now_ms)
+            assert server.full_turn_due_ms(bench.now_ms) > bench.now_ms
             server.send_commits()
         network, bench.network = bench.network, []
         if not network:
@@ -51,7 +52,8 @@ def test_a_new_term_gets_a_full_turn_at_once(bench):
     term = server.raft.term + 1
     vote = RequestVote(leader, me, term, False, term, 1000, term - 1, transfer=True)
     server.on_message(vote, now_ms=bench.now_ms)
-    assert server.flush_quickly(now_ms=bench.now_ms) == bench.now_ms
+    server.flush_quickly(now_ms=bench.now_ms)
+    assert server.full_turn_due_ms(bench.now_ms) == bench.now_ms
     assert server.raft.state.durable == (term, leader)
     assert not server.note_if_steady()
 
