@@ -36,9 +36,11 @@ def now_ns() -> int:
     return _source.clock_gettime_ns(time.CLOCK_BOOTTIME)
 
 
-def monotonic_ns() -> int:
-    """Return CLOCK_MONOTONIC in nanoseconds, by which lines of telemetry are merged."""
-    return time.monotonic_ns()
+monotonic_ns = time.monotonic_ns
+"""Return CLOCK_MONOTONIC in nanoseconds, by which lines of telemetry are merged.
+
+It also ends time slices. That takes a reading after each applied entry, so it has no wrapper.
+"""
 
 
 def monotonic_ms() -> int:
