@@ -2,6 +2,9 @@
 
 Python takes most of a node's processor time, and unlike time, this count hardly depends on how busy
 the machine is. It does depend on the version of Python.
+
+The trace is kept over its limit, as it is for nearly all of a second under load. The lines that it
+writes are a cost per second, not per request, and would fall into a short count only by chance.
 """
 
 from __future__ import annotations
@@ -29,19 +32,21 @@ class Load(NamedTuple):
 
     outstanding: int = 1
     round_ms: int = 1
-    rounds: int = 100
-    warm_up_rounds: int = 400  # until the trace is over its rate limit
+    rounds: int = 300
+    warm_up_rounds: int = 20
     is_read: bool = False
     in_session: bool = False
 
 
-_MANY = Load(outstanding=64, round_ms=4, rounds=12, warm_up_rounds=60)
+_MANY = Load(outstanding=64, round_ms=4, rounds=50, warm_up_rounds=5)
+_READ = Load(is_read=True, rounds=200, warm_up_rounds=100)  # until the client has witnesses
 LOADS = {
     "write": Load(),
-    "read": Load(is_read=True),
+    "read": _READ,
     "writes": _MANY,
     "session": _MANY._replace(in_session=True),
-    "reads": _MANY._replace(outstanding=128, is_read=True),
+    "flood": Load(outstanding=1000, round_ms=25, rounds=5, warm_up_rounds=1),
+    "reads": _READ._replace(outstanding=128, round_ms=4, rounds=12),
 }
 
 
@@ -77,9 +82,9 @@ class Costs(NamedTuple):
 
 @contextlib.contextmanager
 def counting_cluster() -> Iterator[Callable[[Load], Costs]]:
-    """Start three nodes with default settings and a client; yield a function that counts a load."""
+    """Start three nodes and a client; yield a function that counts a load."""
     timing = {"election_min_ms": 2000, "election_max_ms": 4000}  # for a busy machine
-    with bare_nodes(3, {"timing": timing}) as nodes:
+    with bare_nodes(3, {"timing": timing, "logging": {"trace_events_per_s": 1}}) as nodes:
         (nodes.base / counted.SHARED).write_bytes(bytes(counted.SHARED_BYTES))
         for name in nodes.names:
             command = [sys.executable, "-m", counted.__name__, str(nodes.base), name]
@@ -99,6 +104,8 @@ def counting_cluster() -> Iterator[Callable[[Load], Costs]]:
             phase = client.ask(json.dumps(load._asdict()), timeout_ms=STEP_MS)
             names = [*nodes.names, counted.CLIENT]
             costs = {name: cost_of(name, phase, load.rounds * load.outstanding) for name in names}
+            for name in nodes.names:
+                assert not nodes.status(name).counters["client.forwarded"], f"{name} forwarded"
             leading, calling = costs.pop(leader), costs.pop(counted.CLIENT)
             followers = sorted(costs.values(), key=lambda cost: -cost.bytecodes)
             return Costs(leading, *followers, calling)

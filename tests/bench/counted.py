@@ -2,7 +2,8 @@
 
 Counting slows a process down so much that its timers would dominate. So all processes read the time
 from a shared file, and the client advances it after each round of requests. The file also holds the
-phase: processes count in even phases, and save their counts when such a phase ends.
+phase: processes count in even phases, and save their counts when such a phase ends. A phase ends
+only when all nodes have applied the same entries, so it holds all the work for its own requests.
 """
 
 from __future__ import annotations
@@ -18,8 +19,10 @@ from collections import Counter
 from pathlib import Path
 
 SHARED = "shared"
-SHARED_BYTES = 16
 TIME_NS, PHASE = 0, 1  # the time is 0 until the client takes over the clock
+APPLIED = {"n1": 2, "n2": 3, "n3": 4}  # where each node notes its applied index
+SHARED_BYTES = 8 * (2 + len(APPLIED))
+PAUSE_MS = 21  # then no node holds entries back, or puts off applying them
 CLIENT = "client"
 CHECK_S = 0.005  # how often a process that waits looks at the file
 
@@ -49,6 +52,14 @@ class Counting:
     def now_ns(self):
         """Return the shared time."""
         return self.shared[TIME_NS] or self._real_ns(time.CLOCK_BOOTTIME)
+
+    def next_phase(self):
+        """Let the followers catch up, and begin the next phase. Only the client calls this."""
+        self.shared[TIME_NS] = self.now_ns() + PAUSE_MS * 1_000_000
+        while len({self.shared[slot] for slot in APPLIED.values()}) > 1:
+            time.sleep(CHECK_S)
+        self.shared[PHASE] += 1
+        self.follow_phase()
 
     def follow_phase(self):
         """Start or stop counting if the phase has changed."""
@@ -133,7 +144,7 @@ def run_client(counting, cluster, leader):
     from zraft.machine.kv.commands import encode_get, encode_put
     from zraft.protocol.client import Code, Consistency
 
-    shared, value, sent = counting.shared, bytes(256), 0
+    shared, value, sent = counting.shared, b"v" * 256, 0
 
     def run_round(outstanding, is_read, session):
         nonlocal sent
@@ -147,17 +158,12 @@ def run_client(counting, cluster, leader):
             for finished in client.wait():
                 assert finished.outcome.code == Code.OK, finished
 
-    def next_phase():
-        shared[PHASE] += 1
-        counting.follow_phase()
-
     with Client(cluster, timeout=60) as client:
         # Finds the leader. A follower that forwarded a request would not be held for seconds.
         client.submit(encode_put(b"first", value), Consistency.WRITE, at=leader)
         run_round(0, False, None)
         run_round(1000, False, None)
-        shared[TIME_NS] = counting.now_ns() + 1_000_000
-        next_phase()
+        counting.next_phase()
         for line in sys.stdin:
             load = json.loads(line)
             session = ClientSession() if load["in_session"] else None
@@ -165,8 +171,23 @@ def run_client(counting, cluster, leader):
                 for _ in range(rounds):
                     shared[TIME_NS] += load["round_ms"] * 1_000_000
                     run_round(load["outstanding"], load["is_read"], session)
-                next_phase()
+                counting.next_phase()
             os.write(1, b"%d\n" % (shared[PHASE] - 1))
+
+
+def run_node(counting, name, arguments):
+    """Run a node that notes its applied index in the shared file."""
+    from zraft.core.raft import Raft
+
+    on_applied = Raft.on_applied
+
+    def note_applied(raft, index):
+        on_applied(raft, index)
+        counting.shared[APPLIED[name]] = index
+
+    Raft.on_applied = note_applied
+    sys.argv[1:] = arguments
+    runpy.run_module("zraft.node", run_name="__main__")
 
 
 def main():
@@ -177,8 +198,7 @@ def main():
     if name == CLIENT:
         run_client(counting, *arguments)
     else:
-        sys.argv[1:] = arguments
-        runpy.run_module("zraft.node", run_name="__main__")
+        run_node(counting, name, arguments)
 
 
 if __name__ == "__main__":

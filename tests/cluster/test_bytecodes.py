@@ -1,0 +1,25 @@
+"""A guard of speed that counts the bytecodes of a request on three nodes, and takes no times.
+
+The budgets are about 15 % above the counts. `scripts/bench bytecodes --top 30` lists the functions.
+"""
+
+from __future__ import annotations
+
+import sys
+
+import pytest
+
+from tests.bench.bytecodes import LOADS, counting_cluster
+
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+
+BUDGETS = {"write": 15_000, "writes": 1_520, "read": 4_000}  # on Python 3.11
+SLACK = 1 if sys.version_info[:2] == (3, 11) else 1.3  # each version has its own instructions
+
+
+def test_requests_stay_within_their_budgets_of_bytecodes():
+    with counting_cluster() as count:
+        counts = {name: round(count(LOADS[name]).nodes) for name in BUDGETS}
+    for name, budget in BUDGETS.items():
+        assert counts[name] <= budget * SLACK, counts
+        assert counts[name] > budget / 2, f"lower the budget, or mend the counting: {counts}"
