@@ -51,7 +51,6 @@ from zraft.transport.reports import (
     SENT_FAULT,
     SENT_TOO_LARGE,
     SENT_UNKNOWN,
-    Direction,
     FrameInfo,
     FrameTracer,
     InvalidFrameCounter,
@@ -205,12 +204,12 @@ class FrameSocket(ABC, Generic[M]):
             heard=self._filter.heard(lane.peer) if self.OPTIONS.acknowledged else 0,
         )
         counter = self._send_frame(lane, KINDS[type(message)], frame, now_ms)
-        direction: Direction = "sent" if counter == SENT else "dropped"
-        if self.trace is not None and self.trace.takes(direction):
-            name, reason = type(message).__name__, "" if counter == SENT else counter
+        is_sent = counter == SENT
+        if self.trace is not None and self.trace.takes("sent" if is_sent else "dropped"):
+            name, reason = type(message).__name__, "" if is_sent else counter
             size = len(frame)
             facts = FrameInfo(name, lane.peer, message.term, lane.epoch, lane.seq, size, reason)
-            self.trace(direction, message, facts)
+            self.trace("sent" if is_sent else "dropped", message, facts)
         return counter
 
     def _next_head(self, lane: OutgoingLane) -> FrameHead:
