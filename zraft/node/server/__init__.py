@@ -7,7 +7,8 @@ The real event loop and the simulator both run this package, and inject all I/O.
     ports                the interfaces to clients, and the node's limits
     persist              writes a `Ready` to the log with one sync
     applying             applies committed entries in time slices
-    routing              where each client request is served, and which reply it gets
+    routing              where each client request is served
+    outcomes             how requests end, and their replies
     admission            limits on pending work
     tickets              the records of pending requests, and their deadlines
     proposals            writes that are in the log and undecided

@@ -14,7 +14,7 @@ from zraft.core.model import Entries
 from zraft.core.raft import Raft
 from zraft.faults import crashpoints
 from zraft.machine.replica import ApplyBatch, Replica
-from zraft.node.server.routing import RequestRouter
+from zraft.node.server.outcomes import Outcomes
 from zraft.node.server.snapshots import Snapshotter
 from zraft.protocol.entries import Entry, decode_each
 
@@ -29,13 +29,13 @@ class Applier:
         self,
         raft: Raft,
         replica: Replica,
-        routing: RequestRouter,
+        outcomes: Outcomes,
         snapshots: Snapshotter,
         clock_ns: Callable[[], int],
     ) -> None:
         self._raft = raft
         self._replica = replica
-        self._routing = routing
+        self._outcomes = outcomes
         self._snapshots = snapshots
         self._clock_ns = clock_ns
         self.batch: ApplyBatch | None = None
@@ -68,7 +68,7 @@ class Applier:
             if outcome is None:
                 break  # a large delete: the next turn continues it
             end = position + len(outcome.results)
-            self._routing.on_run(outcome)
+            self._outcomes.on_run(outcome)
             if crashpoints.armed:
                 crashpoints.reach("apply.entry-applied")
             self._snapshots.on_entries(sum(map(len, payloads[position:end])))
@@ -81,7 +81,7 @@ class Applier:
                 break
         applied_index = replica.applied.index
         self._raft.on_applied(applied_index)
-        self._routing.on_applied(applied_index)
+        self._outcomes.on_applied(applied_index)
         crashpoints.reach("apply.slice-done")
 
     def _decode_next(self, payloads: list[bytes], position: int) -> list[Entry]:

@@ -1,4 +1,4 @@
-"""Request routing: where each client request is served, and which reply it gets.
+"""Request routing: where each client request is served.
 
     read       on this node, once its index is confirmed and applied (`zraft.node.server.reads`)
                or at once, if its client asks witnesses (`zraft.node.server.witnessed`)
@@ -8,20 +8,13 @@
     watch      on this node, once something changes (`zraft.node.server.watches`)
 
 Each step handles a run of writes as one (`zraft.node.server.tickets`), and gives each of them the
-reply that it would get alone. A write has exactly one of three outcomes:
-
-    ok        the entry with the index *and* the term of the proposal was applied
-    failed    it was not applied and never will be: refused, or another entry has its index
-    unknown   it was given to the log or to a leader, and this node cannot tell
-
-If a leadership ends, its proposals stay undecided until an entry is applied at their index: the
-same term means ok, another term means failed. Only the deadline makes such a proposal unknown.
+reply that it would get alone. `zraft.node.server.outcomes` ends the requests, and replies.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from itertools import chain, repeat
+from itertools import chain
 from operator import attrgetter
 
 from zraft.core.model import NOBODY, Command, MemberId
@@ -31,21 +24,19 @@ from zraft.core.state import FAR_MS
 from zraft.events.spec import EventReporter
 from zraft.machine.base import CommandError
 from zraft.machine.levels import WITH_BULK
-from zraft.machine.replica import Replica, RunOutcome
+from zraft.machine.replica import Replica
 from zraft.node.server.admission import MAX_DELAY_MS, Admission
 from zraft.node.server.forwards import Forwards, with_own_ids
 from zraft.node.server.lessor import RenewalBatcher
 from zraft.node.server.levels import LevelUpgrader
+from zraft.node.server.outcomes import Outcomes
 from zraft.node.server.ports import ForwardPort, Limits, ReplyPort
 from zraft.node.server.proposals import Proposals, commands_of
 from zraft.node.server.reads import ReadQueue
 from zraft.node.server.tickets import (
     BODY,
     DONE,
-    FORWARDED,
-    ID,
     PARKED,
-    PROPOSED,
     SEQUENCE,
     WATCHING,
     Deadlines,
@@ -67,11 +58,10 @@ _WAIT = int(Flag.WAIT)
 _WRITE, _STALE = int(Consistency.WRITE), int(Consistency.STALE)
 _CONSISTENCY_OF = attrgetter("request.consistency")
 _SESSION_OF, _INDEX_OF = attrgetter("session"), attrgetter("index")
-_new = tuple.__new__  # skips a NamedTuple's constructor, which is written in Python
 
 
 class RequestRouter:
-    """Owns the tickets of all pending requests: routes them, times them out, and replies."""
+    """Owns the tickets of all pending requests: admits them, routes them, and times them out."""
 
     def __init__(
         self,
@@ -88,7 +78,7 @@ class RequestRouter:
         self.reading = ReadQueue(raft)
         self.witnessed = WitnessedReads(raft.state, replica, replies, limits.max_request_bytes)
         self.watching = WatchRegistry(replica.machine, limits.park_ms)
-        self.trace: RequestTrace | None = None
+        self._trace: RequestTrace | None = None
         self._raft = raft
         self._me = raft.state.me
         self._replica = replica
@@ -104,10 +94,29 @@ class RequestRouter:
         self._parked: dict[int, Ticket] = {}
         self._next_key = 1  # for parked requests
         self._known_leader = NOBODY  # the last one, which stays through an election
-        self._failed_writes = 0
         self._retry_ms = FAR_MS  # when to try again to reach a known leader
+        self.outcomes = Outcomes(
+            raft.state,
+            replies,
+            report,
+            admission=self._admission,
+            deadlines=self._deadlines,
+            proposals=self._proposals,
+            forwarded=self._forwarded,
+            parked=self._parked,
+            watching=self.watching,
+        )
 
     # State
+
+    @property
+    def trace(self) -> RequestTrace | None:
+        """The hook that traces requests and their replies, if any."""
+        return self._trace
+
+    @trace.setter
+    def trace(self, hook: RequestTrace | None) -> None:
+        self._trace = self.outcomes.trace = hook
 
     @property
     def waiting(self) -> int:
@@ -128,7 +137,7 @@ class RequestRouter:
         """Return the counters for `status`."""
         return {
             "proposals.pending": len(self._proposals),
-            "proposals.failed": self._failed_writes,
+            "proposals.failed": self.outcomes.failed_writes,
         }
 
     def next_deadline_ms(self) -> int:
@@ -161,7 +170,7 @@ class RequestRouter:
         for client, received in frames:
             requests = received
             if is_new and requests and requests[0].consistency:
-                requests = self.witnessed.take(client, requests, now_ms, self.trace)
+                requests = self.witnessed.take(client, requests, now_ms, self._trace)
                 if not requests:
                     continue
             if sessions and not sessions.isdisjoint(map(_SESSION_OF, requests)):
@@ -205,7 +214,9 @@ class RequestRouter:
         )
         if refusal is not None:
             for single in ticket.singles():
-                self._answer(single, refusal.code, refusal.why.encode(), delay_ms=refusal.delay_ms)
+                self.outcomes.answer(
+                    single, refusal.code, refusal.why.encode(), delay_ms=refusal.delay_ms
+                )
             return False
         if self._answer_locally(ticket, now_ms):
             return False
@@ -218,8 +229,8 @@ class RequestRouter:
 
     def _take(self, tickets: list[Ticket], now_ms: int) -> None:
         self._route(tickets, now_ms)
-        if self.trace is not None:
-            self.trace.taken(tickets)
+        if self._trace is not None:
+            self._trace.taken(tickets)
 
     def _answer_locally(self, ticket: Ticket, now_ms: int) -> bool:
         """Reply to a duplicate of an applied write, or to a stale read; return whether it was."""
@@ -228,7 +239,7 @@ class RequestRouter:
             kept = self._replica.sessions.find(request.session, request.sequence)
             if kept is not None:
                 self._report("request.repeated", index=kept.index, request=ticket.shown_id)
-                self._answer(ticket, kept.code, kept.result, index=kept.index)
+                self.outcomes.answer(ticket, kept.code, kept.result, index=kept.index)
                 return True
         if request.consistency == _STALE and self.reading.is_recent(request, now_ms):
             self._raft.on_client(now_ms)
@@ -245,12 +256,12 @@ class RequestRouter:
         """Register a watch. Watches have a limit of their own, apart from other requests."""
         if not self.watching.has_room(ticket, self._limits.max_waiting_requests):
             why = f"{len(self.watching)} watches are pending"
-            self._answer(ticket, Code.BUSY, why.encode(), delay_ms=MAX_DELAY_MS)
+            self.outcomes.answer(ticket, Code.BUSY, why.encode(), delay_ms=MAX_DELAY_MS)
             return
         try:
             self.watching.add(ticket)
         except CommandError as error:
-            self._answer(ticket, Code.INVALID, str(error).encode())
+            self.outcomes.answer(ticket, Code.INVALID, str(error).encode())
             return
         ticket.place = WATCHING
         self._deadlines.add(ticket)
@@ -268,12 +279,12 @@ class RequestRouter:
                 ticket.place = PARKED
                 again.append(ticket)
                 continue
-            self._finish(ticket)
-            if self.trace is not None:
+            self.outcomes.finish(ticket)
+            if self._trace is not None:
                 if code == Code.OK:
-                    self.trace.all_ok(ticket, map(_INDEX_OF, answers))
+                    self._trace.all_ok(ticket, map(_INDEX_OF, answers))
                 else:
-                    self.trace.relayed(ticket, code, answers[0].index)
+                    self._trace.relayed(ticket, code, answers[0].index)
             self._replies.reply_all(ticket.client, with_own_ids(ticket, answers))
         self._park(again, now_ms)
 
@@ -283,7 +294,7 @@ class RequestRouter:
         again: list[Ticket] = []
         for ticket in lost:
             if ticket.request.consistency == Consistency.WRITE:
-                self._refuse(ticket, Code.UNKNOWN, "the connection to the leader was lost")
+                self.outcomes.refuse(ticket, Code.UNKNOWN, "the connection to the leader was lost")
             else:
                 self._forwarded.remove(ticket)
                 ticket.place = PARKED
@@ -298,12 +309,12 @@ class RequestRouter:
             if ticket.place is WATCHING:
                 self.watching.expire(ticket)
             else:
-                self._expire(ticket, "the deadline passed")
+                self.outcomes.expire(ticket, "the deadline passed")
         if self.watching and self.watching.take_confirmation(now_ms):
             self.reading.confirm(now_ms)
         while self._parked and self._park_ends_ms() <= now_ms:
             ticket = next(iter(self._parked.values()))
-            self._refuse(ticket, Code.UNAVAILABLE, "this node reached no leader")
+            self.outcomes.refuse(ticket, Code.UNAVAILABLE, "this node reached no leader")
 
     # Routing
 
@@ -341,7 +352,7 @@ class RequestRouter:
         first = self._raft.propose(commands, now_ms=now_ms)
         assert first is not None, "only a leader takes requests"
         for older in self._proposals.add(first.index, new, sum(map(len, map(BODY, commands)))):
-            self._expire(older, "this node led again before it was decided")
+            self.outcomes.expire(older, "this node led again before it was decided")
 
     def propose_batch(self, now_ms: int) -> None:
         """Propose the batch of lease renewals that is due, if any, as one entry."""
@@ -355,7 +366,7 @@ class RequestRouter:
             first = self._raft.propose([self._renewals.merge(tickets, now_ms)], now_ms=now_ms)
             assert first is not None, "it takes proposals"
             for older in self._proposals.add_shared(first.index, tickets):
-                self._expire(older, "this node led again before it was decided")
+                self.outcomes.expire(older, "this node led again before it was decided")
 
     def _check_level(self, ticket: Ticket, now_ms: int) -> bool:
         """Refuse a command above the level in force, which not every member supports.
@@ -371,7 +382,7 @@ class RequestRouter:
         if why is None or self._levels.may_rise(now_ms):
             self._park([ticket], now_ms)
         else:
-            self._refuse(ticket, Code.UNSUPPORTED, why)
+            self.outcomes.refuse(ticket, Code.UNSUPPORTED, why)
         return False
 
     def _forward(self, leader: MemberId, tickets: list[Ticket], now_ms: int) -> None:
@@ -380,7 +391,7 @@ class RequestRouter:
         once = []
         for ticket in tickets:
             if ticket.was_forwarded:
-                self._refuse(ticket, Code.NOT_LEADER, "this node does not lead")
+                self.outcomes.refuse(ticket, Code.NOT_LEADER, "this node does not lead")
             elif self._replica.level.number < WITH_BULK and _is_large(ticket):
                 self._park([ticket], now_ms)  # an older leader would cut the connection
             else:
@@ -396,11 +407,13 @@ class RequestRouter:
         """
         for ticket in chain.from_iterable(map(self._deadlines.split, tickets)):
             if ticket.was_forwarded and self._raft.leader_id != self._me:
-                self._refuse(ticket, Code.NOT_LEADER, "this node knows no leader")
+                self.outcomes.refuse(ticket, Code.NOT_LEADER, "this node knows no leader")
             elif self._admission.stopping:
-                self._refuse(ticket, Code.NOT_LEADER, "the node is stopping")
+                self.outcomes.refuse(ticket, Code.NOT_LEADER, "the node is stopping")
             elif len(self._parked) >= self._limits.max_parked_requests:
-                self._refuse(ticket, Code.BUSY, f"{len(self._parked)} requests wait for a leader")
+                self.outcomes.refuse(
+                    ticket, Code.BUSY, f"{len(self._parked)} requests wait for a leader"
+                )
             else:
                 ticket.place, ticket.key = PARKED, self._next_key
                 ticket.parked_ms = ticket.parked_ms or now_ms
@@ -421,10 +434,11 @@ class RequestRouter:
         if leader != self._me and now_ms < self._retry_ms < FAR_MS:
             return
         self._retry_ms = FAR_MS
-        tickets, self._parked = list(self._parked.values()), {}
+        tickets = [*self._parked.values()]
+        self._parked.clear()
         self._route(tickets, now_ms)
-        if self.trace is not None:
-            self.trace.taken([t for t in tickets if t.place is not PARKED])
+        if self._trace is not None:
+            self._trace.taken([t for t in tickets if t.place is not PARKED])
 
     # Results from the core and the state machine
 
@@ -455,48 +469,23 @@ class RequestRouter:
                 ticket.deadline_ms = deadline_ms
                 self._deadlines.add(ticket)
 
-    def on_run(self, run: RunOutcome) -> None:
-        """Answer the requests that wait for entries that were applied."""
-        if not self._admission.waiting:
-            return  # as on most followers
-        first_index, results, last = run
-        end = first_index + len(results)
-        for ticket in self._proposals.take(first_index, end):
-            if ticket.term != last.term:
-                self._refuse(ticket, Code.UNAVAILABLE, "another leader's entry took its place")
-                continue
-            self._finish(ticket)
-            start, count = ticket.key - first_index, len(ticket.requests)
-            if start + count < len(results):
-                self._answer_ok(ticket, results[start : start + count])
-                continue
-            if count > 1:
-                self._answer_ok(ticket.cut(count - 1), results[start:-1])
-            if last.index != end - 1:
-                self._report("request.repeated", index=last.index, request=ticket.shown_id)
-            self._answer(ticket, last.code, last.result, index=last.index)
-
-    def on_applied(self, applied_index: int) -> None:
-        """Record that all entries up to an index are applied and their requests answered."""
-        self._proposals.on_applied(applied_index)
-
-    def on_restored(self, applied_index: int) -> None:
-        """End the proposals that a restored snapshot covers; their outcome is unknown."""
-        self._proposals.split()
-        for ticket in [ticket for ticket in self._proposals if ticket.key <= applied_index]:
-            self._expire(ticket, "a snapshot took the place of its entry")
-        self._proposals.on_applied(applied_index)
-
     def answer_reads(self, now_ms: int) -> None:
         """Answer the confirmed reads whose index is applied."""
         applied_index = self._replica.applied.index
         self.reading.update_staleness(applied_index)
         if self.witnessed.put_off:
-            self.witnessed.resume(self.trace)
+            self.witnessed.resume(self._trace)
         if self.reading.has_due:
             for ticket in (*self.reading.release(), *self.reading.due(applied_index)):
-                self._finish(ticket)
+                self.outcomes.finish(ticket)
                 self._query(ticket, now_ms)
+
+    def _query(self, ticket: Ticket, now_ms: int) -> None:
+        """Query the state machine and reply. For a stale read, include the age of the state."""
+        code, answer = self._replica.query(ticket.request.body)
+        age_ms = self.reading.age_ms(ticket, now_ms)
+        index = self._replica.applied.index
+        self.outcomes.answer(ticket, code, answer, index=index, staleness_ms=age_ms)
 
     def answer_watches(self, now_ms: int, clock_ns: Callable[[], int]) -> bool:
         """Reply to the watches whose keys have changed; return whether there are more."""
@@ -504,8 +493,8 @@ class RequestRouter:
         answers = watching.answers(now_ms, self.reading.proven_ms, clock_ns)
         for ticket, code, body, is_last in answers:
             if is_last:
-                self._finish(ticket)
-            self._answer(ticket, code, body, index=index)
+                self.outcomes.finish(ticket)
+            self.outcomes.answer(ticket, code, body, index=index)
         return watching.has_more
 
     # Shutdown
@@ -514,7 +503,7 @@ class RequestRouter:
         """Refuse new requests; those in the log may still be decided."""
         self._admission.stopping = self.witnessed.stopping = True
         for ticket in [*self._parked.values(), *self.watching.waiting()]:
-            self._refuse(ticket, Code.NOT_LEADER, "the node is stopping")
+            self.outcomes.refuse(ticket, Code.NOT_LEADER, "the node is stopping")
         self._retry_ms = FAR_MS
 
     def end(self) -> None:
@@ -523,84 +512,7 @@ class RequestRouter:
         waiting = *self.reading.waiting(), *self._parked.values(), *self._renewals.waiting()
         for ticket in [*undecided, *waiting, *self.watching.waiting()]:
             if ticket.place is not DONE:
-                self._expire(ticket, "the node stopped")
-
-    # Replies
-
-    def _finish(self, ticket: Ticket) -> None:
-        """Mark a ticket as done and unregister it. Reads stay listed, and are skipped later."""
-        assert ticket.place is not DONE
-        if ticket.place is WATCHING:
-            self.watching.remove(ticket)
-        else:
-            self._admission.leave(ticket)
-        if ticket.place is PROPOSED:
-            self._proposals.remove(ticket)
-        elif ticket.place is FORWARDED:
-            self._forwarded.remove(ticket)
-        elif ticket.place is PARKED:
-            self._parked.pop(ticket.key, None)
-        ticket.place = DONE
-        self._deadlines.remove(ticket)
-
-    def _refuse(self, ticket: Ticket, code: Code, why: str) -> None:
-        self._finish(ticket)
-        if ticket.request.consistency == Consistency.WRITE and code is not Code.NOT_LEADER:
-            self._failed_writes += len(ticket.requests)  # with NOT_LEADER, it is tried elsewhere
-        for single in ticket.singles():
-            self._answer(single, code, why.encode())
-
-    def _expire(self, ticket: Ticket, why: str) -> None:
-        """Fail a request that will get no result: UNKNOWN if it may be applied, or UNAVAILABLE."""
-        is_write = ticket.request.consistency == Consistency.WRITE
-        handed_on = ticket.place in (PROPOSED, FORWARDED)
-        if ticket.place is PARKED:
-            why = f"{why}: no leader was reached"
-        self._refuse(ticket, Code.UNKNOWN if is_write and handed_on else Code.UNAVAILABLE, why)
-
-    def _query(self, ticket: Ticket, now_ms: int) -> None:
-        """Query the state machine and reply. For a stale read, include the age of the state."""
-        code, answer = self._replica.query(ticket.request.body)
-        age_ms = self.reading.age_ms(ticket, now_ms)
-        index = self._replica.applied.index
-        self._answer(ticket, code, answer, index=index, staleness_ms=age_ms)
-
-    def _answer_ok(self, ticket: Ticket, results: list[bytes]) -> None:
-        """Reply to writes that were each applied at their own index."""
-        indices = range(ticket.key, ticket.key + len(results))
-        if self.trace is not None:
-            self.trace.all_ok(ticket, indices)
-        st = self._raft.state
-        ok, me, term, leader, zero = map(repeat, (Code.OK, st.me, st.term, st.leader_id, 0))
-        fields = zip(
-            map(ID, ticket.requests),
-            ok,
-            me,
-            term,
-            indices,
-            leader,
-            results,
-            zero,
-            zero,
-            strict=False,
-        )
-        self._replies.reply_all(ticket.client, [*map(_new, repeat(Reply), fields)])
-
-    def _answer(
-        self,
-        ticket: Ticket,
-        code: Code,
-        body: bytes,
-        *,
-        index: int = 0,
-        delay_ms: int = 0,
-        staleness_ms: int = 0,
-    ) -> None:
-        if self.trace is not None:
-            self.trace.answered(ticket, code, index)
-        st, request_id = self._raft.state, ticket.request.request_id
-        fields = request_id, code, st.me, st.term, index, st.leader_id, body, delay_ms, staleness_ms
-        self._replies.reply(ticket.client, _new(Reply, fields))
+                self.outcomes.expire(ticket, "the node stopped")
 
 
 def _is_large(ticket: Ticket) -> bool:

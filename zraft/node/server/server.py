@@ -4,7 +4,7 @@ It connects the core, the storage, the transport, the state machine and the clie
 same object runs in a node's poll loop and in the simulator. `flush` persists, sends, applies and
 replies, and `send_commits` follows it; everything else only records what to do. A quick turn calls
 `flush_quickly` instead, which is the same without the upkeep (`zraft.node.server.turn`).
-`zraft.node.server.routing` decides where a request is served and which reply it gets.
+`zraft.node.server.routing` decides where a request is served.
 """
 
 from __future__ import annotations
@@ -109,7 +109,7 @@ class Server:
             report=report,
             limits=limits,
         )
-        self._applier = Applier(raft, self.replica, self.routing, self.snapshots, clock_ns)
+        self._applier = Applier(raft, self.replica, self.routing.outcomes, self.snapshots, clock_ns)
 
     # State
 
@@ -347,7 +347,7 @@ class Server:
         self._applier.drop()
         self.snapshots.restore(snapshot)
         self.snapshots.restore_until(slice_ends_ns)
-        self.routing.on_restored(snapshot.index)
+        self.routing.outcomes.on_restored(snapshot.index)
 
     def send_commits(self) -> None:
         """Send the commit notifications. Call this after the replies of `flush` have been sent.

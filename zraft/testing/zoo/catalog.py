@@ -54,7 +54,7 @@ from zraft.node.discovery.gossip import Gossip
 from zraft.node.server import witnessed
 from zraft.node.server.digests import DigestChecker
 from zraft.node.server.lessor import Lessor
-from zraft.node.server.routing import RequestRouter
+from zraft.node.server.outcomes import Outcomes
 from zraft.node.server.server import Server
 from zraft.node.server.turn import Turn
 from zraft.protocol.wire import Here
@@ -501,7 +501,7 @@ ZOO = {
     "run-judged-by-its-first-entry": Bug(
         "a run of writes is answered ok, although another leader's entries replaced its end",
         "Raft §5.3: a leader may be deposed with only a part of a batch replicated",
-        (Patch(RequestRouter, "on_run", trust_the_rest_of_a_run),),
+        (Patch(Outcomes, "on_run", trust_the_rest_of_a_run),),
     ),
     "session-expires-by-local-clock": Bug(
         "each node decides by its own clock whether a session has expired",

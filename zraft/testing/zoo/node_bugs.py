@@ -19,7 +19,7 @@ from zraft.machine.sessions import (
     StoredResult,
 )
 from zraft.node.server.digests import CoreView, DigestChecker
-from zraft.node.server.routing import RequestRouter
+from zraft.node.server.outcomes import Outcomes
 from zraft.node.server.server import Server
 from zraft.protocol.entries import Entry
 from zraft.storage.snapshots.store import SnapshotStore
@@ -98,10 +98,10 @@ def begin_by_the_clock(
 
 # Runs
 
-_on_run = RequestRouter.on_run
+_on_run = Outcomes.on_run
 
 
-def trust_the_rest_of_a_run(self: RequestRouter, run: RunOutcome) -> None:
+def trust_the_rest_of_a_run(self: Outcomes, run: RunOutcome) -> None:
     """Compare the term of a run of writes only with that of its first entries."""
     for ticket in self._proposals:
         if ticket.key == run.first_index and not ticket.term:

@@ -1,0 +1,173 @@
+"""How requests end: they leave the table in which they wait, and their clients get a reply.
+
+A write has exactly one of three outcomes:
+
+    ok        the entry with the index *and* the term of the proposal was applied
+    failed    it was not applied and never will be: refused, or another entry has its index
+    unknown   it was given to the log or to a leader, and this node cannot tell
+
+If a leadership ends, its proposals stay undecided until an entry is applied at their index: the
+same term means ok, another term means failed. Only the deadline makes such a proposal unknown.
+"""
+
+from __future__ import annotations
+
+from itertools import repeat
+
+from zraft.core.state import RaftState
+from zraft.events.spec import EventReporter
+from zraft.machine.replica import RunOutcome
+from zraft.node.server.admission import Admission
+from zraft.node.server.forwards import Forwards
+from zraft.node.server.ports import ReplyPort
+from zraft.node.server.proposals import Proposals
+from zraft.node.server.tickets import (
+    DONE,
+    FORWARDED,
+    ID,
+    PARKED,
+    PROPOSED,
+    WATCHING,
+    Deadlines,
+    Ticket,
+)
+from zraft.node.server.tracing import RequestTrace
+from zraft.node.server.watches import WatchRegistry
+from zraft.protocol.client import Code, Consistency, Reply
+
+_new = tuple.__new__  # skips a NamedTuple's constructor, which is written in Python
+
+
+class Outcomes:
+    """Ends tickets and replies. `RequestRouter` fills the tables, and shares them with this."""
+
+    def __init__(
+        self,
+        state: RaftState,
+        replies: ReplyPort,
+        report: EventReporter,
+        *,
+        admission: Admission,
+        deadlines: Deadlines,
+        proposals: Proposals,
+        forwarded: Forwards,
+        parked: dict[int, Ticket],
+        watching: WatchRegistry,
+    ) -> None:
+        self.trace: RequestTrace | None = None
+        self.failed_writes = 0
+        self._state = state
+        self._replies = replies
+        self._report = report
+        self._admission = admission
+        self._deadlines = deadlines
+        self._proposals = proposals
+        self._forwarded = forwarded
+        self._parked = parked
+        self._watching = watching
+
+    # Results from the state machine
+
+    def on_run(self, run: RunOutcome) -> None:
+        """Answer the requests that wait for entries that were applied."""
+        if not self._admission.waiting:
+            return  # as on most followers
+        first_index, results, last = run
+        end = first_index + len(results)
+        for ticket in self._proposals.take(first_index, end):
+            if ticket.term != last.term:
+                self.refuse(ticket, Code.UNAVAILABLE, "another leader's entry took its place")
+                continue
+            self.finish(ticket)
+            start, count = ticket.key - first_index, len(ticket.requests)
+            if start + count < len(results):
+                self._answer_ok(ticket, results[start : start + count])
+                continue
+            if count > 1:
+                self._answer_ok(ticket.cut(count - 1), results[start:-1])
+            if last.index != end - 1:
+                self._report("request.repeated", index=last.index, request=ticket.shown_id)
+            self.answer(ticket, last.code, last.result, index=last.index)
+
+    def on_applied(self, applied_index: int) -> None:
+        """Record that all entries up to an index are applied and their requests answered."""
+        self._proposals.on_applied(applied_index)
+
+    def on_restored(self, applied_index: int) -> None:
+        """End the proposals that a restored snapshot covers; their outcome is unknown."""
+        self._proposals.split()
+        for ticket in [ticket for ticket in self._proposals if ticket.key <= applied_index]:
+            self.expire(ticket, "a snapshot took the place of its entry")
+        self._proposals.on_applied(applied_index)
+
+    # Ending requests
+
+    def finish(self, ticket: Ticket) -> None:
+        """Mark a ticket as done and unregister it. Reads stay listed, and are skipped later."""
+        assert ticket.place is not DONE
+        if ticket.place is WATCHING:
+            self._watching.remove(ticket)
+        else:
+            self._admission.leave(ticket)
+        if ticket.place is PROPOSED:
+            self._proposals.remove(ticket)
+        elif ticket.place is FORWARDED:
+            self._forwarded.remove(ticket)
+        elif ticket.place is PARKED:
+            self._parked.pop(ticket.key, None)
+        ticket.place = DONE
+        self._deadlines.remove(ticket)
+
+    def refuse(self, ticket: Ticket, code: Code, why: str) -> None:
+        """End a ticket, and give each of its requests this error."""
+        self.finish(ticket)
+        if ticket.request.consistency == Consistency.WRITE and code is not Code.NOT_LEADER:
+            self.failed_writes += len(ticket.requests)  # with NOT_LEADER, it is tried elsewhere
+        for single in ticket.singles():
+            self.answer(single, code, why.encode())
+
+    def expire(self, ticket: Ticket, why: str) -> None:
+        """Fail a request that will get no result: UNKNOWN if it may be applied, or UNAVAILABLE."""
+        is_write = ticket.request.consistency == Consistency.WRITE
+        handed_on = ticket.place in (PROPOSED, FORWARDED)
+        if ticket.place is PARKED:
+            why = f"{why}: no leader was reached"
+        self.refuse(ticket, Code.UNKNOWN if is_write and handed_on else Code.UNAVAILABLE, why)
+
+    def _answer_ok(self, ticket: Ticket, results: list[bytes]) -> None:
+        """Reply to writes that were each applied at their own index."""
+        indices = range(ticket.key, ticket.key + len(results))
+        if self.trace is not None:
+            self.trace.all_ok(ticket, indices)
+        st = self._state
+        ok, me, term, leader, zero = map(repeat, (Code.OK, st.me, st.term, st.leader_id, 0))
+        fields = zip(
+            map(ID, ticket.requests),
+            ok,
+            me,
+            term,
+            indices,
+            leader,
+            results,
+            zero,
+            zero,
+            strict=False,
+        )
+        self._replies.reply_all(ticket.client, [*map(_new, repeat(Reply), fields)])
+
+    def answer(
+        self,
+        ticket: Ticket,
+        code: Code,
+        body: bytes,
+        *,
+        index: int = 0,
+        delay_ms: int = 0,
+        staleness_ms: int = 0,
+    ) -> None:
+        """Reply to a single request. This does not end its ticket."""
+        if self.trace is not None:
+            self.trace.answered(ticket, code, index)
+        st, request_id = self._state, ticket.request.request_id
+        fields = request_id, code, st.me, st.term, index, st.leader_id, body, delay_ms, staleness_ms
+        self._replies.reply(ticket.client, _new(Reply, fields))
