@@ -185,7 +185,10 @@ class BareHosts:
         (host.directory / KNOWN_FILE).write_bytes(msgspec.json.encode(known.known))
         host.start()
         request = Join(
-            member_id=host.file.members[0].member_id, address=str(host.address), key=host.file.key
+            member_id=host.file.members[0].member_id,
+            address=str(host.address),
+            key=host.file.key,
+            level=NEWEST.number,
         )
 
         def joined() -> JoinReply | None:

@@ -208,6 +208,7 @@ class Join(msgspec.Struct, tag="join", frozen=True, kw_only=True):
     key: str
     name: str = ""
     replace: str = ""
+    level: int = 4  # the highest that the host can run; before 0.5.0, hosts name none
 
 
 class ChangeHostKey(msgspec.Struct, tag="change-host-key", frozen=True, kw_only=True):

@@ -28,6 +28,7 @@ from zraft.cluster.provision.keyring import authorize_key
 from zraft.cluster.provision.ports import address_towards, free_block
 from zraft.cluster.view import ClusterView, NotYet
 from zraft.errors import ControlError, NotRunning, SupervisorError, Unavailable
+from zraft.machine.levels import NEWEST
 from zraft.protocol.node import (
     ControlFailure,
     GetKnown,
@@ -230,6 +231,7 @@ class JoinOperation:
                 address=str(address),
                 key=keys.public.hex(),
                 replace=self._spec.replace or self._former(offer.known, keys, member_id),
+                level=NEWEST.number,
             )
             name = self._join(listener, offer.known, request)
             self._report(JoinEvent("joined", f"{name} joined; it does not vote yet"))

@@ -67,6 +67,7 @@ class JoinHandler:
         known = {info.member_id: info for info in self._raft.configuration.members}
         if member.member_id in known:
             return self._reply(known[member.member_id].name)
+        self._members.check_can_run(request.level)
         replaced = self._replaced(request.replace, caller, now_ms)
         for info in known.values():
             if info.address == member.address and info.member_id != replaced:

@@ -53,6 +53,16 @@ class MemberHandler:
         done = ", ".join(f"{spec.kind} {spec.name}" for spec in request.changes)
         return Accepted(index=begun.index, term=begun.term, message=f"{done}: begun")
 
+    def check_can_run(self, highest_level: int) -> None:
+        """Raise MembershipRefused for a new node that would stop at the level in force."""
+        level = self._replica.level
+        if highest_level < level.number:
+            raise MembershipRefused(
+                "this machine's zraft is too old for the cluster; nothing was changed",
+                why=f"the cluster runs at level {level.number}; it knows up to {highest_level}",
+                try_=f"install zraft {level.version} or newer here, then the same command again",
+            )
+
     def begin(self, changes: Sequence[MemberChange], now_ms: int) -> EntryId:
         """Start a change; return its entry. Raises: see `change`."""
         if any(step.member.key for step in changes):

@@ -118,6 +118,21 @@ def test_without_a_valid_invitation_nobody_joins(how: str) -> None:
         bench.join()
 
 
+def test_a_host_that_cannot_run_the_level_is_refused() -> None:
+    """0.4.3 names no level. Its node would stop at once, and stay in the configuration."""
+    bench = Bench(level=5)
+    bench.change(invitation(uses=1))
+    last = bench.servers[1].raft.last_id
+    with pytest.raises(MembershipRefused, match="too old") as refused:
+        bench.join()
+    assert "0.5.0" in str(refused.value.try_)
+    assert bench.servers[1].raft.last_id == last
+    assert bench.join(level=5).name == "n1"
+    older = Bench(level=4)
+    older.change(invitation())
+    assert older.join().name == "n1"
+
+
 def test_below_level_3_nothing_is_written() -> None:
     """An older program among the members could not read it."""
     bench = Bench(level=2)
