@@ -14,6 +14,8 @@ from tests.cluster.harness import wait_until
 from tests.cluster.test_check_run import place, processes_in  # noqa: F401
 from zraft.cli.commands.recordings import of_check
 from zraft.cli.main import main
+from zraft.cluster.control import Cluster
+from zraft.errors import ConfigError
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
@@ -141,4 +143,15 @@ def test_a_command_that_cannot_be_started_gives_126(zraft_run, tmp_path):
 def test_bad_arguments_start_nothing(words, message, tmp_path, capsys):
     assert main(["run", "--out", str(tmp_path), *words.split()]) == 2
     assert message in capsys.readouterr().err
+    assert [*tmp_path.iterdir()] == []
+
+
+@pytest.mark.parametrize("words", ["run --out new/runs -- true", "check run --out new/runs"])
+def test_a_cluster_that_is_refused_leaves_no_recording(words, tmp_path, monkeypatch):
+    def refuse(*_, **__):
+        raise ConfigError("no such cluster can run")
+
+    monkeypatch.setattr(Cluster, "up", refuse)
+    monkeypatch.chdir(tmp_path)
+    assert main(words.split()) == 78
     assert [*tmp_path.iterdir()] == []

@@ -291,7 +291,7 @@ def run(
     """
     import secrets
 
-    from zraft.testing.live.directory import make_directory
+    from zraft.testing.live.directory import run_directory
     from zraft.testing.live.nemesis import parse_nemeses
     from zraft.testing.live.runner import RunSpec, run_check
     from zraft.testing.live.workloads import WORKLOADS
@@ -326,9 +326,8 @@ def run(
         workload=workload,
         etcd=etcd,
     )
-    directory = make_directory(out, workload, spec.seed)
-    run.out.message(f"{_describe(spec)}, saved in {printable(str(directory))}")
-    with exit_on_signals():  # a run stops its cluster at the end
+    with exit_on_signals(), run_directory(out, workload, spec.seed) as directory:
+        run.out.message(f"{_describe(spec)}, saved in {printable(str(directory))}")
         result = run_check(spec, directory, run.environ, lambda step: _show_step(run.out, step))
     run.out.result(_run_document(result, directory), lambda: _write_run(run.out, result, directory))
     return _exit_code(result)

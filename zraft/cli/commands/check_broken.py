@@ -17,7 +17,7 @@ from zraft.system.interrupts import exit_on_signals
 from zraft.testing.broken.runner import BrokenResult, run_broken
 from zraft.testing.broken.schedules import SCHEDULES
 from zraft.testing.broken.stage import Step
-from zraft.testing.live.directory import make_directory
+from zraft.testing.live.directory import run_directory
 from zraft.testing.zoo.catalog import ZOO
 
 FIXED_BY_THE_SCHEDULE = ("nemesis", "time", "clients", "seed", "keys", "nodes", "workload", "etcd")
@@ -28,10 +28,10 @@ def check_broken(run: Run, bug: str, root: Path, *, is_control: bool) -> int:
     """Run the schedule of a bug, save it below `root`, write the verdict; return the exit code."""
     _check_bug(bug)
     _check_flags(run, bug)
-    directory = make_directory(root, f"{bug}-control" if is_control else bug)
+    title = f"{bug}-control" if is_control else bug
     nodes = "sound nodes, the schedule of" if is_control else "nodes with the bug"
-    run.out.message(f"check run: 3 {nodes} {bug}, saved in {printable(str(directory))}")
-    with exit_on_signals():  # a run stops its cluster at the end
+    with exit_on_signals(), run_directory(root, title) as directory:
+        run.out.message(f"check run: 3 {nodes} {bug}, saved in {printable(str(directory))}")
         tell = partial(_show_step, run.out)
         result = run_broken(bug, directory, run.environ, tell, is_control=is_control)
     run.out.result(_document(result, directory), lambda: _write(run.out, result, directory))

@@ -67,7 +67,7 @@ def run(
     from zraft.cli.commands.lock.child import find_program
     from zraft.local import start
     from zraft.system.reaper import reaping
-    from zraft.testing.live.directory import make_directory
+    from zraft.testing.live.directory import run_directory
     from zraft.testing.live.schedule import FaultSchedule
     from zraft.testing.live.target import TargetCluster
 
@@ -77,8 +77,12 @@ def run(
     find_program(program[0])  # fail before anything starts
     seed = secrets.randbits(32) if seed is None else seed
     cluster = start(nodes=nodes, etcd=etcd, environ=run.environ)
-    directory = make_directory(out, "run", seed)
-    with exit_on_signals(), _recorded(cluster, directory), reaping() as marker:
+    with (
+        exit_on_signals(),
+        run_directory(out, "run", seed) as directory,
+        _recorded(cluster, directory),
+        reaping() as marker,
+    ):
         schedule = FaultSchedule(TargetCluster(cluster.up(), random.Random(seed)), kinds, directory)
         variables = {"ZRAFT_CLUSTER": cluster.name, **marker}
         if etcd:

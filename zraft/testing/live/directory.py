@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import shutil
+from collections.abc import Iterator
 from datetime import datetime
 from pathlib import Path
 
@@ -21,6 +22,20 @@ def make_directory(root: Path, title: str, seed: int | None = None) -> Path:
             path.mkdir()
             return path.resolve()
     raise AssertionError("a thousand runs in one second")
+
+
+@contextlib.contextmanager
+def run_directory(root: Path, title: str, seed: int | None = None) -> Iterator[Path]:
+    """Yield a new run directory. A run that fails before it has saved anything leaves none."""
+    new_parents = [path for path in (root, *root.parents) if not path.exists()]
+    directory = make_directory(root, title, seed)
+    try:
+        yield directory
+    except BaseException:
+        with contextlib.suppress(OSError):  # it is not empty
+            for path in (directory, *new_parents):
+                path.rmdir()
+        raise
 
 
 def keep_logs(cluster_directory: Path, directory: Path) -> None:
