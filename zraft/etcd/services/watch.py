@@ -63,6 +63,7 @@ class _WatchStream:
         self._watchers: dict[int, tuple[Watcher, asyncio.Task[None]]] = {}
         self._ids = count()
         self._turn = asyncio.Lock()  # held by the one task that reads from the history
+        self._is_reporting = False  # progress, which no event may overtake
 
     async def handle(self, request: Message) -> None:
         match request.WhichOneof(ONEOF):
@@ -181,7 +182,7 @@ class _WatchStream:
         """Send what one subscription brings; return False if an answer had to be dropped."""
         async with aclosing(self._backend.subscribe(watcher.position)) as answers:
             async for answer in answers:
-                if self._turn.locked() or self._stream.is_congested:
+                if self._is_reporting or self._stream.is_congested:
                     return False
                 self._deliver(watcher, answer)
         return True
@@ -210,6 +211,7 @@ class _WatchStream:
     async def _report_progress(self) -> None:
         """Answer a progress request. Like etcd, stay silent if nothing can be promised."""
         async with self._turn:
+            self._is_reporting = True
             with suppress(RpcError):
                 revision = await self._backend.current_revision(self._call)
                 for watcher, _ in [*self._watchers.values()]:
@@ -217,6 +219,7 @@ class _WatchStream:
                 watchers = [watcher for watcher, _ in self._watchers.values()]
                 if all(w.position.after == revision >= w.start_revision for w in watchers):
                     self._send(pb.WatchResponse(watch_id=NO_WATCH), revision)
+            self._is_reporting = False
 
     async def _catch_up(self, watcher: Watcher, revision: int) -> None:
         while watcher.position.after < revision and self._is_active(watcher):
