@@ -13,6 +13,8 @@ from zraft.testing.live.target import InjectedFault, TargetCluster
 
 FAULTS = "faults.jsonl"
 STEP_MS = (100, 900)  # between two faults
+WEIGHTED = frozenset({"disk", "power", "clock"})
+"""A run without these kinds draws as 0.4.3 did, so that a saved seed chooses the same faults."""
 
 
 class FaultSchedule:
@@ -36,10 +38,7 @@ class FaultSchedule:
         kinds = [kind for kind in self._nemeses if kind not in waiting]
         if not kinds:
             return None
-        # Among many kinds, a fair draw would often leave one out of a whole run.
-        weights = [1 if self.counts[kind] else len(self._nemeses) for kind in kinds]
-        (kind,) = self._target.rng.choices(kinds, weights)
-        fault = self._nemeses[kind].strike(self._target)
+        fault = self._nemeses[self._draw(kinds)].strike(self._target)
         if fault is not None:
             self.active.append(fault)
         return fault
@@ -51,6 +50,13 @@ class FaultSchedule:
     def undo_all(self) -> None:
         """Revert all faults. Killed and paused nodes still return only after their time."""
         self._undo([*self.active])
+
+    def _draw(self, kinds: list[str]) -> str:
+        if WEIGHTED.isdisjoint(self._nemeses):
+            return self._target.rng.choice(kinds)
+        # Among many kinds, a fair draw would often leave one out of a whole run.
+        weights = [1 if self.counts[kind] else len(self._nemeses) for kind in kinds]
+        return self._target.rng.choices(kinds, weights)[0]
 
     def _undo(self, faults: list[InjectedFault]) -> None:
         for fault in faults:
