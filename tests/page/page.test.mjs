@@ -461,3 +461,17 @@ test("a live picture knows how far it is behind the cluster; a recording never i
   assert.ok(player.lag < 1, `${player.lag}`);
   assert.equal(new Player(history).lag, 0);
 });
+
+test("the timeline is shaded until the last of several faults has ended", () => {
+  const fault = (t, event, id) => ({ t, node: "sup", event, fault: id, rule: "disk-slow n1 5ms", links: [] });
+  const edge = (...events) => {
+    const history = told([...began, ...events, ...election]);
+    const shapes = timeline(history, [0, history.time.end], { width: 900, height: 150 });
+    const [band] = shapes.find(shape => shape.key === "faults").kids;
+    return Math.round(Number(band.x) + Number(band.width));
+  };
+  const both = [fault(10, "fault.injected", "f1"), fault(20, "fault.injected", "f2")];
+  const one = [...both, fault(30, "fault.cleared", "f1")];
+  assert.equal(edge(...one), edge(...both));
+  assert.ok(edge(...one, fault(40, "fault.cleared", "f2")) < edge(...both));
+});

@@ -74,6 +74,7 @@ export function timeline(history, range, { width, height }, known = history.time
 
 function faults(history, [from, to], x, height) {
   const shapes = [];
+  const active = new Set(); // the supervisor's faults; they may overlap
   let since;
   const shade = until => {
     if (until < from) return;
@@ -90,8 +91,13 @@ function faults(history, [from, to], x, height) {
   };
   for (const { at, event } of history.turns) {
     if (at > to) break;
-    if (event.event === "fault.injected") since ??= at;
-    if (event.event === "fault.cleared" && since !== undefined) {
+    if (event.event === "fault.injected") {
+      since ??= at;
+      if (event.supervisor) active.add(event.fault);
+    }
+    if (event.event !== "fault.cleared") continue;
+    active.delete(event.fault);
+    if (!active.size && since !== undefined) {
       shade(at);
       since = undefined;
     }
