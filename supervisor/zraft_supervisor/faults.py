@@ -14,7 +14,8 @@ Every node gets the full list on each change, and every 500 ms while there are f
 list is in flight per node, so a paused node receives the one sent before the pause, then the
 newest. The list carries times on the host's clock, not durations, so a fault that expired while the
 list was queued does not come back. A new process gets its disk faults in its environment, because
-it uses its disk before it has a socket.
+it uses its disk before it has a socket. A node that waits for its slow disk receives no list, so it
+reads in `faults.json` that the fault has ended.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from __future__ import annotations
 import contextlib
 import os
 import random
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -33,7 +34,7 @@ from zraft import clock
 from zraft.cluster.supervisors.record import supervisor_dir
 from zraft.errors import ControlError, NotFound, StorageError
 from zraft.faults.kinds import check
-from zraft.faults.node_faults import AT_START, check_node_fault, describe
+from zraft.faults.node_faults import AT_START, RECORD, check_node_fault, describe
 from zraft.protocol.node import (
     NODE_FAULTS,
     ControlFailure,
@@ -47,6 +48,7 @@ from zraft.storage.files import OS_FILES, replace_file
 from zraft.system import procfs
 from zraft.system.procfs import open_pidfd
 from zraft_supervisor.fleet import SupervisedNode
+from zraft_supervisor.rot import Rot
 
 RENEW_MS = 500
 LEASE_MS = 2_000
@@ -56,7 +58,7 @@ FIRST_LEASE_MS = 5_000  # allows the renewing process to start
 ANSWER_MS = 2_000  # how long a fault request waits for unresponsive nodes
 MAX_FAULTS = 100
 MAX_FOR_MS = 24 * 3600 * 1000
-FORMAT = 2  # 1 had no `node_faults`; its readers ignore them
+FORMAT = 2  # 1 had no `node_faults` and `healed`; its readers ignore them
 
 
 class FaultFile(msgspec.Struct, frozen=True):
@@ -67,6 +69,7 @@ class FaultFile(msgspec.Struct, frozen=True):
     last_id: int
     faults: list[FaultRule]
     node_faults: list[FaultRule] = []
+    healed: list[str] = []  # the ids of the last slow disks that have ended
 
 
 def rule_text(rule: FaultRule) -> str:
@@ -140,6 +143,7 @@ class FaultRegistry:
         self._owners: dict[int, int] = {}  # pid → pidfd
         self._leases: dict[str, int] = {}  # expiry times of the leases of remote owners
         self._last_id = 0
+        self._healed: list[str] = []
         self.version = 0
         self._decoder: msgspec.json.Decoder[NodeReply] = msgspec.json.Decoder(NodeReply)
         self._load()
@@ -202,33 +206,32 @@ class FaultRegistry:
             reply, replaced=[held.value() for held in replaced], now_ms=now_ms
         )
 
-    def heal(self, request: HealFaults) -> FaultsReply:
-        """End faults by id, by kind, or all of them.
+    def heal(self, request: HealFaults, rotten: Sequence[Rot] = ()) -> FaultsReply:
+        """End faults by id, by kind, or all of them; `rotten` is the rot on this host's nodes.
 
         Raises:
             NotFound: there is no fault with such an id (exit 4).
             StorageError: the record cannot be written; nothing has changed.
         """
+        known = [*self._active, *(rot.rule.id for rot in rotten)]
         for fault_id in request.ids:
-            if fault_id not in self._active:
-                active = ", ".join(self._active)
+            if fault_id not in known:
                 raise NotFound(
                     f'there is no fault "{fault_id}"',
-                    why=f"these are active: {active}" if active else "no fault is active",
+                    why=f"these are active: {', '.join(known)}" if known else "no fault is active",
                     try_="zraft fault list",
                 )
-        everything = not request.ids and request.kind is None
-        ended = [
-            held
-            for held in self._active.values()
-            if everything or held.rule.id in request.ids or held.rule.kind == request.kind
-        ]
+        ended = [held for held in self._active.values() if _is_meant(held.rule, request)]
         self._end(ended)
-        return _reply(ended)
+        repaired = [rot for rot in rotten if _is_meant(rot.rule, request)]
+        for rot in repaired:
+            rot.repair()
+            self._emit("fault.cleared", **event_fields(rot.rule))
+        return _reply([*ended, *repaired])
 
-    def all_faults(self) -> FaultsReply:
+    def all_faults(self, rotten: Sequence[Rot] = ()) -> FaultsReply:
         """Return all active faults."""
-        return _reply(self._active.values())
+        return _reply([*self._active.values(), *rotten])
 
     def renew(self, lease: str) -> FaultsReply:
         """Renew the faults of an owner on another host, and return them."""
@@ -269,13 +272,14 @@ class FaultRegistry:
     # ------------------------------------------------------------------------------- disk faults
 
     def variables_of(self, name: str) -> dict[str, str]:
-        """Return the environment variable that gives a new process of a node its disk faults."""
+        """Return the environment variables that give a new process of a node its disk faults."""
         rules = [
             held.rule
             for held in self._active.values()
             if name in held.rule.nodes and held.rule.kind != "clock"
         ]
-        return {AT_START: msgspec.json.encode(self._leased(rules, clock.now_ms())).decode()}
+        at_start = msgspec.json.encode(self._leased(rules, clock.now_ms())).decode()
+        return {AT_START: at_start, RECORD: str(self._path)}
 
     def failing_disk(self, name: str) -> list[str]:
         """Return the ids of the faults that make operations of a node's disk fail."""
@@ -395,14 +399,16 @@ class FaultRegistry:
         """Persist the faults that have no owner, then make `held` the active set."""
         last_id = self._last_id if last_id is None else last_id
         lasting = [one.rule for one in held.values() if not (one.owner_pid or one.lease)]
-        content = FaultFile(FORMAT, procfs.boot_id(), last_id, *_by_place(lasting))
+        slow = [fid for fid, one in self._active.items() if one.rule.kind == "disk-slow"]
+        healed = [fid for fid in (*self._healed, *slow) if fid not in held][-MAX_FAULTS:]
+        content = FaultFile(FORMAT, procfs.boot_id(), last_id, *_by_place(lasting), healed)
         try:
             replace_file(OS_FILES, self._path, msgspec.json.encode(content) + b"\n")
         except OSError as error:
             raise StorageError(
                 f"{self._path} cannot be written", why=error.strerror or str(error)
             ) from error
-        self._active, self._last_id = held, last_id
+        self._active, self._last_id, self._healed = held, last_id, healed
         self.version += 1
 
     def _watch(self, pid: int) -> None:
@@ -444,7 +450,12 @@ def _by_place(rules: list[FaultRule]) -> tuple[list[FaultRule], list[FaultRule]]
     return of_links, [rule for rule in rules if rule.kind in NODE_FAULTS]
 
 
-def _reply(held: Iterable[_ActiveFault]) -> FaultsReply:
+def _is_meant(rule: FaultRule, request: HealFaults) -> bool:
+    everything = not request.ids and request.kind is None
+    return everything or rule.id in request.ids or rule.kind == request.kind
+
+
+def _reply(held: Iterable[_ActiveFault | Rot]) -> FaultsReply:
     values = [one.value() for one in held]
     return FaultsReply(
         faults=[one for one in values if one.rule.kind not in NODE_FAULTS],

@@ -1,17 +1,86 @@
-"""Bit rot on request: flips one bit in the log or the newest snapshot of a node that is down."""
+"""Bit rot on request: flips one bit in the log or the newest snapshot of a node that is down.
+
+Rot belongs to the node's files, not to a process, so it is recorded beside them, in `rot.json`. It
+outlasts supervisors and reboots, and ends when it is healed or the damaged data is gone.
+"""
 
 from __future__ import annotations
 
 import os
 import random
+import zlib
+from dataclasses import dataclass
 from pathlib import Path
+from typing import get_args
 
+import msgspec
+
+from zraft import clock
 from zraft.errors import Conflict, LockedError, NotFound
-from zraft.protocol.supervisor import RotFile, RotReply
+from zraft.protocol.node import FaultRule
+from zraft.protocol.supervisor import HeldFault, RotFile, RotReply, RottingFile
 from zraft.storage.directory import SNAPSHOT_DIRECTORY, WAL_DIRECTORY, lock
-from zraft.storage.files import OS_FILES, DiskStep
+from zraft.storage.files import OS_FILES, DiskStep, replace_file
 from zraft.storage.inspection import inspect_log
 from zraft.storage.snapshots.format import parse_snapshot_name
+
+RECORD = "rot.json"
+SECTOR_BYTES = 512
+
+
+class _Flip(msgspec.Struct, frozen=True, kw_only=True):
+    """One flipped bit in `rot.json`."""
+
+    file: RottingFile
+    path: str  # relative to the node's directory
+    offset: int
+    bit: int
+    sector_crc: int  # with the damage; it shows whether the file still has the same data there
+    seed: int
+    by: str
+    wall_ms: int
+
+
+@dataclass(frozen=True, slots=True)
+class Rot:
+    """The flipped bits in a node's log, or in its snapshots, as one fault."""
+
+    rule: FaultRule
+    directory: Path
+    flips: list[_Flip]
+
+    def value(self) -> HeldFault:
+        """Return the fault as it appears in a reply."""
+        return HeldFault(self.rule, len(self.flips))
+
+    def repair(self) -> None:
+        """Flip the bits back.
+
+        Raises:
+            StorageError: an I/O error.
+        """
+        for flip in reversed(self.flips):
+            _flip(self.directory / flip.path, flip.offset, flip.bit)
+        _record(self.directory, _flips(self.directory))
+
+
+def find_rot(directory: Path) -> list[Rot]:
+    """Return the rot that is in a node's files. Its ids are `n1-wal` and `n1-snapshot`."""
+    found, flips = [], _flips(directory)
+    for file in get_args(RottingFile):
+        if of_file := [flip for flip in flips if flip.file == file]:
+            first = of_file[0]
+            rule = FaultRule(
+                kind="disk-rot",
+                id=f"{directory.name}-{file}",
+                links=[],
+                nodes=[directory.name],
+                seed=first.seed,
+                by=first.by,
+                since_ms=clock.now_ms() - (_wall_ms() - first.wall_ms),
+            )
+            found.append(Rot(rule, directory, of_file))
+    return found
 
 
 def rot_file(directory: Path, request: RotFile) -> RotReply:
@@ -37,6 +106,20 @@ def rot_file(directory: Path, request: RotFile) -> RotReply:
         rng = random.Random(seed)
         (path,) = rng.choices([*sizes], [*sizes.values()])
         offset, bit = rng.randrange(sizes[path]), rng.randrange(8)
+        with DiskStep("read", path):
+            sector = _sector(path, offset)
+        sector[offset % SECTOR_BYTES] ^= 1 << bit
+        flip = _Flip(
+            file=request.file,
+            path=str(path.relative_to(directory)),
+            offset=offset,
+            bit=bit,
+            sector_crc=zlib.crc32(sector),
+            seed=seed,
+            by=request.by,
+            wall_ms=_wall_ms(),
+        )
+        _record(directory, [*_flips(directory), flip])  # first: no damage without its record
         _flip(path, offset, bit)
     finally:
         os.close(lock_fd)
@@ -63,11 +146,52 @@ def _snapshot_size(directory: Path) -> dict[Path, int]:
     return {path: path.stat().st_size for _, path in found[-1:]}
 
 
+def _flips(directory: Path) -> list[_Flip]:
+    """Return the recorded flips that are still in the files, the oldest first."""
+    try:
+        recorded = msgspec.json.decode((directory / RECORD).read_bytes(), type=list[_Flip])
+    except (OSError, msgspec.MsgspecError, UnicodeDecodeError):
+        return []
+    present: list[_Flip] = []
+    sectors: dict[tuple[str, int], bytearray] = {}  # with the later flips undone
+    for flip in reversed(recorded):
+        number, place = divmod(flip.offset, SECTOR_BYTES)
+        try:
+            read = _sector(directory / flip.path, flip.offset)
+        except OSError:
+            continue  # the node has deleted that file
+        sector = sectors.setdefault((flip.path, number), read)
+        if zlib.crc32(sector) == flip.sector_crc:
+            sector[place] ^= 1 << flip.bit
+            present.insert(0, flip)
+    return present
+
+
+def _record(directory: Path, flips: list[_Flip]) -> None:
+    path = directory / RECORD
+    with DiskStep("write", path):
+        if flips:
+            replace_file(OS_FILES, path, msgspec.json.encode(flips) + b"\n")
+        else:
+            path.unlink(missing_ok=True)
+
+
+def _sector(path: Path, offset: int) -> bytearray:
+    with path.open("rb") as file:
+        file.seek(offset - offset % SECTOR_BYTES)
+        return bytearray(file.read(SECTOR_BYTES))
+
+
+def _wall_ms() -> int:
+    return clock.wall_time_ns() // 1_000_000
+
+
 def _flip(path: Path, offset: int, bit: int) -> None:
     with DiskStep("change", path):
         fd = OS_FILES.open(path, os.O_RDWR)
         try:
             (byte,) = os.pread(fd, 1, offset)
             os.pwrite(fd, bytes([byte ^ 1 << bit]), offset)
+            OS_FILES.fdatasync(fd)
         finally:
             os.close(fd)

@@ -33,6 +33,7 @@ from zraft.errors import (
     EXIT_LOCKED,
     ControlError,
     NotRunning,
+    StorageError,
     SupervisorError,
     Unavailable,
     ZraftError,
@@ -98,7 +99,7 @@ from zraft_supervisor.listener import CopiedHostError, TcpListener
 from zraft_supervisor.member_requests import MemberRequests
 from zraft_supervisor.members import archive_former
 from zraft_supervisor.requests import Pending, PendingAct, PendingDown, PendingUp
-from zraft_supervisor.rot import rot_file, still_running
+from zraft_supervisor.rot import Rot, find_rot, rot_file, still_running
 from zraft_supervisor.state import StateStore
 
 IDLE_EXIT_MS = 10_000
@@ -491,7 +492,7 @@ class Supervisor:
             case RotFile():
                 return self._rot(request)
             case GetFaults():
-                return self._faults.all_faults()
+                return self._faults.all_faults(self._rotten())
             case RenewFaults(lease):
                 return self._faults.renew(lease)
             case AskToJoin():
@@ -585,7 +586,7 @@ class Supervisor:
     def _begin_fault(self, requester: Requester, request: PutFault | HealFaults) -> None:
         reply: FaultsReply
         if isinstance(request, HealFaults):
-            reply = self._faults.heal(request)
+            reply = self._faults.heal(request, self._rotten())
         else:
             check_allowed(self._require_cluster())
             reply = self._faults.put(request)
@@ -606,6 +607,9 @@ class Supervisor:
             "fault.rot", name=rot.name, path=rot.path, offset=rot.offset, bit=rot.bit
         )
         return rot
+
+    def _rotten(self) -> list[Rot]:
+        return [rot for node in self._fleet for rot in find_rot(node.directory)]
 
     def _set_cluster(self, cluster: ClusterFile) -> None:
         self._cluster = cluster
@@ -635,6 +639,8 @@ class Supervisor:
             self._control.send(waiting.requester, failure_of(stopped_meanwhile(self.dirs.name)))
         self._close_offers()
         self._waiting.clear()
+        with contextlib.suppress(StorageError):  # then a node that stays blocked is killed
+            self._faults.heal(HealFaults(kind="disk-slow"))
         if self._down is None:
             self._down = PendingDown(self._fleet, now=now)
         else:

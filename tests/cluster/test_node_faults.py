@@ -70,10 +70,31 @@ def test_a_slow_disk_costs_the_leader_its_role_and_is_listed_counted_and_logged(
     client.kv.put("slow", "1")
     live.cluster.wait_for([f"leader!={old}"])
     wait_until("a hit", lambda: live.cluster.faults.list()[0].hits or None, timeout_ms=WAIT_MS)
-    shell.run("fault", "heal", "--kind", "disk-slow", expect=None)  # a blocked node may be late
+    shell.run("fault", "heal", "--kind", "disk-slow")
     live.cluster.wait_for(["up=3", "faults=0"])
     logged = live.events(old, "fault.injected", "fault.cleared")
     assert [event["rule"] for event in logged[-2:]] == [f"disk-slow {old} 1500ms on sync"] * 2
+
+
+def test_status_names_the_disk_that_blocks_a_node_and_a_heal_frees_it_at_once(live, client):
+    shell, name = Shell(live), follower_of(live)
+    fault = live.cluster.faults.disk_slow(name, 60_000)
+    client.kv.put("blocked", "1", at=live.leader())
+    status = shell.json("cluster", "status")
+    assert [listed["id"] for listed in status["faults"]] == [fault.id]
+    (note,) = [node["note"] for node in status["nodes"] if node["name"] == name]
+    assert note == f"running, but does not answer; its disk is slow (fault {fault.id})"
+    (healed,) = live.cluster.faults.heal()
+    assert healed.missed == []
+
+
+def test_a_blocked_node_stops_cleanly_with_its_cluster():
+    with live_cluster(1) as live, zraft.Client(live.cluster.name, environ=live.environ) as client:
+        client.kv.put("x", "1")
+        live.cluster.faults.disk_slow("n1", 60_000)
+        with pytest.raises(zraft.OutcomeUnknown):
+            client.kv.put("x", "2", timeout=0.5)
+        assert live.cluster.down().killed == []
 
 
 @pytest.mark.parametrize(
@@ -87,6 +108,7 @@ def test_a_node_with_a_failing_disk_stays_down_until_it_is_healed(live, client, 
     row = row_once(live, name, "fatal")
     assert f"fault {fault['id']}" in row.message
     assert error in row.last_exit.stderr_tail
+    assert [one["id"] for one in Shell(live).json("cluster", "status")["faults"]] == [fault["id"]]
     (start,) = live.cluster.act("start", [name])
     assert error in start.failure.why, "the fault acts on the start too"
     (healed,) = live.cluster.faults.heal(fault["id"])
@@ -110,8 +132,9 @@ def test_the_next_supervisor_knows_a_disk_fault_and_ends_it_on_time(live, client
 def test_a_clock_runs_fast_and_its_jump_makes_a_leader_end_leases_early(live, client):
     with zraft.Client(live.cluster.name, environ=live.environ) as holder:
         holder.kv.put("leased", "1", ttl=600)
-    live.cluster.faults.clock("all", rate=2)
-    name = live.leader()
+    name = follower_of(live)
+    live.cluster.faults.isolate([name])  # so that the time since its last contact grows
+    live.cluster.faults.clock(name, rate=2)
     first = live.status(name)
 
     def later():
@@ -119,7 +142,10 @@ def test_a_clock_runs_fast_and_its_jump_makes_a_leader_end_leases_early(live, cl
         return status if status.now_ms > first.now_ms + 500 else None
 
     last = wait_until("half a second passes", later, timeout_ms=WAIT_MS)
-    assert (last.uptime_ms - first.uptime_ms) / (last.now_ms - first.now_ms) > 1.5
+    real_ms = last.now_ms - first.now_ms
+    assert (last.last_contact_ms - first.last_contact_ms) / real_ms > 1.5
+    assert (last.uptime_ms - first.uptime_ms) / real_ms < 1.5, "uptime is real time"
+    live.cluster.faults.heal()
 
     def is_gone():
         live.cluster.faults.clock("leader", jump_ms=700_000)
@@ -187,9 +213,30 @@ def test_a_node_with_a_rotten_log_refuses_to_start_and_replace_heals_the_cluster
         assert f"byte offset {flipped['offset'] // 512 * 512}" in why
         shell.run("node", "replace", "n1")
         live.cluster.reload()
+        assert live.cluster.faults.list() == []
         assert len({status.state_hash for status in live.converged().values()}) == 1
         with zraft.Client(live.cluster.name, environ=live.environ) as client:
             assert client.kv.get("kept", consistency="stale", at="n1") == b"1"
+
+
+def test_rot_needs_a_confirmation_and_is_listed_counted_and_healed(live, client):
+    faults, name = live.cluster.faults, follower_of(live)
+    client.kv.put("rot", "1")
+    live.cluster.act("stop", [name])
+    with pytest.raises(ControlError, match="confirmation"):
+        faults.disk_rot(name)
+    assert faults.list() == []
+    for seed in (1, 2):
+        faults.disk_rot(name, confirmed=True, seed=seed)
+    (start,) = live.cluster.act("start", [name])
+    assert start.failure.exit_code == 65
+    other = faults.disk_slow(name, 1)
+    listed = Shell(live).json("cluster", "status")["faults"][-1]
+    assert (listed["id"], listed["kind"], listed["hits"]) == (f"{name}-wal", "disk-rot", 2)
+    assert [fault.id for fault in faults.heal(listed["id"])] == [listed["id"]]
+    assert [fault.id for fault in faults.list()] == [other.id]
+    (start,) = live.cluster.act("start", [name])
+    assert start.failure is None
 
 
 def test_the_dashboard_injects_what_its_commands_say(live):

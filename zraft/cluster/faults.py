@@ -27,6 +27,7 @@ from typing import TYPE_CHECKING, Any, TypedDict, TypeVar, Unpack
 import msgspec
 
 from zraft import clock
+from zraft.cluster.conditions import may_hold_data
 from zraft.cluster.renewal import keep_renewing, lease_of_this_process
 from zraft.cluster.supervisors.record import recorded_config
 from zraft.cluster.supervisors.remote import SILENT, UNKNOWN, Host, host_of, other_hosts
@@ -374,16 +375,35 @@ class Faults:
                 raise error_of(result.failure)
         return {result.name: result.power_loss for result in results}
 
-    def disk_rot(self, node: str, file: RottingFile = "wal", *, seed: int = 0) -> RotReply:
-        """Flip one bit in the log or the newest snapshot of a node that is down, for good.
+    def disk_rot(
+        self,
+        node: str,
+        file: RottingFile = "wal",
+        *,
+        confirmed: bool = False,
+        seed: int = 0,
+        owner: str = "script",
+    ) -> RotReply:
+        """Flip one bit in the log or the newest snapshot of a node that is down.
+
+        The fault has the id `n1-wal` or `n1-snapshot`. It outlasts this process and the cluster's,
+        until `heal` flips the bit back or the node is replaced.
 
         Raises:
+            ControlError: the cluster may hold data, and the damage is not `confirmed` (exit 2).
             Conflict: the node is running (exit 5).
             NotFound: it has no such file (exit 4).
         """
         self._check_names([node])
         host = host_of(self._cluster.file, node)
-        request = _valid(RotFile(name=node, file=file, seed=seed))
+        request = _valid(RotFile(name=node, file=file, seed=seed, by=owner))
+        if not confirmed and may_hold_data(self._cluster.statuses()):
+            check_allowed(self._cluster.file)  # a confirmation would not help then
+            raise ControlError(
+                f"this needs your confirmation: damage the {file} of {node}",
+                why=f'"{self._cluster.name}" may hold data',
+                try_=f'faults.disk_rot("{node}", "{file}", confirmed=True)',
+            )
         reply = self._ask({host: request})[host]
         if isinstance(reply, ControlFailure):
             raise error_of(reply)
@@ -443,9 +463,14 @@ class Faults:
 
         If no supervisor answers, the list is built from the nodes' statuses.
         """
+        held = self.held()
+        return faults_of(self._cluster.statuses()) if held is None else held
+
+    def held(self) -> Views | None:
+        """Return the faults that the supervisors hold; None if none answers. Starts nothing."""
         replies = self._cluster.ask_supervisors(GetFaults())
         held = [reply for reply in replies if isinstance(reply, FaultsReply)]
-        return _views(held) if held else faults_of(self._cluster.statuses())
+        return _views(held) if held else None
 
     def all_links(self) -> Sequence[Link]:
         """Return every pair of two nodes, both ways."""

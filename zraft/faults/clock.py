@@ -8,10 +8,13 @@ it is, at the normal rate. The wall clock returns to the host's time when the la
 from __future__ import annotations
 
 import math
+from collections import deque
 from collections.abc import Callable, Sequence
 
 from zraft import clock
 from zraft.protocol.node import MAX_CLOCK_RATE, FaultRule, FaultSpec
+
+REMEMBERED_CHANGES = 1_000
 
 
 class SkewedClock:
@@ -21,6 +24,7 @@ class SkewedClock:
         self.rate = 1.0
         self._true_ns = true_ns
         self._since_ns = self._shown_ns = true_ns()  # both clocks at the last change
+        self._earlier: deque[tuple[int, int, float]] = deque(maxlen=REMEMBERED_CHANGES)
 
     def now_ns(self) -> int:
         """Return the time that this clock shows."""
@@ -29,8 +33,19 @@ class SkewedClock:
     def change(self, rate: float, jump_ms: int) -> None:
         """Jump, and continue at this rate."""
         true_ns = self._true_ns()
+        self._earlier.append((self._since_ns, self._shown_ns, self.rate))
         self._shown_ns = self._shown_at(true_ns) + jump_ms * 1_000_000
         self._since_ns, self.rate = true_ns, rate
+
+    def true_at(self, shown_ns: int) -> int:
+        """Return the true time at which this clock, if it never went back, reached `shown_ns`."""
+        periods = [*self._earlier, (self._since_ns, self._shown_ns, self.rate)]
+        until_ns = self._true_ns()
+        for since_ns, first_ns, rate in reversed(periods):
+            if first_ns <= shown_ns:
+                return min(until_ns, since_ns + int((shown_ns - first_ns) / rate))
+            until_ns = since_ns
+        return until_ns - (periods[0][1] - shown_ns)
 
     def _shown_at(self, true_ns: int) -> int:
         return self._shown_ns + int((true_ns - self._since_ns) * self.rate)
@@ -68,6 +83,12 @@ class FaultyClocks:
             loop_ns=None if self._loop is None else self._loop.now_ns,
             wall_ns=None if self._wall is None else self._wall.now_ns,
         )
+
+    def host_ms(self, loop_ms: int) -> int:
+        """Return the host's time at which the loop's clock showed a time that has passed."""
+        if self._loop is None:
+            return loop_ms
+        return self._loop.true_at(loop_ms * 1_000_000) // 1_000_000
 
     def loop_ms(self, host_ms: int) -> int:
         """Return what the loop's clock will show at a time of the host's, at the current rate."""

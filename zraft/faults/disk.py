@@ -6,14 +6,14 @@
                  a copy-on-write file system. Reading, syncing and deleting still work
 
 A failed operation changes nothing. Each fault has its own random generator, so the same seed hits
-the same operations.
+the same operations. A delay ends with its fault.
 """
 
 from __future__ import annotations
 
 import errno
 import os
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -25,12 +25,17 @@ from zraft.protocol.node import DiskOperation
 if TYPE_CHECKING:
     from zraft.storage.files import Files
 
+LOOK_MS = 100  # how often a long delay checks whether its fault has been healed
+
 
 class FaultyFiles(FilesLayer):
     """A layer that delays or fails operations, according to disk faults."""
 
-    def __init__(self, below: Files, faults: Sequence[NodeFault]) -> None:
+    def __init__(
+        self, below: Files, faults: Sequence[NodeFault], is_healed: Callable[[str], bool]
+    ) -> None:
         super().__init__(below)
+        self._is_healed = is_healed
         self._faults = faults
 
     def open(self, path: Path, flags: int, mode: int = 0o600) -> int:
@@ -75,11 +80,20 @@ class FaultyFiles(FilesLayer):
             if operation not in rule.on or fault.random.random() >= rule.rate:
                 continue
             left_ms = fault.left_ms(clock.host_now_ms())
-            if left_ms == 0:
-                continue  # its time ran out while the node was blocked
+            if left_ms == 0 or fault.is_healed:
+                continue  # it ended while the node was blocked
             fault.hits += 1
             if rule.kind != "disk-slow":
                 number = errno.ENOSPC if rule.kind == "disk-full" else errno.EIO
                 raise OSError(number, f"{os.strerror(number)} ({INJECTED} {rule.id})")
             delay_ms = max(0, rule.delay_ms + (2 * fault.random.random() - 1) * rule.jitter_ms)
-            clock.pause(delay_ms if left_ms is None else min(delay_ms, left_ms))
+            self._block(fault, delay_ms if left_ms is None else min(delay_ms, left_ms))
+
+    def _block(self, fault: NodeFault, delay_ms: float) -> None:
+        end_ms = clock.host_now_ms() + delay_ms
+        while (left_ms := end_ms - clock.host_now_ms()) > LOOK_MS:
+            clock.pause(LOOK_MS)
+            if self._is_healed(fault.rule.id):
+                fault.is_healed = True
+                return
+        clock.pause(max(0, left_ms))

@@ -25,14 +25,19 @@ AT_START: Final = "ZRAFT_FAULTS_AT_START"
 """The variable in which a new process gets its disk faults, as JSON, so that they act on its
 recovery too."""
 
+RECORD: Final = "ZRAFT_FAULTS_RECORD"
+"""The variable with the path of the supervisor's `faults.json`. A node that waits for its slow disk
+receives no messages, so it reads there whether the fault has been healed."""
+
 COUNTED: Final[dict[FaultKind, str]] = {
     "disk-slow": "delayed",
     "disk-full": "failed",
     "disk-error": "failed",
+    "disk-rot": "flipped",
     "track-writes": "tracked",
     "clock": "applied",
 }
-"""What the hits of each kind are: operations of the disk, or processes whose clocks changed."""
+"""What the hits of each kind are: operations of the disk, bits, or processes with wrong clocks."""
 
 
 @dataclass(slots=True)
@@ -42,6 +47,7 @@ class NodeFault:
     rule: FaultRule
     random: random.Random
     hits: int = 0
+    is_healed: bool = False  # the list of faults that says so has not arrived yet
 
     def left_ms(self, host_ms: int) -> int | None:
         """Return the time until the fault ends; None if it lasts until it is healed."""
@@ -85,6 +91,8 @@ def check_node_fault(fault: FaultSpec) -> None:
     """
     if not fault.nodes:
         raise ControlError(f"{fault.kind} needs at least one node", try_="zraft node list")
+    if fault.kind == "disk-rot":
+        raise ControlError("rot cannot be put on a running node", try_="zraft fault disk-rot n1")
     if not 0 < fault.rate <= 1:
         raise ControlError(f"a rate of {fault.rate} is impossible", why="it is above 0, up to 1")
     if fault.kind == "clock":

@@ -396,7 +396,8 @@ class NodeProcess:
             counters=(clients, garbage, loop, bulk, server.snapshots, server.routing, listeners),
             dropped_lines=lambda: telemetry.dropped_lines,
             name_of=plan.name_of,
-            started_ms=clock.now_ms(),
+            host_ms=self._node_faults.clocks.host_ms,
+            started_ms=clock.host_now_ms(),
             restored_index=raft.last_id.index,
         )
         self._book.on_turn(clock.now_ms())

@@ -72,6 +72,7 @@ FaultKind = Literal[
     "disk-slow",
     "disk-full",
     "disk-error",
+    "disk-rot",
     "track-writes",
     "clock",
 ]
@@ -82,7 +83,7 @@ CUTS: frozenset[FaultKind] = frozenset({"partition", "isolate", "one-way"})
 """The kinds that block a link completely. For the others see `zraft.faults.kinds`."""
 
 DISK_FAULTS: frozenset[FaultKind] = frozenset({"disk-slow", "disk-full", "disk-error"})
-NODE_FAULTS: frozenset[FaultKind] = DISK_FAULTS | {"track-writes", "clock"}
+NODE_FAULTS: frozenset[FaultKind] = DISK_FAULTS | {"disk-rot", "track-writes", "clock"}
 """The kinds that act on nodes, not on links. Messages list them apart, as `node_faults`, because
 0.4.3 cannot decode a message that has one of these kinds in a field that it knows."""
 

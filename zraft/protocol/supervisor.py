@@ -277,6 +277,7 @@ class RotFile(msgspec.Struct, tag="rot-file", frozen=True, kw_only=True):
 
     name: str
     file: RottingFile
+    by: str = "cli"
     seed: int = 0  # 0: a random one
 
 

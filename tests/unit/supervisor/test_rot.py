@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import os
+from pathlib import Path
 
 import pytest
 
 from zraft.core.model import Entries, HardState
 from zraft.errors import Conflict, NotFound
 from zraft.protocol.supervisor import RotFile
-from zraft.storage.directory import NamedMember, create_member, lock
+from zraft.storage.directory import SNAPSHOT_DIRECTORY, NamedMember, create_member, lock
 from zraft.storage.inspection import inspect_log
+from zraft.storage.snapshots.format import snapshot_name
 from zraft.storage.wal import Wal
-from zraft_supervisor.rot import rot_file
+from zraft_supervisor.rot import find_rot, rot_file
 
 
 @pytest.fixture
@@ -55,3 +57,36 @@ def test_a_directory_in_use_and_a_missing_snapshot_are_refused(member):
         rot_file(member.directory, RotFile(name="n1", file="wal"))
     os.close(fd)
     assert inspect_log(member.wal_directory).damage is None
+
+
+def test_rot_is_found_until_its_bits_are_flipped_back(member):
+    def files():
+        return {path: path.read_bytes() for path in member.directory.rglob("*") if path.is_file()}
+
+    os.close(lock(member.directory))
+    before = files()
+    first = rot_file(member.directory, RotFile(name="n1", file="wal", seed=1, by="me"))
+    (rot,) = find_rot(member.directory)
+    assert (rot.rule.id, rot.rule.by, rot.value().hits) == ("n1-wal", "me", 1)
+    assert [flip.offset for flip in rot.flips] == [first.offset]
+    rot.repair()
+    assert (find_rot(member.directory), files()) == ([], before)
+
+
+def test_two_flips_in_one_sector_are_both_healed(member):
+    snapshot = member.directory / SNAPSHOT_DIRECTORY / snapshot_name(8, 1)
+    snapshot.parent.mkdir(exist_ok=True)
+    snapshot.write_bytes(b"state")
+    for seed in (1, 2):
+        rot_file(member.directory, RotFile(name="n1", file="snapshot", seed=seed))
+    (rot,) = find_rot(member.directory)
+    assert (rot.rule.id, rot.value().hits) == ("n1-snapshot", 2)
+    rot.repair()
+    assert snapshot.read_bytes() == b"state"
+
+
+@pytest.mark.parametrize("change", [Path.unlink, lambda path: path.write_bytes(bytes(4096))])
+def test_rot_ends_with_its_data_so_that_a_heal_damages_nothing(member, change):
+    rot = rot_file(member.directory, RotFile(name="n1", file="wal", seed=1))
+    change(Path(rot.path))
+    assert find_rot(member.directory) == []

@@ -20,7 +20,7 @@ from zraft.cli.render.faults import cut_off, fault_document, one_line
 from zraft.cli.render.node_faults import loss_text
 from zraft.cli.render.voters import weak_spot
 from zraft.cluster.contexts import NOT_ASKED
-from zraft.cluster.faults import faults_of
+from zraft.cluster.faults import FaultView, faults_of
 from zraft.cluster.quorum import Quorum, Statuses, assess_quorum
 from zraft.cluster.supervisors.remote import UNRESOLVED
 from zraft.inputs.units import format_size
@@ -81,7 +81,17 @@ def observe(cluster: Cluster, timeout_ms: int = 1_000) -> dict[str, Any]:
         mono_ns=clock.monotonic_ns(),
         wall_ms=clock.wall_time_ns() // 1_000_000,
         hosts=cluster.file.hosts,
+        held=_held_faults(cluster, statuses, rows),
     )
+
+
+def _held_faults(
+    cluster: Cluster, statuses: Statuses, rows: Mapping[str, NodeRow]
+) -> Sequence[FaultView]:
+    """Return the supervisors' faults of disks and clocks, which a silent node cannot report."""
+    if all(statuses.values()) or any(row.state == "unknown" for row in rows.values()):
+        return []  # do not wait a second time for a silent host
+    return [fault for fault in cluster.faults.held() or [] if fault.nodes]
 
 
 def status_document(
@@ -93,6 +103,7 @@ def status_document(
     mono_ns: int,
     wall_ms: int,
     hosts: Mapping[str, str] | None = None,
+    held: Sequence[FaultView] = (),
 ) -> dict[str, Any]:
     """Return the document.
 
@@ -104,8 +115,10 @@ def status_document(
         mono_ns: CLOCK_MONOTONIC.
         wall_ms: the wall clock.
         hosts: where each node is; None for a cluster that stays on one machine.
+        held: faults that the supervisors know, besides those that the nodes report.
     """
     hosts = hosts or {}
+    faults = {fault.id: fault for fault in (*faults_of(dict(statuses)), *held)}.values()
     answers = [status for status in statuses.values() if status is not None]
     leader = statuses.get(followed[0]) if followed else None
     newest = leader or max(answers, key=lambda status: status.config_index, default=None)
@@ -137,9 +150,11 @@ def status_document(
         "store": _store(answers),
         "configuration": _configuration(newest),
         "nodes": nodes,
-        "faults": [fault_document(fault) for fault in faults_of(dict(statuses))],
+        "faults": [fault_document(fault) for fault in faults],
     }
     for node in nodes:
+        if node["note"] and node["state"] in {"running", "starting"}:
+            node["note"] += _slow_disk_note(node["name"], held)
         note = node["note"] or _host_note(node, rows.get(node["name"]), statuses)
         node["note"] = "; ".join(filter(None, [note, "disk full" if node["disk_full"] else ""]))
     document["weak_spot"] = weak_spot(newest.voters if newest else [], hosts)
@@ -250,6 +265,11 @@ def _node(
         "peers": msgspec.to_builtins(status.peers) if status else [],
         "counters": status.counters if status else {},
     }
+
+
+def _slow_disk_note(name: str, faults: Sequence[FaultView]) -> str:
+    ids = [fault.id for fault in faults if fault.kind == "disk-slow" and name in fault.nodes]
+    return f"; its disk is slow (fault {', '.join(ids)})" if ids else ""
 
 
 def _host_note(node: Mapping[str, Any], row: NodeRow | None, statuses: Statuses) -> str:

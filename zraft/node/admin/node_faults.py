@@ -26,11 +26,17 @@ from zraft.faults import crashpoints
 from zraft.faults.clock import FaultyClocks
 from zraft.faults.disk import FaultyFiles
 from zraft.faults.files import FilesSwitch
-from zraft.faults.node_faults import AT_START, NodeFault, check_node_fault, describe
+from zraft.faults.node_faults import AT_START, RECORD, NodeFault, check_node_fault, describe
 from zraft.faults.power import TrackedFiles
 from zraft.node.process_files import write_exit_file
 from zraft.protocol.node import DISK_FAULTS, POWER_CUT, FaultRule, FaultStatus
 from zraft.storage.files import Files
+
+
+class _Record(msgspec.Struct, frozen=True):
+    """The field of the supervisor's `faults.json` that a node reads."""
+
+    healed: list[str] = []
 
 
 class NodeFaults:
@@ -48,9 +54,11 @@ class NodeFaults:
         self._emit: Callable[..., None] | None = None
         self._held: dict[str, NodeFault] = {}
         self._tracked: TrackedFiles | None = None
+        self._record = ""
 
     def inherit(self, environ: Mapping[str, str]) -> None:
         """Put the faults in force that the supervisor started this process with."""
+        self._record = environ.get(RECORD, "")
         try:
             rules = msgspec.json.decode(environ.get(AT_START, "[]"), type=list[FaultRule])
         except msgspec.MsgspecError as error:
@@ -62,8 +70,7 @@ class NodeFaults:
     def report_to(self, emit: Callable[..., None]) -> None:
         """Write events from now on, beginning with the faults in force."""
         self._emit = emit
-        for fault in self._held.values():
-            self._report("fault.injected", fault.rule)
+        self._report([fault.rule for fault in self._held.values()], ended=[])
 
     def hold(self, rules: Sequence[FaultRule]) -> dict[str, int]:
         """Replace the faults with those of `rules` that name this node; return their hits by id.
@@ -115,10 +122,7 @@ class NodeFaults:
             self.clocks.apply(faults, [rule for rule in new if rule.kind == "clock"])
             for notify in self.on_clock_change:
                 notify()
-        for rule in ended:
-            self._report("fault.cleared", rule)
-        for rule in new:
-            self._report("fault.injected", rule)
+        self._report(new, ended)
 
     def _apply_to_disk(self) -> None:
         is_tracked = bool(self._of_kind("track-writes"))
@@ -133,7 +137,14 @@ class NodeFaults:
             self._tracked = None
         files = self._real if self._tracked is None else self._tracked.files
         faults = self._of_kind(*DISK_FAULTS)
-        self._switch.use(FaultyFiles(files, faults).files if faults else files)
+        self._switch.use(FaultyFiles(files, faults, self._is_healed).files if faults else files)
+
+    def _is_healed(self, fault_id: str) -> bool:
+        try:
+            record = msgspec.json.decode(Path(self._record).read_bytes(), type=_Record)
+        except (OSError, msgspec.MsgspecError):
+            return False  # no supervisor has started this process
+        return fault_id in record.healed
 
     def _cut_power(self) -> None:
         signal.signal(signal.SIGPWR, signal.SIG_IGN)  # a second cut must not interrupt this one
@@ -150,6 +161,10 @@ class NodeFaults:
     def _of_kind(self, *kinds: str) -> list[NodeFault]:
         return [fault for fault in self._held.values() if fault.rule.kind in kinds]
 
-    def _report(self, event: str, rule: FaultRule) -> None:
-        if self._emit is not None:
-            self._emit(event, fault=rule.id, rule=describe(rule), links=[])
+    def _report(self, new: list[FaultRule], ended: list[FaultRule]) -> None:
+        if self._emit is None:
+            return
+        for rule in ended:
+            self._emit("fault.cleared", fault=rule.id, rule=describe(rule), links=[])
+        for rule in new:
+            self._emit("fault.injected", fault=rule.id, rule=describe(rule), links=[])

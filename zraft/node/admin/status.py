@@ -47,7 +47,8 @@ class StatusSources:
     counters: Sequence[CounterSource]
     dropped_lines: Callable[[], int]
     name_of: Callable[[MemberId], str]
-    started_ms: int
+    host_ms: Callable[[int], int]  # converts a time of the loop's clock, which faults may change
+    started_ms: int  # on the host's clock
     restored_index: int  # the last one that was read from disk
 
 
@@ -57,7 +58,12 @@ def node_status(sources: StatusSources, now_ms: int) -> NodeStatus:
     state, leadership, store = raft.state, raft.state.leadership, sources.store
     staleness_ms = server.routing.reading.staleness_ms(now_ms)
     configuration, newest = state.configuration, raft.snapshot
-    began_ns = clock.monotonic_ns() - now_ms * 1_000_000  # where the loop's clock stood at 0
+    host_now_ms = sources.host_ms(now_ms)
+    began_ns = clock.monotonic_ns() - host_now_ms * 1_000_000  # where the host's clock stood at 0
+
+    def mono_ns(loop_ms: int) -> int:
+        return began_ns + sources.host_ms(loop_ms) * 1_000_000
+
     return NodeStatus(
         name=whoami.name,
         member_id=whoami.member_id,
@@ -76,18 +82,16 @@ def node_status(sources: StatusSources, now_ms: int) -> NodeStatus:
         persisted_index=state.log.persisted_index,
         timer_ms=timer_ms(raft, now_ms),
         last_contact_ms=_last_contact_ms(raft, now_ms),
-        uptime_ms=now_ms - sources.started_ms,
+        uptime_ms=host_now_ms - sources.started_ms,
         restored_index=sources.restored_index,
         state_hash=f"{server.replica.digest():016x}",
         revision=0 if store is None else store.revision,
         store_bytes=0 if store is None else store.size_bytes,
         store_max_bytes=0 if store is None else store.max_bytes,
         store_reclaimable_bytes=0 if store is None else store.reclaimable_bytes,
-        leader_since_mono_ns=(
-            None if leadership is None else began_ns + leadership.started_ms * 1_000_000
-        ),
+        leader_since_mono_ns=None if leadership is None else mono_ns(leadership.started_ms),
         election_started_mono_ns=(
-            None if leadership is None else began_ns + state.campaign_started_ms * 1_000_000
+            None if leadership is None else mono_ns(state.campaign_started_ms)
         ),
         waiting=server.routing.waiting,
         parked=server.routing.parked,

@@ -161,6 +161,7 @@ const NODE_FAULTS = {
   "disk-slow": ["slow disk", "磁盘变慢"],
   "disk-full": ["full disk", "磁盘写满"],
   "disk-error": ["disk errors", "磁盘出错"],
+  "disk-rot": ["flipped bits", "有位翻转"],
   "track-writes": ["writes tracked", "写入被跟踪"],
   clock: ["wrong clock", "时钟不准"],
 };

@@ -14,7 +14,7 @@ from zraft import clock
 from zraft.errors import ConfigError, ControlError
 from zraft.faults.files import OPERATIONS
 from zraft.faults.links import LinkFaultSet
-from zraft.faults.node_faults import AT_START
+from zraft.faults.node_faults import AT_START, RECORD
 from zraft.node.admin.faults import LinkFaults
 from zraft.node.admin.node_faults import NodeFaults
 from zraft.protocol.node import FaultRule
@@ -100,6 +100,34 @@ def test_a_slow_disk_blocks_but_not_beyond_the_end_of_the_fault(node, host, tmp_
     assert events == [("fault.injected", text), ("fault.cleared", text)]
 
 
+def test_a_blocked_node_reads_that_its_fault_is_healed(node, host, tmp_path):
+    record = tmp_path / "faults.json"
+    record.write_text('{"healed": ["f1"]}')
+    node.inherit({RECORD: str(record)})
+    rules = [rule("disk-slow", id_, on=["sync"], delay_ms=5_000) for id_ in ("f1", "f2")]
+    times = []
+    for _ in range(2):
+        node.hold(rules)  # a list that was sent before the heal
+        write_new_file(node.files, tmp_path / "f", b"data")
+        times.append(host.now_ms - START_MS)
+    assert times == [5_100, 10_100]
+
+
+def test_a_past_time_of_a_faulty_clock_is_converted_to_the_hosts(node, host):
+    moments = []
+    for rules in (
+        [],
+        [rule("clock", clock_rate=4, jump_ms=60_000)],
+        [rule("clock", "f2", clock_rate=0.5)],
+        [],
+    ):
+        node.hold(rules)
+        host.pass_time(100)
+        moments.append((clock.now_ms(), host.now_ms))
+        host.pass_time(100)
+    assert [(shown, node.clocks.host_ms(shown)) for shown, _ in moments] == moments
+
+
 def test_a_seed_chooses_the_same_operations_again(node, host, tmp_path):
     (tmp_path / "f").touch()
 
@@ -166,6 +194,7 @@ def test_a_link_fault_keeps_its_real_duration_under_a_clock_fault(node, host):
         rule("disk-slow", on=["sync"]),
         rule("disk-slow", on=["sync"], delay_ms=60_001),
         rule("disk-error"),
+        rule("disk-rot", on=["read"]),
         rule("disk-error", on=["sync"], rate=0),
     ],
 )

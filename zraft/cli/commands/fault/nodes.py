@@ -137,7 +137,7 @@ def disk_rot(
         int | None, typer.Option("--seed", metavar="N", help="Choose the same bit again.")
     ] = None,
 ) -> int:
-    """Flip one bit in the log or the snapshot of a stopped node. This cannot be healed."""
+    """Flip one bit in the log or the snapshot of a stopped node."""
     chosen: RottingFile = parse_choice(file, "--file", get_args(RottingFile))
     goal = resolve_targets(run, [target], None, seed)
     check_allowed(goal.cluster.file)
@@ -155,13 +155,14 @@ def disk_rot(
             try_=f"zraft node stop {name}{run.suffix}",
         )
     if not yes and may_hold_data(goal.statuses):
-        what = f'Damage the {chosen} of {name} for good, although "{run.cluster}" may hold data'
+        what = f'Damage the {chosen} of {name}, although "{run.cluster}" may hold data'
         confirm(run, what, flag="--yes", again=f"zraft fault disk-rot {name} --file {chosen}")
-    rot = goal.cluster.faults.disk_rot(name, chosen, seed=seed or 0)
+    rot = goal.cluster.faults.disk_rot(name, chosen, confirmed=True, seed=seed or 0, owner="cli")
     document = {
         "schema": "zraft.fault.rot/1",
         "ok": True,
         "action": "disk-rot",
+        "id": f"{name}-{chosen}",
         "target": target,
         "resolved": [name],
         "file": chosen,
@@ -178,6 +179,7 @@ def disk_rot(
         unless = "" if chosen == "wal" else ", unless its log still has all entries"
         run.out.line(f"  note: {name} will refuse to start{unless}")
         run.out.line(f"  heal: zraft node replace {name}{run.suffix}")
+        run.out.line(f"  or flip the bit back: zraft fault heal {name}-{chosen}{run.suffix}")
 
     run.out.result(document, human)
     return EXIT_OK
