@@ -469,6 +469,38 @@ def test_padding_and_dropped_data_do_not_use_up_the_windows():
     assert not server.transport.closed
 
 
+def test_an_upload_that_is_answered_early_may_finish():
+    """After a reset, curl 7.88 reports a framing error instead of the answer."""
+
+    async def run():
+        server, client = Server(echoes=True), H2Connection()
+        client.initiate_connection()
+        head = [*REQUEST[:2], (b":path", b"/early"), REQUEST[3], (b"x", b"")]
+        client.send_headers(1, [*head, (b"content-length", b"%d" % (500 << 14))])
+        client.send_headers(3, head)
+        seen = client.receive_data(await server.talk(client.data_to_send()))
+        for left in reversed(range(500)):
+            client.send_data(1, bytes(1 << 14), end_stream=not left)
+            seen += client.receive_data(await server.talk(client.data_to_send()))
+        assert [one.stream_id for one in seen if isinstance(one, events.StreamEnded)] == [1, 3]
+        assert [one.stream_id for one in seen if isinstance(one, events.StreamReset)] == [3]
+        server.close()
+
+    asyncio.run(run())
+
+
+def test_a_whole_response_names_its_length():
+    async def run():
+        server = Server()
+        await server.talk(START + opening(1))
+        server.begun[0].respond(400, [], b"no!")
+        block = split(await server.talk(b""))[0][3]
+        assert ("content-length", "3") in hpack.Decoder().decode(block)
+        server.close()
+
+    asyncio.run(run())
+
+
 def test_a_window_may_become_negative():
     async def sent_bytes(server, data):
         return sum(len(sent[3]) for sent in split(await server.talk(data)) if sent[0] == DATA)

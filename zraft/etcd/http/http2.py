@@ -269,9 +269,8 @@ class Http2Connection(Connection):
         return sent_bytes
 
     def _finish(self, stream: _Stream) -> None:
-        if not stream.is_complete:  # tell the client to stop sending (§8.1)
-            code = ErrorCode.NO_ERROR.to_bytes(4)
-            self._output.append(frame(frames.RST_STREAM, 0, stream.stream_id, code))
+        if not stream.is_complete:
+            self._output.append(_after_early_answer(stream))
         self._forget(stream)
 
 
@@ -295,6 +294,16 @@ def _check_window(size_bytes: int) -> int:
 
 def _window_update(stream_id: int, size_bytes: int) -> bytes:
     return frame(frames.WINDOW_UPDATE, 0, stream_id, size_bytes.to_bytes(4))
+
+
+def _after_early_answer(stream: _Stream) -> bytes:
+    """Return the frame that tells a client to stop sending (§8.1), or lets it finish an upload.
+
+    curl 7.88 drops the answer if its upload is reset. So we drop the upload, as in HTTP/1.1.
+    """
+    if b"content-length" in stream.headers:
+        return _window_update(stream.stream_id, frames.MAX_31_BITS - STREAM_WINDOW_BYTES)
+    return frame(frames.RST_STREAM, 0, stream.stream_id, ErrorCode.NO_ERROR.to_bytes(4))
 
 
 class _ReceiveWindow:
@@ -377,6 +386,8 @@ class _Stream(Exchange):
             self.connection.enqueue(self)
 
     def respond(self, status: int, headers: Headers, body: bytes = b"") -> None:
+        if body:  # without it, curl 7.88 waits for ever after an early answer
+            headers = (*headers, (b"content-length", b"%d" % len(body)))
         self.start(status, headers)
         self.write(b"" if self.method == b"HEAD" else body)
         self.end()
