@@ -457,7 +457,7 @@ class NodeProcess:
             forwards=clients,
             report=telemetry.report,
             on_notice=telemetry.notice,
-            clock_ns=clock.now_ns,
+            clock_ns=clock.monotonic_ns,
             wall_time_ns=clock.wall_time_ns,
             limits=server_limits(self.plan.config),
         )
