@@ -275,6 +275,7 @@ def test_faults_reach_other_hosts_and_one_of_the_last_release_says_that_it_canno
         assert [one["power_loss"] is not None for one in cut["results"]] == [True, True]
         assert str(second.home) in first.json("fault", "disk-rot", "n3", "--yes")["path"]
         assert "byte offset" in first.zraft("node", "start", "n3", expect=65)
+        assert first.json("fault", "heal", "n3-wal")["healed"] == ["n3-wal"]
         first.zraft("node", "stop", "n1")
         for words in (("fault", "disk-rot", "n1", "--yes"), ("node", "kill", "n1", "--power-cut")):
             assert "older than 0.5.0" in first.zraft(*words, expect=2)
