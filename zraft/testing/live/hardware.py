@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Callable
 
 from zraft import clock
 from zraft.cluster.faults import FaultView, NodeOptions
-from zraft.errors import NotFound
 from zraft.faults.node_faults import describe
-from zraft.testing.live.target import GRACE_MS, OWNER, InjectedFault, TargetCluster, is_up
+from zraft.testing.live.target import (
+    GRACE_MS,
+    OWNER,
+    HeldFaults,
+    InjectedFault,
+    TargetCluster,
+    is_up,
+)
 
 Maker = Callable[[TargetCluster, str, NodeOptions], FaultView]
 """Injects a fault on the node with this name, and returns it."""
@@ -17,13 +22,13 @@ Maker = Callable[[TargetCluster, str, NodeOptions], FaultView]
 CHANCE_OF_ALL = 0.25  # that a power cut hits every node: only then can a missing sync lose data
 
 
-class NodeNemesis:
+class NodeNemesis(HeldFaults):
     """Breaks the disk or the clocks of one node, and heals them after their time."""
 
     def __init__(self, kind: str, make: Maker) -> None:
+        super().__init__()
         self._kind = kind
         self._make = make
-        self._ids: dict[int, str] = {}  # fault ids, by start time
 
     def strike(self, target: TargetCluster) -> InjectedFault | None:
         """Inject the fault on one running node."""
@@ -33,7 +38,7 @@ class NodeNemesis:
         for_ms, began_ns = target.rng.randint(600, 2_500), clock.monotonic_ns()
         options = NodeOptions(seed=_seed(target), for_ms=for_ms + GRACE_MS, owner=OWNER)
         fault = self._make(target, name, options)
-        self._ids[began_ns] = fault.id
+        self.ids[began_ns] = fault.id
         return InjectedFault(
             kind=self._kind,
             nodes=[name],
@@ -42,12 +47,6 @@ class NodeNemesis:
             until_ms=clock.now_ms() + for_ms,
             hits=0,
         )
-
-    def undo(self, target: TargetCluster, strike: InjectedFault) -> None:
-        """Heal the fault, and record how often it had an effect."""
-        with contextlib.suppress(NotFound):  # it took longer than the grace, and healed by itself
-            healed = target.cluster.faults.heal(self._ids.pop(strike.began_ns))
-            strike.hits = sum(fault.hits for fault in healed)
 
 
 def break_disk(target: TargetCluster, name: str, options: NodeOptions) -> FaultView:

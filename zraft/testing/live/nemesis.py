@@ -7,18 +7,17 @@ None. To add a kind, write a class with these two methods and list it in `NEMESE
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Callable
 from typing import Protocol
 
 from zraft import clock
 from zraft.cluster.faults import FaultView
-from zraft.errors import ControlError, NotFound
+from zraft.errors import ControlError
 from zraft.protocol.node import FaultKind
 from zraft.protocol.supervisor import Action
 from zraft.testing.live.hardware import NodeNemesis, PowerNemesis, break_clock, break_disk
 from zraft.testing.live.operations import MembershipNemesis, SnapshotNemesis, TransferNemesis
-from zraft.testing.live.target import GRACE_MS, OWNER, InjectedFault, TargetCluster
+from zraft.testing.live.target import GRACE_MS, OWNER, HeldFaults, InjectedFault, TargetCluster
 
 MAX_LINKS = 4
 
@@ -67,20 +66,20 @@ Maker = Callable[[TargetCluster, int], FaultView]
 """Injects a link fault with a duration in ms, and returns it."""
 
 
-class _Links:
+class _Links(HeldFaults):
     """Breaks links between nodes, and heals them after their time; clients still reach all."""
 
     def __init__(self, make: Maker, most_ms: int) -> None:
+        super().__init__()
         self._make = make
         self._most_ms = most_ms
-        self._ids: dict[int, str] = {}  # fault ids, by start time
 
     def strike(self, target: TargetCluster) -> InjectedFault | None:
         """Inject the fault on all running nodes."""
         for_ms = target.rng.randint(300, self._most_ms)
         began_ns = clock.monotonic_ns()
         fault = self._make(target, for_ms + GRACE_MS)
-        self._ids[began_ns] = fault.id
+        self.ids[began_ns] = fault.id
         nodes = sorted({name for link in fault.links for name in link})
         sides = " | ".join(",".join(group) for group in fault.groups)
         where = sides or ",".join(f"{one}:{other}" for one, other in fault.links[:MAX_LINKS])
@@ -93,12 +92,6 @@ class _Links:
             until_ms=clock.now_ms() + for_ms,
             hits=0,
         )
-
-    def undo(self, target: TargetCluster, strike: InjectedFault) -> None:
-        """Heal the fault, and record how many messages it affected."""
-        with contextlib.suppress(NotFound):  # it took longer than the grace, and healed by itself
-            healed = target.cluster.faults.heal(self._ids.pop(strike.began_ns))
-            strike.hits = sum(fault.hits for fault in healed)
 
 
 def _minority(target: TargetCluster) -> list[str]:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
 import random
 from dataclasses import dataclass
 
 from zraft.cluster.conditions import leadership
 from zraft.cluster.control import Cluster
+from zraft.errors import NotFound
 from zraft.protocol.supervisor import NodeRow
 
 ASK_MS = 300
@@ -59,3 +61,16 @@ class TargetCluster:
         if leader in running and self.rng.random() < 0.5:
             return leader
         return self.rng.choice(running)
+
+
+class HeldFaults:
+    """The base of nemeses whose faults the supervisor holds until they are healed."""
+
+    def __init__(self) -> None:
+        self.ids: dict[int, str] = {}  # of the faults in force, by start time
+
+    def undo(self, target: TargetCluster, strike: InjectedFault) -> None:
+        """Heal the fault, and record how often it had an effect."""
+        with contextlib.suppress(NotFound):  # it took longer than the grace, and healed by itself
+            healed = target.cluster.faults.heal(self.ids.pop(strike.began_ns))
+            strike.hits = sum(fault.hits for fault in healed)
