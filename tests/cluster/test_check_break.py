@@ -64,7 +64,8 @@ def test_the_bug_is_caught_and_the_recording_opens_there(place, bug, _number):
     assert check_history(read_history(directory / "history.jsonl")).verdict == "not-linearizable"
     recording = of_check(directory, None)
     (failed,) = [event for event in recording.events if event["event"] == "run.failed"]
-    assert (failed["t"], failed["text"]) == (recording.at, f"x: {found['why']}")
+    assert failed["t"] == recording.at
+    assert failed["text"].startswith(f"x: {found['why']} (client {wrong['process']}: {wrong['op']}")
     elections = [event["t"] for event in recording.events if event["event"] == "election.won"]
     assert elections[1] < recording.at
 

@@ -421,6 +421,27 @@ test("pictures", () => {
   assert.equal(pictures.join("\n"), readFileSync(file, "utf8"));
 });
 
+test("nodes that applied different entries at one index are not said to agree", () => {
+  const history = told(all);
+  const state = structuredClone(history.head);
+  const texts = new Map([[2, new Map().set(1, "x=new").set(2, "x=other")]]);
+  const said = runs => {
+    names.forEach((name, i) => {
+      Object.assign(state.nodes[name], { up: true, last: 2, commit: 2, applied: 2, runs: runs(i) });
+    });
+    return print(logs({ state, texts, lost: [] }, { width: 500 }).shapes);
+  };
+  assert.match(
+    said(i => [[1, i ? 2 : 1]]),
+    /"n1: {2}x=new"[^]*"n2 n3.*: {2}x=other"/,
+  );
+  assert.match(
+    said(i => (i ? [[1, 2]] : [])),
+    /"all: /,
+    "an unknown term is no difference",
+  );
+});
+
 function print(shapes, depth = 0) {
   return shapes
     .map(shape => {

@@ -64,6 +64,7 @@ def test_a_checked_run_begins_with_what_was_wrong(tmp_path: Path) -> None:
     assert told["at"] == 99
     assert [3, 1, "k=secret"] in told["events"][0]["entries"]
     assert [event["event"] for event in told["events"]][-2:] == ["run.failed", "role.changed"]
+    assert told["events"][-2]["text"].endswith('(client 2: get → "other")')
 
 
 def test_a_checked_run_of_the_store_begins_with_what_was_wrong_too(tmp_path: Path) -> None:

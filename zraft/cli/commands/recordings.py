@@ -110,6 +110,7 @@ def of_check(directory: Path, last_ms: int | None) -> PageRecording:
 
 def _read_verdict(directory: Path, ended_ns: int) -> tuple[list[Text], list[Failure]]:
     """Return the entry texts of a checked run, and the failures that its checker found."""
+    from zraft.cli.render.verdict import describe_operation
     from zraft.testing.checker.formats import read_any_history
     from zraft.testing.checker.linearizability import check_history
     from zraft.testing.checker.store import check_store
@@ -131,10 +132,10 @@ def _read_verdict(directory: Path, ended_ns: int) -> tuple[list[Text], list[Fail
     ]
     failures = [Failure(ended_ns, text) for text in verdict.crashes if CRASHED not in text]
     if verdict.not_linearizable:
-        failures += [
-            Failure(found.operation.return_ns or 0, f"{found.key}: {found.why}")
-            for found in check_history(history.operations).counterexamples
-        ]
+        for example in check_history(history.operations).counterexamples:
+            op = example.operation
+            text = f"{example.key}: {example.why} (client {op.process}: {describe_operation(op)})"
+            failures.append(Failure(op.return_ns or 0, text))
     found = check_store(history.store_lines).complaints
     return texts, failures + [Failure(one.at_ns, f"{one.rule}: {one.why}") for one in found]
 

@@ -135,26 +135,31 @@ function short(text) {
 // entries changed last.
 function machines(nodes, texts, room) {
   const groups = new Map();
+  const knownTerm = index => nodes.map(node => termAt(node, index)).find(Boolean);
   for (const node of nodes.filter(one => one.up)) {
-    groups.set(node.applied, [...(groups.get(node.applied) ?? []), node]);
+    // With a planted bug, nodes apply different entries at one index, so the index alone does not tell.
+    const term = termAt(node, node.applied) || knownTerm(node.applied);
+    const key = `${node.applied} ${term}`;
+    groups.set(key, [...(groups.get(key) ?? []), node]);
   }
   const alive = nodes.filter(node => node.up).length;
-  return [...groups]
-    .sort((a, b) => b[0] - a[0])
+  return [...groups.values()]
+    .sort((a, b) => b[0].applied - a[0].applied)
     .slice(0, 2)
-    .map(([applied, group]) => {
+    .map(group => {
       const who =
         group.length === nodes.length
           ? pick(["all", "全部"])
           : group.length === alive && alive > 3
             ? pick(["all that are up", "所有运行中的节点"])
             : group.map(node => node.name).join(" ");
-      const text = `${who}:  ${holds(group[0], applied, texts)}`;
+      const text = `${who}:  ${holds(group[0], texts)}`;
       return text.length > room ? `${text.slice(0, room - 1)}…` : text;
     });
 }
 
-function holds(node, applied, texts) {
+function holds(node, texts) {
+  const { applied } = node;
   const values = new Map();
   for (let index = Math.max(1, applied - 200); index <= applied; index++) {
     const text = textOf(texts, index, termAt(node, index));
