@@ -289,6 +289,14 @@ class FaultRegistry:
             if name in held.rule.nodes and held.rule.kind in {"disk-full", "disk-error"}
         ]
 
+    def slow_disk(self, name: str) -> list[str]:
+        """Return the ids of the faults that delay operations of a node's disk."""
+        return [
+            held.rule.id
+            for held in self._active.values()
+            if name in held.rule.nodes and held.rule.kind == "disk-slow"
+        ]
+
     def count_fatal_hit(self, fault_id: str) -> None:
         """Count the hit that stopped a node, which could not report it any more."""
         self._active[fault_id].earlier_hits += 1

@@ -104,6 +104,8 @@ class Fleet:
         self.restarts = True  # whether the configuration restarts crashed nodes
         self.variables_of: Callable[[str], dict[str, str]] = lambda _name: {}
         """Returns additional environment variables for a new process of a node."""
+        self.slow_disk: Callable[[str], list[str]] = lambda _name: []
+        """Returns the ids of the faults that delay a node's disk."""
         self._directory = directory
         self._store = store
         self._context = context
@@ -526,7 +528,9 @@ class Fleet:
         if last is None:
             return f"{node.name} is {process.state}"
         ended = f"exit code {last.code}" if last.signal is None else f"signal {last.signal}"
-        return f"{last.reason} ({ended})"
+        slow = self.slow_disk(node.name)
+        note = f"; its disk is slow (fault {', '.join(slow)})" if slow else ""
+        return f"{last.reason} ({ended}){note}"
 
     def close(self) -> None:
         """Close all descriptors and sockets. The processes are left alone."""

@@ -241,16 +241,19 @@ class PendingAct:
             "supervisor",
             f"{node.name} did not start: {self._fleet.why_failed(node)}",
             why=last.stderr_tail if last is not None else "",
-            try_=[*replace, f"zraft logs tail {node.name}"],
+            try_=[*replace, *self._heal_disk(node), f"zraft logs tail {node.name}"],
             exit_code=code,
         )
+
+    def _heal_disk(self, node: SupervisedNode) -> list[str]:
+        return [f"zraft fault heal {fault_id}" for fault_id in self._fleet.slow_disk(node.name)]
 
     def _timed_out(self, target: _Target) -> ActionResult:
         failure = ControlFailure(
             "supervisor.timeout",
             f"{self._act.action} of {target.node.name} was not done in {self._act.timeout_ms} ms",
             why=f"the node is {target.node.process.state}; the request remains in effect",
-            try_=["zraft node list"],
+            try_=[*self._heal_disk(target.node), "zraft node list"],
             exit_code=1,
         )
         return self._result(target.node, child=target.before, failure=failure)

@@ -203,6 +203,7 @@ class Supervisor:
             dirs.directory, self._context, self._poller, self._telemetry.emit
         )
         self._fleet.variables_of = self._faults.variables_of
+        self._fleet.slow_disk = self._faults.slow_disk
         self._helpers = Helpers(dirs.directory, self._poller, self._telemetry.emit)
         self._members = MemberRequests(
             dirs, self._fleet, self._telemetry.emit, on_change=self._set_cluster, on_step=on_step

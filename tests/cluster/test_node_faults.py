@@ -88,6 +88,28 @@ def test_status_names_the_disk_that_blocks_a_node_and_a_heal_frees_it_at_once(li
     assert healed.missed == []
 
 
+def test_a_node_that_a_fault_stops_advises_to_heal_it(live, client):
+    name = follower_of(live)
+    fault = live.cluster.faults.disk_full(name)
+    client.kv.put("full", "1", at=live.leader())
+    advice = f"try: zraft fault heal {fault.id}"
+    assert row_once(live, name, "fatal").last_exit.stderr_tail.rstrip().endswith(advice)
+    (start,) = live.cluster.act("start", [name])
+    assert start.failure.why.rstrip().endswith(advice)
+    live.cluster.faults.heal()
+
+
+@pytest.mark.thorough
+def test_a_start_that_a_slow_disk_blocks_names_the_fault(live):
+    name = follower_of(live)
+    live.cluster.act("kill", [name])
+    fault = live.cluster.faults.disk_slow(name, 60_000)
+    (start,) = live.cluster.act("start", [name])
+    assert start.failure.message.endswith(f"; its disk is slow (fault {fault.id})")
+    assert start.failure.try_[0] == f"zraft fault heal {fault.id}"
+    live.cluster.faults.heal()
+
+
 def test_a_blocked_node_stops_cleanly_with_its_cluster():
     with live_cluster(1) as live, zraft.Client(live.cluster.name, environ=live.environ) as client:
         client.kv.put("x", "1")

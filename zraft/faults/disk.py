@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from zraft import clock
+from zraft.errors import InjectedError
 from zraft.faults.files import FilesLayer
 from zraft.faults.node_faults import INJECTED, NodeFault
 from zraft.protocol.node import DiskOperation
@@ -85,7 +86,9 @@ class FaultyFiles(FilesLayer):
             fault.hits += 1
             if rule.kind != "disk-slow":
                 number = errno.ENOSPC if rule.kind == "disk-full" else errno.EIO
-                raise OSError(number, f"{os.strerror(number)} ({INJECTED} {rule.id})")
+                error = InjectedError(number, f"{os.strerror(number)} ({INJECTED} {rule.id})")
+                error.fault_id = rule.id
+                raise error
             delay_ms = max(0, rule.delay_ms + (2 * fault.random.random() - 1) * rule.jitter_ms)
             self._block(fault, delay_ms if left_ms is None else min(delay_ms, left_ms))
 

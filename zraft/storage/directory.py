@@ -33,6 +33,7 @@ from zraft.core.model import NOBODY, Configuration, MemberId
 from zraft.errors import (
     CorruptLogError,
     ForeignDataError,
+    InjectedError,
     LockedError,
     OutdatedDataError,
     StorageError,
@@ -42,6 +43,7 @@ from zraft.storage.files import (
     OS_FILES,
     PRIVATE_FILE,
     Files,
+    io_error,
     remove_tree,
     replace_file,
     sync_directory,
@@ -308,6 +310,8 @@ def _foreign(what: str, why: str) -> ForeignDataError:
 
 
 def _io_error(action: str, path: Path, error: OSError) -> StorageError:
+    if isinstance(error, InjectedError):
+        return io_error(action, path, error)
     return StorageError(
         f"cannot {action} {path}",
         why=error.strerror or str(error),

@@ -18,7 +18,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Protocol
 
-from zraft.errors import StorageError
+from zraft.errors import InjectedError, StorageError
 
 PRIVATE_FILE = 0o600
 PRIVATE_DIRECTORY = 0o700
@@ -38,6 +38,8 @@ WHAT_TO_TRY = {
 def io_error(action: str, path: Path, error: OSError) -> StorageError:
     """Return the StorageError for a failed file operation."""
     try_ = WHAT_TO_TRY.get(error.errno or 0, "check the disk")
+    if isinstance(error, InjectedError):
+        try_ = f"zraft fault heal {error.fault_id}"
     return StorageError(f"cannot {action} {path}", why=error.strerror or str(error), try_=try_)
 
 

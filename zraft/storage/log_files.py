@@ -11,7 +11,7 @@ import contextlib
 import os
 from pathlib import Path
 
-from zraft.errors import ForeignDataError, StorageError
+from zraft.errors import ForeignDataError, InjectedError, StorageError
 from zraft.storage.files import (
     PRIVATE_FILE,
     DiskStep,
@@ -55,7 +55,8 @@ class WalFiles:
     def _fail(self, action: str, path: Path, error: OSError) -> StorageError:
         found = io_error(action, path, error)
         self._failure = f"cannot {action} {path.name}: {found.why}"
-        found.try_ = tuple(f"{line}, then start the node again" for line in found.try_)
+        if not isinstance(error, InjectedError):  # a heal starts the node by itself
+            found.try_ = tuple(f"{line}, then start the node again" for line in found.try_)
         return found
 
     def _step(self, action: str, path: Path) -> DiskStep:
