@@ -357,8 +357,8 @@ class Simulation:
         """Return how long it may take until the shortest log is as long as the longest.
 
         A node that needs compacted entries first receives a snapshot, at the rate and with the
-        chunk size of the plan, and another one if the log was cut again in the meantime. If a
-        response is overtaken, a chunk is sent again.
+        chunk size of the plan, and another one if the log was cut again in the meantime. The
+        transfer of an older snapshot ends first. If a response is overtaken, a chunk is sent again.
         """
         plan = self.plan
         lengths = [len(node.shadow.terms) for node in healed]
@@ -372,7 +372,8 @@ class Simulation:
         behind = sum(length < max(lengths) for length in lengths)
         at_rate_us = size_bytes * 1_000_000 // limits.max_bytes_per_s
         in_pieces_us = (1 + size_bytes // limits.chunk_bytes) * RESENT * entry_us
-        return missing_us + 2 * behind * (at_rate_us + in_pieces_us)
+        transfers = 2 * behind + _outdated_transfers(healed)
+        return missing_us + transfers * (at_rate_us + in_pieces_us)
 
     def _rest(self, healed: list[SimNode]) -> None:
         """Check that the leader and the term stay the same without requests and faults."""
@@ -406,6 +407,17 @@ class Simulation:
         if self.world.history.level >= WITH_KEY_TTL:
             checks.check_quota()
         checks.check_memory()
+
+
+def _outdated_transfers(nodes: list[SimNode]) -> int:
+    """Return how many transfers are under way whose sender has taken a newer snapshot since."""
+    return sum(
+        transfer.meta != node.raft.snapshot
+        for node in nodes
+        if node.server is not None
+        for peer in nodes
+        if (transfer := node.server.snapshots.sending.find(peer.member_id)) is not None
+    )
 
 
 def _are_equal(healed: list[SimNode]) -> bool:
