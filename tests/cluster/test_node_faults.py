@@ -243,7 +243,7 @@ def test_a_node_with_a_rotten_log_refuses_to_start_and_replace_heals_the_cluster
 
 def test_rot_needs_a_confirmation_and_is_listed_counted_and_healed(live, client):
     faults, name = live.cluster.faults, follower_of(live)
-    client.kv.put("rot", "1")
+    client.kv.put("rot", b"x" * 100_000)  # so the first flip leaves intact batches for the second
     live.cluster.act("stop", [name])
     with pytest.raises(ControlError, match="confirmation"):
         faults.disk_rot(name)
