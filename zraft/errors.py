@@ -158,12 +158,6 @@ class StorageError(ZraftError):
     exit_code = EXIT_IO
 
 
-class InjectedError(OSError):
-    """An operation failed because of a disk fault, so the real disk needs no attention."""
-
-    fault_id = ""
-
-
 class CorruptLogError(StorageError):
     """Data on disk is damaged. Carries the file and the byte offset."""
 

@@ -18,8 +18,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from zraft import clock
-from zraft.errors import InjectedError
-from zraft.faults.files import FilesLayer
+from zraft.faults.files import FilesLayer, InjectedError
 from zraft.faults.node_faults import INJECTED, NodeFault
 from zraft.protocol.node import DiskOperation
 

@@ -32,6 +32,12 @@ OPERATIONS = (
 """The methods of `Files`. A new one needs a decision in each layer; a test compares the two."""
 
 
+class InjectedError(OSError):
+    """An operation failed because of a disk fault, so the real disk needs no attention."""
+
+    fault_id = ""
+
+
 class FilesLayer:
     """A file system that passes on to `below` each operation that its class does not define."""
 

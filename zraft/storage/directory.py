@@ -33,11 +33,11 @@ from zraft.core.model import NOBODY, Configuration, MemberId
 from zraft.errors import (
     CorruptLogError,
     ForeignDataError,
-    InjectedError,
     LockedError,
     OutdatedDataError,
     StorageError,
 )
+from zraft.faults.files import InjectedError
 from zraft.storage.base import Identity
 from zraft.storage.files import (
     OS_FILES,

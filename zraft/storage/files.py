@@ -18,7 +18,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Protocol
 
-from zraft.errors import InjectedError, StorageError
+from zraft.errors import StorageError
+from zraft.faults.files import InjectedError
 
 PRIVATE_FILE = 0o600
 PRIVATE_DIRECTORY = 0o700

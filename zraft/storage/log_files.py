@@ -11,7 +11,8 @@ import contextlib
 import os
 from pathlib import Path
 
-from zraft.errors import ForeignDataError, InjectedError, StorageError
+from zraft.errors import ForeignDataError, StorageError
+from zraft.faults.files import InjectedError
 from zraft.storage.files import (
     PRIVATE_FILE,
     DiskStep,

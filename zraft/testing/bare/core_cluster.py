@@ -82,7 +82,6 @@ class Member:
     member_id: MemberId
     random: random.Random
     disk: Disk = field(default_factory=Disk)
-    clock: MemberClock = field(default_factory=MemberClock)
     raft: Raft | None = None
     incarnation: int = 0
     applies: bool = True  # False: committed entries are handed out, but not applied yet
@@ -92,6 +91,7 @@ class Member:
     aborted_reads: list[int] = field(default_factory=list)
     aborted_terms: list[int] = field(default_factory=list)
     notices: list[Notice] = field(default_factory=list)
+    clock: MemberClock = field(default_factory=MemberClock)
 
 
 class CoreCluster:
