@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import argparse
 import re
+import time
 from datetime import UTC, datetime
 from pathlib import Path
 
 import msgspec
+import psutil
 import zmq
 
 from tests.bench.command import positive, write
@@ -52,7 +54,12 @@ def main(options: argparse.Namespace) -> int:
             plan = Plan(place, options.rounds, duration_ms, options.before, options.release)
             command = f"scripts/compare {part} --rounds {plan.rounds} --seconds {options.seconds:g}"
             notes = [f"`{command}`, {datetime.now(UTC):%Y-%m-%d}.", _describe(place)]
+            began_s, stolen_s = time.monotonic(), psutil.cpu_times().steal
             result = PARTS[part](plan)
+            cores_s = psutil.cpu_count() * (time.monotonic() - began_s)
+            notes.append(
+                f"Steal time: {100 * (psutil.cpu_times().steal - stolen_s) / cores_s:.0f} %."
+            )
         result.notes[:0] = notes
         measured[part] = result
         if part in PAGE_PARTS:
