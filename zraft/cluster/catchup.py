@@ -70,6 +70,34 @@ def wait_caught_up(
     ]
 
 
+def wait_all_caught_up(cluster: Cluster, timeout_ms: int) -> NodeStatus:
+    """Wait until all nodes run and have applied what was committed by then; return the leader.
+
+    Unlike the condition "converged", this also ends while writes continue.
+    """
+    from zraft.cluster.conditions import leader_status, members
+    from zraft.cluster.view import NotYet
+    from zraft.transport.deadlines import Deadline
+
+    conditions = ["leader", f"up={len(cluster.file.names)}"]
+    leader = leader_status(cluster.wait_for(conditions, timeout_ms=timeout_ms).statuses)
+    assert leader is not None, "that was a condition"
+    goal = leader.commit
+
+    def all_have(statuses: Statuses) -> NotYet | None:
+        nonlocal leader
+        if (leader := leader_status(statuses)) is None:
+            return NotYet("there is no leader")
+        for name in members(leader, statuses):
+            status = statuses.get(name)
+            if status is None or status.leader != leader.name or status.applied < goal:
+                return NotYet(f"{name} has not applied index {goal} under {leader.name}")
+        return None
+
+    cluster.watch(all_have, Deadline(timeout_ms), "the nodes did not catch up")
+    return leader
+
+
 def _follows(status: NodeStatus, leader: NodeStatus) -> bool:
     """Return whether a node follows the leader, and the leader has accepted a message from it.
 

@@ -283,7 +283,7 @@ def failover(
 ) -> int:
     """Kill the leader repeatedly, and measure the time until the next write is accepted.
 
-    Each round waits until all nodes run and agree, sends SIGKILL to the leader, and starts it
+    Each round waits until all nodes have caught up, sends SIGKILL to the leader, and starts it
     again, also if you press Ctrl-C. It changes no data, and works with any state machine.
     """
     from zraft.bench.generator import Histogram
@@ -314,13 +314,11 @@ def failover(
 
 def _fail_over(cluster: Cluster, timeout_ms: int) -> int:
     """Kill the leader and start it again; return for how many nanoseconds writes had to wait."""
-    from zraft.cluster.conditions import leader_status
+    from zraft.cluster.catchup import wait_all_caught_up
     from zraft.cluster.failover import WriteProbe
 
     names = cluster.file.names
-    agreed = cluster.wait_for(["leader", "converged", f"up={len(names)}"], timeout_ms=timeout_ms)
-    leader = leader_status(agreed.statuses)
-    assert leader is not None, "that was a condition"
+    leader = wait_all_caught_up(cluster, timeout_ms)
     if len(leader.voters) < 3:
         raise ControlError(
             f'cluster "{cluster.name}" cannot replace its leader',
