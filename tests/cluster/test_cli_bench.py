@@ -8,10 +8,13 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
+import msgspec
 import pytest
 
+from tests.bench.helper import Helper
 from tests.cluster.harness import NAME, LiveCluster, live_cluster
 from zraft import Client
+from zraft.bench import generator
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
@@ -59,3 +62,16 @@ def test_failover_asks_first_and_brings_every_node_back(live: LiveCluster) -> No
     assert done.returncode == 0, done.stderr
     assert [ms > 0 for ms in json.loads(done.stdout)["rounds_ms"]] == [True, True]
     assert live.converged()["n1"].term >= term + 2
+
+
+def test_failover_does_not_need_a_pause_in_the_writes(live):
+    with Helper(generator.__name__, [NAME], live.environ, end_ms=0) as writer:
+        writer.wait_ready()
+        load = generator.Load(outstanding=4, duration_ms=600_000, interval_ms=600_000)
+        writer.tell(msgspec.json.encode(load).decode())
+        live.cluster.wait_for(
+            [f"index>={live.cluster.statuses()['n1'].commit + 100}"], timeout_ms=60_000
+        )
+        done = bench(live, "failover --rounds 2 --yes --json")
+    assert done.returncode == 0, done.stderr
+    assert len(json.loads(done.stdout)["rounds_ms"]) == 2
