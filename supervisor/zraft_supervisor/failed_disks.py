@@ -1,7 +1,7 @@
 """Keeps a node down for as long as a fault makes its disk fail, and starts it afterwards.
 
 A node stops when a write or a sync of its log fails. Restarts would fail too, until the supervisor
-gives up for good; then the node would stay down after the fault is healed.
+gives up permanently; then the node would stay down after the fault is healed.
 """
 
 from __future__ import annotations

@@ -99,7 +99,7 @@ class Proposals:
             return False
         index, first = found
         if index not in self._tickets and (first.place is not PROPOSED or first.key > index):
-            return False  # nobody waits for that entry any more
+            return False  # that entry has no pending request any more
         ticket.place, ticket.key, ticket.term = PROPOSED, index, self._term
         self._link(ticket)
         return True

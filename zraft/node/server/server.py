@@ -276,7 +276,7 @@ class Server:
     def flush_quickly(self, *, now_ms: int) -> None:
         """Do only the part of `flush` that others wait for; see also `full_turn_due_ms`.
 
-        A follower on which nobody waits leaves its committed entries to `flush`, which applies
+        A follower without pending requests leaves its committed entries to `flush`, which applies
         them together. This raises what `flush` raises, and `send_commits` must follow.
         """
         routing = self.routing
