@@ -624,7 +624,7 @@ ZOO = {
 
 
 def plant(name: str) -> None:
-    """Plant a bug in this process for good."""
+    """Plant a bug in this process permanently."""
     for patch in ZOO[name].patches:
         setattr(patch.owner, patch.name, patch.function)
 

@@ -34,7 +34,7 @@ def settle_quickly(bench):
             bench.servers[message.dst].on_message(message, now_ms=bench.now_ms)
 
 
-def test_a_follower_applies_in_a_quick_turn_only_if_somebody_waits(bench):
+def test_a_follower_applies_in_a_quick_turn_only_if_a_client_waits(bench):
     follower = bench.servers[bench.follower()]
     write = bench.request(bench.leader(), encode_put(b"k", b"v"))
     settle_quickly(bench)

@@ -26,7 +26,7 @@ def check_skipped_passes(node: SimNode, *, now_ms: int, full_turn_ms: int) -> No
     node.raft.check_idle()
     is_awaited = node.raft.state.leadership is not None or routing.waiting or routing.watching
     if is_awaited and server.applied_index < node.raft.commit_index:
-        raise Violation(f"{name}: a quick turn left entries unapplied that somebody waits for")
+        raise Violation(f"{name}: a quick turn left entries unapplied that a client waits for")
     replies = node.replies_sent
     routing.answer_reads(now_ms)
     if routing.watching:
