@@ -8,12 +8,15 @@ import pytest
 
 from tests.support.kv_commands import KEYS, draw
 from zraft.core.model import Command, EntryType
+from zraft.machine.kv.commands import MAX_KEY_BYTES
+from zraft.machine.kv.keyspace import Keyspace
 from zraft.machine.kv.store import KV
 from zraft.machine.levels import NEWEST, encode_level
-from zraft.machine.replica import Replica
+from zraft.machine.replica import MIN_PUTS, Replica
 from zraft.machine.session_ops import SessionLimits, SessionOp, encode_op, encode_open
 from zraft.protocol.client import Code
 from zraft.protocol.entries import EntryCodec, decode_each, pack
+from zraft.protocol.wire import MAX_REQUEST_BYTES
 
 MALFORMED = [b"", b"\x93\x01", pack([1, b"", b"v"]), pack([1, b"k", 5]), pack([99])]
 
@@ -125,7 +128,7 @@ def test_a_defect_of_the_store_is_the_result_of_its_own_entry(monkeypatch):
     def fail(*_):
         raise ZeroDivisionError
 
-    monkeypatch.setattr(KV, "_run", fail)
+    monkeypatch.setattr(Keyspace, "delete", fail)
     reported = []
     replica = Replica(KV(), lambda ctx, _: reported.append(ctx.index))
     commands = [Command(pack(one)) for one in ([1, b"a", b""], [2, b"a"], [1, b"b", b""])]
@@ -133,3 +136,31 @@ def test_a_defect_of_the_store_is_the_result_of_its_own_entry(monkeypatch):
     run = replica.start(1, entries, lambda: 0, 1)
     assert run.results == [pack([2]), b"the state machine raised ZeroDivisionError"]
     assert (run.last.code, reported) == (Code.INVALID, [2])
+
+
+@pytest.mark.parametrize(
+    "odd",
+    [
+        b"\xdc\x00\x03\x01\xc4\x01k\xc4\x01v",  # a longer form of the array's length
+        b"\x93\xcc\x01\xc5\x00\x01k\xc4\x01v",  # and of the type and the key's length
+        pack([1, b"k", b"v"]) + b"\x00",
+        pack([1, b"k", b"v", b"extra"]),
+        pack([True, b"k", b"v"]),
+        pack([1.0, b"k", b"v"]),
+        pack([1, "k", "v"]),
+        pack([1, bytes(MAX_KEY_BYTES + 1), b"v"]),
+        pack([1, b"k", bytes(MAX_REQUEST_BYTES)]),
+    ],
+    ids=lambda odd: odd[:8].hex(),
+)
+@pytest.mark.parametrize("level", [4, NEWEST.number])
+def test_an_odd_put_among_plain_ones_has_the_outcome_that_it_has_alone(level, odd):
+    plain = [Command(pack([1, b"k", b"%d" % number])) for number in range(2 * MIN_PUTS)]
+    commands = [Command(encode_level(level), EntryType.LEVEL), *plain, Command(odd), *plain]
+    payloads = EntryCodec().encode_all(commands, term=1, log_time_ms=0)
+    whole, single, results = Replica(KV()), Replica(KV()), []
+    while (done := whole.applied.index) < len(payloads):
+        run = whole.start(done + 1, decode_each(payloads[done:]), lambda: 0, 1)
+        results += (run or whole.resume()).results
+    assert results == [single.apply(*entry).result for entry in enumerate(payloads, 1)]
+    assert state_of(whole) == state_of(single)

@@ -25,14 +25,10 @@ from types import FrameType
 from zraft.errors import MachineError, ZraftError
 from zraft.machine.base import CommandError, Ctx, RestoresInSteps, StateMachine, Steps
 from zraft.machine.limits import QueryTimeout, query_timer, with_full_stack
-from zraft.protocol.client import Code
 from zraft.protocol.wire import MAX_RESULT_BYTES
 
 OnError = Callable[[Ctx, BaseException], None]
 """Receives an exception that is a bug in the machine; the node logs it as `apply.failed`."""
-
-Effect = tuple[Code, bytes, int]
-"""What a command did: its code, its result, and the machine's digest after it, modulo 2^64."""
 
 DEFECT = "the state machine"
 """The start of a result that reports a bug in the machine, as opposed to a refusal."""
@@ -68,38 +64,6 @@ def apply_safely(
         if not guarded and (isinstance(error, RecursionError) or not isinstance(error, Exception)):
             raise
         return _failed(ctx, error, on_error)
-
-
-def apply_each_safely(
-    machine: StateMachine,
-    commands: Iterable[tuple[Ctx, bytes]],
-    on_error: OnError | None,
-    *,
-    guarded: bool,
-) -> Iterator[Effect]:
-    """Apply commands, each when its effect is requested."""
-    for ctx, command in commands:
-        ok, result = apply_safely(machine, ctx, command, on_error, guarded=guarded)
-        yield Code.OK if ok else Code.INVALID, result, machine.digest() or 0
-
-
-def apply_run_safely(
-    machine: StateMachine,
-    run: Iterator[Effect],
-    next_ctx: Callable[[], Ctx],
-    on_error: OnError | None,
-) -> Iterator[Effect]:
-    """Do what `apply_each_safely` does, for a run of the built-in store. A refusal ends it."""
-    try:
-        yield from run
-        return
-    except CommandError as refusal:
-        _, result = _refused(refusal)
-    except (MemoryError, RecursionError):
-        raise
-    except Exception as error:  # noqa: BLE001  # a defect is a replicated result
-        _, result = _failed(next_ctx(), error, on_error)
-    yield Code.INVALID, result, machine.digest() or 0
 
 
 def apply_steps_safely(

@@ -27,7 +27,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
-from itertools import chain, count, groupby, repeat, takewhile
+from itertools import chain, count, groupby, takewhile
 from operator import attrgetter
 from typing import NamedTuple
 from zlib import crc32
@@ -38,8 +38,7 @@ from zraft.machine.access import KeyTable
 from zraft.machine.apply import (
     INTERRUPTED,
     OnError,
-    apply_each_safely,
-    apply_run_safely,
+    apply_safely,
     apply_steps_safely,
     query_safely,
     restore_safely,
@@ -48,7 +47,7 @@ from zraft.machine.apply import (
 from zraft.machine.base import Ctx, StateMachine, Steps, run_steps
 from zraft.machine.digests import DigestHistory
 from zraft.machine.kv.commands import count_bounded, may_take_long
-from zraft.machine.kv.store import KV
+from zraft.machine.kv.store import KV, PlannedPuts
 from zraft.machine.levels import (
     FIRST,
     WITH_GUARDED_COMMANDS,
@@ -63,7 +62,7 @@ from zraft.machine.levels import (
     encode_level,
     leap,
 )
-from zraft.machine.sessions import SWEEP_MS, SessionTable, StoredResult
+from zraft.machine.sessions import SWEEP_MS, SessionGate, SessionTable, StoredResult
 from zraft.protocol.client import Code
 from zraft.protocol.entries import Entry, decode_entry, naturals, pack, unpack
 
@@ -73,6 +72,7 @@ ACCESS = "access"
 MACHINE = "machine"
 MOVED = "moved"
 INTERRUPTED_MS = 60_000  # of log time, for which an interrupted query is not run again
+MIN_PUTS = 8  # in a row, to be worth a run of their own among other commands
 
 _MASK = (1 << 64) - 1
 _ODD = 0x9E3779B97F4A7C15  # 2^64 / golden ratio: spreads small numbers over 64 bits
@@ -82,7 +82,7 @@ _LEVEL = int(EntryType.LEVEL)
 _ACCESS = int(EntryType.ACCESS)
 _new = tuple.__new__  # a NamedTuple made without its Python-level constructor: a third of the time
 _TYPE_AND_TERM = attrgetter("type", "term")
-_LOG_TIME, _BODY = attrgetter("log_time_ms"), attrgetter("body")
+_LOG_TIME, _SESSION_OF = attrgetter("log_time_ms"), attrgetter("session")
 _OK, _INVALID = Code.OK, Code.INVALID
 
 Section = tuple[str, bytes]
@@ -204,7 +204,15 @@ class Replica:
             self._sweep(first.log_time_ms)
         if not is_command:
             return self._apply_own(index, first)
-        run = entries if len(entries) == 1 else self._first_run(entries)
+        if len(entries) == 1:
+            return self._apply_commands(index, entries, clock_ns, ends_ns)
+        run = self._first_run(entries)
+        if type(machine) is KV:
+            _, _, times_ms, _, _, _, bodies = zip(*run, strict=True)
+            puts, results = machine.plan_puts(bodies, max(times_ms))
+            if len(puts) >= min(len(run), MIN_PUTS):
+                return self._apply_puts(index, run, machine, (puts, results))
+            del run[count_bounded(bodies) :]
         return self._apply_commands(index, run, clock_ns, ends_ns)
 
     def resume(self) -> RunOutcome | None:
@@ -219,50 +227,65 @@ class Replica:
         return None
 
     def _first_run(self, entries: list[Entry]) -> list[Entry]:
-        """Return the first commands of one term, up to a sweep or a command that may take long."""
+        """Return the first commands of one term, up to a sweep."""
         _, alike = next(groupby(entries, _TYPE_AND_TERM))
-        run = [*alike] if self.runs_users_code else entries[: count_bounded(map(_BODY, alike))]
-        return run[: len([*takewhile(self._next_sweep_ms.__gt__, map(_LOG_TIME, run))])]
+        return entries[: len([*takewhile(self._next_sweep_ms.__gt__, map(_LOG_TIME, alike))])]
 
     def _apply_commands(
         self, first_index: int, run: list[Entry], clock_ns: Callable[[], int], ends_ns: int
     ) -> RunOutcome:
         """Run commands, each with a request id only once, until one is refused or is a retry."""
-        machine, sessions, term = self.machine, self.sessions, run[0].term
-        _, _, times_ms, _, _, _, bodies = zip(*run, strict=True)
+        machine, sessions, is_guarded = self.machine, self.sessions, self._is_guarded
         results: list[bytes] = []
-        if type(machine) is KV:
-            effects = apply_run_safely(
-                machine,
-                machine.apply_run(first_index, term, times_ms, bodies),
-                lambda: Ctx(first_index + len(results), term, times_ms[len(results)]),
-                self._on_error,
-            )
-        else:
-            contexts = map(_new, repeat(Ctx), zip(count(first_index), repeat(term), times_ms))
-            commands = zip(contexts, bodies, strict=True)
-            effects = apply_each_safely(machine, commands, self._on_error, guarded=self._is_guarded)
-        running, note, rest = self._running, self.history.append, self.keys.digest + 1
-        index = first_index - 1
-        for _, _, log_time_ms, session, sequence, ack_below, _ in run:
-            ran_at = index = index + 1
-            if not session:
-                code, result, state = next(effects)
-            elif isinstance(
-                begun := sessions.begin(session, sequence, ack_below, log_time_ms), StoredResult
-            ):
-                (ran_at, code, result), state = begun, machine.digest() or 0
+        for index, entry in enumerate(run, first_index):
+            _, term, log_time_ms, session, sequence, ack_below, body = entry
+            ctx = _new(Ctx, (index, term, log_time_ms))
+            begun = sessions.begin(session, sequence, ack_below, log_time_ms) if session else None
+            if isinstance(begun, StoredResult):
+                ran_at, code, result = begun
             else:
-                code, result, state = next(effects)
-                sessions.keep(begun, sequence, _new(StoredResult, (index, code, result)))
-            mixed = (index << 32 ^ crc32(result, code)) + state + sessions.digest + rest
-            note(running := (running * _ODD + mixed) & _MASK)  # as in `_finish`
+                ok, result = apply_safely(machine, ctx, body, self._on_error, guarded=is_guarded)
+                ran_at, code = index, _OK if ok else _INVALID
+                if begun is not None:
+                    sessions.keep(begun, sequence, _new(StoredResult, (index, code, result)))
+            self._note(ctx, code, result)
             results.append(result)
             if code or ran_at != index or clock_ns() >= ends_ns:  # one may take milliseconds
                 break
-        self._running, self.applied = running, _new(Ctx, (index, term, log_time_ms))
         last = _new(Outcome, (_COMMAND, term, code, result, ran_at))
         return _new(RunOutcome, (first_index, results, last))
+
+    def _apply_puts(
+        self, first_index: int, run: list[Entry], store: KV, plan: PlannedPuts
+    ) -> RunOutcome:
+        """Do what `_apply_commands` does, step by step for all of the puts that begin a run."""
+        puts, results = plan
+        if any(map(_SESSION_OF, run)):
+            gate = SessionGate(self.sessions)
+            states = store.apply_puts(gate.admit(first_index, run, puts, results))
+            tables, known = gate.digests, gate.known
+        else:
+            states = store.apply_puts(puts)
+            tables, known = [self.sessions.digest] * len(states), None
+        del results[len(states) :]
+        running, rest = self._running, self.keys.digest + 1
+        digests = [
+            running := (running * _ODD + (index << 32 ^ crc) + state + table + rest) & _MASK
+            for index, crc, state, table in zip(
+                count(first_index), map(crc32, results), states, tables
+            )
+        ]  # as in `_note`
+        self._running = running
+        self.history.values.extend(digests)
+        position = len(results) - (known is None)
+        ctx = Ctx(first_index + position, run[0].term, run[position].log_time_ms)
+        if known is None:
+            self.applied, known = ctx, StoredResult(ctx.index, _OK, results[-1])
+        else:
+            self._note(ctx, known.code, known.result)
+            results.append(known.result)
+        last = Outcome(_COMMAND, ctx.term, known.code, known.result, known.index)
+        return RunOutcome(first_index, results, last)
 
     def _apply_in_steps(self, index: int, entry: Entry, store: KV) -> Steps[RunOutcome]:
         """Apply a command of the store that may take long, as a run of one."""
@@ -298,15 +321,18 @@ class Replica:
     def _finish(
         self, ctx: Ctx, entry_type: int, ran_at: int, code: Code, result: bytes
     ) -> RunOutcome:
-        """Add an applied entry to the running digest, and return its outcome."""
-        index, term, _ = ctx
+        """Record an applied entry, and return its outcome as a run of one."""
+        self._note(ctx, code, result)
+        last = _new(Outcome, (entry_type, ctx.term, code, result, ran_at))
+        return _new(RunOutcome, (ctx.index, [result], last))
+
+    def _note(self, ctx: Ctx, code: Code, result: bytes) -> None:
+        """Add an applied entry to the running digest."""
         state = self.sessions.digest + self.keys.digest + (self.machine.digest() or 0)
-        mixed = (index << 32 ^ crc32(result, code)) + state
+        mixed = (ctx.index << 32 ^ crc32(result, code)) + state
         self._running = running = (self._running * _ODD + mixed + 1) & _MASK
         self.history.append(running)
         self.applied = ctx
-        last = _new(Outcome, (entry_type, term, code, result, ran_at))
-        return _new(RunOutcome, (index, [result], last))
 
     def _raise_level(self, index: int, level: Level) -> None:
         """Put a level in force from the next entry on. Two leaders may raise it to the same one."""

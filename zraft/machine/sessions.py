@@ -25,9 +25,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass, field
-from itertools import takewhile
+from itertools import count, repeat, takewhile
 from operator import attrgetter
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 from zraft.errors import DecodeError
 from zraft.machine.session_ops import (
@@ -40,7 +40,9 @@ from zraft.machine.session_ops import (
     encode_resolution,
 )
 from zraft.protocol.client import Code
-from zraft.protocol.entries import naturals, pack, unpack
+from zraft.protocol.entries import Entry, naturals, pack, unpack
+
+T = TypeVar("T")
 
 RESULT_OVERHEAD_BYTES = 200  # roughly what a kept result costs besides its bytes
 CHUNK_BYTES = 64 << 10
@@ -50,6 +52,7 @@ EXPIRED_TEXT = b"the session is unknown, expired or closed, or its client needs 
 
 _MASK = (1 << 64) - 1
 _RESULT = attrgetter("result")
+_new = tuple.__new__  # skips a NamedTuple's constructor, which is written in Python
 _CODES = frozenset(Code)
 _ODD = 0x9E3779B97F4A7C15  # 2^64 / golden ratio
 
@@ -294,6 +297,34 @@ class SessionTable:
                 raise DecodeError("a snapshot's session has a duplicate or invalid result")
             session.results[sequence] = StoredResult(index, Code(code), item[3])
             self.kept_bytes += len(item[3]) + RESULT_OVERHEAD_BYTES
+
+
+class SessionGate:
+    """Passes commands through their sessions, if their results are known before they run."""
+
+    def __init__(self, table: SessionTable) -> None:
+        self._table = table
+        self.digests: list[int] = []
+        """The hash of the table after each command that was admitted."""
+        self.known: StoredResult | None = None
+        """The outcome of the command that was not admitted, if any. It counts as applied."""
+
+    def admit(
+        self, first_index: int, entries: list[Entry], commands: list[T], results: list[bytes]
+    ) -> Iterator[T]:
+        """Yield commands until one must not run. The caller must run each one that it takes."""
+        table, digests, ok = self._table, self.digests, Code.OK
+        outcomes = map(_new, repeat(StoredResult), zip(count(first_index), repeat(ok), results))
+        for entry, command, outcome in zip(entries, commands, outcomes, strict=False):
+            _, _, log_time_ms, session_id, sequence, ack_below, _ = entry
+            if session_id:
+                begun = table.begin(session_id, sequence, ack_below, log_time_ms)
+                if isinstance(begun, StoredResult):
+                    self.known = begun
+                    return
+                table.keep(begun, sequence, outcome)
+            digests.append(table.digest)
+            yield command
 
 
 def _size_bytes(results: Collection[StoredResult]) -> int:

@@ -35,7 +35,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from enum import IntEnum, IntFlag
-from itertools import repeat, takewhile
+from itertools import takewhile
 from operator import itemgetter
 from typing import Annotated, Any, Literal, NamedTuple
 
@@ -815,16 +815,13 @@ def decode_command(data: bytes, level: int = NEWEST.number) -> Command:
     return decode_checked(data, level)
 
 
-def decode_commands(commands: Sequence[bytes], level: int) -> Iterable[Command]:
-    """Decode each command as `decode_command` does; a refusal is raised when it is its turn."""
-    if (
-        len(commands) > 1
-        and all(map(bytes.startswith, commands, repeat(_PUT_HEAD)))
-        and max(map(len, commands)) <= MAX_REQUEST_BYTES
-    ):
-        with suppress(msgspec.MsgspecError):
-            return [*map(_new, repeat(Put), map(_PUT_FIELDS, map(_decode_put, commands)))]
-    return map(decode_command, commands, repeat(level))
+def decode_puts(commands: Sequence[bytes]) -> list[tuple[bytes, bytes]]:
+    """Return key and value of the first commands, as far as they are puts that every level has."""
+    puts: list[tuple[bytes, bytes]] = []
+    if max(map(len, commands), default=0) <= MAX_REQUEST_BYTES:
+        with suppress(msgspec.MsgspecError):  # the list keeps what came before
+            puts.extend(map(_PUT_FIELDS, map(_decode_put, commands)))
+    return puts
 
 
 def decode_checked(data: bytes, level: int) -> Command:

@@ -214,12 +214,17 @@ class History:
             return
         self._start_empty_block(revision, log_time_ms)
 
-    def room(self, revision: int, log_time_ms: int) -> tuple[int, int]:
-        """Return the revision and the size below which puts at this time need no `rotate`."""
-        if log_time_ms - self.open.began_ms >= self._block_ms:
-            return 0, 0
-        by_changes = revision + MAX_CHANGES - len(self.open.changes)
-        return min(by_changes, self._firsts[-1] + self._block_revisions), self._block_bytes
+    @property
+    def room_bytes(self) -> int:
+        """How much the open block can grow before it is full."""
+        return self._block_bytes - self.open.size_bytes
+
+    def room(self, revision: int, log_time_ms: int) -> int:
+        """Return how many puts up to this time need no `rotate`, unless they use `room_bytes`."""
+        if log_time_ms - self.open.began_ms >= self._block_ms or self.room_bytes <= 0:
+            return 0
+        by_revisions = self._firsts[-1] + self._block_revisions - revision
+        return max(0, min(MAX_CHANGES - len(self.open.changes), by_revisions))
 
     def _start_empty_block(self, revision: int, log_time_ms: int) -> None:
         if not self.open.changes:

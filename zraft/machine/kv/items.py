@@ -23,7 +23,7 @@ Stored = Item | bytes
 
 MAX_PACKED_BYTES = 1024  # of a value
 
-_pack = msgspec.msgpack.Encoder().encode
+pack_item = msgspec.msgpack.Encoder().encode
 unpack_item = msgspec.msgpack.Decoder(Item).decode
 
 
@@ -31,7 +31,7 @@ def to_stored(item: Item) -> Stored:
     """Return an item, packed if its value is small."""
     if len(item[0]) > MAX_PACKED_BYTES:
         return item
-    return b"%b" % _pack(item)  # a copy, because the encoder's result has up to 50 % of spare room
+    return b"%b" % pack_item(item)  # a copy, because the encoder leaves up to 50 % of spare room
 
 
 def to_item(stored: Stored | None) -> Item | None:

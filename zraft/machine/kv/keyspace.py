@@ -19,8 +19,8 @@ from zlib import crc32
 
 from zraft.errors import DecodeError
 from zraft.machine.base import Steps
-from zraft.machine.kv.history import CHANGE_BYTES, MOD, History, RevisionView
-from zraft.machine.kv.items import Item, Items, to_stored, unpack_item
+from zraft.machine.kv.history import CHANGE_BYTES, MOD, Block, History, RevisionView
+from zraft.machine.kv.items import MAX_PACKED_BYTES, Item, Items, pack_item, unpack_item
 from zraft.machine.kv.key_order import KeyOrder
 from zraft.machine.kv.leases import LEASE_BYTES, LeaseKind, Leases
 from zraft.machine.kv.snapshot import (
@@ -38,6 +38,9 @@ KEY_BYTES = 450  # what the quota counts for a key beside itself and its value
 DELETED_PER_STEP = 250  # keys
 CLEANED_PER_COMMAND = 500  # changes, with each command
 MIN_PIECEWISE_BYTES = 1 << 20  # a smaller store is freed in one step
+
+Pair = tuple[bytes, bytes]
+"""A key and its value."""
 
 _MASK = (1 << 64) - 1
 _ODD = 0x9E3779B97F4A7C15  # 2^64 / golden ratio: spreads small numbers over 64 bits
@@ -155,40 +158,58 @@ class Keyspace:
 
     # Changes
 
-    def put(self, key: bytes, value: bytes, revision: int, lease: int = 0) -> int:
-        """Set a key; return what that adds to `digest`, apart from changes of leases.
+    def put(self, key: bytes, value: bytes, revision: int, lease: int = 0) -> None:
+        """Set a key."""
+        self.put_each(((key, value),), revision, lease)
 
-        Every node runs this for every write, so `item_hash` and `Block.add` are written out.
+    def put_each(self, puts: Iterable[Pair], revision: int, lease: int = 0) -> list[int]:
+        """Set keys at consecutive revisions, from `revision` on; return the new items' hashes.
+
+        It takes no further put once the history's open block is full or a lease is vacated, because
+        the caller has work to do then. Every node runs this loop for every write, so `item_hash`,
+        `to_stored` and `Block.add` are written out in it.
         """
-        high = crc32(key)
-        hashed = (high << 32 | crc32(value, high)) ^ ((revision + (lease << 20)) * _ODD & _MASK)
-        part, history = self.items.parts[hash(key) % PARTS], self.history
-        stored = part.get(key)
-        old = unpack_item(stored) if isinstance(stored, bytes) else stored
-        if self._views:
-            self._keep([key], [old])
-        if old is None:
-            created, version, old_lease, old_hash, old_bytes = revision, 0, 0, 0, 0
-            self.order.add(key)
-            self.size_bytes += len(key) + KEY_BYTES
-            if history is not None and self._gone_order:
-                stored = self._recreated(key, history)
-        else:
-            old_value, created, _, version, old_lease, old_hash = old
-            old_bytes = len(old_value)
-        part[key] = to_stored((value, created, revision, version + 1, lease, hashed))
-        self.sum += hashed - old_hash
-        self.size_bytes += len(value) - old_bytes
-        if lease != old_lease:
-            self._move(key, old_lease, lease)
-        if history is None:
-            return hashed - old_hash
-        block = history.open
-        block.changes.append((key, stored))
-        block.revisions.append(revision)
-        block.size_bytes += len(key) + old_bytes + CHANGE_BYTES
-        block.hashes += old_hash
-        return hashed
+        parts, history, vacated = self.items.parts, self.history, self.vacated
+        block = Block(0) if history is None else history.open  # without a history, it is dropped
+        room_bytes = initial_bytes = 0 if history is None else history.room_bytes
+        spread = (revision + (lease << 20)) * _ODD
+        hashes: list[int] = []
+        replaced = 0  # the sum of the old items' hashes
+        for key, value in puts:
+            high = crc32(key)
+            hashed = (high << 32 | crc32(value, high)) ^ (spread & _MASK)
+            part = parts[hash(key) % PARTS]
+            stored = part.get(key)
+            old = unpack_item(stored) if isinstance(stored, bytes) else stored
+            if self._views:
+                self._keep([key], [old])
+            if old is None:
+                created, version, old_lease, old_bytes = revision, 0, 0, 0
+                self.order.add(key)
+                self.size_bytes += len(key) + KEY_BYTES
+                if history is not None and self._gone_order:
+                    stored = self._recreated(key, history)
+            else:
+                old_value, created, _, version, old_lease, old_hash = old
+                old_bytes = len(old_value)
+                replaced += old_hash
+            item, value_bytes = (value, created, revision, version + 1, lease, hashed), len(value)
+            part[key] = item if value_bytes > MAX_PACKED_BYTES else b"%b" % pack_item(item)
+            self.size_bytes += value_bytes - old_bytes
+            if lease != old_lease:
+                self._move(key, old_lease, lease)
+            block.changes.append((key, stored))
+            block.revisions.append(revision)
+            hashes.append(hashed)
+            room_bytes -= len(key) + old_bytes + CHANGE_BYTES
+            if room_bytes <= 0 or vacated:
+                break
+            revision += 1
+            spread += _ODD
+        self.sum += sum(hashes) - replaced
+        block.hashes += replaced
+        block.size_bytes += initial_bytes - room_bytes
+        return hashes
 
     def _recreated(self, key: bytes, history: History) -> Item | None:
         """Remove the tombstone of a key that is put again; return it if it is still retained."""

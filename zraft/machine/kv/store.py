@@ -19,11 +19,11 @@ steps, between which the node sends heartbeats and votes (`apply_in_steps`).
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import islice
+from itertools import accumulate, islice, repeat
+from operator import add
 from typing import TypeVar
 
 from zraft.errors import DecodeError
-from zraft.machine.apply import Effect
 from zraft.machine.base import CommandError, Ctx, Steps, run_steps
 from zraft.machine.kv import commands as kv_codec
 from zraft.machine.kv import quota, refusals
@@ -57,15 +57,15 @@ from zraft.machine.kv.commands import (
     Txn,
     Watch,
     decode_command,
-    decode_commands,
+    decode_puts,
     decode_query,
     encode_bounds,
     encode_expire,
     encode_renew,
     is_number,
 )
-from zraft.machine.kv.history import CHANGE_BYTES, Block, Bounds, History, RevisionView
-from zraft.machine.kv.keyspace import KEY_BYTES, Keyspace, item_hash
+from zraft.machine.kv.history import CHANGE_BYTES, Bounds, History, RevisionView
+from zraft.machine.kv.keyspace import KEY_BYTES, Keyspace, Pair, item_hash
 from zraft.machine.kv.leases import NEVER_MS, Lease, LeaseKind
 from zraft.machine.kv.results import encode_result
 from zraft.machine.kv.snapshot import (
@@ -92,7 +92,6 @@ from zraft.machine.kv.txn import (
     steps_of,
 )
 from zraft.machine.levels import LEAP, WITH_BULK, WITH_HISTORY, WITH_KEY_TTL, leap
-from zraft.protocol.client import Code
 from zraft.protocol.entries import pack
 
 T = TypeVar("T")
@@ -107,12 +106,11 @@ LEASE_ID_STRIDE = (1 << 50) + 1  # past every index, so no other entry arrives a
 _MASK = (1 << 64) - 1
 _ODD = 0x9E3779B97F4A7C15  # 2^64 / golden ratio: spreads small numbers over 64 bits
 
-_OK = Code.OK
-_NO_BLOCK = Block(0)
-_new = tuple.__new__  # skips a NamedTuple's constructor, which is written in Python
+PlannedPuts = tuple[list[Pair], list[bytes]]
+"""Puts that cannot fail, and the result that each will have."""
 
 _Long = Txn | Revoke | Expire | Compact
-_Short = Set | Delete | Cas | Incr | Grant | Renew | SetBounds | Advance
+_Short = Put | Set | Delete | Cas | Incr | Grant | Renew | SetBounds | Advance
 
 
 class KV:
@@ -168,49 +166,15 @@ class KV:
 
     def apply(self, ctx: Ctx, command: bytes) -> bytes:
         """Run one command; see `StateMachine.apply`."""
-        index, term, log_time_ms = ctx
-        [(_, result, _)] = self.apply_run(index, term, [log_time_ms], [command])
+        decoded = decode_command(command, self._level)
+        self._tidy(ctx.log_time_ms)
+        if isinstance(decoded, _Short):
+            result = self._run(decoded, ctx)
+        else:
+            result = run_steps(self._run_long(decoded, ctx, len(command)))
+        if self._keys.vacated:
+            run_steps(self._keys.end_vacated())
         return result
-
-    def apply_run(
-        self, first_index: int, term: int, times_ms: Sequence[int], commands: Sequence[bytes]
-    ) -> Iterator[Effect]:
-        """Run the commands of consecutive entries, which have these log times.
-
-        Each one runs when its effect is requested, so the caller may stop after any of them.
-
-        Raises:
-            CommandError: the next command is refused, which ends the run.
-        """
-        keys, block = self._keys, _NO_BLOCK
-        # Puts skip the housekeeping, and update the digest, while they are within these limits.
-        last_revision = block_bytes = digest = 0
-        for number, command in enumerate(decode_commands(commands, self._level)):
-            if type(command) is Put:
-                if self._revision >= last_revision or block.size_bytes >= block_bytes:
-                    self._tidy(times_ms[number])
-                    self._make_room(command)
-                    digest = self.digest()
-                    if len(commands) > 1:
-                        block, last_revision, block_bytes = self._room(commands, max(times_ms))
-                key, value = command
-                self._revision = revision = self._revision + 1
-                digest += keys.put(key, value, revision) + _ODD
-                result = pack((revision,))  # the bytes of `encode_result`, in less time
-                if not keys.vacated:
-                    yield _OK, result, digest
-                    continue
-            else:
-                ctx = _new(Ctx, (first_index + number, term, times_ms[number]))
-                self._tidy(ctx.log_time_ms)
-                if isinstance(command, _Long):
-                    result = run_steps(self._run_long(command, ctx, len(commands[number])))
-                else:
-                    result = self._run(command, ctx)  # type: ignore[arg-type]  # it is no Put
-            if keys.vacated:
-                run_steps(keys.end_vacated())
-            last_revision = 0
-            yield _OK, result, self.digest()
 
     def apply_in_steps(self, ctx: Ctx, command: bytes) -> Steps[bytes]:
         """Do what `apply` does, a few keys at a time. Most commands never yield.
@@ -235,19 +199,35 @@ class KV:
             if history.dropped:
                 self._keys.clean(history)
 
-    def _room(self, commands: Sequence[bytes], log_time_ms: int) -> tuple[Block, int, int]:
-        """Return how far the puts of a run can go before `_tidy` or `_make_room` may have work.
+    def plan_puts(self, commands: Sequence[bytes], log_time_ms: int) -> PlannedPuts:
+        """Return the first commands, as far as they are puts for which `apply` would do no more.
 
-        That is the history's open block, a revision, and a size of that block. `log_time_ms` is the
-        latest of the run.
+        So `_tidy` and `_make_room` have no work for them, and they cannot be refused. This changes
+        nothing. `log_time_ms` is the latest of the commands.
         """
-        history = self._keys.history
+        history, following = self._keys.history, self._revision + 1
         if history is None or history.dropped:
-            return _NO_BLOCK, 0, 0
+            return [], []
         most_bytes = 2 * sum(map(len, commands)) + len(commands) * (KEY_BYTES + CHANGE_BYTES)
         if self._keys.total_bytes + most_bytes >= history.max_bytes:
-            return _NO_BLOCK, 0, 0
-        return history.open, *history.room(self._revision, log_time_ms)
+            return [], []
+        puts = decode_puts(commands[: history.room(self._revision, log_time_ms)])
+        return puts, [*map(pack, zip(range(following, following + len(puts))))]  # `encode_result`
+
+    def apply_puts(self, puts: Iterable[Pair]) -> list[int]:
+        """Apply the first of the planned puts; return the digest after each, modulo 2^64.
+
+        Each put that this takes from `puts` is applied. It may stop after any of them.
+        """
+        keys, before = self._keys, self.digest()
+        hashes = keys.put_each(puts, self._revision + 1)
+        self._revision += len(hashes)
+        # The history keeps the hash of each replaced item, so only the new item and revision count.
+        _, *digests = accumulate(map(add, hashes, repeat(_ODD)), initial=before)
+        if keys.vacated:
+            run_steps(keys.end_vacated())
+            digests[-1] = self.digest()
+        return digests
 
     def level_of(self, command: bytes) -> int:
         """Return the level that a command needs; see `zraft.machine.levels`."""
@@ -395,6 +375,10 @@ class KV:
         keys, following = self._keys, self._revision + 1
         answer: Fields = ()
         match command:
+            case Put():
+                self._make_room(command)
+                keys.put(command.key, command.value, following)
+                self._revision = following
             case Set():
                 self._make_room(command)
                 check_set(keys, command)

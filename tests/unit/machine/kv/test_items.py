@@ -55,9 +55,10 @@ def test_a_key_keeps_its_numbers_while_its_value_grows_and_shrinks(has_history):
     sizes = [0, MAX_PACKED_BYTES, MAX_PACKED_BYTES + 1, 1 << 16, 1]
     for number, size in enumerate(sizes):
         value, revision, before = b"v" * size, first + number, keys.digest
-        added = keys.put(b"k", value, revision)
-        item = (value, first, revision, number + 1, 0, item_hash(b"k", value, revision))
+        hashed = item_hash(b"k", value, revision)
+        assert keys.put_each([(b"k", value)], revision) == [hashed]
+        item = (value, first, revision, number + 1, 0, hashed)
         assert keys.items.get(b"k") == keys.items[b"k"] == item
-        assert keys.digest == (before + added) % (1 << 64)
+        assert keys.digest == ((before + hashed) % (1 << 64) if has_history else hashed)
     assert to_item(keys.items.pop(b"k")) == item
     assert keys.items.get(b"k") is None

@@ -9,7 +9,13 @@ from tests.support.server_bench import ServerBench
 from tests.unit.node.server.test_request_trace import told, trace
 from zraft.core.model import Settings
 from zraft.faults import crashpoints
-from zraft.machine.kv.commands import encode_grant, encode_incr, encode_renew, encode_revoke
+from zraft.machine.kv.commands import (
+    encode_grant,
+    encode_incr,
+    encode_put,
+    encode_renew,
+    encode_revoke,
+)
 from zraft.machine.levels import NEWEST
 from zraft.machine.session_ops import SessionOp, encode_op
 from zraft.node.server.ports import Limits, RequestBatch, SnapshotLimits
@@ -106,16 +112,22 @@ def test_a_crash_point_lies_between_any_two_entries(monkeypatch):
         assert [index for at, index in seen if at == point][:3] == [first, first + 1, first + 2]
 
 
-def test_a_time_slice_ends_inside_a_run():
+@pytest.mark.parametrize(
+    ("body", "count"),
+    [(encode_incr(b"k", 1), 200), (encode_put(b"k", b"v"), 1000)],
+    ids=["after any command", "after a run of puts"],
+)
+def test_a_time_slice_ends_inside_a_frame(body, count):
     bench = started()
-    bench.slow, bench.slow_us = {bench.leader()}, 1000
+    bench.slow, bench.slow_us = {bench.leader()}, 5000
     leader = bench.servers[bench.leader()]
-    send(bench, bench.leader(), writes(200))
+    requests = [request._replace(body=body) for request in writes(count)]
+    send(bench, bench.leader(), requests)
     bench.settle()
-    assert 0 < leader.routing.waiting < 200
+    assert 0 < leader.routing.waiting < count
     while leader.flush(now_ms=bench.now_ms):
         pass
-    assert codes_of(bench, writes(200)) == [Code.OK] * 200
+    assert codes_of(bench, requests) == [Code.OK] * count
 
 
 def test_a_snapshot_begins_at_the_same_entry_wherever_the_runs_end():
