@@ -58,6 +58,28 @@ def test_the_first_pre_vote_waits_for_its_rank_which_the_term_rotates(term: int)
     assert drawn == {0, 1, 2, 3, 4}
 
 
+@pytest.mark.parametrize(("backlog", "rank"), [(2000, 1), (2001, 5)])
+def test_a_node_with_much_to_apply_ranks_after_all_others(backlog: int, rank: int) -> None:
+    solo = Solo(5, terms=[1] * backlog)
+    nothing = Entries(backlog + 1, [], [])
+    solo.raft.step(AppendEntries(2, 1, 1, backlog, 1, backlog, 0, nothing), now_ms=0)
+    solo.raft.on_peer_down(2, 1, now_ms=0)
+    assert hint_delay_ms(solo) // 5 == rank
+
+
+def test_a_leader_is_awaited_from_the_hint_until_the_next_one_has_committed() -> None:
+    solo = Solo(3)
+    assert solo.raft.awaits_leader
+    solo.append(2, term=1, terms=[1], commit=1)
+    assert not solo.raft.awaits_leader
+    take_hint(solo)
+    assert solo.raft.awaits_leader
+    solo.append(3, term=2, prev=(1, 1), terms=[2], commit=1)
+    assert solo.raft.awaits_leader
+    solo.append(3, term=2, prev=(2, 2), commit=2)
+    assert not solo.raft.awaits_leader
+
+
 def test_distant_survivors_wait_for_a_round_trip() -> None:
     """Else the second one asks before it can hear of the first, and so on."""
     solo = follower(term=1)

@@ -30,6 +30,7 @@ from zraft.core.quorum import VoteResult, vote_result
 from zraft.core.state import Hint, RaftState
 
 HINT_RANK_MS = 5  # or a round trip, if that is longer
+HINT_BACKLOG_ENTRIES = 2000  # applying them takes about as long as one or two ranks
 HINT_REPEAT_MIN_MS = 15  # 20 ms ± 25 %
 HINT_REPEAT_MAX_MS = 25
 
@@ -227,7 +228,8 @@ def on_peer_down(
     This ends the node's stickiness for that (leader, term). Pre-votes start after rank × 5 ms +
     U(0, 5) and are repeated while the hint is valid. This keeps two survivors from starting in the
     same millisecond, when they would grant each other the pre-vote and split the vote. `leader_id`
-    and term do not change.
+    and term do not change. A node with a backlog of entries to apply ranks after all others,
+    because as the leader it could not answer a client before it has applied them.
 
     Between distant hosts 5 ms is too short: the next survivor would start before the first one's
     request reaches it. If `round_trip_ms` is longer, it becomes the distance between ranks, and
@@ -242,6 +244,8 @@ def on_peer_down(
     if st.me not in others:
         return
     rank = (others.index(st.me) + st.term) % len(others)
+    if st.commit_index - st.applied_index > HINT_BACKLOG_ENTRIES:
+        rank += len(others)
     step_ms = max(HINT_RANK_MS, round_trip_ms)
     delay_ms = rank * step_ms + st.draw_ms(0, step_ms - 1)
     st.hint = Hint(peer, st.term, incarnation, st.now_ms + delay_ms, round_trip_ms)

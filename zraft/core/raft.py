@@ -168,6 +168,14 @@ class Raft:
         return leadership is not None and self.state.commit_index >= leadership.noop_index
 
     @property
+    def awaits_leader(self) -> bool:
+        """Whether this node does not lead, and knows no live leader that has committed an entry."""
+        st = self.state
+        if st.leader_id == NOBODY or st.hint is not None:
+            return True
+        return st.leadership is None and st.log.term(st.commit_index) != st.term
+
+    @property
     def takes_proposals(self) -> bool:
         """Whether this node leads and is not transferring leadership."""
         leadership = self.state.leadership

@@ -40,6 +40,9 @@ from zraft.storage.base import Storage
 from zraft.storage.snapshots.store import SnapshotStore
 from zraft.transport.base import Bulk, PeerDown, Peers
 
+ELECTION_SLICES = 10
+"""How much shorter time slices are during an election: each of its messages may wait for one."""
+
 
 class Server:
     """One node's Raft core, storage, state machine and request handling, without any I/O loop.
@@ -252,7 +255,8 @@ class Server:
             StorageError: a write failed. The node has sent nothing yet, and must stop.
             DivergedError: this node's state differs from that of the others.
         """
-        slice_ends_ns = self._clock_ns() + self._slice_ns
+        slice_ns = self._slice_ns // ELECTION_SLICES if self.raft.awaits_leader else self._slice_ns
+        slice_ends_ns = self._clock_ns() + slice_ns
         self._needs_upkeep = True
         if self.snapshots.is_restoring:
             self.snapshots.restore_until(slice_ends_ns)

@@ -21,6 +21,7 @@ from zraft.machine.session_ops import SessionOp, encode_op
 from zraft.node.server.ports import Limits, RequestBatch, SnapshotLimits
 from zraft.node.server.routing import RequestRouter
 from zraft.protocol.client import Code, Flag
+from zraft.transport.base import PeerDown
 
 
 def started(limits=None, **settings):
@@ -128,6 +129,23 @@ def test_a_time_slice_ends_inside_a_frame(body, count):
     while leader.flush(now_ms=bench.now_ms):
         pass
     assert codes_of(bench, requests) == [Code.OK] * count
+
+
+def test_a_backlog_is_applied_in_shorter_slices_once_the_leader_is_gone():
+    bench = started()
+    node, follower = bench.follower(), bench.servers[bench.follower()]
+    bench.slow, bench.slow_us = {node}, 100
+    send(bench, bench.leader(), [one._replace(body=encode_incr(b"k", 1)) for one in writes(900)])
+    bench.settle()
+
+    def applied_in_a_turn():
+        before = follower.applied_index
+        assert follower.flush(now_ms=bench.now_ms)
+        return follower.applied_index - before
+
+    assert applied_in_a_turn() == 50
+    follower.on_peer_down(PeerDown(bench.leader(), 1), now_ms=bench.now_ms)
+    assert applied_in_a_turn() == 5
 
 
 def test_a_snapshot_begins_at_the_same_entry_wherever_the_runs_end():
