@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from zraft.client import outcomes
+from zraft.client.attempts import MARGIN_MAX_MS
 from zraft.client.nodes import NodeTable
 from zraft.client.pending import Pending
 from zraft.errors import ZraftError
@@ -30,7 +31,8 @@ def timed_out(
         sent_ms_ago = now_ms - pending.sent_ms
         if pending.is_write:
             return outcomes.unknown_by_time(case, node.name, sent_ms_ago)
-        return outcomes.not_read(case, node.name, sent_ms_ago)
+        if pending.refusal is None or sent_ms_ago > MARGIN_MAX_MS:  # else it had hardly any time
+            return outcomes.not_read(case, node.name, sent_ms_ago)
     if pending.refusal is not None:
         return outcomes.refused(case, *pending.refusal)
     if pending.attempts:  # its nodes were lost, one after the other

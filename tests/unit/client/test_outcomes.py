@@ -410,3 +410,14 @@ def test_finished_requests_leave_nothing_behind() -> None:
     assert not core._timers._retries
     assert not core._timers._overdue
     assert all(not node.in_flight for node in core.nodes.ring)
+
+
+def test_a_read_that_was_repeated_just_before_its_deadline_fails_with_the_refusal() -> None:
+    shell = Shell(1)
+    shell.submit(STALE, timeout_ms=1000)
+    (sent,) = shell.turn()
+    shell.now_ms += 900
+    shell.answer(sent, Code.UNAVAILABLE)
+    assert len(shell.turn(50)) == 1
+    shell.turn(50)
+    assert shell.result().why.endswith("says: text")
