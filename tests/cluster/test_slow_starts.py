@@ -1,12 +1,15 @@
 """A start takes as long as the data needs, and a start that fails says why."""
 
 import pytest
+from msgspec.structs import replace
 
 import zraft
 from tests.cluster.harness import wait_until
 from tests.cluster.slow_machines import PLAN, Slow
 from tests.cluster.supervised import home
+from zraft.cluster.catchup import wait_caught_up
 from zraft.cluster.control import Cluster, UpFailed, UpSpec
+from zraft.cluster.restarts import kill_and_restart_all
 from zraft.protocol.node import TakeSnapshot
 from zraft.transport.deadlines import IdleTimeout
 
@@ -113,6 +116,28 @@ def test_restart_returns_when_the_log_is_applied(place):
         cluster.restart("n1")
         status = cluster.up().statuses()["n1"]
         assert status.applied >= status.restored_index
+
+
+@pytest.mark.thorough
+def test_a_restart_of_all_nodes_at_once_returns_when_the_log_is_applied(place):
+    with filled(place, snapshot=False) as cluster:
+        plan(place, "replays slowly")
+        kill_and_restart_all(cluster.up(), cluster.up().act, SHORT)
+        status = cluster.up().statuses()["n1"]
+        assert status.applied >= status.restored_index
+
+
+def test_a_node_has_not_caught_up_with_a_leader_that_has_committed_nothing_yet(place, monkeypatch):
+    with filled(place, snapshot=False) as cluster:
+        control = cluster.up()
+        done = control.statuses()["n1"]
+        elected = replace(done, commit=0, applied=0, restored_index=done.last_index)
+        views = [elected, replace(elected, commit=done.commit, applied=3), done]
+        monkeypatch.setattr(control, "statuses", lambda **_: {"n1": views.pop(0)})
+        (caught,) = wait_caught_up(control, control.act("resume", ["n1"]), 10_000)
+        monkeypatch.undo()
+        assert caught.done
+        assert views == []
 
 
 def test_restart_gives_the_reason_of_a_node_that_stops_during_its_replay(place):

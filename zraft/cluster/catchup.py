@@ -36,7 +36,7 @@ def wait_caught_up(
     If a majority is down, there is no leader to catch up with, so it returns immediately. It also
     stops waiting for a node that the supervisor will not restart.
     """
-    from zraft.cluster.conditions import leader_status
+    from zraft.cluster.conditions import catch_up_index, leader_status
     from zraft.cluster.view import NotYet
     from zraft.transport.deadlines import Deadline
 
@@ -51,7 +51,7 @@ def wait_caught_up(
         seen, leader = statuses, leader_status(statuses)
         if leader is None:
             return None if _majority_is_down(statuses) else NotYet("there is no leader")
-        goal = leader.commit if goal is None else goal
+        goal = catch_up_index(leader) if goal is None else goal
         for result in results:
             status = statuses.get(result.name)
             if status is not None and _follows(status, leader) and status.applied >= goal:
@@ -75,14 +75,14 @@ def wait_all_caught_up(cluster: Cluster, timeout_ms: int) -> NodeStatus:
 
     Unlike the condition "converged", this also ends while writes continue.
     """
-    from zraft.cluster.conditions import leader_status, members
+    from zraft.cluster.conditions import catch_up_index, leader_status, members
     from zraft.cluster.view import NotYet
     from zraft.transport.deadlines import Deadline
 
     conditions = ["leader", f"up={len(cluster.file.names)}"]
     leader = leader_status(cluster.wait_for(conditions, timeout_ms=timeout_ms).statuses)
     assert leader is not None, "that was a condition"
-    goal = leader.commit
+    goal = catch_up_index(leader)
 
     def all_have(statuses: Statuses) -> NotYet | None:
         nonlocal leader

@@ -17,9 +17,12 @@ from zraft.protocol.node import NodeStatus
 from zraft.protocol.supervisor import NodeRow, ProcessState
 
 __all__ = [
+    "MAX_BEHIND",
     "WORDS",
     "Leadership",
     "Statuses",
+    "backlog",
+    "catch_up_index",
     "check_conditions",
     "electorates",
     "is_settled",
@@ -32,6 +35,11 @@ __all__ = [
     "members",
     "unmet",
 ]
+
+MAX_BEHIND = 1000
+"""How many committed entries a node that keeps up may have to apply, however long that takes."""
+MAX_BEHIND_MS = 1000
+"""How old its state may be if there are more."""
 
 
 class Leadership(msgspec.Struct, frozen=True):
@@ -83,6 +91,26 @@ def members(leader: NodeStatus, statuses: Statuses) -> set[str]:
 def is_settled(leader: NodeStatus) -> bool:
     """Return whether no membership change is in progress."""
     return leader.config_committed and not leader.outgoing
+
+
+def catch_up_index(leader: NodeStatus) -> int:
+    """Return the index that a node must apply to have caught up with this leader.
+
+    After a restart, a leader's commit index is too low until it commits an entry of its own term.
+    That commits the log with which it started.
+    """
+    return max(leader.commit, min(leader.restored_index or 0, leader.last_index))
+
+
+def backlog(status: NodeStatus) -> int:
+    """Return how many committed entries a node has yet to apply, or 0 if it keeps up.
+
+    Under heavy load, a healthy follower is thousands of entries behind, but only for milliseconds.
+    """
+    behind = max(status.commit, status.told_commit) - status.applied
+    is_replaying = status.applied < (status.restored_index or 0)
+    is_recent = status.staleness_ms is not None and status.staleness_ms <= MAX_BEHIND_MS
+    return behind if behind > MAX_BEHIND and (is_replaying or not is_recent) else 0
 
 
 def may_recover(row: NodeRow, within_ms: int) -> bool:

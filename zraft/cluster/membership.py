@@ -18,7 +18,15 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
-from zraft.cluster.conditions import Statuses, is_settled, leader_status, majority, members, unmet
+from zraft.cluster.conditions import (
+    Statuses,
+    catch_up_index,
+    is_settled,
+    leader_status,
+    majority,
+    members,
+    unmet,
+)
 from zraft.cluster.leadership import NOT_LEADER
 from zraft.cluster.supervisors.remote import Host, host_of
 from zraft.cluster.view import ClusterView, NotYet
@@ -350,7 +358,7 @@ class MembershipOperation:
             if not has_member(leader, member_id) and is_settled(leader):
                 return None
             peer = _peer(leader, member_id)
-            goal = leader.commit if goal is None else goal
+            goal = catch_up_index(leader) if goal is None else goal
             if self._is_caught_up(leader, name, peer, goal, learner=learner):
                 self._report(MemberEvent(kind="promoted", name=name))
                 return self._deadline.elapsed_ms - began_ms

@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Collection
 
-from zraft.cluster.conditions import Statuses, leader_status, unmet
+from zraft.cluster.conditions import Statuses, catch_up_index, leader_status, unmet
 from zraft.cluster.failures import has_failed, why_not_serving
 from zraft.cluster.view import ClusterView, NotYet
 from zraft.errors import Unavailable
@@ -34,7 +34,7 @@ def wait_for_replay(
     Raises:
         Unavailable: the time is up.
     """
-    goal = max(leader.commit, min(leader.restored_index or 0, leader.last_index))
+    goal = catch_up_index(leader)
 
     def replayed(statuses: Statuses) -> Statuses | NotYet:
         if leader_status(statuses) is None:

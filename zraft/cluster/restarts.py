@@ -15,8 +15,16 @@ from typing import Literal, Protocol
 
 import msgspec
 
-from zraft.cluster.conditions import Statuses, leader_status, leadership, majority, unmet
+from zraft.cluster.conditions import (
+    Statuses,
+    catch_up_index,
+    leader_status,
+    leadership,
+    majority,
+    unmet,
+)
 from zraft.cluster.leadership import transfer
+from zraft.cluster.readiness import wait_for_replay
 from zraft.cluster.refusals import check_restartable
 from zraft.cluster.view import ClusterView, NotYet
 from zraft.errors import ZraftError
@@ -185,7 +193,7 @@ class RollingRestart:
             status = statuses.get(name)
             if leader is None:
                 return NotYet(unmet("leader", statuses))
-            goal = leader.commit if goal is None else goal
+            goal = catch_up_index(leader) if goal is None else goal
             if status is None:
                 return NotYet(f"{name} does not answer")
             if status.leader != leader.name or status.applied < goal:
@@ -217,11 +225,11 @@ def _names(names: Iterable[str]) -> str:
 
 
 def kill_and_restart_all(cluster: ClusterView, act: ActFunction, timeout_ms: int) -> RestartResult:
-    """SIGKILL every node that should be running, start them all, and wait for a leader.
+    """SIGKILL every node that should be running, start them all, and wait until they serve.
 
     Raises:
         ControlError: see `check_restartable`.
-        Unavailable: no leader in time.
+        Unavailable: no leader in time, or the log was not applied.
     """
     check_restartable(cluster.file)
     deadline = Deadline(timeout_ms)
@@ -232,6 +240,9 @@ def kill_and_restart_all(cluster: ClusterView, act: ActFunction, timeout_ms: int
     deadline.on_progress()
     failed = [result for result in [*killed, *results] if result.failure is not None]
     leader = None if failed else cluster.wait_for_leader(deadline)
+    if leader is not None:
+        statuses = wait_for_replay(cluster, leader, names, deadline, lambda _status, _text: None)
+        leader = leader_status(statuses) or leader
     return RestartResult(
         results=[*[one for one in killed if one.failure is not None], *results],
         handovers_ms=[],

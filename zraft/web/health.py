@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from zraft.cluster.conditions import MAX_BEHIND, backlog
 from zraft.cluster.quorum import is_in_contact
 from zraft.protocol.node import NodeStatus
 from zraft.web.poller import HostSample
 
-MAX_BEHIND = 1000
-"""How many committed entries a ready node may still have to apply."""
+__all__ = ["MAX_BEHIND", "Health", "live", "node_trouble", "ready"]
 
 
 class Health(NamedTuple):
@@ -50,5 +50,4 @@ def node_trouble(status: NodeStatus | None) -> str:
         return "knows no leader"
     if not is_in_contact(status):
         return "hears no majority" if status.role == "leader" else "does not hear its leader"
-    behind = status.told_commit - status.applied
-    return f"{behind} entries behind" if behind > MAX_BEHIND else ""
+    return f"{behind} entries behind" if (behind := backlog(status)) else ""

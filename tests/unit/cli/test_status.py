@@ -454,3 +454,20 @@ def test_a_failed_gateway_degrades_the_cluster() -> None:
     doc = document(rows={"n1": row("n1", etcd=failed)})
     assert (doc["status"], doc["nodes"][0]["etcd"]["url"]) == ("degraded", url)
     assert f"etcd    n1 {url} backoff, 2 restarts, port in use\n" in shown(doc)
+
+
+@pytest.mark.parametrize(
+    ("fields", "backlog"),
+    [
+        ({"told_commit": 1057}, 0),
+        ({"told_commit": 1058}, 1001),
+        ({"commit": 9057, "staleness_ms": 1000}, 0),  # in a burst of writes
+        ({"commit": 9057, "staleness_ms": 1001}, 9000),
+        ({"commit": 9057, "staleness_ms": 0, "restored_index": 9000}, 9000),  # as 0.4.3 may say
+    ],
+)
+def test_a_node_that_does_not_keep_up_degrades_the_cluster(fields, backlog) -> None:
+    doc = document({"n2": answer("n2", **fields)})
+    assert doc["nodes"][1]["backlog"] == backlog
+    assert doc["status"] == ("degraded" if backlog else "ok")
+    assert (f"catching up: {backlog} entries to apply" in shown(doc)) == bool(backlog)

@@ -63,6 +63,8 @@ def test_a_host_is_ready_when_every_node_that_should_run_can_serve() -> None:
     enough = msgspec.structs.replace(behind, told_commit=1005)
     assert health.ready(host(leads, enough)) == (True, {"n1": "ready", "n2": "ready"})
     assert health.ready(host(leads, behind)).says["n2"] == "1001 entries behind"
+    in_a_burst = msgspec.structs.replace(behind, told_commit=9000, staleness_ms=200)
+    assert health.ready(host(leads, in_a_burst)).good
     assert health.ready(host(leads, lost)).says["n2"] == "knows no leader"
     assert health.ready(host(leads, None)) == (False, {"n1": "ready", "n2": "does not answer"})
     assert health.ready(host(leads, None, desired=["up", "down"])) == (True, {"n1": "ready"})

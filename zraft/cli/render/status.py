@@ -19,6 +19,7 @@ from zraft.cli.output import Cell, Output, join_and, plural, printable
 from zraft.cli.render.faults import cut_off, fault_document, one_line
 from zraft.cli.render.node_faults import loss_text
 from zraft.cli.render.voters import weak_spot
+from zraft.cluster.conditions import backlog
 from zraft.cluster.contexts import NOT_ASKED
 from zraft.cluster.faults import FaultView, faults_of
 from zraft.cluster.quorum import Quorum, Statuses, assess_quorum
@@ -218,7 +219,7 @@ def _verdict(document: Mapping[str, Any]) -> str:
     if not document["quorum"]["ok"] or document["leader"] is None:
         return "no_quorum"
     sound = document["agree"] and not document["faults"] and document["state"]["equal"]
-    whole = all(node["up"] and not node["disk_full"] for node in nodes)
+    whole = all(node["up"] and not (node["disk_full"] or node["backlog"]) for node in nodes)
     whole &= all(node["etcd"]["state"] == "running" for node in nodes if node["etcd"])
     hindered = document["contact"]["apart"] or document["store"]["full"]
     return "ok" if sound and whole and not hindered else "degraded"
@@ -251,7 +252,8 @@ def _node(
         "state": "running" if status else process,
         "desired": row.desired if row else None,
         "restarts": row.restarts if row else 0,
-        "note": "" if status else _note(process, row, wall_ms),
+        "backlog": backlog(status) if status else None,
+        "note": _backlog_note(status) if status else _note(process, row, wall_ms),
         "progress": (row.progress or None) if row else None,
         "disk_free_bytes": row.disk_free_bytes if row else None,
         "disk_full": row is not None and row.disk_is_full,
@@ -265,6 +267,10 @@ def _node(
         "peers": msgspec.to_builtins(status.peers) if status else [],
         "counters": status.counters if status else {},
     }
+
+
+def _backlog_note(status: NodeStatus) -> str:
+    return f"catching up: {behind} entries to apply" if (behind := backlog(status)) else ""
 
 
 def _slow_disk_note(name: str, faults: Sequence[FaultView]) -> str:

@@ -174,9 +174,9 @@ class ReadQueue:
         return self.staleness_ms(now_ms)
 
     def staleness_ms(self, now_ms: int) -> int:
-        """Return the estimated staleness, or STALENESS_UNKNOWN_MS without any leader contact."""
-        leadership = self._raft.state.leadership
-        if leadership is not None and self._raft.can_serve_reads:
+        """Return the estimated staleness, or STALENESS_UNKNOWN_MS if it was never current."""
+        st, leadership = self._raft.state, self._raft.state.leadership
+        if leadership is not None and st.applied_index >= leadership.noop_index:
             self._heard_ms = max(self._quorum_heard_ms(leadership, now_ms), self._heard_ms or 0)
         return min(_since(self._proven_ms, now_ms), _since(self._heard_ms, now_ms))
 

@@ -12,7 +12,7 @@ from zraft.core.messages import AppendEntries, ReadIndexResponse, RequestVote
 from zraft.core.model import Role
 from zraft.core.raft import Raft
 from zraft.core.transfer import TransferRefusal
-from zraft.machine.kv.commands import encode_get, encode_put
+from zraft.machine.kv.commands import encode_get, encode_incr, encode_put
 from zraft.node.server.ports import Limits
 from zraft.node.server.reads import ReadQueue
 from zraft.protocol.client import STALENESS_UNKNOWN_MS, Code, Consistency, Flag, Reply
@@ -151,6 +151,23 @@ def test_age_of_a_node_that_heard_no_leader_is_unknown() -> None:
     bench = ServerBench(3)
     read = bench.request(1, encode_get(b"k"), consistency=Consistency.STALE)
     assert bench.only_answer(read).staleness_ms == STALENESS_UNKNOWN_MS
+
+
+def test_age_of_a_leader_that_replays_its_log_is_unknown() -> None:
+    bench = elected(1)
+    for _ in range(300):
+        bench.request(1, encode_incr(b"n", 1))
+    bench.run_for(10)
+    bench.restart(1)
+    bench.slow, bench.slow_us = {1}, 5000
+    server = bench.servers[1]
+    server.campaign(now_ms=bench.now_ms)
+    bench.settle()
+    assert server.applied_index < server.raft.commit_index
+    assert server.routing.reading.staleness_ms(bench.now_ms) == STALENESS_UNKNOWN_MS
+    while server.flush(now_ms=bench.now_ms):
+        pass
+    assert server.routing.reading.staleness_ms(bench.now_ms) == 0
 
 
 def test_age_counts_from_a_commit_index_that_is_applied() -> None:
