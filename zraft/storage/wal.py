@@ -293,6 +293,8 @@ class Wal:
         self._steps.sync_file(fd, path)
         if crashpoints.armed:
             crashpoints.reach("wal.batch.synced")
+        if self._unsynced is not None and self._unsynced[0] == fd:
+            self._unsynced = None
         size_bytes = len(batch)
         self._chain = crc
         self._number += 1
@@ -354,7 +356,8 @@ class Wal:
         """Delete one segment, fill one slice with zeros, or sync it; see `Storage.prepare`.
 
         The sync comes some calls after the zeros, when their writeback is nearly done. It comes
-        immediately if the log catches up with the filled space.
+        immediately if the log catches up with the filled space, and not at all if a batch has
+        synced that file meanwhile.
         """
         self._steps.check_alive()
         assert self._open is not None, "load first"

@@ -184,6 +184,18 @@ def test_zeros_are_synced_some_calls_after_they_were_written() -> None:
     wal.close()
 
 
+def test_zeros_that_a_batch_has_synced_are_not_synced_again() -> None:
+    disk = new_disk()
+    wal, _ = open_log(disk, segment_bytes=16 << 20)
+    fill(wal)
+    start_term(wal, 1)
+    put(wal, 1, b"x" * (300 << 10))
+    assert wal.prepare(1 << 30)
+    put(wal, 2, b"small")
+    assert not wal.prepare(1 << 30)
+    wal.close()
+
+
 def test_a_few_bytes_are_not_worth_a_slice() -> None:
     """After a small write there is nothing to fill yet: it would cost each write a second sync."""
     disk = new_disk()
