@@ -31,6 +31,10 @@ class KeyOrder:
     def __bool__(self) -> bool:
         return bool(self._runs)
 
+    def __contains__(self, key: bytes) -> bool:
+        at, position = self._locate(key)
+        return at < len(self._runs) and self._runs[at][position] == key
+
     def __iter__(self) -> Iterator[bytes]:
         return self.range(b"", b"")
 

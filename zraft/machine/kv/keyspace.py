@@ -172,6 +172,7 @@ class Keyspace:
         parts, history, vacated = self.items.parts, self.history, self.vacated
         block = Block(0) if history is None else history.open  # without a history, it is dropped
         room_bytes = initial_bytes = 0 if history is None else history.room_bytes
+        views = self._open_views() if self._views else ()
         spread = (revision + (lease << 20)) * _ODD
         hashes: list[int] = []
         replaced = 0  # the sum of the old items' hashes
@@ -181,8 +182,8 @@ class Keyspace:
             part = parts[hash(key) % PARTS]
             stored = part.get(key)
             old = unpack_item(stored) if isinstance(stored, bytes) else stored
-            if self._views:
-                self._keep([key], [old])
+            for view in views:
+                view.keep_replaced(key, stored)
             if old is None:
                 created, version, old_lease, old_bytes = revision, 0, 0, 0
                 self.order.add(key)
@@ -280,8 +281,8 @@ class Keyspace:
         """Delete keys that the caller has removed from `order`."""
         stored = [*map(self.items.pop, keys)]
         olds = [unpack_item(one) if isinstance(one, bytes) else one for one in stored]
-        if self._views:
-            self._keep(keys, olds)
+        for view in self._open_views():
+            view.keep(keys, stored)
         for key, old in zip(keys, olds, strict=True):
             if old[4]:
                 self._move(key, old[4], 0)
@@ -294,11 +295,8 @@ class Keyspace:
                 self._gone[key] = deleted
             self._gone_order.merge(keys)
 
-    def _keep(self, keys: list[bytes], olds: list[Item] | list[Item | None]) -> None:
-        for reference in self._views:
-            view = reference()
-            if view is not None:
-                view.keep(keys, olds)
+    def _open_views(self) -> list[FrozenView]:
+        return [view for reference in self._views if (view := reference()) is not None]
 
     def clean(self, history: History) -> None:
         """Remove a few tombstones that no retained revision needs."""

@@ -32,7 +32,7 @@ import msgspec
 from zraft.errors import DecodeError, VersionError
 from zraft.machine.base import Steps
 from zraft.machine.kv.history import VERSION, Bounds, History
-from zraft.machine.kv.items import Item, Items, to_item, to_stored
+from zraft.machine.kv.items import Items, Stored, to_item, to_stored
 from zraft.machine.kv.key_order import KeyOrder
 from zraft.machine.kv.leases import LeaseKind, Leases
 from zraft.machine.table import Table
@@ -77,8 +77,8 @@ class FrozenView:
         self._items = items
         self._keys = keys
         self._others = others
-        self._kept: Table[Item | None] = Table()  # their old items; None: the key did not exist
-        self._kept_keys = KeyOrder()  # their keys, which may be gone from `keys`
+        self._kept: Table[Stored | None] = Table()  # old items; None: the key did not exist
+        self._deleted = KeyOrder()  # those of their keys that may be gone from `keys`
         self._written = b""  # every key up to here is in a chunk; no key is empty
         self._has_keys = True
         self._stride = KEYS_PER_STEP  # keys to fetch for a step; few large values fill a chunk
@@ -86,17 +86,23 @@ class FrozenView:
         self._buffer = bytearray()
         _pack_into(header, self._buffer)
 
-    def keep(self, keys: Sequence[bytes], olds: Sequence[Item | None]) -> None:
-        """Save the items of sorted keys before they change. Only a key's first change counts."""
+    def keep_replaced(self, key: bytes, old: Stored | None) -> None:
+        """Do what `keep` does, in less time, for a key that stays in the store."""
+        if self._has_keys and key > self._written:
+            self._kept.part(key).setdefault(key, old)
+
+    def keep(self, keys: Sequence[bytes], olds: Sequence[Stored | None]) -> None:
+        """Save the items of sorted keys before they are deleted. Only the first change counts."""
         if not self._has_keys:
             return
         new: list[bytes] = []
         for key, old in zip(keys, olds, strict=True):
-            kept = self._kept.part(key)
-            if key > self._written and key not in kept:
-                kept[key] = old
-                new.append(key)
-        self._kept_keys.merge(new)
+            if key > self._written:
+                kept = self._kept.part(key)
+                if key not in kept or key not in self._deleted:
+                    new.append(key)
+                kept.setdefault(key, old)
+        self._deleted.merge(new)
 
     def __iter__(self) -> Iterator[bytes]:
         return self
@@ -117,11 +123,12 @@ class FrozenView:
 
     def _fill(self) -> None:
         """Pack the next items: enough for a chunk, or as many keys as one step may examine."""
-        keys, kept = self._next_keys()
-        get, buffer = self._items.get, self._buffer
+        keys, first = self._next_keys(), self._written
+        get, kept_part, buffer = self._items.get, self._kept.part, self._buffer
         for count, key in enumerate(keys, 1):
             self._written = key
-            item = kept[key] if key in kept else get(key)
+            kept = kept_part(key)
+            item = to_item(kept.pop(key)) if key in kept else get(key)
             if item is not None:
                 value, created, modified, version, lease, _ = item
                 _pack_into((key, value, created, modified, version, lease), buffer, _END)
@@ -131,10 +138,7 @@ class FrozenView:
         else:
             self._has_keys = len(keys) == self._stride
             self._stride = KEYS_PER_STEP
-        for key in kept:
-            if key <= self._written:
-                del self._kept[key]
-                self._kept_keys.remove(key)
+        self._deleted.cut(first, self._written + b"\0", len(keys))
 
     def _fill_others(self) -> None:
         """Pack the history and the leases: enough for a chunk, or one step's worth."""
@@ -147,18 +151,11 @@ class FrozenView:
             if len(self._buffer) >= CHUNK_BYTES:
                 return
 
-    def _next_keys(self) -> tuple[list[bytes], dict[bytes, Item | None]]:
-        """Return the next keys in order, and their saved items.
-
-        There are fewer than `_stride` only if no more are left.
-        """
+    def _next_keys(self) -> list[bytes]:
+        """Return the next keys in order; fewer than `_stride` only if no more are left."""
         keys = self._keys.after(self._written, self._stride)
-        changed = self._kept_keys.after(self._written, self._stride)
-        if not changed:
-            return keys, {}
-        keys = sorted({*keys, *changed})[: self._stride]
-        last = keys[-1]
-        return keys, {key: self._kept[key] for key in changed if key <= last}
+        deleted = self._deleted.after(self._written, self._stride)
+        return sorted({*keys, *deleted})[: self._stride] if deleted else keys
 
 
 def history_values(history: History) -> Iterator[Fields]:

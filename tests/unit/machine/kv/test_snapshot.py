@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import random
+
 import msgpack
 import pytest
 
@@ -83,6 +85,24 @@ def test_a_snapshots_bytes_do_not_tell_what_was_written_meanwhile(store: Store) 
             store.delete(b"key%05d" % (4999 - number))
             store.put(b"key%05d!" % (2000 + number), b"new")
     assert chunks == undisturbed
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_keys_may_change_go_and_return_in_any_order_during_a_snapshot(store: Store, seed) -> None:
+    rng, keys = random.Random(seed), [b"key%04d" % number for number in range(3000)]
+    for key in keys[::2]:
+        store.put(key, bytes(rng.choice([200, 2000])))
+    undisturbed, view, chunks = b"".join(store.kv.snapshot()), store.kv.snapshot(), []
+    for chunk in view:
+        chunks.append(chunk)
+        for key in rng.choices(keys[rng.randrange(2900) :][:100], k=300):
+            if rng.random() < 0.5:
+                store.delete(key)
+            else:
+                store.put(key, b"later")
+    assert b"".join(chunks) == undisturbed
+    assert not view._kept
+    assert not view._deleted
 
 
 def test_a_step_of_a_snapshot_looks_at_a_bounded_number_of_keys(store: Store) -> None:
