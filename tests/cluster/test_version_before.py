@@ -175,3 +175,35 @@ def test_idle_watches_work_between_clients_and_nodes_of_both_versions(tmp_path):
             return await asyncio.gather(watch(old, "n1"), watch(new, OLD), watch(new, "n3"))
 
         assert asyncio.run(watch_all()) == ["heard\n"] * 3
+
+
+READER = """
+import sys, zraft
+with zraft.Client("c", timeout=30) as client:
+    for number in range(int(sys.argv[1])):
+        client.kv.put("k", str(number))
+        assert client.kv.get("k") == b"%d" % number
+        if client.core.counters["reads_witnessed"] == 20:
+            break
+    print(client.core.counters["reads_witnessed"])
+"""
+
+
+@pytest.mark.thorough
+def test_reads_use_witnesses_only_where_client_and_leader_know_them(tmp_path):
+    old, new = python(unpack(LAST, tmp_path)), (sys.executable,)
+    with bare_nodes(3) as nodes:
+        for name in nodes.names:
+            command = {"command": (*old, "-m", "zraft.node")} if name == OLD else {}
+            assert nodes.start(name, **command).ready, nodes.err(name)
+        environ = {**os.environ, "ZRAFT_HOME": str(nodes.base)}
+
+        def witnessed(program, most_reads=200):
+            words = *program, "-c", READER, str(most_reads)
+            return int(subprocess.check_output(words, env=environ, timeout=50))
+
+        have_lead(nodes, "n1")
+        assert witnessed(new, 5000) == 20
+        assert witnessed(old) == 0
+        have_lead(nodes, OLD)
+        assert witnessed(new) == 0
