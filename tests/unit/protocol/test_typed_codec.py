@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 import tracemalloc
 from collections.abc import Callable, Iterator
 from typing import Any
@@ -180,3 +181,14 @@ def test_a_command_that_its_type_refuses_is_refused_in_the_words_of_the_checks()
             assert type(found) is type(outcome(commands.decode_checked, data, level))
             refusals.add(found if type(found) is str else "")
     assert len(refusals) > 10
+
+
+def test_the_payloads_of_a_proposal_have_no_spare_room():
+    proposal = [Command(bytes(256))] * 1000
+    tracemalloc.start()
+    try:
+        payloads = entries.EntryCodec().encode_all(proposal, term=1, log_time_ms=0)
+        allocated_bytes, _ = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert allocated_bytes < 1.1 * sum(map(sys.getsizeof, payloads))
