@@ -224,7 +224,7 @@ class KV:
         self._revision += len(hashes)
         # The history keeps the hash of each replaced item, so only the new item and revision count.
         _, *digests = accumulate(map(add, hashes, repeat(_ODD)), initial=before)
-        if keys.vacated:
+        if digests and keys.vacated:
             run_steps(keys.end_vacated())
             digests[-1] = self.digest()
         return digests
