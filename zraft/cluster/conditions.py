@@ -103,11 +103,11 @@ def catch_up_index(leader: NodeStatus) -> int:
 
 
 def backlog(status: NodeStatus) -> int:
-    """Return how many committed entries a node has yet to apply, or 0 if it keeps up.
+    """Return how many entries a node has yet to apply, or 0 if it keeps up.
 
     Under heavy load, a healthy follower is thousands of entries behind, but only for milliseconds.
     """
-    behind = max(status.commit, status.told_commit) - status.applied
+    behind = max(catch_up_index(status), status.told_commit) - status.applied
     is_replaying = status.applied < (status.restored_index or 0)
     is_recent = status.staleness_ms is not None and status.staleness_ms <= MAX_BEHIND_MS
     return behind if behind > MAX_BEHIND and (is_replaying or not is_recent) else 0

@@ -464,6 +464,7 @@ def test_a_failed_gateway_degrades_the_cluster() -> None:
         ({"commit": 9057, "staleness_ms": 1000}, 0),  # in a burst of writes
         ({"commit": 9057, "staleness_ms": 1001}, 9000),
         ({"commit": 9057, "staleness_ms": 0, "restored_index": 9000}, 9000),  # as 0.4.3 may say
+        ({"last_index": 9057, "restored_index": 9057}, 9000),  # before the first commit
     ],
 )
 def test_a_node_that_does_not_keep_up_degrades_the_cluster(fields, backlog) -> None:
