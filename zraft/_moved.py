@@ -661,7 +661,7 @@ NAMES: dict[str, dict[str, str]] = {
         "Levels": "LevelUpgrader",
     },
     "zraft.node.server.proposals": {
-        "Name": "SessionSequence",
+        "Name": "zraft.protocol.request_ids:WriteId",
         "Run": "ProposalBatch",
     },
     "zraft.node.server.reads": {

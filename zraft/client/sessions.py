@@ -40,6 +40,7 @@ class ClientSession:
     wanted: dict[int, None] = field(default_factory=dict)  # sequences of wanted results, in order
     unknown: dict[int, None] = field(default_factory=dict)  # those of them with unknown outcomes
     is_managed: bool = False
+    released_below: int = 1  # no earlier sequence is wanted
 
     def is_open(self, now_ms: int) -> bool:
         """Return whether a new write may use this session."""
@@ -57,7 +58,7 @@ class ClientSession:
 
     def close(self) -> None:
         """Reset the local state: the next write opens a new session."""
-        self.session_id, self.next_sequence = 0, 1
+        self.session_id, self.next_sequence, self.released_below = 0, 1, 1
         self.wanted.clear()
         self.unknown.clear()
 
@@ -87,7 +88,10 @@ class ClientSession:
 
     def ack_below(self) -> int:
         """Return the first sequence whose result is still wanted."""
-        return next(iter(self.wanted), self.next_sequence)
+        # Not the first key of `wanted`: a dict finds that by skipping every deleted one before it.
+        while self.released_below not in self.wanted and self.released_below < self.next_sequence:
+            self.released_below += 1
+        return self.released_below
 
     def settle(self, name: WriteId, now_ms: int, *, known: bool) -> None:
         """Record the end of a write. One with an unknown outcome can still be resolved."""

@@ -343,3 +343,15 @@ def test_what_is_about_a_session_is_never_an_unknown_outcome() -> None:
     assert (again[1].session, again[1].sequence, again[1].flags) == (SESSION, 7, Flag.SESSION)
     shell.turn(400)
     assert isinstance(shell.result(), Unavailable)
+
+
+def test_ack_below_is_the_first_wanted_sequence_in_whatever_order_writes_end() -> None:
+    rng, session = random.Random(1), ClientSession()
+    for session_id in (7, 8):
+        session.open(session_id, 1000, 0)
+        for _ in range(500):
+            if session.wanted and rng.random() < 0.5:
+                session.settle((session_id, rng.choice([*session.wanted])), 0, known=True)
+            else:
+                session.next_name()
+            assert session.ack_below() == min(session.wanted, default=session.next_sequence)

@@ -19,13 +19,19 @@ from zraft.machine.session_ops import SessionLimits, SessionOp, decode_op, encod
 from zraft.node.server.tickets import PROPOSED, SEQUENCE, Deadlines, Ticket
 from zraft.protocol.client import Flag, Request
 
-SessionSequence = tuple[int, int]
-"""A write's request id: its session and sequence number."""
-
 _BARRIER = int(Flag.BARRIER)  # plain numbers: every operation on a flag creates an object
 _SESSION = int(Flag.SESSION)
 _COMMAND = EntryType.COMMAND
 _new = tuple.__new__  # skips a NamedTuple's constructor, which is written in Python
+
+
+class NamedRun(NamedTuple):
+    """The request ids of a run in a session, as it was proposed, and its ticket."""
+
+    session: int
+    sequences: list[int]
+    first_index: int
+    ticket: Ticket
 
 
 class ProposalBatch(NamedTuple):
@@ -34,7 +40,7 @@ class ProposalBatch(NamedTuple):
     last_index: int
     taken_ms: int
     size_bytes: int
-    request_ids: list[SessionSequence]
+    named: list[NamedRun]
 
 
 class Proposals:
@@ -43,7 +49,7 @@ class Proposals:
     def __init__(self, deadlines: Deadlines) -> None:
         self._deadlines = deadlines
         self._tickets: dict[int, Ticket] = {}  # the first ticket that waits for each entry
-        self._names: dict[SessionSequence, tuple[int, Ticket]] = {}  # its index and its ticket
+        self._names: dict[int, dict[int, NamedRun]] = {}  # by session and sequence
         self._batches: deque[ProposalBatch] = deque()
         self._term = 0
         self.uncommitted_bytes = 0
@@ -89,15 +95,16 @@ class Proposals:
 
     def may_join(self, ticket: Ticket) -> bool:
         """Return False if no request of a run in a session repeats one that is in the log."""
-        return not self._names.keys().isdisjoint(_names_of(ticket))
+        runs = self._names.get(ticket.request.session)
+        return runs is not None and not runs.keys().isdisjoint(map(SEQUENCE, ticket.requests))
 
     def join(self, ticket: Ticket) -> bool:
         """Let a repeated write wait with its first copy, if that is in the log of this term."""
         request = ticket.request
-        found = self._names.get((request.session, request.sequence))
+        found = self._names.get(request.session, {}).get(request.sequence)
         if found is None or request.flags & _SESSION:
             return False
-        index, first = found
+        index, first = found.first_index + found.sequences.index(request.sequence), found.ticket
         if index not in self._tickets and (first.place is not PROPOSED or first.key > index):
             return False  # that entry has no pending request any more
         ticket.place, ticket.key, ticket.term = PROPOSED, index, self._term
@@ -107,7 +114,7 @@ class Proposals:
     def add(self, first_index: int, tickets: list[Ticket], size_bytes: int) -> list[Ticket]:
         """Store the tickets of entries from `first_index` on; return the ones they replace."""
         replaced: list[Ticket] = []
-        request_ids: list[SessionSequence] = []
+        named: list[NamedRun] = []
         index = first_index
         for ticket in tickets:
             end = index + len(ticket.requests)
@@ -116,12 +123,13 @@ class Proposals:
             ticket.place, ticket.key, ticket.term = PROPOSED, index, self._term
             self._tickets[index] = ticket
             if ticket.request.session and not ticket.request.flags & _SESSION:
-                names = [*_names_of(ticket)]
-                self._names.update(zip(names, zip(range(index, end), repeat(ticket)), strict=True))
-                request_ids += names
+                session, sequences = ticket.request.session, [*map(SEQUENCE, ticket.requests)]
+                run = _new(NamedRun, (session, sequences, index, ticket))
+                self._names.setdefault(session, {}).update(zip(sequences, repeat(run)))
+                named.append(run)
             index = end
         self.uncommitted_bytes += size_bytes
-        batch = index - 1, tickets[0].taken_ms, size_bytes, request_ids
+        batch = index - 1, tickets[0].taken_ms, size_bytes, named
         self._batches.append(_new(ProposalBatch, batch))
         return replaced
 
@@ -154,8 +162,12 @@ class Proposals:
         while batches and batches[0].last_index <= applied_index:
             batch = batches.popleft()
             self.uncommitted_bytes -= batch.size_bytes
-            for request_id in batch.request_ids:
-                self._names.pop(request_id, None)
+            for session, sequences, _, _ in batch.named:
+                runs = self._names.get(session, {})
+                for sequence in sequences:
+                    runs.pop(sequence, None)
+                if not runs:
+                    self._names.pop(session, None)
 
     def remove(self, ticket: Ticket) -> None:
         """Remove a ticket that no longer waits, unless it was taken."""
@@ -171,10 +183,6 @@ class Proposals:
                 first.following = ticket.following
                 return
             first = first.following
-
-
-def _names_of(ticket: Ticket) -> Iterator[SessionSequence]:
-    return zip(repeat(ticket.request.session), map(SEQUENCE, ticket.requests))
 
 
 def commands_of(ticket: Ticket, terms: SessionLimits) -> Iterable[Command]:
