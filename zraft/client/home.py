@@ -37,7 +37,7 @@ class HomeCore(ClientCore):
         super().__init__(members, rng=rng, cluster=cluster)
         self.nodes = _HomeTable(members, rng)
         self._home = self.nodes.home
-        self._applied_index = 0  # by home, at least
+        self._applied_index = 0  # by home's present process, at least
         self._is_quiet = False  # the log did not grow between the last two answers
         self._replace_witnesses()
 
@@ -49,6 +49,12 @@ class HomeCore(ClientCore):
     def _replace_witnesses(self) -> None:
         self.witnesses = _HomeWitnesses(self.nodes, self._new_id, self.counters)
         self.witnesses.choice = _HomeChoice(self.nodes)
+
+    def on_connected(self, key: int, now_ms: int) -> None:
+        """See `ClientCore.on_connected`. Home may be a new process, which has applied less."""
+        super().on_connected(key, now_ms)
+        if key == self._home.key:
+            self._applied_index, self._is_quiet = 0, False
 
     def _route_queued(self, now_ms: int) -> dict[Node, list[Pending]]:
         by_node, home, leader = super()._route_queued(now_ms), self._home, self.nodes.leader
@@ -82,8 +88,8 @@ class HomeCore(ClientCore):
         pending = self._home.in_flight.get(reply.request_id)
         if pending is None or pending.flags:
             return
-        if pending.is_write:  # the leader has applied it, but perhaps not home
-            self._is_quiet = False
+        if pending.is_write or reply.member_id != self._home.key:
+            self._is_quiet = False  # the leader has applied that index, but perhaps not home
         elif pending.consistency == _LINEARIZABLE:
             self._is_quiet, self._applied_index = reply.index == self._applied_index, reply.index
 
@@ -91,6 +97,7 @@ class HomeCore(ClientCore):
         if (read := node.take(wire_id)) is not None:
             self._is_quiet = False
             self._queue.append(read)
+            self.counters["reads_recalled"] += 1
 
     def _run_timers(self, now_ms: int) -> Frames:
         frames = super()._run_timers(now_ms)

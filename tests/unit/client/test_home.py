@@ -11,7 +11,7 @@ from zraft.client.nodes import Member
 from zraft.core.model import ChangeKind
 from zraft.faults.links import LinkFaultSet
 from zraft.machine.kv.commands import encode_put
-from zraft.protocol.client import EXEMPT, Consistency, Flag
+from zraft.protocol.client import EXEMPT, Code, Consistency, Flag, Reply
 
 
 class HomeBench(WitnessBench):
@@ -101,6 +101,27 @@ def test_no_read_is_newer_than_what_home_has_applied():
     bench.exchange(1)
     bench.exchange(500)
     assert bench.value(read) == b"new"
+
+
+def test_home_proves_its_progress_again_on_a_new_connection():
+    bench = HomeBench()
+    bench.client.on_disconnected(bench.home, bench.client_ms)
+    bench.client.on_connected(bench.home, bench.client_ms)
+    assert bench.read() == b"old"
+    assert bench.served() == [bench.home]
+
+
+def test_an_answer_that_home_only_relays_proves_no_progress():
+    bench = HomeBench()
+    bench.side = {bench.home}
+    bench.put(b"new")
+    state = bench.servers[bench.leader()].raft.state
+    for _ in range(2):
+        read = bench.submit(flags=Flag.NONE)
+        bench.client.outgoing(bench.client_ms)
+        reply = Reply(read, Code.OK, state.me, state.term, state.commit_index, state.me, b"")
+        bench.client.on_replies(bench.home, CLUSTER, [reply], bench.client_ms)
+    assert bench.read() is None
 
 
 def test_reads_stay_at_home_while_the_log_grows():
