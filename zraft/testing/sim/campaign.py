@@ -26,7 +26,7 @@ from zraft import clock
 from zraft._version import __version__
 from zraft.errors import ConfigError
 from zraft.inputs.text import install_hint
-from zraft.testing.sim.marks import REQUIRED, missing
+from zraft.testing.sim.marks import missing, required
 
 SEED_TIMEOUT_MS = 600_000
 REPORT_MS = 10_000
@@ -72,8 +72,8 @@ class Totals:
         ]
         if self.undecided_keys:
             lines.append(f"  the checker gave up on {self.undecided_keys} keys")
-        for mark in REQUIRED:
-            lines.append(f"  {self.marks.get(mark, 0):8}  {mark}: {REQUIRED[mark]}")
+        for mark, meaning in required(self.marks).items():
+            lines.append(f"  {self.marks.get(mark, 0):8}  {mark}: {meaning}")
         for document in self.failed:
             lines.append(f"✗ seed {document['seed']}: {'; '.join(document['violations'])[:300]}")
             lines.append(f"  replay: {document['replay']}")

@@ -121,6 +121,15 @@ REQUIRED = {
     "crash_mid_entry": "a node died in the middle of a long entry",
 }
 
+WITH_GATEWAYS = {
+    "gateway_started": "a node was the home of a gateway's client",
+    "gateway_witnessed_at_home": "a gateway accepted the answer of its own node, with witnesses",
+    "gateway_witnessed_at_leader": "a follower's gateway accepted the leader's answer",
+    "gateway_read_recalled": "a gateway repeated at home a read that it had sent to the leader",
+    "gateway_read_held_up": "a gateway began a read while its node was isolated, paused or dead",
+}
+"""Required too, of a campaign in which some world has gateways."""
+
 
 class Marks:
     """How often each situation was reached in one run."""
@@ -132,11 +141,16 @@ class Marks:
         self.counts: Counter[str] = Counter()
 
     def reach(self, mark: str) -> None:
-        """Count a situation; its name is in `REQUIRED`."""
-        assert mark in REQUIRED, mark
+        """Count a situation; its name is in `REQUIRED` or `WITH_GATEWAYS`."""
+        assert mark in REQUIRED or mark in WITH_GATEWAYS, mark
         self.counts[mark] += 1
+
+
+def required(counts: Mapping[str, int]) -> dict[str, str]:
+    """Return the situations that a campaign with these counts has to reach, and what they mean."""
+    return REQUIRED | WITH_GATEWAYS if counts.get("gateway_started") else REQUIRED
 
 
 def missing(counts: Mapping[str, int]) -> list[str]:
     """Return the situations that were never reached."""
-    return [mark for mark in REQUIRED if not counts.get(mark)]
+    return [mark for mark in required(counts) if not counts.get(mark)]

@@ -51,6 +51,9 @@ WINDOW_DIGITS = (3, 6, 8)
 GUARDED_PUTS_FROM = 100
 """Odd seeds from here on have guarded puts. Tests rely on what the lower ones find and reach."""
 
+GATEWAYS_FROM = 100
+"""From here on, for the same reason, the multiples of three have gateways."""
+
 FAULT_GROUPS = (
     (("backlog", "hand-back"), 0.4, 1.5),
     (("slow-client", "cut-client"), 0.3, 0.7),
@@ -134,6 +137,7 @@ class Plan:
     machine: str = ""  # a user's `package.module:Class` to run instead of the store
     objects: str = ""  # classes to run beside it, as in the settings; `machine` names the store
     guarded_puts: bool = False  # the store's writers also write as Kubernetes does
+    gateways: bool = False  # each node is the home of a client like that of its etcd gateway
 
 
 def draw_plan(seed: int, *, nodes: int | None = None) -> Plan:
@@ -212,7 +216,15 @@ def draw_plan(seed: int, *, nodes: int | None = None) -> Plan:
     plan = replace(plan, mixes_settings=mixes and plan.settings.lease)
     plan = _draw_turn_stalls(plan, RandomStream(seed, "plan of turn stalls"))
     plan = _draw_window(plan, RandomStream(seed, "plan of the window"))
+    plan = _draw_gateways(plan, RandomStream(seed, "plan of gateways"))
     return _draw_rollbacks(plan, RandomStream(seed, "plan for restored disks"))
+
+
+def _draw_gateways(plan: Plan, draws: RandomStream) -> Plan:
+    """Give the nodes gateways. Most start upgraded, since an older one's asks no witnesses."""
+    if plan.seed < GATEWAYS_FROM or plan.seed % 3:
+        return plan
+    return replace(plan, gateways=True, upgrade_us=plan.upgrade_us if draws.chance(0.3) else 0)
 
 
 def _draw_window(plan: Plan, draws: RandomStream) -> Plan:

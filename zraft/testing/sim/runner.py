@@ -484,6 +484,6 @@ def run_seed(
     plan = draw_plan(seed, nodes=nodes)
     if machine or objects:
         plan = replace(plan, machine=machine or BUILT_IN_MACHINE, objects=objects)
-        plan = replace(plan, clients=0, watchers=0, lockers=0, upgrade_us=0)
+        plan = replace(plan, clients=0, watchers=0, lockers=0, gateways=False, upgrade_us=0)
     simulation = Simulation(plan, time_s=time_s, steps=steps, trace=trace, listener=listener)
     return simulation.run()

@@ -10,14 +10,16 @@ from collections.abc import Callable
 
 from zraft.core.model import MemberId
 from zraft.node.server.ports import ForwardBatch
-from zraft.protocol.client import Reply, Request
+from zraft.protocol.client import EXEMPT, Reply, Request
 from zraft.testing.sim.checks.committed_log import CommittedLog
 from zraft.testing.sim.checks.history import HistoryChecks
+from zraft.testing.sim.checks.home import HomeChecks
 from zraft.testing.sim.checks.invariants import Invariants
 from zraft.testing.sim.checks.members import MemberChecks
 from zraft.testing.sim.checks.reads import ReadChecks
 from zraft.testing.sim.checks.user_machine import UserMachineChecks
 from zraft.testing.sim.clients.bulk import BulkClient
+from zraft.testing.sim.clients.gateway import GatewayClient
 from zraft.testing.sim.clients.kv import SimClient
 from zraft.testing.sim.clients.lock import LockClient
 from zraft.testing.sim.clients.shell import ClientShell
@@ -95,6 +97,11 @@ class World:
         if plan.lockers:
             self.lock_client = LockClient(scene, nodes, members, len(self.clients) + 1)
             self.clients.append(self.lock_client)
+        for home in nodes.values() if plan.gateways else ():
+            number, home_checks = len(self.clients) + 1, HomeChecks(home, network, members)
+            self.clients.append(
+                GatewayClient(scene, nodes, members, committed_log, history, number, home_checks)
+            )
         if "bulk-delete" in dict(plan.faults) and not plan.machine:
             self.clients.append(BulkClient(scene, nodes, members, len(self.clients) + 1))
         self.client_faults = ClientFaults(scene, self.clients, history)
@@ -214,6 +221,7 @@ class World:
 
     def answer(self, node: SimNode, client: bytes, replies: list[Reply]) -> None:
         """Send a frame of replies to a client, or to the node that forwarded the requests."""
+        client = client.removeprefix(EXEMPT)
         kind, (number, incarnation) = client[:1], map(int, client[1:].split(b"."))
         if kind == b"p":
             assert self.on_probe_reply is not None

@@ -5,6 +5,7 @@ invariants       Raft's safety properties, checked incrementally after every ste
 members          membership changes
 reads            lease reads, bounded stale reads and leadership transfers
 responses        a response counts only for its own request
+home             a gateway's client shares the fate of its node
 snapshots        snapshot installation and failures
 turns            quick turns: the passes that they skip would have found nothing
 history          client results, compared with the committed log

@@ -3,6 +3,7 @@
 shell         the base class: connections, frames and timers around a `ClientCore`
 kv            single-key reads and writes
 session_use   resolving unknown outcomes and closing sessions, for `kv`
+gateway       `kv` through the `HomeCore` of an etcd gateway, mostly reads
 store         transactions, historical reads, leases, compactions and watches
 lock          processes that compete for a lock
 bulk          deletes of hundreds of keys, with reads meanwhile

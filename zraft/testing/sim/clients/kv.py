@@ -9,6 +9,7 @@ sessions and retry lost writes with the same request id; see `SessionOperations`
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from zraft.client.pending import FinishedRequest
@@ -28,7 +29,7 @@ from zraft.machine.kv.results import (
     decode_get_result,
     decode_put_result,
 )
-from zraft.protocol.client import Consistency, Reply
+from zraft.protocol.client import Consistency, Flag, Reply
 from zraft.storage.sectors import SECTOR_BYTES
 from zraft.testing.awkward_values import awkward_bytes
 from zraft.testing.sim.checks.history import COUNTER, SimOperation, decode_output
@@ -56,6 +57,8 @@ LONE = b"."
 
 class SimClient(ClientShell):
     """Runs random gets, puts, compare-and-swaps, deletes and increments, and records them."""
+
+    _kinds: Sequence[tuple[str, float]] = KINDS
 
     def __init__(
         self,
@@ -111,7 +114,7 @@ class SimClient(ClientShell):
             return
         draws, plan = self._draws, self._plan
         self._scheduler.events += 1
-        kind = draws.weighted(KINDS)
+        kind = draws.weighted(self._kinds)
         counts = kind == "incr" or (kind == "get" and draws.chance(COUNTED))
         key = COUNTER if counts else b"k%d" % draws.below(plan.keys)
         value: bytes | None = None
@@ -155,23 +158,33 @@ class SimClient(ClientShell):
             bound_ms=bound_ms,
         )
         self._history.invoke(operation)
-        now_ms = now_us // 1000
-        target = f"n{draws.pick(self._ids)}" if draws.chance(plan.scatter) else None
-        request_id = self._core.submit(
-            body,
-            consistency,
-            timeout_ms=plan.timeout_ms,
-            now_ms=now_ms,
-            target=target,
-            max_staleness_ms=bound_ms,
-            session=self._sessions.session,
-        )
+        request_id = self._submit(operation)
         self._open[request_id] = (process, operation)
         self._trace.state(now_us, self._number, request_id, operation.floor)
         if self._number == PIPELINING:
             self._scheduler.after(1, lambda _: self._pump(), None)
         else:
             self._pump()
+
+    def _submit(self, operation: SimOperation) -> int:
+        """Choose where an operation may go, and submit it; return its request id."""
+        is_scattered = self._draws.chance(self._plan.scatter)
+        target = f"n{self._draws.pick(self._ids)}" if is_scattered else None
+        return self._submit_with(operation, target=target)
+
+    def _submit_with(
+        self, operation: SimOperation, *, flags: Flag = Flag.NONE, target: str | None = None
+    ) -> int:
+        return self._core.submit(
+            operation.body,
+            operation.consistency,
+            flags,
+            timeout_ms=self._plan.timeout_ms,
+            now_ms=operation.invoke_us // 1000,
+            target=target,
+            max_staleness_ms=operation.bound_ms,
+            session=self._sessions.session,
+        )
 
     def _padding(self, count: int) -> bytes:
         """Return dots; or, if they can fill a sector, bytes that the log could misjudge."""

@@ -40,6 +40,8 @@ class ClientLink:
 class ClientShell(ABC):
     """Simulates the connections and timers of a `ClientCore`. Subclasses submit the requests."""
 
+    _routing_prefix = b""
+
     def __init__(
         self, scene: Scene, nodes: Nodes, members: MemberChecks, number: int, draws: RandomStream
     ) -> None:
@@ -55,11 +57,14 @@ class ClientShell(ABC):
         self._number = number
         self._draws = draws
         known = [Member(member_id, f"n{member_id}", "") for member_id in scene.ids]
-        self._core = ClientCore(known, rng=draws)
+        self._core = self._make_core(known)
         if number % 2:  # runs are short: the others mostly stay with ReadIndex
             self._core.witnesses.choice.survey_rounds = 1
         self._connected: dict[MemberId, int] = {}  # the incarnation of each connected node
         self._wake_us = -1
+
+    def _make_core(self, known: list[Member]) -> ClientCore:
+        return ClientCore(known, rng=self._draws)
 
     @property
     @abstractmethod
@@ -167,7 +172,7 @@ class ClientShell(ABC):
             _, requests = decode_requests(encode_requests(CLUSTER, requests))
         if any(len(run.requests) > 1 for run in tickets_of(b"", requests, 0)):
             self._marks.reach("run_of_writes")
-        node.on_requests(b"c%d.%d" % (self._number, incarnation), requests)
+        node.on_requests(b"%sc%d.%d" % (self._routing_prefix, self._number, incarnation), requests)
 
     def on_replies(self, args: tuple[MemberId, int, list[Reply], int]) -> None:
         """Deliver a frame of replies, unless its connection ended."""

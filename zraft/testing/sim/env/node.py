@@ -30,6 +30,7 @@ from zraft.core.notices import Notice
 from zraft.core.ready import Ready
 from zraft.core.state import FAR_MS
 from zraft.errors import CorruptLogError, ForeignDataError, OutdatedDataError, StorageError
+from zraft.faults.links import LinkFaultSet
 from zraft.machine.levels import NEWEST, WITH_ESCAPED_BATCHES
 from zraft.node.server.ports import ForwardBatch, RequestBatch
 from zraft.node.server.server import Server
@@ -132,6 +133,7 @@ class SimNode:
         self.full_share = self._turn_draws.pick((0.0, 0.0, 0.1, 0.5))  # of turns that may be quick
         self.process_draws = scene.draws(f"processes of node {member_id}")
         self.settings = NodeSettings(plan, scene.draws(f"settings of node {member_id}"))
+        self.link_faults = LinkFaultSet(self.draws)  # those it knows of; the network applies them
         self.replies_sent = 0
         self.crash_trigger = CrashTrigger()
         self.next_sync_us = 0  # extra cost of the next sync

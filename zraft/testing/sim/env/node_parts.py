@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from zraft.testing.sim.env.node import SimNode
 
 WITH_GUARD = 6  # the level of the first version that keeps watermarks
+WITH_NAMED_PROCESS = 6  # earlier witnesses name none, and ignore link faults: gateways must notice
 
 
 def open_disk(node: SimNode, report: EventReporter) -> tuple[SimStorage, SnapshotStore]:
@@ -79,7 +80,9 @@ def make_server(
         guard=_make_guard(node, raft, this_process),
         reader=storage,
     )
-    server.routing.witnessed.process_id = this_process
+    if node.level >= WITH_NAMED_PROCESS or not node.plan.gateways:
+        server.routing.witnessed.process_id = this_process
+        server.routing.witnessed.links = node.link_faults
     return server
 
 

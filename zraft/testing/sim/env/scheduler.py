@@ -9,7 +9,7 @@ from collections.abc import Callable
 from heapq import heappop, heappush
 from typing import Any
 
-Handler = Callable[[Any], None]
+Handler = Callable[[Any], object]
 
 
 class Scheduler:

@@ -263,13 +263,13 @@ class SimNemesis:
 
     # Links
 
-    def _cut(self, links: list[Link], why: str) -> bool:
+    def _cut(self, links: list[Link], why: str, length_us: int = 0) -> bool:
         if not links:
             return False
         for link in links:
             link.cuts += 1
         self._note(f"cut {' '.join(f'{link.src}->{link.dst}' for link in links)}  # {why}")
-        self._scheduler.after(self._length_us(), self._heal, links)
+        self._scheduler.after(length_us or self._length_us(), self._heal, links)
         return True
 
     def _heal(self, links: list[Link]) -> None:
@@ -279,10 +279,14 @@ class SimNemesis:
 
     def _isolate(self) -> bool:
         node = self._victim()
-        if node is None:
-            return False
-        links = self._network.all_links()
-        return self._cut([x for x in links if node.member_id in {x.src, x.dst}], "isolate")
+        return node is not None and len(self._ids) > 1 and self.isolate(node, self._length_us())
+
+    def isolate(self, node: SimNode, length_us: int) -> bool:
+        """Cut all links of a node. It knows of that, as of an injected fault; of other cuts not."""
+        fault = node.link_faults.isolate()
+        self._scheduler.after(length_us, node.link_faults.heal, fault.fault_id)
+        links = [x for x in self._network.all_links() if node.member_id in {x.src, x.dst}]
+        return self._cut(links, "isolate", length_us)
 
     def _partition(self) -> bool:
         """Split the nodes into two groups that cannot reach each other."""

@@ -1,0 +1,163 @@
+"""Simulated gateways read with witnesses, and the checks miss no rule of docs/adr/0031."""
+
+import pytest
+
+from tests.support.sim_worlds import MS, make_plan, make_world, roles, run
+from zraft.client.core import ClientCore
+from zraft.client.home import HomeCore, _HomeChoice, _HomeTable, _HomeWitnesses
+from zraft.client.nodes import NodeTable
+from zraft.client.witness_choice import WitnessChoice
+from zraft.client.witnesses import Witnesses
+from zraft.node.server.ports import Limits
+from zraft.node.server.witnessed import WitnessedReads
+from zraft.protocol.client import Code
+from zraft.testing.sim.marks import REQUIRED, WITH_GATEWAYS, missing
+from zraft.testing.sim.plan import draw_plan
+from zraft.testing.sim.runner import Simulation
+from zraft.testing.sim.trace import Violation
+from zraft.testing.zoo.patches import Patch, patched
+
+_on_replies, _take = HomeCore.on_replies, WitnessedReads.take
+
+
+def test_a_third_of_the_seeds_that_no_test_pins_have_gateways():
+    seeds = [seed for seed in range(200) if draw_plan(seed).gateways]
+    assert seeds == [*range(102, 200, 3)]
+
+
+def test_a_world_with_faults_holds_and_reaches_each_situation():
+    faults = tuple((kind, 1.0) for kind in ("kill", "pause", "isolate", "transfer"))
+    plan = make_plan(gateways=True, faults=faults, fault_us=100 * MS)
+    outcome = Simulation(plan, time_s=3.0).run()
+    assert not outcome.violations
+    assert outcome.marks.keys() >= WITH_GATEWAYS.keys()
+
+
+def test_a_campaign_must_reach_those_situations_if_it_has_gateways():
+    reached = dict.fromkeys(REQUIRED, 1)
+    assert not missing(reached)
+    assert "gateway_read_recalled" in missing(reached | {"gateway_started": 1})
+
+
+# Each fault ends before an election would begin.
+
+
+def pause(world, node):
+    node.pause()
+    run(world, 60)
+    node.resume()
+
+
+def pause_in_surveys(world, node):
+    for client in world.clients:
+        choice = client._core.witnesses.choice
+        choice.survey_rounds = choice._pause_ms = choice._due_ms = 0
+    pause(world, node)
+
+
+def isolate(world, node):
+    world.nemesis.isolate(node, 60 * MS)
+    run(world, 60)
+
+
+def starve(world, node):
+    """Cut the link from the leader, without telling either of them."""
+    link = world.network.links[world.nodes.leader().member_id][node.member_id]
+    link.cuts += 1
+    run(world, 60)
+    link.cuts -= 1
+
+
+def pause_beside_a_faulty_leader(world, node):
+    """A leader that knows of a fault answers gateways after ReadIndex."""
+    faults = world.nodes.leader().link_faults
+    faults.isolate([node.member_id])
+    pause(world, node)
+    faults.heal()
+
+
+def hit_followers(fault):
+    world = make_world(gateways=True, clients=0, think_us=15 * MS)
+    for node in roles(world)[1:] * 4:
+        fault(world, node)
+        run(world, 150)
+
+
+def take_as_from_any_client(self, client, *arguments):
+    self.links = None
+    return _take(self, client, *arguments)
+
+
+def recalling_none_with(code):
+    def on_replies(self, key, cluster, replies, now_ms):
+        is_trusted = key != self._home.key and all(reply.code == code for reply in replies)
+        (ClientCore.on_replies if is_trusted else _on_replies)(self, key, cluster, replies, now_ms)
+
+    return Patch(HomeCore, "on_replies", on_replies)
+
+
+ANY_MAJORITY = Patch(_HomeWitnesses, "decide", Witnesses.decide)
+ANY_WITNESSES = Patch(_HomeChoice, "_choose", WitnessChoice._choose)
+RULES = {
+    "requests go home": ([Patch(_HomeTable, "route", NodeTable.route)], pause, "must stay"),
+    "home is a witness": ([ANY_WITNESSES, ANY_MAJORITY], pause, "is silent"),
+    "also in a survey": ([ANY_MAJORITY], pause_in_surveys, "is silent"),
+    "no other answer counts": (
+        [recalling_none_with(Code.OK)],
+        pause_beside_a_faulty_leader,
+        "is silent",
+    ),
+    "a faulty node declines": (
+        [Patch(WitnessedReads, "take", take_as_from_any_client)],
+        isolate,
+        "is isolated",
+    ),
+    "home has applied it": ([recalling_none_with(Code.UNCONFIRMED)], starve, "ahead of its node"),
+}
+"""For each rule: how to remove it, a fault that shows the loss, and what the checks then say."""
+
+
+@pytest.mark.parametrize("rule", RULES)
+def test_each_rule_is_needed(rule):
+    patches, fault, complaint = RULES[rule]
+    hit_followers(fault)
+    with patched(patches), pytest.raises(Violation, match=complaint):
+        hit_followers(fault)
+
+
+def test_an_older_node_would_read_in_spite_of_its_isolation():
+    def isolate_the_leader():
+        world = make_world(gateways=True, clients=0, think_us=10 * MS, upgrade_us=10_000 * MS)
+        isolate(world, world.nodes.leader())
+
+    isolate_the_leader()
+    with patched([ANY_WITNESSES]), pytest.raises(Violation, match="is isolated"):
+        isolate_the_leader()
+
+
+def read_while_home_applies_its_log_again():
+    world = make_world(gateways=True, think_us=10 * MS, limits=Limits(apply_slice_ms=0))
+    writer, *gateways = world.clients
+    writer.quiesce()
+    for client in gateways:
+        client._kinds = (("get", 1.0),)
+    run(world, 200)
+    for client in gateways:
+        client.quiesce()
+    run(world, 200)
+    home = roles(world)[1]
+    home.crash(power=True)
+    home._turn_us = 2 * MS
+    while home.server is None or not home.raft.leader_id:
+        run(world, 1)
+    client = gateways[home.member_id - 1]
+    client.quiet = False
+    client.start()
+    run(world, 200)
+
+
+def test_what_an_earlier_process_of_home_applied_does_not_count():
+    read_while_home_applies_its_log_again()
+    remembering = Patch(HomeCore, "on_connected", ClientCore.on_connected)
+    with patched([remembering]), pytest.raises(Violation, match="ahead of its node"):
+        read_while_home_applies_its_log_again()
