@@ -22,7 +22,7 @@ SHARED = "shared"
 TIME_NS, PHASE = 0, 1  # the time is 0 until the client takes over the clock
 APPLIED = {"n1": 2, "n2": 3, "n3": 4}  # where each node notes its applied index
 SHARED_BYTES = 8 * (2 + len(APPLIED))
-PAUSE_MS = 21  # then no node holds entries back, or puts off applying them
+PAUSE_MS = 26  # above `thrift.MAX_GAP_MS`: no node holds entries back, or puts off applying them
 CLIENT = "client"
 CHECK_S = 0.005  # how often a process that waits looks at the file
 

@@ -102,7 +102,7 @@ class Burst:
 
     commits: int = 0  # since the burst began
     recount_ms: int = 0  # when to count them from zero again
-    active_ms: int = -FAR_MS  # of the last proposal or commit
+    ends_ms: int = -FAR_MS  # a later proposal belongs to another burst
     proposed_ms: int = 0
     timed_index: int = 0  # the leader times the commit of one entry at a time
     timed_ms: int = 0  # when that entry was proposed

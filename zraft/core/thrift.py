@@ -23,6 +23,7 @@ from zraft.core.progress import Progress, ProgressState
 from zraft.core.state import FAR_MS, Burst, Leadership, RaftState
 
 GAP_MS = 5  # a proposal is close if it follows the last proposal or commit within this time
+MAX_GAP_MS = 25  # a large commit extends that time up to this
 LATE_MS = 5  # a commit is late after this, plus twice the time that the last one took
 MAX_HOLD_MS = 50
 MAX_HELD_ENTRIES = 512  # after a failover, a held peer must store them before the next commit
@@ -32,10 +33,10 @@ RECOUNT_MS = 1000  # how often a long burst counts as a new one
 def on_proposed(st: RaftState, burst: Burst, size_bytes: int) -> None:
     """Record that the leader has appended entries of this size."""
     now_ms = st.now_ms
-    if now_ms - burst.active_ms > GAP_MS:  # a new burst may begin here
+    if now_ms > burst.ends_ms:  # a new burst may begin here
         burst.commits, burst.recount_ms = 0, now_ms + RECOUNT_MS
         burst.interrupt()
-    burst.active_ms = burst.proposed_ms = now_ms
+    burst.proposed_ms, burst.ends_ms = now_ms, max(burst.ends_ms, now_ms + GAP_MS)
     if burst.timed_index <= st.commit_index:  # no commit is being timed
         burst.timed_index, burst.timed_ms = st.log.last_index, now_ms
     if burst.is_holding:
@@ -48,7 +49,9 @@ def on_proposed(st: RaftState, burst: Burst, size_bytes: int) -> None:
 def on_quorum(st: RaftState, leadership: Leadership, index: int) -> None:
     """Record that a quorum has `index`, which is about to be committed. In a burst, hold."""
     burst, now_ms, last_index = leadership.burst, st.now_ms, st.log.last_index
-    burst.active_ms = now_ms
+    # The next writes come once these are applied and answered: allow a millisecond for each.
+    gap_ms = min(max(GAP_MS, index - st.commit_index), MAX_GAP_MS)
+    burst.ends_ms = max(burst.ends_ms, now_ms + gap_ms)
     burst.commits += 1
     if index >= burst.timed_index:
         burst.patience_ms = LATE_MS + 2 * (now_ms - burst.timed_ms)
@@ -58,7 +61,7 @@ def on_quorum(st: RaftState, leadership: Leadership, index: int) -> None:
             return
         _hold(st, leadership, index)
     # With everything committed, the leader waits for a proposal; otherwise for the next commit.
-    next_ms = now_ms + GAP_MS + 1 if index == last_index else burst.timed_ms + burst.patience_ms
+    next_ms = burst.ends_ms + 1 if index == last_index else burst.timed_ms + burst.patience_ms
     burst.due_ms = min(burst.until_ms, next_ms)
 
 

@@ -118,6 +118,27 @@ def test_after_a_burst_everyone_is_caught_up_and_the_next_write_goes_to_all():
     assert cluster.is_current(3)
 
 
+@pytest.mark.parametrize(("entries", "gap_ms"), [(2, 5), (12, 12), (100, 25)])
+def test_a_larger_commit_allows_a_longer_gap_up_to_a_limit(entries, gap_ms):
+    cluster = Timed(election_min_ms=2000, election_max_ms=4000, heartbeat_ms=1000)
+    cluster.write(8, gap_ms=gap_ms, bodies="x" * entries)
+    cluster.wait(gap_ms)
+    assert cluster.held() == [3]
+    cluster.wait(1)
+    assert cluster.is_current(3)
+    for _ in range(20):
+        cluster.write(gap_ms=gap_ms + 1, bodies="x" * entries)
+        assert cluster.is_current(3)
+
+
+def test_a_small_write_does_not_shorten_the_gap_that_a_large_commit_allows():
+    cluster = in_burst()
+    cluster.write(bodies="x" * 20)
+    cluster.write()
+    cluster.wait(15)
+    assert cluster.held() == [3]
+
+
 def test_a_held_follower_is_fed_in_time_however_rare_heartbeats_are():
     cluster = in_burst(election_min_ms=2000, election_max_ms=4000, heartbeat_ms=1000)
     lags = []
