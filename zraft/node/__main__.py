@@ -17,7 +17,7 @@ import gc
 import os
 import sys
 import traceback
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from pathlib import Path
 
 from zraft.errors import EXIT_CONFIG, EXIT_SOFTWARE, ZraftError, say_last_words
@@ -70,7 +70,8 @@ def _run(directory: Path, ready_fd: int | None, parent: ParentWatch | None) -> i
     gc.freeze()
     gc.enable()
     ready_pipe = ReadyPipe(ready_fd)
-    plan = read_plan(directory)
+    with nullcontext() if parent is None else parent.polled_by_timer():
+        plan = read_plan(directory)  # this imports the user's classes
     if plan.config.machine == Machine():
         preload_structlog()
     node = NodeProcess(plan, directory, ready_pipe, parent)

@@ -14,6 +14,7 @@ from __future__ import annotations
 import contextlib
 import os
 import signal
+from collections.abc import Iterator
 from types import FrameType
 
 from zraft.system import IS_LINUX
@@ -30,6 +31,7 @@ NOTED_SIGNALS = (
     signal.SIGUSR2,
 )
 _READ_BYTES = 4096
+_POLL_PARENT_S = 1.0
 _PR_SET_PDEATHSIG = 1
 
 
@@ -75,6 +77,20 @@ class ParentWatch:
         if self._is_polled and os.getppid() != self._parent:
             self._is_polled = False
             signal.raise_signal(signal.SIGTERM)
+
+    @contextlib.contextmanager
+    def polled_by_timer(self) -> Iterator[None]:
+        """Keep watching during a step before the loop that may hang. This uses SIGALRM."""
+        if not self._is_polled:
+            yield
+            return
+        before = signal.signal(signal.SIGALRM, lambda *_: self.poll())
+        signal.setitimer(signal.ITIMER_REAL, _POLL_PARENT_S, _POLL_PARENT_S)
+        try:
+            yield
+        finally:
+            signal.setitimer(signal.ITIMER_REAL, 0)
+            signal.signal(signal.SIGALRM, before)
 
 
 class Signals:

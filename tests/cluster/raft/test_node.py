@@ -259,6 +259,31 @@ def test_a_node_ends_with_its_parent_when_told_so() -> None:
         assert nodes.exit_note("n1") == {"pid": pid, "code": 0, "reason": "SIGTERM"}
 
 
+@pytest.mark.portable
+def test_a_node_ends_with_its_parent_while_the_import_of_a_class_hangs() -> None:
+    hanging = (
+        "import os, select, sys\n"
+        "from zraft.node import __main__, setup\n"
+        "def hang(*_):\n"
+        "    ready_fd = int(sys.argv[sys.argv.index('--ready-fd') + 1])\n"
+        "    os.write(ready_fd, b'{\"pid\": %d}\\n' % os.getpid())\n"
+        "    os.close(ready_fd)\n"
+        "    select.select([], [], [], 60)\n"
+        "    os._exit(1)\n"
+        "setup.load_machine = hang\n"
+        "sys.argv += ['--parent', str(os.getpid())]\n"
+        "if not os.fork():\n"
+        "    __main__.main()\n"
+        "os.close(int(sys.argv[sys.argv.index('--ready-fd') + 1]))\n"
+        "os.wait()"
+    )
+    with bare_nodes(1) as nodes:
+        run = nodes.start("n1", command=(sys.executable, "-c", hanging))
+        pid = run.ready["pid"]
+        run.kill()
+        wait_until("the node has ended", lambda: ended(pid) or None, timeout_ms=30_000)
+
+
 def test_a_node_whose_parent_is_gone_already_does_not_start() -> None:
     """The parent may die before the node asked the kernel to tell it: it looks afterwards."""
     with bare_nodes(1) as nodes:
