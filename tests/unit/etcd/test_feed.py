@@ -9,6 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from tests.support.kv_store import Store
+from tests.support.traced_memory import traced_memory
 from zraft.etcd.call import Call
 from zraft.etcd.errors import NO_LEADER, CompactedError, RpcError
 from zraft.etcd.limits import MemoryBudget
@@ -180,6 +181,29 @@ def test_all_feeds_share_one_limit_for_bursts():
         assert 0 < peak_bytes - 3 * feed.RECENT_BYTES <= 1 << 20
         client.is_congested = False
         await until(lambda: [*map(len, client.events().values())] == [30] * 3)
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize("prev_kv", [False, True])
+@pytest.mark.parametrize(("answers", "events"), [(500, 1), (10, 100)])
+def test_a_feed_counts_the_memory_that_small_events_take(answers, events, prev_kv):
+    async def run():
+        node, keys = Node(), [b"k%d" % number for number in range(events)]
+        for _ in range(300):  # Python shares smaller numbers
+            node.put(b"other")
+        client = Client(node)
+        await client.create({"key": b"k", "range_end": b"l", "prev_kv": prev_kv})
+        client.is_congested = True
+        (shared,) = node.service.feeds._feeds.values()
+        with traced_memory() as traced_bytes:
+            for _ in range(answers):
+                node.put(*keys, value=b"value")
+                await turns(3)
+            counted_bytes, before_bytes = shared._recent_bytes, traced_bytes()
+            while shared._recent:
+                shared.drop_oldest()
+            assert counted_bytes / 2 < before_bytes - traced_bytes() <= counted_bytes
 
     asyncio.run(run())
 

@@ -25,6 +25,7 @@ from zraft.etcd.backend import Backend
 from zraft.etcd.call import Call
 from zraft.etcd.errors import Code, RpcError
 from zraft.etcd.limits import MemoryBudget
+from zraft.etcd.services.keys import ITEM_BYTES
 from zraft.etcd.services.watcher import Watcher, answer_bytes
 from zraft.machine.kv.commands import Watch, in_range
 from zraft.machine.kv.results import ChangesResult, Event, KeyValue
@@ -35,6 +36,7 @@ RECENT_BYTES = 1 << 20  # of the answers that a feed keeps, unless the last one 
 RECENT_ANSWERS = 128
 BURST_SHARE = 16  # unread answers beyond those: one part in so many of the budget, on top of it
 BURST_ANSWERS = 4096  # of one feed
+ANSWER_BYTES = 600  # what an answer costs in memory besides its events
 RETRY_S = 0.1
 
 Position = tuple[int, int]
@@ -111,7 +113,9 @@ class _Answer:
         self.readers = 0
         """How many watches that are due have to begin with it."""
         self.changes = changes
-        self.size_bytes = answer_bytes(changes)
+        items = len(changes.events) + len(changes.previous)
+        self.size_bytes = ANSWER_BYTES + ITEM_BYTES * items + answer_bytes(changes)
+        """In memory, where a small event takes several times its size in a response."""
         self._by_key = sorted((event.key, number) for number, event in enumerate(changes.events))
 
     def numbers(self, start: bytes, end: bytes | None) -> Sequence[int]:
