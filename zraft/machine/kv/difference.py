@@ -21,6 +21,7 @@ from zraft.machine.table import Table
 SLICE = 500  # changes that are examined at a time
 WORK_PER_STEP = 30_000  # a change outside the range counts as 1
 WORK_IN_RANGE = 25
+CREATED_BYTES = 48  # what a created key costs beside its length
 
 
 class Difference:
@@ -86,11 +87,14 @@ class Difference:
                 self.size_bytes += change_bytes(key, old)
         existed = key in replaced
         order = self._deleted if existed else self._created
+        key_bytes = 0 if existed else CREATED_BYTES + len(key)  # or it counts with its item
         if existed != (key in self._items):
             if key not in order:
                 order.add(key)
+                self.size_bytes += key_bytes
         elif order and key in order:
             order.remove(key)
+            self.size_bytes -= key_bytes
 
     def count(self, start: bytes, end: bytes) -> int:
         """Return how many keys a part of the range had."""
@@ -110,4 +114,4 @@ class Difference:
         """Return containers that are each quick to free; none if the whole is."""
         if self.size_bytes < MIN_PIECEWISE_BYTES:
             return []
-        return [*self._replaced.pieces(), *self._deleted.pieces()]
+        return [*self._replaced.pieces(), *self._created.pieces(), *self._deleted.pieces()]

@@ -46,7 +46,7 @@ class Pin:
 
     @property
     def kept_bytes(self) -> int:
-        """The size of the replaced items that it holds."""
+        """The size of the replaced items and the created keys that it holds."""
         return 0 if self.difference is None else self.difference.size_bytes
 
     @property

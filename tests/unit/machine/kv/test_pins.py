@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from tests.support.kv_store import Store
+from tests.support.traced_memory import traced_memory
 from zraft.machine.base import CommandError
 from zraft.machine.kv import difference, past, pins
 from zraft.machine.kv.commands import (
@@ -207,6 +208,35 @@ def test_reads_alone_free_the_pins_that_they_displace(monkeypatch):
     monkeypatch.setattr(pins, "MAX_PINS", 3)
     monkeypatch.setattr(difference, "MIN_PIECEWISE_BYTES", 0)
     assert len(read_many_revisions(monkeypatch)._garbage) < 5 * PARTS
+
+
+@pytest.mark.parametrize("change", ["create", "replace", "delete"])
+def test_a_pin_counts_the_memory_that_it_holds(change):
+    with traced_memory() as traced_bytes:
+        store = filled(10 if change == "create" else 2_000, Bounds(revisions=16))
+        revision, table = store.kv.revision, store.kv._keys.history.pins
+        page_at(store, ALL._replace(limit=1), revision)
+        for begin in range(0, 2_000, 100):
+            keys = [b"k%05d" % number for number in range(begin, begin + 100)]
+            deletes = [DeleteAll(keys[0], key_after(keys[-1]))]
+            store.txn(Txn([], deletes if change == "delete" else [Put(key, b"") for key in keys]))
+        for _ in range(20):  # until the history shares nothing with the pin
+            store.put(b"other", b"")
+            page_at(store, ALL._replace(limit=1), revision)
+        pin = table.find(revision, b"k", b"l")
+        counted_bytes, before_bytes = pin.kept_bytes, traced_bytes()
+        pin.difference = None
+        assert 0 < before_bytes - traced_bytes() <= counted_bytes
+
+
+def test_a_new_key_counts_for_a_pin_only_while_it_exists(pinned):
+    store, revision = pinned
+    sizes = []
+    for write in (Put(b"k9", b""), Put(b"k9", b""), DeleteAll(b"k9", b"l")):
+        store.txn(Txn([], [write]))
+        page_at(store, ALL, revision)
+        sizes.append(store.kv._keys.history.pins.find(revision, b"k", b"l").kept_bytes)
+    assert sizes[0] == sizes[1] > sizes[2]
 
 
 def pins_of(*kept_bytes):
