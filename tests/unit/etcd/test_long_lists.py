@@ -22,6 +22,7 @@ from zraft.etcd.long_response import Listing, LongResponse, encoded_bytes, encod
 from zraft.etcd.messages import SortOrder, SortTarget, pb
 from zraft.etcd.services import ranges
 from zraft.etcd.services.draft import Draft
+from zraft.etcd.services.keys import memory_bytes
 from zraft.etcd.services.kv import KvService
 from zraft.etcd.services.leases import LeaseService
 from zraft.machine.kv import pins
@@ -289,6 +290,32 @@ def test_lists_wait_their_turn_and_small_calls_do_not(tmp_path):
 
     asyncio.run(run())
     assert (budget.used_bytes, budget.lists.waiting) == (0, 0)
+
+
+@pytest.mark.parametrize("fields", [{}, {"min_mod_revision": 1}])
+def test_a_list_reserves_memory_for_each_page_that_it_holds(tmp_path, monkeypatch, fields):
+    node, budget, pages, spare_bytes = filled_node(4_000, b"v"), MemoryBudget(1 << 30), [], []
+    decode = ranges.decode_range_result
+
+    def decode_and_keep(data):
+        page = decode(data)
+        if page.items:
+            pages.append(page)
+        return page
+
+    async def step():  # as behind other lists: the next page arrives before this one is encoded
+        await until(lambda: len(pages) == min(4, len(spare_bytes) + 2))
+        spare_bytes.append(budget.used_bytes - sum(memory_bytes(page.items) for page in pages))
+
+    async def run():
+        async with backend_of(node, tmp_path) as backend:
+            await KvService(backend).range(Call(budget), pb.RangeRequest(**ALL, **fields))
+
+    monkeypatch.setattr(ranges, "decode_range_result", decode_and_keep)
+    monkeypatch.setattr(budget.lists, "step", step)
+    asyncio.run(run())
+    assert len(spare_bytes) == 4
+    assert min(spare_bytes) >= 0
 
 
 def test_a_call_of_twelve_turns_waits_for_at_most_three_steps_of_all_lists():

@@ -14,6 +14,7 @@ from zraft.etcd.backend import Backend
 from zraft.etcd.call import Call
 from zraft.etcd.codec import decode_range_result
 from zraft.etcd.errors import CompactedError, RpcError
+from zraft.etcd.services.keys import memory_bytes
 from zraft.etcd.services.selection import Selection
 from zraft.machine.kv.commands import Range, RangeFlag, encode_range, key_after
 from zraft.machine.kv.results import RangeResult
@@ -63,7 +64,8 @@ async def select_part(
     """Add a part of its range to a selection; return the store's revision at the time."""
     draft, call = selection.draft, selection.draft.call
     first = await _first_page(backend, call, query, revision, serializable=serializable)
-    if not draft.try_room(size_bytes := selection.expected_bytes(first)):
+    ahead_bytes = 0 if _following(query, first) is None else memory_bytes(first.items)
+    if not draft.try_room(size_bytes := selection.expected_bytes(first) + ahead_bytes):
         first.items.clear()  # any number of lists may wait here, so they must hold nothing
         with pinned(backend, call, query, revision):
             await draft.make_room(size_bytes)
@@ -73,7 +75,8 @@ async def select_part(
     else:
         async with aclosing(_pages_from(backend, call, query, revision, first)) as found:
             async for page, count in found:
-                await selection.add(page.items, count)
+                await selection.add(page.items, count, ahead_bytes)
+                page.items.clear()  # or the first page would stay until the end
     return first.revision
 
 

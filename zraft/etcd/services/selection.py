@@ -93,8 +93,11 @@ class Selection:
         sample_bytes = content_bytes(items) + FIELDS_BYTES * len(items)
         return page_bytes + sample_bytes + later * sample_bytes // len(items)
 
-    async def add(self, items: list[KeyValue], count: int) -> None:
-        """Take a page's items, and the number of keys that they stand for."""
+    async def add(self, items: list[KeyValue], count: int, ahead_bytes: int = 0) -> None:
+        """Take a page's items, and the number of keys that they stand for.
+
+        `ahead_bytes` is the memory for the next page, if that is being read meanwhile.
+        """
         self._count += count
         if self._is_filtered:
             items = self._passing(items)
@@ -106,7 +109,8 @@ class Selection:
         self._items += items
         self._items_bytes += memory_bytes(items)
         encoded = self._sorter or self._listing
-        await self.draft.make_room(self._items_bytes + (encoded.size_bytes if encoded else 0))
+        encoded_bytes = encoded.size_bytes if encoded else 0
+        await self.draft.make_room(encoded_bytes + self._items_bytes + ahead_bytes)
         if self._is_sorted:  # which is stable, so ties stay in key order, in both directions
             self._items.sort(key=attrgetter(self._sort_field), reverse=self._descends)
             del self._items[self._limit or len(self._items) :]
