@@ -145,6 +145,24 @@ def test_only_the_first_of_two_creations_succeeds():
     assert twins.revision_of(b"a") == 2
 
 
+@pytest.mark.parametrize("period", [2, 3, 10])
+def test_conflicts_do_not_cost_a_pass_over_the_batch_each(period, monkeypatch):
+    twins, offered, plan = Twins(NEWEST.number), [], KV.plan_long_run
+
+    def count_and_plan(store, bodies, log_time_ms):
+        offered.append(len(bodies))
+        return plan(store, bodies, log_time_ms)
+
+    monkeypatch.setattr(KV, "plan_long_run", count_and_plan)
+    for number in range(256):
+        twins.append(guarded_put(b"a%d" % number, 0 if number % period else 1, b"v"))
+    twins.compare()
+    assert sum(offered) < 8 * 256
+    for number in range(256):
+        twins.update(b"b%d" % number)
+    assert len(twins.compare()) <= 6, "runs grow again"
+
+
 def test_a_retry_does_not_run_although_its_guard_holds_again():
     twins = Twins(NEWEST.number)
     session = twins.append(encode_open(SessionLimits()), EntryType.SESSION)

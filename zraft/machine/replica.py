@@ -81,6 +81,7 @@ OBJECTS = "objects"
 MACHINE = "machine"
 MOVED = "moved"
 INTERRUPTED_MS = 60_000  # of log time, for which an interrupted query is not run again
+FIRST_LOOKAHEAD = 256  # entries that a plan of long commands may cover, until one ends early
 MIN_PUTS = 8  # in a row, to be worth a run of their own among other commands
 
 _COMMAND = int(EntryType.COMMAND)  # plain numbers: comparing with an enum's member is slower
@@ -178,6 +179,7 @@ class Replica:
         if isinstance(machine, Versioned):
             machine.report_to(on_error)
         self._running = 0
+        self._lookahead = FIRST_LOOKAHEAD
         self._next_sweep_ms = SWEEP_MS
         self._has_moved = False  # restored into a new cluster; `on_new_cluster` is still due
         self._unfinished: Steps[RunOutcome] | None = None
@@ -247,9 +249,13 @@ class Replica:
         # The first one alone: each that has no plan would otherwise cost a pass over all entries.
         writes, results = runs.plan_long_run((first.body,), first.log_time_ms)
         if writes and first.log_time_ms < self._next_sweep_ms:
-            run = self._first_run(entries)
-            if len(run) > 1:
+            run = entries
+            if len(entries) > 1:
+                run = self._first_run(entries[: self._lookahead])
                 writes, results = runs.plan_long_run([*map(_BODY, run)], run[-1].log_time_ms)
+                # A plan costs a pass over its run, however early a conflict ends it.
+                least = self._lookahead if len(writes) == len(run) else MIN_PUTS
+                self._lookahead = max(least, 4 * len(writes))
             if writes:
                 return self._apply_planned(index, run, runs, (writes, results))
         self._digest_before = self.digest()
