@@ -1,12 +1,15 @@
 """What clients of a gateway see while leaders die and nodes are cut off."""
 
+import json
+
 import pytest
 
-from tests.cluster.harness import STEADY
+from tests.cluster.harness import STEADY, wait_until
 from tests.etcd.gateways import etcd_cluster
 from tests.etcd.grpc_client import GrpcClient, StatusError
 from zraft.client.discovery import DiscoveredCluster, Discovery
 from zraft.client.nodes import Member
+from zraft.client.witness_choice import SURVEY_ROUNDS
 from zraft.etcd.messages import pb
 
 pytestmark = pytest.mark.cluster
@@ -91,14 +94,36 @@ def test_an_isolated_node_says_no_leader_and_its_watches_continue_afterwards(thr
         assert [event.kv.value for event in patient.receive().events] == [b"new"]
 
 
+def read_until_witnessed(cluster, client):
+    """Read until a get succeeds for which the nodes gave nothing but an unconfirmed answer."""
+    offsets = dict.fromkeys(cluster.names, 0)
+
+    def new_codes():
+        events = []
+        for name in cluster.names:
+            cluster.status(name, timeout_ms=30_000)  # which makes the node write its trace
+            trace = (cluster.directory / name / "trace.jsonl").read_bytes()
+            start, offsets[name] = offsets[name], trace.rfind(b"\n") + 1
+            events += map(json.loads, trace[start : offsets[name]].splitlines())
+        return [event["code"] for event in events if event["event"] == "request.answered"]
+
+    def look():
+        for _ in range(SURVEY_ROUNDS):
+            client.call(pb.RangeRequest(key=b"k"))
+        new_codes()
+        client.call(pb.RangeRequest(key=b"k"))
+        return new_codes() == ["UNCONFIRMED"] or None
+
+    wait_until("a read that witnesses confirm", look, timeout_ms=90_000)
+
+
 @pytest.mark.parametrize("role", ["leader", "follower"])
 def test_no_read_succeeds_from_the_moment_that_its_node_is_isolated(role):
     """The others still follow the same leader then, so their word would confirm a read."""
-    with etcd_cluster(3, settings=STEADY) as (cluster, urls):
+    with etcd_cluster(3, settings=STEADY | {"logging": {"trace": "full"}}) as (cluster, urls):
         node = cluster.leader() if role == "leader" else follower_of(cluster)
         with GrpcClient(urls[node]) as client:
-            for _ in range(150):  # enough to find witnesses
-                client.call(pb.RangeRequest(key=b"k"))
+            read_until_witnessed(cluster, client)
             cluster.cluster.faults.isolate([node])
             with pytest.raises(StatusError) as refused:
                 client.call(pb.RangeRequest(key=b"k"), grpc_timeout="1S")
