@@ -52,6 +52,8 @@ BANNED_BUT_HERE = {
         "zraft/topology/resolver.py",
         "threading",
     ): "nothing else ends a lookup early; nodes never begin one",
+    ("zraft/client/pickling.py", "pickle"): "only its exception class, to refuse pickling",
+    ("tests/unit/client/test_pickling.py", "pickle"): "users' process pools try to pickle clients",
     ("tests/unit/test_errors.py", "pickle"): "users' process pools pickle errors",
     ("zraft/topology/resolver.py", "queue"): "the same",
 }

@@ -32,5 +32,6 @@ too. Locks, elections and the other recipes are built on the key-value store, in
     wait_queue    the key layout of the recipes
     turnstile     threads that share one lock object
     job_log       what the jobs of elections report
+    pickling      the error for a client or a proxy that is pickled
     deprecated    deprecated parts of the 0.1.0 API
 """

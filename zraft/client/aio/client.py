@@ -291,6 +291,11 @@ class AsyncClient(AsyncRequests):
         self._thread = thread
         return loop
 
+    def _can_deepcopy(self) -> bool:
+        """Return whether it has no open loop and no timer: 0.5.0 could copy such a client."""
+        has_timer = self._process is not None and self._alarm is not None
+        return not has_timer and (self._loop is None or self._loop.is_closed())
+
     def _leave_parent(self) -> None:
         """In a fork: put aside the parent's loop, tasks and sockets, without touching them."""
         Process.inherited.append({**vars(self)})

@@ -10,6 +10,7 @@ from zraft import clock
 from zraft.client.arguments import ProxyOptions, read_level
 from zraft.client.fences import Fencing
 from zraft.client.outcomes import too_large
+from zraft.client.pickling import PickleGuard
 from zraft.errors import InvalidCommand, Unsupported
 from zraft.machine.kv.commands import encode_level_query
 from zraft.machine.objects.addressed import FENCED, NO_FENCE, Fence, encode_addressed
@@ -33,9 +34,11 @@ class AsyncRemote:
             raise TypeError(f"a proxy needs a subclass of zraft.Replicated, not {kind!r}")
         if unknown := options.keys() - ProxyOptions.__optional_keys__:
             raise TypeError(f"a proxy has no option {min(unknown)}")
+        if methods := newest_methods(kind):  # only they refer to the client
+            vars(self)["__pickle_guard__"] = PickleGuard(f"a proxy of {kind.__name__}")
         vars(self)["__wrapped__"] = kind
         fencing = Fencing(options.get("fence"))
-        for name, method in newest_methods(kind).items():
+        for name, method in methods.items():
             vars(self)[name] = _caller(sender, kind, method, options, fencing)
 
     def __repr__(self) -> str:

@@ -24,6 +24,7 @@ from zraft.client.arguments import (
     read_level,
 )
 from zraft.client.deprecated import AnswerOrigin, info_of, old_timeout, warn
+from zraft.client.pickling import PickleGuard
 from zraft.client.results import CallResult, ResolveResult, resolve_result
 from zraft.client.sessions import ClientSession
 from zraft.client.threads import Process
@@ -63,6 +64,7 @@ class AsyncRequests(ABC):
     _has_closed_unused = False  # as a fork closes its parent's client: inherited caches go on
 
     def __init__(self) -> None:
+        self._pickle_guard = PickleGuard("a zraft client", self._can_deepcopy)
         self.kv = AsyncKvClient(self)
         """The key-value store; `AsyncKvClient` has its methods."""
         self._own_session = AsyncSession(self, is_managed=True)
@@ -79,6 +81,9 @@ class AsyncRequests(ABC):
     @abstractmethod
     def _found(self) -> DiscoveredCluster:
         """The nodes as this client knows them, to make another client of the same cluster."""
+
+    def _can_deepcopy(self) -> bool:
+        return False
 
     def _holds_up_threads(self) -> bool:
         """Return whether the caller, such as a signal handler, has interrupted a guarded step."""

@@ -25,6 +25,7 @@ from zraft.client.arguments import (
     read_level,
 )
 from zraft.client.deprecated import AnswerOrigin, info_of, old_timeout, warn
+from zraft.client.pickling import PickleGuard
 from zraft.client.results import CallResult, ResolveResult, resolve_result
 from zraft.client.sessions import ClientSession
 from zraft.client.threads import Process
@@ -64,6 +65,7 @@ class Requests(ABC):
     _has_closed_unused = False  # as a fork closes its parent's client: inherited caches go on
 
     def __init__(self) -> None:
+        self._pickle_guard = PickleGuard("a zraft client", self._can_deepcopy)
         self.kv = KvClient(self)
         """The key-value store; `KvClient` has its methods."""
         self._own_session = Session(self, is_managed=True)
@@ -80,6 +82,9 @@ class Requests(ABC):
     @abstractmethod
     def _found(self) -> DiscoveredCluster:
         """The nodes as this client knows them, to make another client of the same cluster."""
+
+    def _can_deepcopy(self) -> bool:
+        return False
 
     def _holds_up_threads(self) -> bool:
         """Return whether the caller, such as a signal handler, has interrupted a guarded step."""

@@ -16,6 +16,7 @@ from zraft.client.sync.proxies import request_for
 from zraft.client.sync.watching import GRACE_MS, RETRY_MS
 from zraft.client.arguments import WatchOptions, to_timeout_ms
 from zraft.client.nodes import WATCH_MS
+from zraft.client.pickling import PickleGuard
 from zraft.client.timers import NEVER_MS
 from zraft.errors import Busy, InvalidCommand, RequestError, Unavailable, Unsupported
 from zraft.machine.apply import NO_CHANGES
@@ -41,6 +42,7 @@ class Watcher:
                 "client.kv.watch watches keys, and client.watch_query a StateMachine"
             )
         check_options(options)
+        vars(self)["__pickle_guard__"] = PickleGuard(f"a watcher of {kind.__name__}")
         vars(self)["__wrapped__"] = kind
         for name, method in newest_methods(kind).items():
             if not method.writes:

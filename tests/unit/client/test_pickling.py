@@ -1,0 +1,66 @@
+"""Clients and proxies say why they cannot be pickled, and allow the copies that 0.5.0 allowed."""
+
+import asyncio
+import copy
+import pickle
+
+import pytest
+
+import zraft
+
+ADVICE = r"\nwhy: .*\ntry: .*the cluster's name"
+
+
+class Tally(zraft.Replicated):
+    total: int = 0
+
+    @zraft.query
+    def get(self) -> int:
+        return self.total
+
+
+@pytest.fixture
+def endpoint(tmp_path_factory):
+    return f"ipc://{tmp_path_factory.mktemp('p')}/none"
+
+
+@pytest.fixture(params=[zraft.Client, zraft.AsyncClient])
+def client(request, endpoint):
+    made = request.param(endpoints=endpoint)
+    yield made
+    if closing := made.close():
+        asyncio.run(closing)
+
+
+@pytest.mark.parametrize("caught", [TypeError, AttributeError, pickle.PicklingError])
+def test_pickling_says_what_to_do_instead(client, caught):
+    for value, name in (
+        (client, "a zraft client"),
+        (client.kv.get, "a zraft client"),
+        (client.proxy(Tally), "a proxy of Tally"),
+        (client.watch(Tally), "a watcher of Tally"),
+    ):
+        with pytest.raises(caught, match=f"{name} cannot be pickled{ADVICE}"):
+            pickle.dumps(value)
+
+
+def test_copies_that_share_the_connections_are_allowed(client):
+    proxy = client.proxy(Tally)
+    assert copy.copy(client).core is client.core
+    assert copy.copy(proxy).get is copy.deepcopy(proxy).get is proxy.get
+
+
+def test_a_blocking_client_has_no_deep_copy(endpoint):
+    with zraft.Client(endpoints=endpoint) as client, pytest.raises(TypeError, match=ADVICE):
+        copy.deepcopy(client)
+
+
+def test_an_async_client_has_a_deep_copy_until_it_is_used(endpoint):
+    async def run():
+        unused = zraft.AsyncClient(endpoints=endpoint)
+        async with copy.deepcopy(unused) as used:
+            with pytest.raises(TypeError, match=f"cannot be deep-copied{ADVICE}"):
+                copy.deepcopy(used)
+        await unused.close()
+
+    asyncio.run(run())

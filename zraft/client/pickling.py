@@ -1,0 +1,40 @@
+"""The error for a client or a proxy that is pickled, as for a worker process."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from copy import deepcopy
+from pickle import PicklingError
+from typing import Any, NoReturn
+
+
+class NotCopyableError(TypeError, PicklingError, AttributeError):
+    """Programs may catch any of these: 0.5.0 raised each, depending on object and pickler."""
+
+
+class PickleGuard:
+    """As the first attribute of an object, it fails before a lock or a socket does so obscurely.
+
+    Unlike a `__reduce__` of that object, it does not affect `copy.copy`.
+    """
+
+    def __init__(self, name: str, can_deepcopy: Callable[[], bool] = lambda: True) -> None:
+        self._name = name
+        self._can_deepcopy = can_deepcopy
+
+    def __reduce__(self) -> NoReturn:
+        raise _refusal(f"{self._name} cannot be pickled")
+
+    def __deepcopy__(self, memo: dict[int, Any]) -> PickleGuard:
+        if not self._can_deepcopy():
+            raise _refusal(f"{self._name} cannot be deep-copied")
+        return PickleGuard(self._name, deepcopy(self._can_deepcopy, memo))  # a method of the copy
+
+
+def _refusal(what: str) -> NotCopyableError:
+    return NotCopyableError(
+        f"{what}\n"
+        "why: a client's connections and sessions cannot be duplicated\n"
+        "try: for another process, pass the cluster's name, and make the client or proxy there\n"
+        "try: within one process, share it instead of copying it"
+    )
