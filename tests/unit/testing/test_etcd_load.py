@@ -3,17 +3,21 @@
 import asyncio
 import json
 import socket
-from contextlib import closing
+from contextlib import asynccontextmanager, closing
 
 import pytest
 
+from tests.etcd.port_bench import open_port, until
 from zraft.cli.main import main
-from zraft.errors import RequestError
+from zraft.errors import InvalidCommand, OutcomeUnknown, RequestError
 from zraft.testing.checker.history import HistoryWriter, read_history
 from zraft.testing.checker.linearizability import check_history
-from zraft.testing.live.etcd_client import EtcdClient
+from zraft.testing.kv_workload import TxnGenerator
+from zraft.testing.live.etcd_client import EtcdClient, to_base64
 from zraft.testing.live.etcd_load import perform
+from zraft.testing.live.etcd_store import EtcdStore
 from zraft.testing.live.load import COUNTER, LoadSpec, RegisterClients
+from zraft.testing.rng import RandomStream
 
 
 async def with_server(answer, use):
@@ -80,6 +84,55 @@ def test_an_increment_that_was_applied_twice_is_caught(versions, holds, tmp_path
 
     asyncio.run(with_server(answer, count))
     assert (check_history(read_history(path)).verdict == "linearizable") is holds
+
+
+KEY = {"key": to_base64("k")}
+
+
+@asynccontextmanager
+async def at_gateway(directory, number):
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        urls = {"n1": f"http://127.0.0.1:{listener.getsockname()[1]}"}
+        async with open_port(directory) as port:
+            port.server.start(listener)
+            with closing(port.server), closing(EtcdClient(urls, number, 30_000)) as client:
+                yield port, client
+
+
+@pytest.mark.parametrize(("number", "tasks"), [(0, 14), (1, 0)])
+def test_every_second_client_makes_short_calls(tmp_path, number, tasks):
+    async def scene():
+        async with at_gateway(tmp_path, number) as (port, client):
+            value = to_base64("v" * 10_000)
+            await client.call("kv/put", {**KEY, "value": value})
+            for _ in range(10):  # more than the connection's first window
+                assert (await client.call("kv/range", KEY))["kvs"][0]["value"] == value
+            with pytest.raises(InvalidCommand, match="requested lease not found"):
+                await client.call("kv/put", {**KEY, "lease": 404})
+            txn = TxnGenerator(RandomStream(1, "test"), 0, 1).draw_guarded_put("c", 0, {})
+            first, second = [await EtcdStore(client).execute(txn, None) for _ in range(2)]
+            assert (first.succeeded, second.succeeded) == (True, False)
+            assert second.answers[0][0].modified == first.revision
+            assert (port.tasks, len(port.server.clients)) == (tasks, 1)
+
+    asyncio.run(scene())
+
+
+@pytest.mark.parametrize("ended", ["stream", "connection"])
+def test_a_grpc_call_that_is_broken_off_has_an_unknown_outcome(tmp_path, ended):
+    async def scene():
+        async with at_gateway(tmp_path, 1) as (port, client):
+            port.node.may_answer.clear()
+            call = asyncio.create_task(client.call("kv/put", KEY))
+            await until(lambda: port.client.outstanding)
+            (peer,) = port.server.clients
+            (peer if ended == "connection" else peer.connection.exchanges()[0]).abort()
+            with pytest.raises(OutcomeUnknown, match="connection lost"):
+                await call
+            port.node.may_answer.set()
+            assert "header" in await client.call("kv/put", KEY)
+
+    asyncio.run(scene())
 
 
 def test_a_workload_that_needs_zrafts_recipes_is_refused(tmp_path, capsys):

@@ -10,7 +10,8 @@ recipe_load  its clients for locks and queues
 store        its access to the store, through zraft's client
 etcd_store   the same through the etcd gateways
 etcd_load    the load process for single-key operations through the gateways
-etcd_client  a client of etcd's JSON API that tells failures from unknown outcomes
+etcd_client  a client of etcd's API that tells failures from unknown outcomes
+etcd_connections  its two protocols: JSON and gRPC
 schedule     when faults begin and end
 plan         the same for `zraft run`, where a seed fixes their order
 program      all faults of a `zraft run`, and what it keeps of them

@@ -1,4 +1,4 @@
-"""A client of etcd's JSON API for load processes. It repeats nothing, and raises zraft's errors.
+"""A client of etcd's API for load processes. It repeats nothing, and raises zraft's errors.
 
 What matters to a history is whether a failed write may have been applied. It certainly was not if
 no connection could be made, or if the gateway refused it, as with `no leader`. After `request timed
@@ -11,25 +11,28 @@ import asyncio
 import base64
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import closing
-from typing import Any
+from typing import TypeVar
 from urllib.parse import urlsplit
 
-import h11
 import msgspec
 
 from zraft.errors import InvalidCommand, OutcomeUnknown, RequestError, Unavailable
-
-Json = dict[str, Any]
-
-READ_BYTES = 1 << 16
-TIMEOUT_FACTOR = (
-    1.5  # times the timeout that the gateway is told, so that its own verdict can arrive
+from zraft.testing.live.etcd_connections import (
+    GRPC_METHODS,
+    LOST,
+    Connection,
+    GrpcConnection,
+    Json,
+    JsonConnection,
 )
+
+Kind = TypeVar("Kind", bound=Connection)
+
+TIMEOUT_FACTOR = 1.5  # of the timeout that the gateway is told, so that its own verdict can arrive
 
 _NOT_AVAILABLE = {"etcdserver: no leader", "etcdserver: not capable"}
 _RESOURCE_EXHAUSTED = 8
 _REFUSALS = {3, 5, 9, 11}  # gRPC's InvalidArgument, NotFound, FailedPrecondition and OutOfRange
-_LOST = (OSError, h11.RemoteProtocolError)  # TimeoutError is an OSError
 
 
 def to_base64(text: str) -> str:
@@ -50,50 +53,17 @@ def error_of(failure: Json) -> RequestError:
     return InvalidCommand(message) if code in _REFUSALS else OutcomeUnknown(message)
 
 
-class _Connection:
-    """One HTTP/1.1 connection."""
-
-    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self._reader = reader
-        self._writer = writer
-        self._http = h11.Connection(h11.CLIENT)
-
-    @property
-    def is_usable(self) -> bool:
-        is_open = not self._reader.at_eof() and not self._writer.is_closing()
-        return is_open and self._http.our_state is h11.IDLE
-
-    def post(self, path: str, headers: list[tuple[str, str]], body: bytes) -> None:
-        headers = [*headers, ("content-length", str(len(body)))]
-        request = h11.Request(method="POST", target=f"/v3/{path}", headers=headers)
-        events = (request, h11.Data(body), h11.EndOfMessage())
-        self._writer.write(b"".join(self._http.send(event) or b"" for event in events))
-
-    async def read(self) -> bytes:
-        """Return the next part of the response's body; nothing at its end."""
-        while not isinstance(event := self._http.next_event(), h11.EndOfMessage):
-            if event is h11.NEED_DATA:
-                self._http.receive_data(await self._reader.read(READ_BYTES))
-            elif isinstance(event, h11.Data) and event.data:
-                return bytes(event.data)
-        if self._http.our_state is self._http.their_state is h11.DONE:
-            self._http.start_next_cycle()
-        return b""
-
-    def close(self) -> None:
-        self._writer.close()
-
-
 class EtcdClient:
     """One call at a time. It stays with one gateway, and moves to the next after a failure."""
 
-    def __init__(self, urls: Mapping[str, str], first: int, timeout_ms: int) -> None:
-        """`urls` has each node's gateway; `first` chooses among them."""
+    def __init__(self, urls: Mapping[str, str], number: int, timeout_ms: int) -> None:
+        """`urls` has each node's gateway. `number` chooses the first; if odd, also gRPC."""
         self._urls = urls
         self._names = [*urls]
-        self._position = first
+        self._position = number
+        self._speaks_grpc = number % 2 == 1
         self._timeout_ms = timeout_ms
-        self._idle: dict[str, _Connection] = {}
+        self._idle: dict[tuple[str, type[Connection]], Connection] = {}
 
     @property
     def node(self) -> str:
@@ -107,59 +77,55 @@ class EtcdClient:
             RequestError: it failed; `maybe_applied` tells how.
         """
         node = node or self.node
-        connection = await self._connect(node)
-        self._idle[node] = connection  # `_connect` drops it if this call breaks it
-        headers = [self._host(node), ("grpc-timeout", f"{self._timeout_ms}m")]
-        connection.post(path, headers, msgspec.json.encode(request))
-        body = b""
+        kind = GrpcConnection if self._speaks_grpc and path in GRPC_METHODS else JsonConnection
+        connection = await self._reuse(node, kind)
         try:
             async with asyncio.timeout(TIMEOUT_FACTOR * self._timeout_ms / 1000):
-                while part := await connection.read():
-                    body += part
-        except _LOST as error:
+                document = await connection.call(path, request, self._timeout_ms)
+        except LOST as error:
             connection.close()
             raise self._leave(node, _lost(error)) from None
-        return self._unwrap(node, body)
+        return self._unwrap(node, document)
 
     async def stream(self, path: str, requests: list[Json], node: str) -> AsyncGenerator[Json]:
         """Yield the responses of a stream; RequestError when it ends, or is silent for too long."""
-        with closing(await self._connect(node)) as connection:
-            connection.post(path, [self._host(node)], b"".join(map(msgspec.json.encode, requests)))
+        with closing(await self._connect(node, JsonConnection)) as connection:
+            connection.post(path, requests)
             rest = b""
             while True:
                 try:
                     async with asyncio.timeout(self._timeout_ms / 1000):
                         part = await connection.read()
-                except _LOST as error:
+                except LOST as error:
                     raise self._leave(node, _lost(error)) from None
                 if not part:
                     raise self._leave(node, OutcomeUnknown("the stream ended"))
                 *lines, rest = (rest + part).split(b"\n")
                 for line in lines:
-                    yield self._unwrap(node, line)
+                    yield self._unwrap(node, msgspec.json.decode(line))
 
     def close(self) -> None:
         """Close its connections."""
         for connection in self._idle.values():
             connection.close()
 
-    def _host(self, node: str) -> tuple[str, str]:
-        return "host", urlsplit(self._urls[node]).netloc
-
-    async def _connect(self, node: str) -> _Connection:
-        if (connection := self._idle.pop(node, None)) is not None:
+    async def _reuse(self, node: str, kind: type[Connection]) -> Connection:
+        if (connection := self._idle.get((node, kind))) is not None:
             if connection.is_usable:
                 return connection
             connection.close()
+        connection = self._idle[node, kind] = await self._connect(node, kind)
+        return connection
+
+    async def _connect(self, node: str, kind: type[Kind]) -> Kind:
         url = urlsplit(self._urls[node])
         try:
             async with asyncio.timeout(self._timeout_ms / 1000):
-                return _Connection(*await asyncio.open_connection(url.hostname, url.port))
+                return kind(url.netloc, *await asyncio.open_connection(url.hostname, url.port))
         except OSError:
             raise self._leave(node, Unavailable("no connection")) from None
 
-    def _unwrap(self, node: str, body: bytes) -> Json:
-        document: Json = msgspec.json.decode(body)
+    def _unwrap(self, node: str, document: Json) -> Json:
         if "header" in document or "result" in document:
             response: Json = document.get("result", document)
             return response

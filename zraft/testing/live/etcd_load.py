@@ -20,7 +20,8 @@ import msgspec
 from zraft import clock
 from zraft.errors import RequestError
 from zraft.testing.checker.history import HistoryWriter, Value
-from zraft.testing.live.etcd_client import EtcdClient, Json, from_base64, to_base64
+from zraft.testing.live.etcd_client import EtcdClient, from_base64, to_base64
+from zraft.testing.live.etcd_connections import Json
 from zraft.testing.live.load import (
     COUNTER,
     REPORT_EVERY_MS,

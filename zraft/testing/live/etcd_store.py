@@ -23,7 +23,8 @@ from zraft.testing.checker.store_history import (
     Txn,
 )
 from zraft.testing.kv_workload import is_query
-from zraft.testing.live.etcd_client import EtcdClient, Json, from_base64, to_base64
+from zraft.testing.live.etcd_client import EtcdClient, from_base64, to_base64
+from zraft.testing.live.etcd_connections import Json
 from zraft.testing.live.store import Changes
 
 NOT_TOLD = 0

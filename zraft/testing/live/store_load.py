@@ -30,7 +30,7 @@ from msgspec.structs import replace
 
 from zraft import clock
 from zraft.errors import Compacted, InvalidCommand, RequestError
-from zraft.testing.checker.store_history import Lease, Line, WatchResponse, encode_line
+from zraft.testing.checker.store_history import Lease, Line, Txn, WatchResponse, encode_line
 from zraft.testing.kv_workload import PREFIX, TxnGenerator
 from zraft.testing.live.load import (
     CHANCE_OWN_NODE,
@@ -47,6 +47,7 @@ from zraft.testing.rng import RandomStream
 TTL_MS = (300, 1500)
 CHANCE_LEASE = 0.02  # per request, that a writer without a lease takes one
 CHANCE_RENEW = 0.05
+CHANCE_GUARDED = 0.3  # through a gateway, which has a path of its own for these
 COMPACT_EVERY_MS = 4_000
 CHANCE_LEAVE = 0.02  # per response, that a watcher disconnects
 AWAY_MS = 500
@@ -62,6 +63,8 @@ class StoreHistoryWriter:
         """The newest revision that a writer here has seen."""
         self.audited = 1
         """The revision up to which the auditor has received all events."""
+        self.modified: dict[str, int] = {}
+        """By key, its revision as the auditor knows it; 0 after a delete."""
         self._file = file
 
     def write(self, line: Line) -> None:
@@ -112,9 +115,14 @@ class TxnClient:
         self._compact_at = self._recorder.audited
         self._compact_ms = clock.now_ms() + COMPACT_EVERY_MS
 
+    def _draw(self) -> Txn:
+        process, now_ns = f"c{self._number}.{self._incarnation}", clock.monotonic_ns()
+        if self._spec.etcd_urls and self._draws.chance(CHANCE_GUARDED):
+            return self._user.draw_guarded_put(process, now_ns, self._recorder.modified)
+        return self._user.draw(process, now_ns)
+
     async def _run_txn(self) -> None:
-        txn = self._user.draw(f"c{self._number}.{self._incarnation}", clock.monotonic_ns())
-        draws = self._draws
+        txn, draws = self._draw(), self._draws
         node = draws.pick(self._spec.nodes) if draws.chance(CHANCE_OWN_NODE) else None
         try:
             txn = await self._store.execute(txn, node)
@@ -218,6 +226,8 @@ class WatchClient:
                 invoke_ns = clock.monotonic_ns()
             if self._is_auditor:
                 self._recorder.audited = response.through
+                for item in response.events:
+                    self._recorder.modified[item.key] = item.modified if item.version else 0
             if self._draws.chance(CHANCE_LEAVE) or (
                 last.done() and response.through >= last.result()
             ):
