@@ -7,6 +7,8 @@ import subprocess
 import sys
 from contextlib import closing
 from http.client import HTTPSConnection
+from itertools import count
+from math import inf
 from types import SimpleNamespace
 
 import pytest
@@ -21,7 +23,8 @@ from zraft.cluster.provision.etcd_credentials import certificate_key, new_name_k
 from zraft.cluster.provision.keyring import add_key, add_row, revoke_keys
 from zraft.errors import ControlError, Unavailable
 from zraft.etcd.auth import Authenticator
-from zraft.etcd.errors import NO_LEADER, TIMED_OUT, RpcError
+from zraft.etcd.call import Call
+from zraft.etcd.errors import NO_LEADER, RpcError
 from zraft.etcd.limits import Limits, RateCounter
 from zraft.etcd.messages import pb
 from zraft.etcd.methods import Access, Method
@@ -133,11 +136,15 @@ def test_credentials_from_the_first_to_the_last(port):
     assert ["was not signed by" in text for text in port.live.bring_up().warnings] == [True]
 
 
-def admit(rows, needed, *, staleness_ms=0, leader="n1", request=None):
-    """Return the error for a certificate with the common name kube, over ipc; None if it may."""
+def admit(rows, needed, *, replays=0, leader="n1", request=None, timeout_ms=None):
+    """Return the error for a certificate with the common name kube, over ipc; None if it may.
+
+    The node has not caught up in its first `replays` statuses.
+    """
+    polls, lost = count(), SimpleNamespace(is_set=lambda: leader is None and replays > 0)
 
     async def status():
-        return SimpleNamespace(staleness_ms=staleness_ms, leader=leader)
+        return SimpleNamespace(staleness_ms=None if next(polls) < replays else 0, leader=leader)
 
     async def expect(*_):
         keys = [KnownKey(key, role, "label") for key, role in rows]
@@ -145,14 +152,19 @@ def admit(rows, needed, *, staleness_ms=0, leader="n1", request=None):
 
     async def run():
         auth = Authenticator(
-            SimpleNamespace(status=status, expect=expect), Limits(), True, is_ipc=True
+            SimpleNamespace(status=status, expect=expect, leader_lost=lost),
+            Limits(),
+            True,
+            is_ipc=True,
         )
         reading = asyncio.create_task(auth.run())
         peer = SimpleNamespace(certificate=b"der", common_name="kube", failed_logins=RateCounter())
+        exchange = SimpleNamespace(headers={}, connection=peer)
+        method = (
+            auth.method if request is pb.AuthenticateRequest else Method("", "", request, needed)
+        )
         try:
-            await auth.admit(
-                SimpleNamespace(headers={}, connection=peer), Method("", "", request, needed)
-            )
+            await auth.admit(exchange, method, Call(None, timeout_ms=timeout_ms))
         except RpcError as error:
             return error.status
         finally:
@@ -164,7 +176,20 @@ def admit(rows, needed, *, staleness_ms=0, leader="n1", request=None):
 
 def test_a_table_does_not_count_before_the_node_has_replayed_its_log():
     assert admit([], Access.ADMIN) is None
-    assert admit([], Access.READ, staleness_ms=None) == TIMED_OUT
+    assert admit([], Access.READ, replays=inf, timeout_ms=100) == NO_LEADER
+    assert admit([], Access.READ, replays=1, leader=None) == NO_LEADER
+
+
+def test_calls_and_logins_wait_for_a_node_that_catches_up():
+    rows, login = [(new_name_key("kube"), "client")], pb.AuthenticateRequest
+    assert admit(rows, Access.WRITE, replays=3) is None
+    assert admit(rows, Access.ADMIN, replays=3) == DENIED
+    assert admit(rows, Access.PUBLIC, request=login, replays=3) is None
+    assert admit(rows, Access.PUBLIC, request=login, replays=inf, timeout_ms=100) == NO_LEADER
+
+
+def test_a_node_that_starts_without_a_leader_tells_its_status_to_a_certificate():
+    assert admit([], Access.READ, request=pb.StatusRequest, replays=inf, leader=None) is None
 
 
 def test_a_denied_range_does_not_pass_for_health_without_a_leader():

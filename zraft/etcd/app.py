@@ -173,7 +173,7 @@ class Gateway:
             call.reserve(_memory_bytes(exchange))
             if method.waits:
                 exchange.tie_to_client()
-            if (credential := await self.auth.admit(exchange, method)) is not None:
+            if (credential := await self.auth.admit(exchange, method, call)) is not None:
                 self.strangers.admit(exchange, call)
             if call.requires_leader and self.backend.monitor.leader_lost.is_set():
                 return RpcError(*NO_LEADER)

@@ -124,11 +124,20 @@ class Authenticator:
             by_prefix[prefix] = min(access, by_prefix.get(prefix, access))
         return rows | by_prefix
 
-    async def admit(self, exchange: Exchange, method: Method) -> Credential | None:
+    async def admit(self, exchange: Exchange, method: Method, call: Call) -> Credential | None:
         """Check a call before its request is read; return its credential if it needs one."""
-        if not self.is_required or method.access is Access.PUBLIC:
+        if not self.is_required:
+            return None
+        if method is self.method:
+            await self._wait_for_table(call)
+        if method.access is Access.PUBLIC:
             return None
         credential = _credential_of(exchange.connection, exchange.headers)
+        if self._is_replaying:
+            # Operators need Status most without a leader, and it tells no more than /metrics.
+            if method.request_type is pb.StatusRequest and exchange.connection.certificate:
+                return None
+            await self._wait_for_table(call)
         try:
             await self._verify(exchange.connection, credential)
         except RpcError as error:
@@ -139,6 +148,16 @@ class Authenticator:
             raise
         self._require(credential, Access.READ if _is_txn(method) else method.access)
         return credential
+
+    async def _wait_for_table(self, call: Call) -> None:
+        """Wait until a node that starts has caught up; else RpcError: nothing was applied."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(call.timeout_s):
+                while self._is_replaying and not self._monitor.leader_lost.is_set():
+                    self._wanted.set()
+                    await self._next_read.wait()
+        if self._is_replaying:
+            raise RpcError(*NO_LEADER)
 
     def admit_at_once(
         self, connection: Connection, headers: Mapping[bytes, bytes], needed: Access
