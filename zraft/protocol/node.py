@@ -299,7 +299,7 @@ class TransferLeadership(msgspec.Struct, tag="transfer-leadership", frozen=True,
 
 
 class TakeSnapshot(msgspec.Struct, tag="take-snapshot", frozen=True):
-    """Start a snapshot now. The answer is `Accepted`, with the index that it will cover."""
+    """Snapshot all that is applied. `Accepted` has the index that the file will cover at least."""
 
 
 class Trace(msgspec.Struct, tag="trace", frozen=True):

@@ -325,7 +325,7 @@ class Control:
         return ControlDone("members renewed" if self._handlers.adopt(known) else "nothing new")
 
     def _take_snapshot(self) -> Accepted:
-        index = self._server.snapshots.begin()
+        index = self._server.snapshots.request()
         if index == 0:
             raise ControlError(
                 "there is nothing to take a snapshot of", why="no entry is applied yet"

@@ -108,6 +108,7 @@ class Snapshotter:
         self._clock_ns = clock_ns
         self._limits = limits
         self._taking: PendingSnapshot | None = None
+        self._is_requested = False  # an operator needs a newer one than `_taking`
         self._restoring: Steps[None] | None = None
         self._restoring_index = 0
         self._due_ms = FAR_MS
@@ -136,8 +137,8 @@ class Snapshotter:
 
     @property
     def is_taking(self) -> bool:
-        """Whether a snapshot is being written."""
-        return self._taking is not None
+        """Whether a snapshot is being written, or a requested one is about to begin."""
+        return self._taking is not None or self._is_requested
 
     @property
     def is_restoring(self) -> bool:
@@ -227,6 +228,16 @@ class Snapshotter:
 
     # Taking
 
+    def request(self) -> int:
+        """Take a snapshot of all that is applied; return the index that it will cover at least.
+
+        If an older one is being written, another follows it. The operator may be about to stop
+        the node, whose memory has the last copy of the entries in between.
+        """
+        index, applied_index = self.begin(), self._replica.applied.index
+        self._is_requested = index < applied_index
+        return max(index, applied_index)
+
     def begin(self) -> int:
         """Freeze the current state, to be written; return the index that it covers.
 
@@ -236,6 +247,7 @@ class Snapshotter:
         ctx, raft = self._replica.applied, self._raft
         if self._taking is not None:
             return self._taking.meta.index
+        self._is_requested = False
         if self._replica.is_mid_entry:
             self._log_bytes = max(self._log_bytes, self.limit_bytes)  # due right after the entry
             return ctx.index + 1
@@ -296,8 +308,8 @@ class Snapshotter:
             self._storage.compact(self._to_compact)
             self._to_compact = self.owed_bytes = 0
             crashpoints.reach("snapshot.log-cut")
-        elif self._taking is None and self._is_due():
-            self.begin()  # in the meantime the log outgrew the last one
+        elif self._taking is None and (self._is_requested or self._is_due()):
+            self.begin()  # it was requested, or became due, while the last one was written
         elif self._free_piece():
             return
         elif self._taking is not None:
@@ -390,6 +402,7 @@ class Snapshotter:
         if self._taking is not None:
             self._taking.writer.abort()
             self._taking = None
+        self._is_requested = False  # the received one covers more
         self._log_bytes = self._to_compact = self._due_ms = self.owed_bytes = 0
         self._restoring, self._restoring_index = self._install(meta), meta.index
 

@@ -223,6 +223,44 @@ def test_no_second_snapshot_is_taken_of_the_same_state() -> None:
     assert server.snapshots.begin() == index + 1
 
 
+def write_behind_a_running_snapshot() -> tuple[ServerBench, int]:
+    """Return a single node that has applied one entry more than its unfinished snapshot covers."""
+    bench = ServerBench(1)
+    bench.run_for(1_000)
+    server = bench.servers[1]
+    index = server.snapshots.begin()
+    bench.request(1, encode_put(b"k", b"v"))
+    server.flush(now_ms=bench.now_ms)
+    assert (server.snapshots.taken, server.replica.applied.index) == (0, index + 1)
+    return bench, index + 1
+
+
+def test_a_requested_snapshot_follows_an_older_one_that_is_being_written() -> None:
+    """Operators rely on it before they stop a node whose log is deleted. Requests share it."""
+    bench, applied = write_behind_a_running_snapshot()
+    server = bench.servers[1]
+    assert [server.snapshots.request() for _ in range(3)] == [applied] * 3
+    for _ in range(1_000):
+        if not server.snapshots.is_taking:
+            break
+        bench.run_for(1)
+    assert (server.raft.snapshot.index, server.snapshots.taken) == (applied, 2)
+    bench.request(1, encode_put(b"k", b"later"))
+    bench.run_for(1_000)
+    assert (server.snapshots.is_taking, server.snapshots.taken) == (False, 2)
+
+
+def test_a_requested_snapshot_is_taken_although_the_older_one_fails() -> None:
+    bench, applied = write_behind_a_running_snapshot()
+    server, disk = bench.servers[1], bench.disks[1]
+    assert server.snapshots.request() == applied
+    (unfinished,) = disk.listdir(Path("/n1/snap"))
+    disk.unlink(Path("/n1/snap") / unfinished)
+    bench.run_for(1_000)
+    assert (server.raft.snapshot.index, server.snapshots.taken) == (applied, 1)
+    assert server.snapshots.failure == ""
+
+
 def test_a_deleted_snapshot_is_taken_again_although_nothing_was_written_since() -> None:
     """The node's memory may hold the last copy of its state."""
     bench = ServerBench(1, settings=NO_MERCY)
