@@ -24,7 +24,7 @@ from zraft.cluster.provision.keyring import add_key, add_row, revoke_keys
 from zraft.errors import ControlError, Unavailable
 from zraft.etcd.auth import Authenticator
 from zraft.etcd.call import Call
-from zraft.etcd.errors import NO_LEADER, RpcError
+from zraft.etcd.errors import NO_LEADER, TIMED_OUT, RpcError
 from zraft.etcd.limits import Limits, RateCounter
 from zraft.etcd.messages import pb
 from zraft.etcd.methods import Access, Method
@@ -136,17 +136,23 @@ def test_credentials_from_the_first_to_the_last(port):
     assert ["was not signed by" in text for text in port.live.bring_up().warnings] == [True]
 
 
-def admit(rows, needed, *, replays=0, leader="n1", request=None, timeout_ms=None):
+def admit(
+    rows, needed, *, replays=0, silent=0, leader="n1", request=None, timeout_ms=None, token=None
+):
     """Return the error for a certificate with the common name kube, over ipc; None if it may.
 
-    The node has not caught up in its first `replays` statuses.
+    The node has not caught up in its first `replays` statuses, and does not answer the first
+    `silent` reads of its table. A `token` comes instead of the certificate.
     """
-    polls, lost = count(), SimpleNamespace(is_set=lambda: leader is None and replays > 0)
+    polls, reads = count(), count()
+    lost = SimpleNamespace(is_set=lambda: leader is None and replays > 0)
 
     async def status():
         return SimpleNamespace(staleness_ms=None if next(polls) < replays else 0, leader=leader)
 
     async def expect(*_):
+        if next(reads) < silent:
+            raise RpcError(*TIMED_OUT)
         keys = [KnownKey(key, role, "label") for key, role in rows]
         return KnownReply(Known(cluster_id="1", index=1, members=[], keys=keys), bool(keys))
 
@@ -160,6 +166,8 @@ def admit(rows, needed, *, replays=0, leader="n1", request=None, timeout_ms=None
         reading = asyncio.create_task(auth.run())
         peer = SimpleNamespace(certificate=b"der", common_name="kube", failed_logins=RateCounter())
         exchange = SimpleNamespace(headers={}, connection=peer)
+        if token:
+            peer.certificate, exchange.headers = None, {b"token": token}
         method = (
             auth.method if request is pb.AuthenticateRequest else Method("", "", request, needed)
         )
@@ -183,13 +191,16 @@ def test_a_table_does_not_count_before_the_node_has_replayed_its_log():
 def test_calls_and_logins_wait_for_a_node_that_catches_up():
     rows, login = [(new_name_key("kube"), "client")], pb.AuthenticateRequest
     assert admit(rows, Access.WRITE, replays=3) is None
+    assert admit(rows, Access.WRITE, replays=1, silent=3) is None
     assert admit(rows, Access.ADMIN, replays=3) == DENIED
     assert admit(rows, Access.PUBLIC, request=login, replays=3) is None
     assert admit(rows, Access.PUBLIC, request=login, replays=inf, timeout_ms=100) == NO_LEADER
 
 
 def test_a_node_that_starts_without_a_leader_tells_its_status_to_a_certificate():
-    assert admit([], Access.READ, request=pb.StatusRequest, replays=inf, leader=None) is None
+    status = {"request": pb.StatusRequest, "replays": inf, "leader": None}
+    assert admit([], Access.READ, **status) is None
+    assert admit([], Access.READ, **status, token=b"AAAA") == NO_LEADER
 
 
 def test_a_denied_range_does_not_pass_for_health_without_a_leader():

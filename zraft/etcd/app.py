@@ -8,6 +8,7 @@ import re
 import traceback
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
+from functools import partial
 
 from zraft.errors import ZraftError
 from zraft.etcd import grpc, json_api
@@ -16,7 +17,7 @@ from zraft.etcd.backend import Backend
 from zraft.etcd.body import BodyReader
 from zraft.etcd.call import Call, Stream
 from zraft.etcd.call_counts import CANCELED, OK, CallCounts, make_counts
-from zraft.etcd.errors import NO_LEADER, TIMED_OUT, Code, RpcError, translate
+from zraft.etcd.errors import NO_LEADER, TIMED_OUT, TOO_MANY_REQUESTS, Code, RpcError, translate
 from zraft.etcd.http.connection import Exchange
 from zraft.etcd.intercepting import Interception
 from zraft.etcd.limits import Limits, MemoryBudget
@@ -173,8 +174,7 @@ class Gateway:
             call.reserve(_memory_bytes(exchange))
             if method.waits:
                 exchange.tie_to_client()
-            if (credential := await self.auth.admit(exchange, method, call)) is not None:
-                self.strangers.admit(exchange, call)
+            credential = await self._admit(exchange, method, call)
             if call.requires_leader and self.backend.monitor.leader_lost.is_set():
                 return RpcError(*NO_LEADER)
             if method.uses_store:
@@ -215,6 +215,17 @@ class Gateway:
         finally:
             self.running.remove(call)
         return None
+
+    async def _admit(self, exchange: Exchange, method: Method, call: Call) -> Credential | None:
+        """Return a call's credential if it needs one; RpcError if it is refused."""
+        if not self.auth.is_required:
+            return None
+        end = partial(self.running.end, call, TOO_MANY_REQUESTS)
+        with self.strangers.unverified(exchange, call, end):
+            credential = await self.auth.admit(exchange, method, call)
+        if credential is not None:
+            self.strangers.admit(exchange, call)
+        return credential
 
     @asynccontextmanager
     async def _guarded(

@@ -110,11 +110,10 @@ class Authenticator:
                     await self._wanted.wait()
 
     async def _read_table(self) -> dict[str, Access]:
-        if self._is_replaying:  # its table may still lack a revocation, or seem unused
-            if (await self._monitor.status()).staleness_ms is None:
-                raise RpcError(*TIMED_OUT)
-            self._is_replaying = False
+        if self._is_replaying and (await self._monitor.status()).staleness_ms is None:
+            raise RpcError(*TIMED_OUT)  # its table may still lack a revocation, or seem unused
         reply = await self._monitor.expect(GetKnown(), KnownReply)
+        self._is_replaying = False
         if self._is_ipc and not reply.has_had_keys:
             return {ANY_CERTIFICATE: Access.ADMIN}
         rows = {row.key: _ACCESS[row.role] for row in reply.known.keys if row.role in _ACCESS}

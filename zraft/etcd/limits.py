@@ -104,7 +104,7 @@ class MemoryBudget:
         self.limit_bytes = limit_bytes
         self._stalled_ms = stalled_ms
         self.senders: OrderedDict[Holder, int] = OrderedDict()
-        """The calls that wait for the rest of a message, and since when; the oldest first."""
+        """The calls that wait for input or for admission, and since when; the oldest first."""
         self.expendable: OrderedDict[Holder, int] = OrderedDict()
         """Likewise, calls that may be ended whenever their memory is needed."""
         self.used_bytes = 0

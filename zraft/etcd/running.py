@@ -52,9 +52,10 @@ class RunningCalls:
         """End the long calls, and refuse new ones. The others run to their end."""
         self._is_stopping = True
         for call in self._long:
-            self._end(call, STOPPED)
+            self.end(call, STOPPED)
 
-    def _end(self, call: Call, status: Status) -> None:
+    def end(self, call: Call, status: Status) -> None:
+        """End a running call with this status, unless it has one already."""
         if call not in self._reasons:
             self._reasons[call] = status
             self._tasks[call].cancel()
@@ -76,6 +77,6 @@ class RunningCalls:
         """
         now_ms, self._sweep_ms = clock.now_ms(), inf
         for call in self._overdue & self._tasks.keys():
-            self._end(call, DEADLINE_EXCEEDED)
+            self.end(call, DEADLINE_EXCEEDED)
         self._overdue = {call for call in self._tasks if call.ends_ms <= now_ms}
         self._sweep_at(min((call.ends_ms for call in self._tasks), default=inf))

@@ -1,12 +1,13 @@
 """The memory of clients that have shown no credential, on a port that asks for one.
 
 They have a small budget of their own, so they take nothing from the others. Logins and health
-probes are in it too. So that these go on, it evicts at once whatever waits for a client.
+probes are in it too. So that these go on, it evicts at once whatever waits for a client, or for
+the key table.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 from zraft import clock
@@ -44,6 +45,20 @@ class Strangers:
         exchange.connection.charge_to(self._main)
 
     @contextmanager
+    def unverified(self, exchange: Exchange, call: Call, end: Callable[[], None]) -> Iterator[None]:
+        """Let a call that waits for the key table give way to newer ones, by calling `end`.
+
+        While a node starts, its table is empty, so this may be every call for some seconds.
+        """
+        waiting = _Unverified(exchange, call, end)
+        if call.budget is not self._main:
+            self.budget.senders[waiting] = clock.now_ms()
+        try:
+            yield
+        finally:
+            self.budget.senders.pop(waiting, None)
+
+    @contextmanager
     def expendable(self, exchange: Exchange, call: Call) -> Iterator[None]:
         """Let a stranger's stream, which may last indefinitely, give way to newer calls."""
         stream = _Stream(exchange, call)
@@ -53,6 +68,20 @@ class Strangers:
             yield
         finally:
             self.budget.expendable.pop(stream, None)
+
+
+class _Unverified:
+    """Implements `Holder`."""
+
+    def __init__(self, exchange: Exchange, call: Call, end: Callable[[], None]) -> None:
+        self._exchange = exchange
+        self._call = call
+        self._end = end
+
+    def evict(self) -> None:
+        self._call.release()
+        self._exchange.drop_unread()  # or its whole connection would be evicted next
+        self._end()
 
 
 class _Stream:

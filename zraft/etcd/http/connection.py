@@ -79,6 +79,13 @@ class Exchange(ABC):
         self._on_read(len(chunk))
         return chunk
 
+    def drop_unread(self) -> None:
+        """Free what has arrived of a request that will not be read."""
+        if not self.connection.is_closed:
+            self._on_read(len(self.unread))
+            self.unread.clear()
+            self.connection.count_backlog()
+
     def tie_to_client(self) -> None:
         """Abort the exchange once its client stops sending, for it may have gone.
 
