@@ -293,8 +293,11 @@ def test_lists_wait_their_turn_and_small_calls_do_not(tmp_path):
 
 
 @pytest.mark.parametrize("fields", [{}, {"min_mod_revision": 1}])
-def test_a_list_reserves_memory_for_each_page_that_it_holds(tmp_path, monkeypatch, fields):
-    node, budget, pages, spare_bytes = filled_node(4_000, b"v"), MemoryBudget(1 << 30), [], []
+@pytest.mark.parametrize("later", [b"v", bytes(400)], ids=["equal", "larger"])
+def test_a_list_reserves_memory_for_each_page_that_it_holds(tmp_path, monkeypatch, fields, later):
+    node, budget, pages, spare_bytes = filled_node(4_000, later), MemoryBudget(1 << 30), [], []
+    for number in range(1_000):
+        node.write(encode_put(key_of(number), b"v"))
     decode = ranges.decode_range_result
 
     def decode_and_keep(data):
@@ -315,7 +318,24 @@ def test_a_list_reserves_memory_for_each_page_that_it_holds(tmp_path, monkeypatc
     monkeypatch.setattr(budget.lists, "step", step)
     asyncio.run(run())
     assert len(spare_bytes) == 4
-    assert min(spare_bytes) >= 0
+    assert min(spare_bytes[later != b"v" :]) >= 0  # the first page cannot tell of larger ones
+
+
+def test_a_list_reserves_the_page_that_it_reads_ahead_before_it_begins(tmp_path, monkeypatch):
+    """Otherwise lists that wait for that memory would each hold two pages."""
+    budget, pages_from, spare_bytes = MemoryBudget(1 << 30), ranges._pages_from, []
+
+    def note_and_read(*arguments):
+        spare_bytes.append(budget.used_bytes - 2 * memory_bytes(arguments[-1].items))
+        return pages_from(*arguments)
+
+    async def run():
+        async with backend_of(filled_node(2_000, b"v"), tmp_path) as backend:
+            await KvService(backend).range(Call(budget), pb.RangeRequest(**ALL, min_mod_revision=1))
+
+    monkeypatch.setattr(ranges, "_pages_from", note_and_read)
+    asyncio.run(run())
+    assert spare_bytes == [0]
 
 
 def test_a_call_of_twelve_turns_waits_for_at_most_three_steps_of_all_lists():

@@ -75,6 +75,7 @@ async def select_part(
     else:
         async with aclosing(_pages_from(backend, call, query, revision, first)) as found:
             async for page, count in found:
+                ahead_bytes = max(ahead_bytes, memory_bytes(page.items))
                 await selection.add(page.items, count, ahead_bytes)
                 page.items.clear()  # or the first page would stay until the end
     return first.revision
