@@ -111,6 +111,19 @@ def test_home_proves_its_progress_again_on_a_new_connection():
     assert bench.served() == [bench.home]
 
 
+def test_a_read_that_is_at_the_leader_when_home_reconnects_is_recalled():
+    bench = HomeBench()
+    bench.sent, bench.mute = [], {bench.leader()}
+    read = bench.submit()
+    bench.exchange()
+    bench.client.on_disconnected(bench.home, bench.client_ms)
+    bench.client.on_connected(bench.home, bench.client_ms)
+    bench.mute = set()
+    bench.exchange()
+    assert bench.value(read) == b"old"
+    assert bench.served() == [bench.leader(), bench.home]
+
+
 def test_an_answer_that_home_only_relays_proves_no_progress():
     bench = HomeBench()
     bench.side = {bench.home}

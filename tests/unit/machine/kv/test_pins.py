@@ -239,6 +239,14 @@ def test_a_new_key_counts_for_a_pin_only_while_it_exists(pinned):
     assert sizes[0] == sizes[1] > sizes[2]
 
 
+def test_the_keys_created_since_a_pin_are_freed_in_pieces(pinned, monkeypatch):
+    store, revision = pinned
+    monkeypatch.setattr(difference, "MIN_PIECEWISE_BYTES", 0)
+    store.txn(Txn([], [Put(b"k9", b"")]))
+    page_at(store, ALL, revision)
+    assert [b"k9"] in store.kv._keys.history.pins.find(revision, b"k", b"l").difference.pieces()
+
+
 def pins_of(*kept_bytes):
     """Return pins of the revisions from 1 on. None is a pin that had no second page."""
     table = pins.Pins()
