@@ -50,6 +50,26 @@ def test_a_serializable_read_sees_what_the_same_port_has_acknowledged(three):
             assert read.kvs[0].mod_revision == revision
 
 
+def test_the_port_of_a_follower_that_lags_by_more_than_a_second_does_not_go_back():
+    patient = {"timing": {"election_min_ms": 4_000, "election_max_ms": 5_000}}
+    with etcd_cluster(3, settings=patient) as (cluster, urls):
+        late = follower_of(cluster)
+        with GrpcClient(urls[late]) as client:
+            client.call(pb.PutRequest(key=b"k"))
+            client.call(pb.RangeRequest(key=b"k"))
+            cluster.cluster.faults.delay([(cluster.leader(), late)], 1_500)
+            for end in (b"", b"l"):
+                revision = client.call(pb.PutRequest(key=b"k")).header.revision
+                read = client.call(pb.RangeRequest(key=b"k", range_end=end, serializable=True))
+                assert read.kvs[0].mod_revision == revision
+            revision, watch = client.call(pb.PutRequest(key=b"k")).header.revision, client.watch()
+            watch.send(pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"k")))
+            assert watch.receive().header.revision == revision
+            cluster.cluster.faults.heal()
+            client.call(pb.PutRequest(key=b"k"))
+            assert [event.kv.mod_revision for event in watch.receive().events] == [revision + 1]
+
+
 def test_a_gateway_finds_the_other_members_and_keeps_its_own_node_first(three):
     cluster, _ = three
     file = cluster.cluster.file

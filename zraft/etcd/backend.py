@@ -3,9 +3,10 @@
 Every write goes through a session, so the client library repeats it across a change of leader, and
 it is applied once.
 
-A port never goes back in time. A follower passes on the leader's reply before it has applied the
-write itself, so a local read may be older than a revision that this port has reported. Such a read
-is repeated as a linearizable one. So is the first one of a gateway, which does not know what the
+A port does not go back in time while its node has a leader. A follower passes on the leader's reply
+before it has applied the write itself, so a local read may be older than a revision that this port
+has reported. Such a read is repeated as a linearizable one, and after a second waits for that
+revision instead. The first read of a gateway gets only that second: it does not know what the
 gateway before it has reported. The leader's answer to a read is never ahead of the node
 (`zraft.client.home`).
 """
@@ -45,6 +46,7 @@ DELETED_BYTES_PER_MS = 2_000  # far less than a node deletes, even beside a snap
 MAX_WRITE_MS = 60_000
 LEVEL_WAIT_MS = 2_000  # a new cluster raises its level just after its first election
 LEVEL_POLL_S = 0.02
+LAG_POLL_S = 0.05
 SUBSCRIPTION_MS = 3_600_000  # the client's keep-alives prolong an idle one for this long
 MAX_PAGES = 16  # on their way from the node, for local and for linearizable reads each
 MAX_LATER_PAGES = 2  # one that the node makes, and one that the gateway takes
@@ -164,21 +166,23 @@ class Backend:
         *,
         serializable: bool = False,
         flags: Flag = Flag.NONE,
+        may_lag: bool = False,
     ) -> Result:
         """Answer a query: linearizably, or from the node's own state, also without a leader.
 
-        With `Flag.WITNESSED`, the leader may answer in the node's place.
+        With `Flag.WITNESSED`, the leader may answer in the node's place. `may_lag` is for a local
+        answer that is right however far behind the node is: it waits for the node only briefly.
         """
         if not serializable:
             return await self._read_newest(query, decode, call.timeout_s, flags)
-        reported = self.least_revision
+        reported, wanted = self.revision, self.least_revision
         try:
             local = await self.read_local(call, query, decode)
         except RpcError as error:
             if error.status != FUTURE_REVISION or self.monitor.leader_lost.is_set():
                 raise
             return await self.read(call, query, decode)
-        if local.revision >= reported or self.monitor.leader_lost.is_set():
+        if local.revision >= wanted or self.monitor.leader_lost.is_set():
             return local
         timeout_s = min(call.timeout_s / 2, LEADERLESS_MS / 1000)
         try:
@@ -186,7 +190,24 @@ class Backend:
         except RpcError as error:
             if error.status != NO_LEADER:
                 raise
+        if may_lag or local.revision >= reported or not await self._wait_for(call, reported):
             return local
+        return await self.read_local(call, query, decode)
+
+    async def _wait_for(self, call: Call, revision: int) -> bool:
+        """Wait until the node has applied a revision; return False if it loses its leader first.
+
+        This asks only the node. Over a link that is slow enough, a read index never comes in time.
+        """
+        ends_ms = clock.now_ms() + call.within_deadline_ms(REQUEST_TIMEOUT_MS)
+        while self.monitor.health.knows_leader:
+            applied = await self.read_local(call, _CURRENT_REVISION, decode_changes_result)
+            if applied.revision >= revision:
+                return True
+            if clock.now_ms() >= ends_ms:
+                raise RpcError(*NO_LEADER)
+            await asyncio.sleep(LAG_POLL_S)
+        return False
 
     async def read_local(
         self, call: Call, query: bytes, decode: Callable[[bytes], Result]
@@ -197,7 +218,8 @@ class Backend:
     async def current_revision(self, call: Call, *, serializable: bool = True) -> int:
         """Return the store's revision."""
         query, decode = _CURRENT_REVISION, decode_changes_result
-        return (await self.read(call, query, decode, serializable=serializable)).revision
+        found = await self.read(call, query, decode, serializable=serializable, may_lag=True)
+        return found.revision
 
     async def subscribe(self, watch: Watch) -> AsyncGenerator[ChangesResult]:
         """Yield the changes after a position, in a few answers; then subscribe again."""

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+from itertools import count
+from math import inf
 from types import SimpleNamespace
 
 import pytest
@@ -11,12 +13,13 @@ from zraft.client.results import CallResult
 from zraft.errors import Unavailable
 from zraft.etcd.backend import Backend
 from zraft.etcd.call import Call
-from zraft.etcd.errors import RpcError
+from zraft.etcd.errors import NO_LEADER, RpcError
 from zraft.etcd.limits import MemoryBudget
 from zraft.etcd.messages import pb
+from zraft.etcd.monitor import Health
 from zraft.etcd.services.kv import KvService
 from zraft.etcd.services.leases import LeaseService
-from zraft.machine.kv.results import decode_get_result, encode_result
+from zraft.machine.kv.results import decode_changes_result, decode_get_result, encode_result
 from zraft.protocol.client import Consistency
 
 
@@ -44,6 +47,41 @@ def test_a_new_gateway_reads_nothing_older_than_its_predecessor_may_have_reporte
     monitor.leader_lost.clear()
     assert [read(), read()] == [9, 9]
     assert node.asked.count(Consistency.LINEARIZABLE) == 1
+
+
+def read_at_lagging_node(revisions, *, leader_reads=inf, reported=5, deadline_ms=None, **options):
+    """Return the revision of a serializable read at a node whose linearizable reads time out.
+
+    Its local reads find these revisions, the last for ever. After so many, it loses its leader.
+    """
+    monitor, reads = SimpleNamespace(leader_lost=asyncio.Event(), term=1), count(1)
+
+    async def answer(_query, consistency, **_):
+        if consistency is Consistency.LINEARIZABLE:
+            raise Unavailable("not in time")
+        number = next(reads)
+        monitor.health = Health(answers=True, knows_leader=number < leader_reads)
+        revision = revisions[:number][-1]
+        return CallResult(encode_result((revision, [], revision, 0)))
+
+    backend = Backend(SimpleNamespace(call=answer), monitor, cluster_id=1, member_id=1)
+    backend.revision, call = reported, Call(MemoryBudget(1), timeout_ms=deadline_ms)
+    reading = backend.read(call, b"", decode_changes_result, serializable=True, **options)
+    return asyncio.run(reading).revision
+
+
+def test_a_node_with_a_leader_answers_nothing_older_than_its_port_has_reported():
+    assert read_at_lagging_node([1, 1, 4, 5, 6]) == 6
+    with pytest.raises(RpcError) as refused:
+        read_at_lagging_node([4], deadline_ms=100)
+    assert refused.value.status == NO_LEADER
+
+
+@pytest.mark.parametrize(
+    "case", [{"leader_reads": 1}, {"leader_reads": 3}, {"reported": 1}, {"may_lag": True}], ids=str
+)
+def test_a_lagging_node_answers_without_a_leader_or_if_its_answer_is_not_known_to_be_old(case):
+    assert read_at_lagging_node([1], **case) == 1
 
 
 ONE_KEY = pb.DeleteRangeRequest(key=b"a")

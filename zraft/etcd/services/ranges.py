@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Iterator
-from contextlib import aclosing, contextmanager, suppress
+from contextlib import aclosing, contextmanager, nullcontext, suppress
 
 from zraft.etcd.backend import Backend
 from zraft.etcd.call import Call
@@ -93,7 +93,9 @@ def pinned(
             await asyncio.sleep(PIN_EVERY_S)
         while revision:
             with suppress(RpcError):  # the next page will report it
-                await backend.read(call, count, decode_range_result, serializable=True)
+                await backend.read(
+                    call, count, decode_range_result, serializable=True, may_lag=True
+                )
             await asyncio.sleep(PIN_EVERY_S)
 
     task = asyncio.create_task(prolong())
@@ -106,11 +108,12 @@ def pinned(
 async def _first_page(
     backend: Backend, call: Call, query: Range, revision: int, *, serializable: bool
 ) -> RangeResult:
-    encoded = encode_range(query, revision)
-    if query.end is None:
-        return await backend.read(call, encoded, decode_range_result, serializable=serializable)
-    async with backend.page_slot(call, is_local=serializable):
-        return await backend.read(call, encoded, decode_range_result, serializable=serializable)
+    encoded, may_lag = encode_range(query, revision), revision > 0
+    slot = nullcontext() if query.end is None else backend.page_slot(call, is_local=serializable)
+    async with slot:
+        return await backend.read(
+            call, encoded, decode_range_result, serializable=serializable, may_lag=may_lag
+        )
 
 
 async def _pages_from(

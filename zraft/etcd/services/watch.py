@@ -118,7 +118,10 @@ class _WatchStream:
     # Creating and cancelling
 
     async def _create(self, request: Message) -> None:
-        revision = await self._revision_for(request)
+        reported = self._backend.revision
+        revision = applied = await self._revision_for(request)
+        if not request.start_revision:  # a node that lags may lack writes of this very port
+            revision = max(revision, reported)
         if reason := self._refusal(request):
             refusal = pb.WatchResponse(created=True, canceled=True, cancel_reason=reason)
             refusal.watch_id = NO_WATCH
@@ -129,7 +132,7 @@ class _WatchStream:
         self._send(pb.WatchResponse(watch_id=watch_id, created=True), revision)
         self._watchers[watch_id] = watcher
         self._service.watchers.add(watcher)
-        feed = self._feeds[watcher] = self._service.feeds.join(watcher, revision)
+        feed = self._feeds[watcher] = self._service.feeds.join(watcher, applied)
         if watcher.start_revision == 0 or watcher.start_revision > revision:
             feed.wait(watcher, self._on_due)
         else:  # only the node knows whether its start is compacted
