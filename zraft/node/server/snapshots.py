@@ -108,7 +108,7 @@ class Snapshotter:
         self._clock_ns = clock_ns
         self._limits = limits
         self._taking: PendingSnapshot | None = None
-        self._is_requested = False  # an operator needs a newer one than `_taking`
+        self._is_requested = False  # by an operator, and could not begin yet
         self._restoring: Steps[None] | None = None
         self._restoring_index = 0
         self._due_ms = FAR_MS
@@ -235,7 +235,7 @@ class Snapshotter:
         the node, whose memory has the last copy of the entries in between.
         """
         index, applied_index = self.begin(), self._replica.applied.index
-        self._is_requested = index < applied_index
+        self._is_requested = index < applied_index if self._taking else self._replica.is_mid_entry
         return max(index, applied_index)
 
     def begin(self) -> int:
@@ -247,10 +247,10 @@ class Snapshotter:
         ctx, raft = self._replica.applied, self._raft
         if self._taking is not None:
             return self._taking.meta.index
-        self._is_requested = False
         if self._replica.is_mid_entry:
             self._log_bytes = max(self._log_bytes, self.limit_bytes)  # due right after the entry
             return ctx.index + 1
+        self._is_requested = False
         if ctx.index == 0:
             return 0  # the format has no snapshot of nothing
         saved = raft.snapshot

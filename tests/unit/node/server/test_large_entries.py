@@ -74,10 +74,13 @@ def test_a_watch_waits_for_the_whole_delete(deleting):
 def test_a_requested_snapshot_follows_the_delete(deleting):
     bench, node = deleting
     server = bench.servers[node]
-    index = server.snapshots.begin()
+    index = server.snapshots.request()
     assert index == server.applied_index + 1
+    bench.run_for(10)
+    assert server.replica.is_mid_entry
+    assert server.snapshots.is_taking, "or an earlier failure would pass for this one's"
     finish(bench)
-    assert server.raft.snapshot.index == index
+    assert (server.raft.snapshot.index, server.snapshots.is_taking) == (index, False)
 
 
 def test_a_restore_leaves_no_half_deleted_state_to_read(deleting):
