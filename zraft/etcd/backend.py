@@ -5,16 +5,16 @@ it is applied once.
 
 A port does not go back in time while its node has a leader. A follower passes on the leader's reply
 before it has applied the write itself, so a local read may be older than a revision that this port
-has reported. Such a read is repeated as a linearizable one, and after a second waits for that
-revision instead. The first read of a gateway gets only that second: it does not know what the
-gateway before it has reported. The leader's answer to a read is never ahead of the node
-(`zraft.client.home`).
+has reported. Such a read is repeated as a linearizable one, for a second at most. So is the first
+one of a gateway, which does not know what the gateway before it has reported. A client's read of
+the newest state then waits further, in `read_recent`. The leader's answer to a read is never ahead
+of the node (`zraft.client.home`).
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from math import inf
 from typing import Protocol, TypeVar
@@ -46,7 +46,7 @@ DELETED_BYTES_PER_MS = 2_000  # far less than a node deletes, even beside a snap
 MAX_WRITE_MS = 60_000
 LEVEL_WAIT_MS = 2_000  # a new cluster raises its level just after its first election
 LEVEL_POLL_S = 0.02
-LAG_POLL_S = 0.05
+LAG_POLL_MS = 50
 SUBSCRIPTION_MS = 3_600_000  # the client's keep-alives prolong an idle one for this long
 MAX_PAGES = 16  # on their way from the node, for local and for linearizable reads each
 MAX_LATER_PAGES = 2  # one that the node makes, and one that the gateway takes
@@ -85,6 +85,8 @@ class Backend:
         self.has_caught_up = False
         """With what earlier gateways at this port have reported: a linearizable read has ended."""
         self._client = client
+        self._applied = 0  # by the node, as the reads that wait for it have last seen
+        self._next_poll_ms = 0
         self._pages = {is_local: asyncio.Semaphore(MAX_PAGES) for is_local in (False, True)}
 
     @property
@@ -166,23 +168,21 @@ class Backend:
         *,
         serializable: bool = False,
         flags: Flag = Flag.NONE,
-        may_lag: bool = False,
     ) -> Result:
         """Answer a query: linearizably, or from the node's own state, also without a leader.
 
-        With `Flag.WITNESSED`, the leader may answer in the node's place. `may_lag` is for a local
-        answer that is right however far behind the node is: it waits for the node only briefly.
+        With `Flag.WITNESSED`, the leader may answer in the node's place.
         """
         if not serializable:
             return await self._read_newest(query, decode, call.timeout_s, flags)
-        reported, wanted = self.revision, self.least_revision
+        reported = self.least_revision
         try:
             local = await self.read_local(call, query, decode)
         except RpcError as error:
             if error.status != FUTURE_REVISION or self.monitor.leader_lost.is_set():
                 raise
             return await self.read(call, query, decode)
-        if local.revision >= wanted or self.monitor.leader_lost.is_set():
+        if local.revision >= reported or self.monitor.leader_lost.is_set():
             return local
         timeout_s = min(call.timeout_s / 2, LEADERLESS_MS / 1000)
         try:
@@ -190,24 +190,35 @@ class Backend:
         except RpcError as error:
             if error.status != NO_LEADER:
                 raise
-        if may_lag or local.revision >= reported or not await self._wait_for(call, reported):
             return local
-        return await self.read_local(call, query, decode)
 
-    async def _wait_for(self, call: Call, revision: int) -> bool:
-        """Wait until the node has applied a revision; return False if it loses its leader first.
+    async def read_recent(self, call: Call, read: Callable[[], Awaitable[Result]]) -> Result:
+        """Run a read; if it is older than what the port has reported, wait and run it again.
 
-        This asks only the node. Over a link that is slow enough, a read index never comes in time.
+        RpcError if the node does not get that far in time. Without a leader it never would, so its
+        state counts as it is.
         """
+        reported, leader_lost = self.revision, self.monitor.leader_lost
+        if (result := await read()).revision >= reported or leader_lost.is_set():
+            return result
+        del result  # any number of reads may wait here, so they must hold nothing
         ends_ms = clock.now_ms() + call.within_deadline_ms(REQUEST_TIMEOUT_MS)
-        while self.monitor.health.knows_leader:
-            applied = await self.read_local(call, _CURRENT_REVISION, decode_changes_result)
-            if applied.revision >= revision:
-                return True
+        while await self._poll_applied(call) < reported and not leader_lost.is_set():
             if clock.now_ms() >= ends_ms:
                 raise RpcError(*NO_LEADER)
-            await asyncio.sleep(LAG_POLL_S)
-        return False
+            await asyncio.sleep(LAG_POLL_MS / 1000)
+        return await read()
+
+    async def _poll_applied(self, call: Call) -> int:
+        """Return a revision that the node has reached. All callers share the queries.
+
+        They are local: over a link that is slow enough, a read index never comes in time.
+        """
+        if (now_ms := clock.now_ms()) >= self._next_poll_ms:
+            self._next_poll_ms = now_ms + LAG_POLL_MS
+            found = await self.read_local(call, _CURRENT_REVISION, decode_changes_result)
+            self._applied = found.revision
+        return self._applied
 
     async def read_local(
         self, call: Call, query: bytes, decode: Callable[[bytes], Result]
@@ -218,8 +229,7 @@ class Backend:
     async def current_revision(self, call: Call, *, serializable: bool = True) -> int:
         """Return the store's revision."""
         query, decode = _CURRENT_REVISION, decode_changes_result
-        found = await self.read(call, query, decode, serializable=serializable, may_lag=True)
-        return found.revision
+        return (await self.read(call, query, decode, serializable=serializable)).revision
 
     async def subscribe(self, watch: Watch) -> AsyncGenerator[ChangesResult]:
         """Yield the changes after a position, in a few answers; then subscribe again."""

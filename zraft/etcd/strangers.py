@@ -2,7 +2,7 @@
 
 They have a small budget of their own, so they take nothing from the others. Logins and health
 probes are in it too. So that these go on, it evicts at once whatever waits for a client, or for
-the key table.
+admission.
 """
 
 from __future__ import annotations

@@ -3,23 +3,22 @@
 from __future__ import annotations
 
 import asyncio
-from itertools import count
-from math import inf
 from types import SimpleNamespace
 
 import pytest
 
+from tests.etcd.port_bench import until
 from zraft.client.results import CallResult
 from zraft.errors import Unavailable
-from zraft.etcd.backend import Backend
+from zraft.etcd.backend import _CURRENT_REVISION, MAX_PAGES, Backend
 from zraft.etcd.call import Call
 from zraft.etcd.errors import NO_LEADER, RpcError
 from zraft.etcd.limits import MemoryBudget
 from zraft.etcd.messages import pb
-from zraft.etcd.monitor import Health
 from zraft.etcd.services.kv import KvService
 from zraft.etcd.services.leases import LeaseService
-from zraft.machine.kv.results import decode_changes_result, decode_get_result, encode_result
+from zraft.machine.kv.commands import encode_get
+from zraft.machine.kv.results import decode_get_result, encode_result
 from zraft.protocol.client import Consistency
 
 
@@ -49,39 +48,62 @@ def test_a_new_gateway_reads_nothing_older_than_its_predecessor_may_have_reporte
     assert node.asked.count(Consistency.LINEARIZABLE) == 1
 
 
-def read_at_lagging_node(revisions, *, leader_reads=inf, reported=5, deadline_ms=None, **options):
-    """Return the revision of a serializable read at a node whose linearizable reads time out.
+class LaggingNode:
+    """It has applied revision 1, its port has reported 5, and its linearizable reads time out."""
 
-    Its local reads find these revisions, the last for ever. After so many, it loses its leader.
-    """
-    monitor, reads = SimpleNamespace(leader_lost=asyncio.Event(), term=1), count(1)
+    def __init__(self):
+        self.revision, self.polls = 1, 0
+        self.monitor = SimpleNamespace(leader_lost=asyncio.Event(), term=1)
+        self.backend = Backend(self, self.monitor, cluster_id=1, member_id=1)
+        self.backend.revision = 5
+        self.service = KvService(self.backend)
 
-    async def answer(_query, consistency, **_):
+    async def call(self, query, consistency, **_):
         if consistency is Consistency.LINEARIZABLE:
             raise Unavailable("not in time")
-        number = next(reads)
-        monitor.health = Health(answers=True, knows_leader=number < leader_reads)
-        revision = revisions[:number][-1]
-        return CallResult(encode_result((revision, [], revision, 0)))
+        self.polls += query == _CURRENT_REVISION
+        fields = (None,) if query == encode_get(b"k") else ([], 0, False)
+        if query == _CURRENT_REVISION:
+            fields = [], self.revision, 0
+        return CallResult(encode_result((self.revision, *fields)))
 
-    backend = Backend(SimpleNamespace(call=answer), monitor, cluster_id=1, member_id=1)
-    backend.revision, call = reported, Call(MemoryBudget(1), timeout_ms=deadline_ms)
-    reading = backend.read(call, b"", decode_changes_result, serializable=True, **options)
-    return asyncio.run(reading).revision
+    async def read(self, timeout_ms=None, **fields):
+        request = pb.RangeRequest(key=b"k", serializable=True, **fields)
+        call = Call(MemoryBudget(1 << 20), timeout_ms=timeout_ms)
+        return (await self.service.range(call, request)).header.revision
 
 
-def test_a_node_with_a_leader_answers_nothing_older_than_its_port_has_reported():
-    assert read_at_lagging_node([1, 1, 4, 5, 6]) == 6
+@pytest.mark.parametrize("end", [b"", b"l"])
+@pytest.mark.parametrize("has_leader", [True, False])
+def test_a_read_waits_for_what_the_port_has_reported_until_the_leader_is_lost(end, has_leader):
+    """Meanwhile they share their polls, and leave the slots for pages to other reads."""
+
+    async def run():
+        node = LaggingNode()
+        reads = [asyncio.create_task(node.read(range_end=end)) for _ in range(2 * MAX_PAGES)]
+        await until(lambda: node.polls >= 2)
+        assert node.polls < MAX_PAGES
+        assert await node.read(range_end=b"l", revision=1) == 1
+        assert not any(read.done() for read in reads)
+        if has_leader:
+            node.revision = 5
+        else:
+            node.monitor.leader_lost.set()
+        return {*await asyncio.gather(*reads)}
+
+    assert asyncio.run(run()) == {5 if has_leader else 1}
+
+
+def test_a_read_fails_rather_than_go_back_if_its_node_lags_until_the_deadline():
     with pytest.raises(RpcError) as refused:
-        read_at_lagging_node([4], deadline_ms=100)
+        asyncio.run(LaggingNode().read(timeout_ms=100))
     assert refused.value.status == NO_LEADER
 
 
-@pytest.mark.parametrize(
-    "case", [{"leader_reads": 1}, {"leader_reads": 3}, {"reported": 1}, {"may_lag": True}], ids=str
-)
-def test_a_lagging_node_answers_without_a_leader_or_if_its_answer_is_not_known_to_be_old(case):
-    assert read_at_lagging_node([1], **case) == 1
+def test_a_new_gateway_answers_from_a_lagging_node_if_it_has_reported_nothing_newer():
+    node = LaggingNode()
+    node.backend.revision = 0
+    assert (asyncio.run(node.read()), node.polls) == (1, 0)
 
 
 ONE_KEY = pb.DeleteRangeRequest(key=b"a")

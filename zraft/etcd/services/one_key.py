@@ -7,6 +7,7 @@ without one.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -55,10 +56,11 @@ async def run_plan(backend: Backend, call: Call, plan: KeyPlan | None) -> Messag
         return None
     if plan.consistency is WRITE:
         result = await backend.write(call, plan.body, plan.decode)
+    elif plan.consistency is STALE:
+        read = partial(backend.read, call, plan.body, plan.decode, serializable=True)
+        result = await backend.read_recent(call, read)
     else:
-        result = await backend.read(
-            call, plan.body, plan.decode, serializable=plan.consistency is STALE, flags=plan.flags
-        )
+        result = await backend.read(call, plan.body, plan.decode, flags=plan.flags)
     response = plan.respond(call, result)
     return None if response is None else backend.stamp(response, result.revision)
 

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Iterator
-from contextlib import aclosing, contextmanager, nullcontext, suppress
+from contextlib import aclosing, contextmanager, suppress
+from functools import partial
 
 from zraft.etcd.backend import Backend
 from zraft.etcd.call import Call
@@ -63,13 +64,14 @@ async def select_part(
 ) -> int:
     """Add a part of its range to a selection; return the store's revision at the time."""
     draft, call = selection.draft, selection.draft.call
-    first = await _first_page(backend, call, query, revision, serializable=serializable)
+    read = partial(_first_page, backend, call, query, revision, serializable=serializable)
+    first = await (backend.read_recent(call, read) if serializable and not revision else read())
     ahead_bytes = 0 if _following(query, first) is None else memory_bytes(first.items)
     if not draft.try_room(size_bytes := selection.expected_bytes(first) + ahead_bytes):
         first.items.clear()  # any number of lists may wait here, so they must hold nothing
         with pinned(backend, call, query, revision):
             await draft.make_room(size_bytes)
-        first = await _first_page(backend, call, query, revision, serializable=serializable)
+        first = await read()
     if _following(query, first) is None:
         await selection.add(first.items, first.total)
     else:
@@ -93,9 +95,7 @@ def pinned(
             await asyncio.sleep(PIN_EVERY_S)
         while revision:
             with suppress(RpcError):  # the next page will report it
-                await backend.read(
-                    call, count, decode_range_result, serializable=True, may_lag=True
-                )
+                await backend.read(call, count, decode_range_result, serializable=True)
             await asyncio.sleep(PIN_EVERY_S)
 
     task = asyncio.create_task(prolong())
@@ -108,12 +108,11 @@ def pinned(
 async def _first_page(
     backend: Backend, call: Call, query: Range, revision: int, *, serializable: bool
 ) -> RangeResult:
-    encoded, may_lag = encode_range(query, revision), revision > 0
-    slot = nullcontext() if query.end is None else backend.page_slot(call, is_local=serializable)
-    async with slot:
-        return await backend.read(
-            call, encoded, decode_range_result, serializable=serializable, may_lag=may_lag
-        )
+    encoded = encode_range(query, revision)
+    if query.end is None:
+        return await backend.read(call, encoded, decode_range_result, serializable=serializable)
+    async with backend.page_slot(call, is_local=serializable):
+        return await backend.read(call, encoded, decode_range_result, serializable=serializable)
 
 
 async def _pages_from(
