@@ -259,6 +259,9 @@ TYPES = pb.RangeRequest, pb.TxnRequest, pb.WatchRequest, pb.AuthenticateRequest
 @settings(quick, max_examples=200)
 @given(st.dictionaries(names, values, min_size=1, max_size=2) | values)
 @example({"\ud800": 1})
+@example({"sort_order": "\ud800"})
+@example({"sort_order\0": "\ud800"})
+@example({"create_request": {"filters": ["\ud800"]}})
 @example({"success": [{"request_txn": {"success": [None]}}]})
 def test_any_json_is_a_request_or_an_invalid_argument(document):
     for request_type in TYPES:
@@ -267,6 +270,11 @@ def test_any_json_is_a_request_or_an_invalid_argument(document):
         except RpcError as error:
             outcome = error.code
         assert outcome in {request_type, Code.INVALID_ARGUMENT}
+
+
+def test_a_name_that_continues_after_a_nul_is_an_unknown_field():
+    text = json.dumps({"key": "YQ==", "key\0x": "Yg==", "limit\0": 1})
+    assert json_api.parse(text, pb.RangeRequest) == pb.RangeRequest(key=b"a")
 
 
 @quick
@@ -287,10 +295,11 @@ def test_a_key_is_never_misread(text):
         '{"key": "hello world"}',
         '{"sort_order": "DESCENDING"}',
         '{"sortOrder": "descend"}',
+        '{"sort_order": "DESCEND\\u0000x"}',
         '{"a":' + "[" * 100_000,
         '{"a":[' + "0," * json_api.MAX_VALUES + "0]}",
     ],
-    ids=["base64", "enum", "enum in camel case", "deep", "many values"],
+    ids=["base64", "enum", "enum in camel case", "enum with NUL", "deep", "many values"],
 )
 def test_json_that_would_be_misread_or_slow_is_refused(text):
     with pytest.raises(RpcError) as caught:

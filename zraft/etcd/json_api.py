@@ -56,12 +56,17 @@ def parse(text: str, request_type: Message) -> Message:
 
 
 def _check(document: object, descriptor: Any, depth: int) -> None:
-    """Refuse what `json_format` would misread: bad base64, and unknown names of enum values."""
+    """Refuse what `json_format` would misread: bad base64, and unknown names of enum values.
+
+    protobuf looks names up as C strings: a NUL ends one, and a lone surrogate is a SystemError.
+    """
     if not isinstance(document, dict):
         raise ValueError(f"a {descriptor.name} must be a JSON object")  # noqa: TRY004
     if depth > MAX_DEPTH:
         raise ValueError("the request is nested too deeply")
-    "".join(document).encode()  # a lone surrogate in a name is a SystemError in `json_format`
+    if b"\0" in "".join(document).encode():  # raises for a lone surrogate
+        for name in [name for name in document if "\0" in name]:
+            del document[name]  # ignored, like any unknown field
     for field in descriptor.fields:
         for name in {field.name, field.json_name}.intersection(document):
             values = document[name] if isinstance(document[name], list) else [document[name]]
@@ -74,8 +79,7 @@ def _check_value(value: object, field: Any, depth: int) -> None:
     if field.message_type is not None:
         _check(value, field.message_type, depth + 1)
     elif field.enum_type is not None:
-        is_name = isinstance(value, str) and value in field.enum_type.values_by_name
-        if not is_name and type(value) is not int:
+        if type(value) is not int and all(value != one.name for one in field.enum_type.values):
             raise ValueError(f"unknown value {json.dumps(value)} for {field.name}")
     elif field.type == field.TYPE_BYTES and not (isinstance(value, str) and _is_base64(value)):
         raise ValueError(f"illegal base64 data in {field.name}")
