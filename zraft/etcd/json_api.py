@@ -59,6 +59,7 @@ def _check(document: object, descriptor: Any, depth: int) -> None:
     """Refuse what `json_format` would misread: bad base64, and unknown names of enum values.
 
     protobuf looks names up as C strings: a NUL ends one, and a lone surrogate is a SystemError.
+    So this also removes the fields whose names hold a NUL, and compares enum names in Python.
     """
     if not isinstance(document, dict):
         raise ValueError(f"a {descriptor.name} must be a JSON object")  # noqa: TRY004
