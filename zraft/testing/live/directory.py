@@ -12,6 +12,7 @@ from typing import TypeVar
 import msgspec
 
 from zraft import clock
+from zraft.cluster.gateways import gateway_dir
 from zraft.errors import ControlError
 from zraft.inputs.files import read_text
 from zraft.inputs.text import printable
@@ -57,6 +58,23 @@ def keep_logs(cluster_directory: Path, directory: Path) -> None:
                 folder = directory / "logs" / path.parent.name
                 folder.mkdir(parents=True, exist_ok=True)
                 shutil.copy2(path, folder / path.name)
+    for path in cluster_directory.glob(f"{gateway_dir(Path(), '*')}/err*"):
+        if path.stat().st_size:
+            folder = directory / "logs" / path.parents[1].name
+            folder.mkdir(parents=True, exist_ok=True)
+            shutil.copy2(path, folder / f"{path.parent.name}.{path.name}")
+
+
+def gateway_bugs(directory: Path) -> list[str]:
+    """Describe the exceptions in the kept logs of a run's gateways.
+
+    A gateway survives one in a call, and answers with a timeout, which any history allows.
+    """
+    return [
+        f"an etcd gateway raised an exception; see {path.relative_to(directory)}"
+        for path in sorted(directory.glob("logs/*/etcd-*.err*"))
+        if b"Traceback (most recent call last)" in path.read_bytes()
+    ]
 
 
 def read_document(path: Path, kind: type[T], what: str) -> T:

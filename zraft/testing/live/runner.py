@@ -34,7 +34,7 @@ from zraft.errors import RequestError, Unavailable
 from zraft.faults.node_faults import stopping_fault
 from zraft.protocol.supervisor import NodeRow
 from zraft.testing.checker.linearizability import CheckResult
-from zraft.testing.live.directory import keep_logs
+from zraft.testing.live.directory import gateway_bugs, keep_logs
 from zraft.testing.live.drivers import Drivers
 from zraft.testing.live.load import Counts, LoadSpec
 from zraft.testing.live.resources import Resources, grown
@@ -113,6 +113,7 @@ def run_check(
         Cluster.up(UpSpec(name=NAME, nodes=spec.nodes, etcd=etcd, owned=True), variables)
         run = _Run(spec, directory, Cluster.open(NAME, variables), variables, tell)
         run.work()
+    run.crashes += gateway_bugs(directory)
     tell(run.progress(f"checking {_merge_history(directory)} operations"))
     check = WORKLOADS[spec.workload].judge(directory / HISTORY, clock_faults=spec.breaks_clocks)
     result = RunResult(
