@@ -1,10 +1,16 @@
 """Which progress renews the default timeout of a command, and which does not."""
 
+from functools import partial
+from types import SimpleNamespace
+
 import msgspec
 import pytest
 
 from tests.unit.cluster.test_conditions import view
 from zraft import clock
+from zraft.cli.commands import snapshot
+from zraft.cluster.view import ClusterView
+from zraft.errors import Unavailable
 from zraft.protocol.node import PeerStatus
 from zraft.protocol.supervisor import NodeRow
 from zraft.transport.deadlines import Deadline, IdleTimeout, ProgressMeter
@@ -61,3 +67,22 @@ def test_work_that_advances_renews_only_an_idle_timeout(monkeypatch, work):
 @pytest.mark.parametrize("activity", GOES_NOWHERE)
 def test_activity_without_an_end_renews_nothing(monkeypatch, activity):
     assert not lasts(monkeypatch, IdleTimeout(1000), GOES_NOWHERE[activity])
+
+
+def test_snapshot_take_waits_as_long_as_the_snapshot_after_an_older_one_advances(monkeypatch):
+    pauses = []
+
+    def statuses(**_):
+        now_ms = sum(pauses)
+        index, counters = int(now_ms > 500), {"snapshot.slices": min(now_ms, 10_000)}
+        return {"n1": status(snapshot_taking=True, snapshot_index=index, counters=counters)}
+
+    monkeypatch.setattr(clock, "now_ms", lambda: sum(pauses))
+    monkeypatch.setattr(clock, "pause", pauses.append)
+    monkeypatch.setattr("zraft.cluster.view.rows_without_supervisor", lambda *_: {})
+    file = SimpleNamespace(member=lambda _: None)
+    cluster = SimpleNamespace(statuses=statuses, table=dict, reload=dict, file=file, directory=None)
+    cluster.watch = partial(ClusterView.watch, cluster)
+    with pytest.raises(Unavailable, match="did not finish its snapshot"):
+        snapshot._wait(cluster, "n1", 2, Deadline(IdleTimeout(1000)))
+    assert sum(pauses) == pytest.approx(11_000, abs=200)
