@@ -255,6 +255,7 @@ class Snapshotter:
             return 0  # the format has no snapshot of nothing
         saved = raft.snapshot
         if saved is not None and saved.index >= ctx.index and not self._store.lacks(ctx.index):
+            self._log_bytes = 0  # or one that was requested during a restore would stay due
             return saved.index
         configuration = raft.state.configurations.at(ctx.index)
         digest = self._replica.digest()

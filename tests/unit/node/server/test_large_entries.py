@@ -4,6 +4,7 @@ import pytest
 
 from tests.support.server_bench import ServerBench
 from zraft.core.model import Settings
+from zraft.core.state import FAR_MS
 from zraft.machine.base import run_steps
 from zraft.machine.kv.commands import (
     DeleteAll,
@@ -81,6 +82,32 @@ def test_a_requested_snapshot_follows_the_delete(deleting):
     assert server.snapshots.is_taking, "or an earlier failure would pass for this one's"
     finish(bench)
     assert (server.raft.snapshot.index, server.snapshots.is_taking) == (index, False)
+
+
+def test_a_snapshot_that_is_requested_during_a_restore_does_not_stay_due(deleting, monkeypatch):
+    bench, node = deleting
+    snapshots, leader = bench.servers[node].snapshots, bench.servers[bench.leader()]
+    bench.down, bench.slow_us = {node}, 0
+    for _ in range(3):
+        bench.request(bench.leader(), encode_put(b"k", b"v"))
+    bench.run_for(50)
+    leader.snapshots.request()
+    bench.run_for(100)
+    leader.snapshots.replace_entry(leader.applied_index, bench.now_ms)  # this cuts its log
+    bench.run_for(50)
+    restore, requested = snapshots.restore, []
+
+    def restore_and_request(meta):
+        restore(meta)
+        assert bench.servers[node].replica.is_mid_entry
+        requested.append(snapshots.request())
+
+    monkeypatch.setattr(snapshots, "restore", restore_and_request)
+    bench.down, bench.slow_us = set(), 10_000
+    bench.run_for(500)
+    finish(bench)
+    assert requested
+    assert (snapshots.is_taking, snapshots.next_deadline_ms()) == (False, FAR_MS)
 
 
 def test_a_restore_leaves_no_half_deleted_state_to_read(deleting):
