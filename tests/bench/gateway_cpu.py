@@ -14,9 +14,10 @@ import msgpack
 from hpack import Encoder
 
 from tests.etcd.in_process import Transport
+from tests.etcd.node_bench import idle_monitor
 from zraft.etcd.__main__ import YOUNG_OBJECTS
 from zraft.etcd.app import Gateway
-from zraft.etcd.backend import LEVEL, Backend
+from zraft.etcd.backend import Backend
 from zraft.etcd.http import frames
 from zraft.etcd.http.http2 import Http2Connection
 from zraft.etcd.limits import Limits, MemoryBudget
@@ -68,8 +69,7 @@ class Client:
 
 async def one_round(load):
     client, transport, limits = Client(), Transport(), Limits()
-    monitor = SimpleNamespace(level=LEVEL, term=1)
-    backend = Backend(client, monitor, cluster_id=1, member_id=1)
+    backend = Backend(client, idle_monitor(), cluster_id=1, member_id=1)
     budget = MemoryBudget(limits.memory_bytes)
     gateway = Gateway(backend, budget, make_methods(backend, limits), {})
     connection = Http2Connection(transport, gateway, limits, budget)

@@ -2,7 +2,6 @@
 
 import asyncio
 from contextlib import asynccontextmanager
-from types import SimpleNamespace
 
 import zmq.asyncio
 
@@ -12,6 +11,7 @@ from zraft.client.nodes import Member
 from zraft.core.model import Settings
 from zraft.etcd.backend import LEVEL, Backend
 from zraft.etcd.client import GatewayClient
+from zraft.etcd.monitor import NodeMonitor
 from zraft.machine.kv.commands import encode_grant, encode_put
 from zraft.protocol.client import Code, Consistency, Flag
 from zraft.protocol.wire import decode_requests, encode_replies
@@ -55,10 +55,17 @@ class Node(ServerBench):
             await router.send_multipart([client, encode_replies(CLUSTER, replies)])
 
 
+def idle_monitor():
+    """Return a monitor that never polls."""
+    monitor = NodeMonitor("")
+    monitor.close()
+    monitor.level = LEVEL
+    return monitor
+
+
 @asynccontextmanager
 async def backend_of(node, directory):
     endpoint = f"ipc://{directory}/node"
-    monitor = SimpleNamespace(level=LEVEL, term=0, store_bytes=0, leader_lost=asyncio.Event())
     found = DiscoveredCluster([Member(1, "n1", endpoint)], CLUSTER, has_home=True)
     with zmq.asyncio.Context() as context, context.socket(zmq.ROUTER) as router:
         router.linger = 0
@@ -66,6 +73,6 @@ async def backend_of(node, directory):
         serving = asyncio.create_task(node.serve(router))
         try:
             async with GatewayClient(found) as client:
-                yield Backend(client, monitor, cluster_id=1, member_id=1)
+                yield Backend(client, idle_monitor(), cluster_id=1, member_id=1)
         finally:
             serving.cancel()

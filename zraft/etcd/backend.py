@@ -5,17 +5,17 @@ it is applied once.
 
 A port does not go back in time while its node has a leader. A follower passes on the leader's reply
 before it has applied the write itself, so a local read may be older than a revision that this port
-has reported. Such a read is repeated as a linearizable one, for a second at most. So is the first
-one of a gateway, which does not know what the gateway before it has reported. A client's read of
-the newest state then waits further, in `read_recent`. The leader's answer to a read is never ahead
-of the node (`zraft.client.home`).
+has reported. Such a read lets the node catch up, for a second at most, and is repeated. So is the
+first one of a gateway, which does not know what the gateway before it has reported. A client's read
+of the newest state waits longer. The leader's answer to a read is never ahead of the node
+(`zraft.client.home`).
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from collections.abc import AsyncGenerator, Callable
+from contextlib import asynccontextmanager, nullcontext
 from math import inf
 from typing import Protocol, TypeVar
 
@@ -64,6 +64,8 @@ class Revisioned(Protocol):
 Result = TypeVar("Result", bound=Revisioned)
 
 _CURRENT_REVISION = encode_watch(Watch(b"\0", None, 0))
+WRITE, LINEARIZABLE, STALE = Consistency.WRITE, Consistency.LINEARIZABLE, Consistency.STALE
+"""Faster than through their class."""
 
 
 class Backend:
@@ -82,8 +84,7 @@ class Backend:
         """Work that outlives its call. A gateway that stops waits for it."""
         self.later_pages = asyncio.Semaphore(MAX_LATER_PAGES)
         """Held to read any page but the first, so that few stand before a call at the node."""
-        self.has_caught_up = False
-        """With what earlier gateways at this port have reported: a linearizable read has ended."""
+        self._has_caught_up = False  # with what earlier gateways at this port have reported
         self._client = client
         self._applied = 0  # by the node, as the reads that wait for it have last seen
         self._next_poll_ms = 0
@@ -92,7 +93,7 @@ class Backend:
     @property
     def least_revision(self) -> float:
         """What a local read that begins now has to reach, so that the port does not go back."""
-        return self.revision if self.has_caught_up else inf
+        return self.revision if self._has_caught_up else inf
 
     def stamp(self, response: Message, revision: int) -> Message:
         """Fill in the header of a response, and return the response."""
@@ -155,8 +156,8 @@ class Backend:
         timeout_s = call.within_deadline_s(self.write_ms(command, deletes_many=deletes_many))
         sender = self._client.idempotent() if is_idempotent else self._client.once()
         try:
-            answer = await sender.call(command, Consistency.WRITE, timeout=timeout_s)
-            return self.take(answer, decode)
+            answer = await sender.call(command, WRITE, timeout=timeout_s)
+            return self.take(answer, decode, WRITE)
         except ZraftError as error:
             raise translate(error) from error
 
@@ -168,63 +169,73 @@ class Backend:
         *,
         serializable: bool = False,
         flags: Flag = Flag.NONE,
+        is_page: bool = False,
+        must_be_recent: bool = False,
     ) -> Result:
         """Answer a query: linearizably, or from the node's own state, also without a leader.
 
-        With `Flag.WITNESSED`, the leader may answer in the node's place.
+        Args:
+            flags: with `Flag.WITNESSED`, the leader may answer in the node's place.
+            is_page: it needs a `page_slot` while it is at the node.
+            must_be_recent: raise RpcError rather than miss a revision that the port has reported.
+                A node without a leader would never get there, so its state counts as it is.
         """
+
+        async def ask() -> Result:
+            consistency = STALE if serializable else LINEARIZABLE
+            async with self.page_slot(call, is_local=serializable) if is_page else nullcontext():
+                return await self._query(query, decode, consistency, call.timeout_s, flags)
+
         if not serializable:
-            return await self._read_newest(query, decode, call.timeout_s, flags)
-        reported = self.least_revision
+            return await ask()
+        least, reported, leader_lost = self.least_revision, self.revision, self.monitor.leader_lost
         try:
-            local = await self.read_local(call, query, decode)
+            if (result := await ask()).revision >= least or leader_lost.is_set():
+                return result
         except RpcError as error:
-            if error.status != FUTURE_REVISION or self.monitor.leader_lost.is_set():
+            if error.status != FUTURE_REVISION or leader_lost.is_set():
                 raise
-            return await self.read(call, query, decode)
-        if local.revision >= reported or self.monitor.leader_lost.is_set():
-            return local
+            await self.current_revision(call, serializable=False)
+        else:
+            must_wait = must_be_recent and result.revision < reported
+            del result  # any number of reads may wait here, so they must hold nothing
+            if not await self._try_to_catch_up(call) and must_wait:
+                await self._wait_until_applied(call, reported)
+        return await ask()
+
+    async def _try_to_catch_up(self, call: Call) -> bool:
+        """Wait briefly until the node has applied all that is committed; return whether it has."""
         timeout_s = min(call.timeout_s / 2, LEADERLESS_MS / 1000)
         try:
-            return await self._read_newest(query, decode, timeout_s)
+            await self._query(_CURRENT_REVISION, decode_changes_result, LINEARIZABLE, timeout_s)
         except RpcError as error:
             if error.status != NO_LEADER:
                 raise
-            return local
+            return False
+        return True
 
-    async def read_recent(self, call: Call, read: Callable[[], Awaitable[Result]]) -> Result:
-        """Run a read; if it is older than what the port has reported, wait and run it again.
+    async def _wait_until_applied(self, call: Call, revision: int) -> None:
+        """Wait until the node has reached a revision or lost its leader; RpcError at the deadline.
 
-        RpcError if the node does not get that far in time. Without a leader it never would, so its
-        state counts as it is.
+        All callers share the polls. These are local: over a link that is slow enough, a read index
+        never comes in time.
         """
-        reported, leader_lost = self.revision, self.monitor.leader_lost
-        if (result := await read()).revision >= reported or leader_lost.is_set():
-            return result
-        del result  # any number of reads may wait here, so they must hold nothing
         ends_ms = clock.now_ms() + call.within_deadline_ms(REQUEST_TIMEOUT_MS)
-        while await self._poll_applied(call) < reported and not leader_lost.is_set():
-            if clock.now_ms() >= ends_ms:
+        while self._applied < revision and not self.monitor.leader_lost.is_set():
+            if (now_ms := clock.now_ms()) >= ends_ms:
                 raise RpcError(*NO_LEADER)
-            await asyncio.sleep(LAG_POLL_MS / 1000)
-        return await read()
-
-    async def _poll_applied(self, call: Call) -> int:
-        """Return a revision that the node has reached. All callers share the queries.
-
-        They are local: over a link that is slow enough, a read index never comes in time.
-        """
-        if (now_ms := clock.now_ms()) >= self._next_poll_ms:
-            self._next_poll_ms = now_ms + LAG_POLL_MS
-            found = await self.read_local(call, _CURRENT_REVISION, decode_changes_result)
-            self._applied = found.revision
-        return self._applied
+            if now_ms < self._next_poll_ms:
+                await asyncio.sleep((min(self._next_poll_ms, ends_ms) - now_ms) / 1000)
+            else:
+                self._next_poll_ms = now_ms + LAG_POLL_MS
+                found = await self.read_local(call, _CURRENT_REVISION, decode_changes_result)
+                self._applied = found.revision
 
     async def read_local(
         self, call: Call, query: bytes, decode: Callable[[bytes], Result]
     ) -> Result:
         """Answer a query from what the node has applied, however old that is."""
-        return await self._query(query, decode, Consistency.STALE, call.timeout_s)
+        return await self._query(query, decode, STALE, call.timeout_s)
 
     async def current_revision(self, call: Call, *, serializable: bool = True) -> int:
         """Return the store's revision."""
@@ -238,22 +249,11 @@ class Backend:
         )
         try:
             async for answer in answers:
-                yield self.take(answer, decode_changes_result)
+                yield self.take(answer, decode_changes_result, STALE)  # it may have waited long
         except ZraftError as error:
             raise translate(error) from error
         finally:
             await answers.aclose()  # type: ignore[attr-defined]  # it is a generator
-
-    async def _read_newest(
-        self,
-        query: bytes,
-        decode: Callable[[bytes], Result],
-        timeout_s: float,
-        flags: Flag = Flag.NONE,
-    ) -> Result:
-        result = await self._query(query, decode, Consistency.LINEARIZABLE, timeout_s, flags)
-        self.has_caught_up = True
-        return result
 
     async def _query(
         self,
@@ -265,13 +265,22 @@ class Backend:
     ) -> Result:
         try:
             answer = await self._client.call(query, consistency, flags=flags, timeout=timeout_s)
-            return self.take(answer, decode)
+            return self.take(answer, decode, consistency)
         except ZraftError as error:
             raise translate(error) from error
 
-    def take(self, answer: CallResult | Reply, decode: Callable[[bytes], Result]) -> Result:
-        """Return the result in an answer, and note its revision and term."""
+    def take(
+        self,
+        answer: CallResult | Reply,
+        decode: Callable[[bytes], Result],
+        consistency: Consistency,
+    ) -> Result:
+        """Return the result in an answer, and note what it shows about the node."""
         result = decode(answer.body)
+        if consistency is not STALE:
+            self.monitor.note_leader()  # the next read must not take the node for leaderless
+            if consistency is LINEARIZABLE:
+                self._has_caught_up = True
         if result.revision > self.revision:  # noqa: PLR1730  # `max` is slower
             self.revision = result.revision
         if answer.term > self.monitor.term:  # noqa: PLR1730

@@ -90,12 +90,15 @@ class NodeMonitor:
                 finally:
                     self._lock.release()
         if not isinstance(status, NodeStatus):
-            self._note_leader(None)
+            self._note_no_leader()
             self._note_health(Health(answers=False, knows_leader=False))
             return None
         self.level, self.term = status.level, max(self.term, status.term)
         self.store_bytes = status.store_bytes
-        self._note_leader(status.leader)
+        if status.leader is None:
+            self._note_no_leader()
+        else:
+            self.note_leader()
         self._note_health(Health(answers=True, knows_leader=status.leader is not None))
         return status
 
@@ -105,11 +108,14 @@ class NodeMonitor:
             self.health_changed.set()
             self.health_changed = asyncio.Event()
 
-    def _note_leader(self, leader: str | None) -> None:
-        if leader is not None:
+    def note_leader(self) -> None:
+        """Record that the node has a leader. An answer may show that before the next poll does."""
+        if self._leaderless_since_ms is not None:
             self._leaderless_since_ms = None
             self.leader_lost.clear()
-        elif self._leaderless_since_ms is None:
+
+    def _note_no_leader(self) -> None:
+        if self._leaderless_since_ms is None:
             self._leaderless_since_ms = clock.now_ms()
         elif clock.now_ms() - self._leaderless_since_ms >= LEADERLESS_MS:
             self.leader_lost.set()

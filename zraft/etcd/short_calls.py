@@ -14,7 +14,7 @@ from google.protobuf.message import DecodeError
 from zraft.errors import ZraftError
 from zraft.etcd import grpc
 from zraft.etcd.app import CALL_BYTES, Gateway, as_rpc_error, is_cross_site
-from zraft.etcd.backend import LEVEL
+from zraft.etcd.backend import LEVEL, STALE, WRITE
 from zraft.etcd.call import REQUEST_TIMEOUT_MS, Call
 from zraft.etcd.call_counts import CANCELED, OK
 from zraft.etcd.client import GatewayClient
@@ -23,7 +23,7 @@ from zraft.etcd.grpc import CONTENT_TYPE, PREFIX_BYTES, SUCCESS
 from zraft.etcd.http.shortcut import ShortcutConnection
 from zraft.etcd.messages import Message
 from zraft.etcd.methods import Method
-from zraft.etcd.services.one_key import LINEARIZABLE, STALE, WRITE, KeyPlan
+from zraft.etcd.services.one_key import KeyPlan
 from zraft.protocol.client import Reply
 
 COPIES = 3  # of a request, as for other writes: its bytes, its message and its command
@@ -131,9 +131,7 @@ class _ShortCall:
             return
         backend, plan = self._gateway.backend, self._plan
         try:
-            result = backend.take(outcome, plan.decode)
-            if plan.consistency is LINEARIZABLE:
-                backend.has_caught_up = True
+            result = backend.take(outcome, plan.decode, plan.consistency)
             is_recent = result.revision >= self._least_revision
             if is_recent and (response := plan.respond(self._call, result)) is not None:
                 self._succeed(backend.stamp(response, result.revision))

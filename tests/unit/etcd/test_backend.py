@@ -7,17 +7,20 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.etcd.port_bench import until
+from tests.etcd.node_bench import idle_monitor
+from tests.etcd.port_bench import Peer, open_port, until
+from zraft import clock
 from zraft.client.results import CallResult
 from zraft.errors import Unavailable
 from zraft.etcd.backend import _CURRENT_REVISION, MAX_PAGES, Backend
 from zraft.etcd.call import Call
-from zraft.etcd.errors import NO_LEADER, RpcError
+from zraft.etcd.errors import FUTURE_REVISION, NO_LEADER, RpcError
 from zraft.etcd.limits import MemoryBudget
 from zraft.etcd.messages import pb
+from zraft.etcd.monitor import LEADERLESS_MS
 from zraft.etcd.services.kv import KvService
 from zraft.etcd.services.leases import LeaseService
-from zraft.machine.kv.commands import encode_get
+from zraft.machine.kv.commands import Range, encode_get, encode_range
 from zraft.machine.kv.results import decode_get_result, encode_result
 from zraft.protocol.client import Consistency
 
@@ -28,14 +31,15 @@ class RestartedNode:
     def __init__(self):
         self.asked = []
 
-    async def call(self, _query, consistency, **_):
+    async def call(self, query, consistency, **_):
         self.asked.append(consistency)
         revision = 9 if Consistency.LINEARIZABLE in self.asked else 1
-        return CallResult(encode_result((revision, None)))
+        fields = ([], revision, 0) if query == _CURRENT_REVISION else (None,)
+        return CallResult(encode_result((revision, *fields)))
 
 
 def test_a_new_gateway_reads_nothing_older_than_its_predecessor_may_have_reported():
-    node, monitor = RestartedNode(), SimpleNamespace(leader_lost=asyncio.Event(), term=1)
+    node, monitor = RestartedNode(), idle_monitor()
     backend, call = Backend(node, monitor, cluster_id=1, member_id=1), Call(MemoryBudget(1))
 
     def read():
@@ -53,14 +57,20 @@ class LaggingNode:
 
     def __init__(self):
         self.revision, self.polls = 1, 0
-        self.monitor = SimpleNamespace(leader_lost=asyncio.Event(), term=1)
+        self.monitor = idle_monitor()
+        self.catching_up, self.times_out = 0, asyncio.Event()
+        self.times_out.set()
         self.backend = Backend(self, self.monitor, cluster_id=1, member_id=1)
         self.backend.revision = 5
         self.service = KvService(self.backend)
 
     async def call(self, query, consistency, **_):
         if consistency is Consistency.LINEARIZABLE:
+            self.catching_up += 1
+            await self.times_out.wait()
             raise Unavailable("not in time")
+        if query == encode_range(Range(b"k", b"l"), 5):
+            raise RpcError(*FUTURE_REVISION)
         self.polls += query == _CURRENT_REVISION
         fields = (None,) if query == encode_get(b"k") else ([], 0, False)
         if query == _CURRENT_REVISION:
@@ -94,10 +104,64 @@ def test_a_read_waits_for_what_the_port_has_reported_until_the_leader_is_lost(en
     assert asyncio.run(run()) == {5 if has_leader else 1}
 
 
-def test_a_read_fails_rather_than_go_back_if_its_node_lags_until_the_deadline():
+@pytest.mark.parametrize("revision", [0, 5])
+def test_lists_hold_no_slot_while_their_node_catches_up(revision):
+    async def run():
+        node = LaggingNode()
+        node.times_out.clear()
+        lists = [node.read(range_end=b"l", revision=revision) for _ in range(2 * MAX_PAGES)]
+        waiting = asyncio.gather(*lists, return_exceptions=True)
+        await until(lambda: node.catching_up >= MAX_PAGES)
+        assert not any(slots.locked() for slots in node.backend._pages.values())
+        assert node.catching_up == len(lists)
+        waiting.cancel()
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize("timeout_ms", [30, 120, 250])
+def test_a_read_fails_rather_than_go_back_if_its_node_lags_until_the_deadline(
+    monkeypatch, timeout_ms
+):
+    slept_ms = []
+
+    async def sleep(seconds):
+        slept_ms.append(round(1000 * seconds))
+
+    monkeypatch.setattr(asyncio, "sleep", sleep)
+    monkeypatch.setattr(clock, "now_ms", lambda: sum(slept_ms))
     with pytest.raises(RpcError) as refused:
-        asyncio.run(LaggingNode().read(timeout_ms=100))
+        asyncio.run(LaggingNode().read(timeout_ms=timeout_ms))
     assert refused.value.status == NO_LEADER
+    assert sum(slept_ms) == timeout_ms * 9 // 10, "the error must come before the client's own"
+
+
+@pytest.mark.parametrize("has_shortcut", [True, False])
+@pytest.mark.parametrize(
+    ("message", "shows_leader"),
+    [
+        (pb.PutRequest(key=b"k"), True),
+        (pb.RangeRequest(key=b"k"), True),
+        (pb.RangeRequest(key=b"k", serializable=True), False),
+    ],
+)
+def test_an_answer_that_needed_a_leader_counts_before_the_next_poll(
+    tmp_path, has_shortcut, message, shows_leader
+):
+    """Or the next serializable read could miss the write that the port has just acknowledged."""
+
+    async def run():
+        async with open_port(tmp_path, has_shortcut=has_shortcut) as port:
+            peer, monitor = Peer(port), port.backend.monitor
+            stream_id = peer.begin(message)
+            monitor._leaderless_since_ms = clock.now_ms() - LEADERLESS_MS
+            monitor._note_no_leader()
+            assert monitor.leader_lost.is_set()
+            assert (await peer.result(stream_id)).header.revision
+            monitor._note_no_leader()  # a status from before the answer
+            return not monitor.leader_lost.is_set()
+
+    assert asyncio.run(run()) == shows_leader
 
 
 def test_a_new_gateway_answers_from_a_lagging_node_if_it_has_reported_nothing_newer():

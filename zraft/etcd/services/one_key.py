@@ -7,13 +7,12 @@ without one.
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import partial
 from typing import Any
 
 import msgspec
 
 from zraft.etcd import codec
-from zraft.etcd.backend import Backend
+from zraft.etcd.backend import LINEARIZABLE, STALE, WRITE, Backend
 from zraft.etcd.call import Call
 from zraft.etcd.messages import CompareResult, CompareTarget, Message, pb
 from zraft.etcd.services.keys import fill, memory_bytes
@@ -32,7 +31,6 @@ from zraft.protocol.client import Consistency, Flag
 SMALL_VALUE_BYTES = 1 << 10  # fits into what every call reserves
 
 # Faster than through their classes.
-WRITE, LINEARIZABLE, STALE = Consistency.WRITE, Consistency.LINEARIZABLE, Consistency.STALE
 _MOD, _EQUAL, _WITNESSED = int(CompareTarget.MOD), int(CompareResult.EQUAL), Flag.WITNESSED
 
 
@@ -57,8 +55,9 @@ async def run_plan(backend: Backend, call: Call, plan: KeyPlan | None) -> Messag
     if plan.consistency is WRITE:
         result = await backend.write(call, plan.body, plan.decode)
     elif plan.consistency is STALE:
-        read = partial(backend.read, call, plan.body, plan.decode, serializable=True)
-        result = await backend.read_recent(call, read)
+        result = await backend.read(
+            call, plan.body, plan.decode, serializable=True, must_be_recent=True
+        )
     else:
         result = await backend.read(call, plan.body, plan.decode, flags=plan.flags)
     response = plan.respond(call, result)

@@ -65,7 +65,7 @@ async def select_part(
     """Add a part of its range to a selection; return the store's revision at the time."""
     draft, call = selection.draft, selection.draft.call
     read = partial(_first_page, backend, call, query, revision, serializable=serializable)
-    first = await (backend.read_recent(call, read) if serializable and not revision else read())
+    first = await read(must_be_recent=not revision)
     ahead_bytes = 0 if _following(query, first) is None else memory_bytes(first.items)
     if not draft.try_room(size_bytes := selection.expected_bytes(first) + ahead_bytes):
         first.items.clear()  # any number of lists may wait here, so they must hold nothing
@@ -106,13 +106,22 @@ def pinned(
 
 
 async def _first_page(
-    backend: Backend, call: Call, query: Range, revision: int, *, serializable: bool
+    backend: Backend,
+    call: Call,
+    query: Range,
+    revision: int,
+    *,
+    serializable: bool,
+    must_be_recent: bool = False,
 ) -> RangeResult:
-    encoded = encode_range(query, revision)
-    if query.end is None:
-        return await backend.read(call, encoded, decode_range_result, serializable=serializable)
-    async with backend.page_slot(call, is_local=serializable):
-        return await backend.read(call, encoded, decode_range_result, serializable=serializable)
+    return await backend.read(
+        call,
+        encode_range(query, revision),
+        decode_range_result,
+        serializable=serializable,
+        is_page=query.end is not None,
+        must_be_recent=must_be_recent,
+    )
 
 
 async def _pages_from(
