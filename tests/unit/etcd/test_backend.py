@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from math import inf
 from types import SimpleNamespace
 
 import pytest
@@ -20,7 +21,7 @@ from zraft.etcd.messages import pb
 from zraft.etcd.monitor import LEADERLESS_MS
 from zraft.etcd.services.kv import KvService
 from zraft.etcd.services.leases import LeaseService
-from zraft.machine.kv.commands import Range, encode_get, encode_range
+from zraft.machine.kv.commands import Range, Watch, encode_get, encode_range
 from zraft.machine.kv.results import decode_get_result, encode_result
 from zraft.protocol.client import Consistency
 
@@ -50,6 +51,23 @@ def test_a_new_gateway_reads_nothing_older_than_its_predecessor_may_have_reporte
     monitor.leader_lost.clear()
     assert [read(), read()] == [9, 9]
     assert node.asked.count(Consistency.LINEARIZABLE) == 1
+
+
+def test_neither_a_watch_nor_a_write_shows_that_the_node_has_caught_up():
+    async def subscribe(*_, **__):
+        yield CallResult(encode_result((1, [], 1, 0)))
+
+    async def run():
+        node = SimpleNamespace(subscribe=subscribe, once=RestartedNode)
+        backend = Backend(node, idle_monitor(), cluster_id=1, member_id=1)
+        backend.monitor.leader_lost.set()
+        backend.monitor._leaderless_since_ms = 0
+        assert [one.revision async for one in backend.subscribe(Watch(b"k", None, 0))] == [1]
+        assert backend.monitor.leader_lost.is_set()
+        await backend.write(Call(MemoryBudget(1)), b"", decode_get_result)
+        return backend.least_revision
+
+    assert asyncio.run(run()) == inf
 
 
 class LaggingNode:

@@ -69,7 +69,9 @@ def test_activity_without_an_end_renews_nothing(monkeypatch, activity):
     assert not lasts(monkeypatch, IdleTimeout(1000), GOES_NOWHERE[activity])
 
 
-def test_snapshot_take_waits_as_long_as_the_snapshot_after_an_older_one_advances(monkeypatch):
+@pytest.mark.parametrize(("wanted", "waits_ms"), [(2, 11_000), (1, 1_500)])
+def test_snapshot_take_waits_while_snapshots_up_to_its_own_advance(monkeypatch, wanted, waits_ms):
+    """Snapshot 1 ends after half a second, but cannot be read. Snapshot 2 stalls after ten."""
     pauses = []
 
     def statuses(**_):
@@ -80,9 +82,10 @@ def test_snapshot_take_waits_as_long_as_the_snapshot_after_an_older_one_advances
     monkeypatch.setattr(clock, "now_ms", lambda: sum(pauses))
     monkeypatch.setattr(clock, "pause", pauses.append)
     monkeypatch.setattr("zraft.cluster.view.rows_without_supervisor", lambda *_: {})
+    monkeypatch.setattr(snapshot, "snapshots_of", lambda *_: [])
     file = SimpleNamespace(member=lambda _: None)
     cluster = SimpleNamespace(statuses=statuses, table=dict, reload=dict, file=file, directory=None)
     cluster.watch = partial(ClusterView.watch, cluster)
     with pytest.raises(Unavailable, match="did not finish its snapshot"):
-        snapshot._wait(cluster, "n1", 2, Deadline(IdleTimeout(1000)))
-    assert sum(pauses) == pytest.approx(11_000, abs=200)
+        snapshot._wait(cluster, "n1", wanted, Deadline(IdleTimeout(1000)))
+    assert sum(pauses) == pytest.approx(waits_ms, abs=200)

@@ -127,9 +127,10 @@ def _wait(cluster: Cluster, name: str, index: int, deadline: Deadline) -> Snapsh
         nonlocal slices
         status = statuses.get(name)
         # `watch` counts only the first snapshot that it sees, and ours may follow an older one.
-        if status is not None and status.counters.get("snapshot.slices", 0) > slices:
-            slices = status.counters["snapshot.slices"]
-            deadline.on_progress()
+        if status is not None and status.snapshot_index < index:
+            before, slices = slices, status.counters.get("snapshot.slices", 0)
+            if slices > before:
+                deadline.on_progress()
         if cluster.file.member(name) or (status is not None and status.snapshot_index >= index):
             for one in snapshots_of(cluster, name):
                 if one.meta is not None and one.meta.index >= index:

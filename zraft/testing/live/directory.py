@@ -59,10 +59,11 @@ def keep_logs(cluster_directory: Path, directory: Path) -> None:
                 folder.mkdir(parents=True, exist_ok=True)
                 shutil.copy2(path, folder / path.name)
     for path in cluster_directory.glob(f"{gateway_dir(Path(), '*')}/err*"):
-        if path.stat().st_size:
-            folder = directory / "logs" / path.parents[1].name
-            folder.mkdir(parents=True, exist_ok=True)
-            shutil.copy2(path, folder / f"{path.parent.name}.{path.name}")
+        with contextlib.suppress(FileNotFoundError):
+            if path.stat().st_size:
+                folder = directory / "logs" / path.parents[1].name
+                folder.mkdir(parents=True, exist_ok=True)
+                shutil.copy2(path, folder / f"{path.parent.name}.{path.name}")
 
 
 def gateway_bugs(directory: Path) -> list[str]:
