@@ -266,6 +266,41 @@ def test_a_lost_read_index_is_given_up_and_its_id_never_used_again() -> None:
     assert solo.reads == [(second, 1)]
 
 
+def attempt(solo: Solo, took_ms: int, *, is_lost: bool = False) -> bool:
+    """Let the answer to a ReadIndex take this long; return whether its attempt still waited."""
+    read_id, src, term = read(solo), solo.raft.leader_id, solo.raft.term
+    for _ in range(took_ms // 10):
+        solo.append(src, term=term, prev=(1, 1))
+        solo.wait(10)
+    if not is_lost:
+        solo.step(ReadIndexResponse(src, 1, term, read_id, 1))
+        assert ((read_id, 1) in solo.reads) != (read_id in solo.aborted_reads)
+    return read_id not in solo.aborted_reads
+
+
+@pytest.mark.parametrize(("took_ms", "late"), [(140, 0), (160, 1), (400, 2), (1190, 3), (1210, 6)])
+def test_a_follower_learns_to_wait_for_the_read_index_of_a_distant_leader(took_ms, late) -> None:
+    solo = follower()
+    assert [attempt(solo, took_ms) for _ in range(6)] == [False] * late + [True] * (6 - late)
+
+
+def test_lost_read_indices_are_repeated_at_the_same_pace() -> None:
+    solo = follower()
+    assert not any(attempt(solo, 160, is_lost=True) for _ in range(3))
+
+
+@pytest.mark.parametrize("has_new_leader", [False, True])
+def test_a_quick_answer_or_a_new_leader_ends_the_longer_wait(has_new_leader) -> None:
+    solo = follower()
+    attempt(solo, 160)
+    assert attempt(solo, 160)
+    if has_new_leader:
+        solo.append(3, term=2, prev=(1, 1))
+    else:
+        attempt(solo, 10)
+    assert not attempt(solo, 160, is_lost=True)
+
+
 def test_a_refused_read_index_is_asked_again_under_another_id() -> None:
     """The leader stepped down, or never was one."""
     solo = follower()

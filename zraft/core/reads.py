@@ -7,8 +7,8 @@ answered once the state machine has applied that index. One round serves all rea
 before it left, from this node and from followers. Each attempt has its own id, bound to the term.
 
 A follower asks its leader for the index (ReadIndex) and answers the read itself. The request is
-bound to leader and term. If either changes, if the leader refuses, or if no answer arrives within a
-minimal election timeout, the attempt ends (`Ready.aborted_reads`), and its id is never used again.
+bound to leader and term. If either changes, if the leader refuses, or if no answer arrives in time
+(`ask_timeout_ms`), the attempt ends (`Ready.aborted_reads`), and its id is never used again.
 Otherwise a late answer to an old attempt could answer a read that began after it (etcd #20418). For
 the same reason, each incarnation of a member has its own range of ids: leader and term may outlast
 its restart.
@@ -26,6 +26,8 @@ from zraft.core.state import FAR_MS, Leadership, PendingRead, RaftState, ReadInd
 
 REFUSED = 0
 """The index in a response that rejects a ReadIndex: retry under a new id."""
+
+MAX_ASK_TIMEOUTS = 8  # minimal election timeouts, for one attempt over the slowest link
 
 
 def read(st: RaftState) -> int | None:
@@ -127,10 +129,21 @@ def ask_leader(st: RaftState) -> None:
         st.say(ReadIndex(st.me, st.leader_id, st.term, read_id))
 
 
+def ask_timeout_ms(st: RaftState) -> int:
+    """Return how long an attempt waits for its answer.
+
+    An answer takes two round trips, and an election only one. So with a fixed election timeout,
+    a slow link could keep its leader and yet let no read through. Only slow answers extend the
+    time: a lost request should be repeated soon.
+    """
+    least_ms = st.settings.election_min_ms
+    return min(max(least_ms, 2 * st.ask_took_ms), MAX_ASK_TIMEOUTS * least_ms)
+
+
 def ask_deadline_ms(st: RaftState) -> int:
     """Return when the oldest ReadIndex request times out."""
     asked = st.asked_reads
-    return asked[0].sent_ms + st.settings.election_min_ms if asked else FAR_MS
+    return asked[0].sent_ms + ask_timeout_ms(st) if asked else FAR_MS
 
 
 def on_timer(st: RaftState) -> None:
@@ -154,8 +167,10 @@ def on_read_index_response(st: RaftState, m: ReadIndexResponse) -> None:
     for position, asked in enumerate(st.asked_reads):
         if asked.read_id == m.read_id:
             del st.asked_reads[position]
+            st.ask_took_ms = st.now_ms - asked.sent_ms
             if m.index == REFUSED:
                 _ask_again(st, m.read_id, "refused")
             else:
                 st.reads.append(ReadState(m.read_id, m.index))
             return
+    st.ask_took_ms = ask_timeout_ms(st)  # at least: it came too late, unless it is a duplicate

@@ -61,6 +61,7 @@ def _abort_asked_reads(st: RaftState) -> None:
         st.open_ask_id = None
     st.aborted_reads.extend(asked.read_id for asked in st.asked_reads)
     st.asked_reads.clear()
+    st.ask_took_ms = 0
 
 
 def _end_leadership(st: RaftState, new_term: int) -> None:

@@ -203,6 +203,7 @@ class RaftState:
     next_read_id: int = 1
     open_ask_id: int | None = None  # a read that this node has not asked the leader about yet
     asked_reads: list[ReadIndexRequest] = field(default_factory=list)  # oldest first
+    ask_took_ms: int = 0  # how long the present leader's last answer to one of them took
     removed_index: int = -1  # of a committed configuration without this node, as a member reported
 
     # Volatile on candidates and on leaders.

@@ -9,7 +9,7 @@ from __future__ import annotations
 from enum import Enum
 from typing import assert_never
 
-from zraft.core import membership
+from zraft.core import membership, reads
 from zraft.core.progress import ProgressState
 from zraft.core.raft import Raft
 from zraft.core.state import RaftState
@@ -63,7 +63,7 @@ def run_out(raft: Raft, timer: Timer, now_ms: int) -> None:
             assert st.hint is not None
             st.hint.deadline_ms = now_ms
         case Timer.READ:
-            sent_ms = now_ms - st.settings.election_min_ms
+            sent_ms = now_ms - reads.ask_timeout_ms(st)
             st.asked_reads[0] = st.asked_reads[0]._replace(sent_ms=sent_ms)
         case Timer.HEARTBEAT:
             assert leadership is not None

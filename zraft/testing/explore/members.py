@@ -144,6 +144,7 @@ class Members:
         """Return the number of a member's state. A new one must meet the core's invariants."""
         raft = member.raft
         assert raft is not None
+        raft.state.ask_took_ms = 0  # it only sets the length of a timer; see `_NoChance`
         fetched = [[*answer] for answer in member.fetched]  # a tuple would not be copied
         frozen = freeze((raft, member.disk, member.incarnation, member.applied, fetched))
         number = self._states.get(frozen)
