@@ -107,10 +107,14 @@ class Backend:
         if self.monitor.level >= LEVEL:
             return
         ends_ms = clock.now_ms() + min(LEVEL_WAIT_MS, int(call.timeout_s * 1000))
+        commit_index = 0  # the first that the node has heard of; later ones may always be ahead
         while (status := await self.monitor.status()).level < LEVEL:
-            if clock.now_ms() >= ends_ms:
-                raise RpcError(*(NO_LEADER if status.leader is None else NOT_CAPABLE))
-            await asyncio.sleep(LEVEL_POLL_S)
+            commit_index = commit_index or status.told_commit
+            if (left_ms := ends_ms - clock.now_ms()) <= 0:
+                # A node that catches up may not have come to the entry that raises the level.
+                is_current = status.leader is not None and status.applied >= commit_index > 0
+                raise RpcError(*(NOT_CAPABLE if is_current else NO_LEADER))
+            await asyncio.sleep(min(LEVEL_POLL_S, left_ms / 1000))
 
     @asynccontextmanager
     async def page_slot(self, call: Call, *, is_local: bool) -> AsyncGenerator[None]:

@@ -15,7 +15,7 @@ from zraft.client.results import CallResult
 from zraft.errors import Unavailable
 from zraft.etcd.backend import _CURRENT_REVISION, MAX_PAGES, Backend
 from zraft.etcd.call import Call
-from zraft.etcd.errors import FUTURE_REVISION, NO_LEADER, RpcError
+from zraft.etcd.errors import FUTURE_REVISION, NO_LEADER, NOT_CAPABLE, RpcError
 from zraft.etcd.limits import MemoryBudget
 from zraft.etcd.messages import pb
 from zraft.etcd.monitor import LEADERLESS_MS
@@ -186,6 +186,25 @@ def test_a_new_gateway_answers_from_a_lagging_node_if_it_has_reported_nothing_ne
     node = LaggingNode()
     node.backend.revision = 0
     assert (asyncio.run(node.read()), node.polls) == (1, 0)
+
+
+@pytest.mark.parametrize(
+    ("leader", "applied", "told", "error"),
+    [
+        ("n1", 9, 9, NOT_CAPABLE),
+        ("n1", 1, 9, NO_LEADER),
+        ("n1", 0, 0, NO_LEADER),
+        (None, 9, 9, NO_LEADER),
+    ],
+)
+def test_only_a_node_that_has_caught_up_blames_an_old_version(leader, applied, told, error):
+    async def status():
+        return SimpleNamespace(level=1, leader=leader, applied=applied, told_commit=told)
+
+    backend = Backend(None, SimpleNamespace(level=1, status=status), cluster_id=1, member_id=1)
+    with pytest.raises(RpcError) as refused:
+        asyncio.run(backend.require_level(Call(MemoryBudget(1), timeout_ms=1)))
+    assert refused.value.status == error
 
 
 ONE_KEY = pb.DeleteRangeRequest(key=b"a")
