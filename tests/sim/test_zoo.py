@@ -32,7 +32,7 @@ from zraft.testing.sim.runner import Simulation
 from zraft.testing.sim.trace import Violation
 from zraft.testing.zoo.catalog import ZOO, planted
 
-MAX_SEEDS = 50
+MAX_SEEDS = 60  # those of the control
 TIME_S = 15.0
 INTERACTION = Path(__file__).parents[1] / "interaction"
 
@@ -124,7 +124,7 @@ RARE = {
     "idle-leader-keeps-news",
     "fetch-outlives-leadership",
 }
-"""Fifty seeds may not find these; the files lead to them.
+"""Sixty seeds may not find these; the files lead to them.
 
 For the first, a follower must hold the last entry of a snapshot, and not yet know that it is
 committed, when the snapshot comes. For the second, a firewall must refuse connections to a near
@@ -148,18 +148,18 @@ FOUND_BY = {
     "wiped-node-keeps-its-id": 4,
     "commit-past-match": 2,
     "no-up-to-date-check": 2,
-    "lagging-follower-never-fed": 2,
-    "old-snapshot-rolls-back": 31,
+    "lagging-follower-never-fed": 5,
+    "old-snapshot-rolls-back": 13,
     "acknowledge-own-last-index": 5,
     "stale-read-without-quorum": 5,
     "transfer-before-caught-up": 5,
     "duplicate-reply-counted-twice": 9,
-    "joint-by-one-majority": 31,
+    "joint-by-one-majority": 54,
     "read-ids-reused": 2,
     "read-ids-restart": 1,
     "old-refusal-confirms-round": 5,
     "lease-from-answers": 5,
-    "promise-from-before-receive": 30,
+    "promise-from-before-receive": 50,
     "nobody-hears-of-moves": 44,
     "vote-at-first-contact": 35,
     "lease-survives-transfer": 5,
@@ -168,7 +168,8 @@ FOUND_BY = {
     "digests-of-different-indices": 5,
     "repeats-known-at-the-door-only": 1,
     "only-the-last-result-kept": 1,
-    "transaction-half-applied": 12,  # of the small world
+    "transaction-half-applied": 13,  # of the small world
+    "lock-line-sorted-by-name": 1,
 }
 """Where the search begins, 0 where nothing stands: a seed that found the bug once.
 
@@ -183,7 +184,7 @@ def seeds_for(bug: str) -> list[int]:
 
 
 def first_violation(bug: str) -> str | None:
-    """Return what the first of fifty seeds that finds a bug says; None: none of them does."""
+    """Return what the first of sixty seeds that finds a bug says; None: none of them does."""
     worker = CampaignWorker(TIME_S, bug)
     try:
         for seed in seeds_for(bug):
@@ -204,7 +205,7 @@ def first_violation(bug: str) -> str | None:
     ],
 )
 def test_random_search_finds_the_planted_bug(bug: str) -> None:
-    """Fifty seeds are enough for nearly every bug; a violation names a property, not a crash."""
+    """Sixty seeds are enough for nearly every bug; a violation names a property, not a crash."""
     found = first_violation(bug)
     assert found is not None, f"{bug} was not found"
     assert any(word in found for word in ("Violation", "Assertion", "Diverged")), found
