@@ -24,7 +24,7 @@ from zraft.testing.sim.world import World
 from zraft.testing.zoo.catalog import planted
 
 BASE = Configuration((1, 2, 3))
-WIPED = 41
+WIPED = 33
 """A seed in which one of three members loses its disk."""
 
 
