@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.sim_worlds import make_world, roles, run
+from zraft.core.messages import TimeoutNow
 from zraft.core.model import Configuration, Entries, HardState, Recovered
 from zraft.errors import ConfigError
 from zraft.protocol.client import Request
@@ -119,6 +120,19 @@ def test_a_leader_is_not_blamed_for_a_transfer_to_a_member_that_has_just_lost_it
     leader.maybe_turn()
     run(world, 20)
     assert leader.raft.state.leadership.sent_timeout_now
+
+
+def test_a_deposed_leader_is_not_blamed_if_its_successor_has_replaced_the_targets_entries() -> None:
+    world = make_world(clients=0)
+    leader, target, _ = roles(world)
+    term = leader.raft.term
+    message = TimeoutNow(leader.member_id, target.member_id, term)
+    check = leader.checks._reads.check_target
+    target.shadow.terms[-1] = term + 1
+    check(leader, message)
+    del target.shadow.terms[-1]
+    with pytest.raises(Violation, match="lacks entry"):
+        check(leader, message)
 
 
 def quiet_world() -> World:

@@ -153,6 +153,8 @@ class ReadChecks:
         if self._nodes[message.dst].is_wiped:
             return  # it had the log when it last answered
         state, theirs = node.raft.state, self._nodes[message.dst].shadow.terms
+        if theirs and theirs[-1] > message.term:
+            return  # a later leader may have replaced what it acknowledged; it ignores this message
         last = state.log.last_id
         if state.me not in state.configuration.voters:
             # The leader is leaving, so its uncommitted entries may be lost.
