@@ -34,6 +34,7 @@ def contender(start: Start, place: Place, *, count: int = OBJECTS) -> Iterator[M
         objects = cache(partial(Objects, servers, count))
 
         def measure(load: Load | Task) -> Sample:
+            servers.settle()
             if isinstance(load, Task):
                 return load.run(objects(), load.duration_ms)
             return h2load.measure(place, servers, load)

@@ -25,6 +25,11 @@ class Servers(NamedTuple):
     urls: Sequence[str]
     nodes: Sequence[int]
     gateways: Sequence[int] = ()
+    is_taking_snapshot: Callable[[], bool] = lambda: False  # etcd's database is its snapshot
+
+    def settle(self) -> None:
+        """Wait for the snapshots that earlier loads have begun, which would slow the next one."""
+        eventually("the snapshots are written", lambda: not self.is_taking_snapshot())
 
     def leader(self) -> str:
         """Wait for a leader, and return its URL. This does not speak TLS."""
@@ -60,8 +65,14 @@ def start_zraft(
     with zraft.start(
         nodes=NODES, etcd=True, directory=directory, settings=settings, environ=place.environ()
     ) as cluster:
-        urls, rows = cluster.etcd_urls, cluster.up().table().values()
-        yield Servers(urls, [row.pid for row in rows], [row.etcd.pid for row in rows])
+        control = cluster.up()
+        rows = control.table().values()
+
+        def is_taking_snapshot() -> bool:
+            return any(one is None or one.snapshot_taking for one in control.statuses().values())
+
+        nodes, gateways = [row.pid for row in rows], [row.etcd.pid for row in rows]
+        yield Servers(cluster.etcd_urls, nodes, gateways, is_taking_snapshot)
 
 
 @contextlib.contextmanager

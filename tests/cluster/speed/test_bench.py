@@ -98,6 +98,15 @@ def test_the_loads_of_kubernetes_write_as_often_as_they_report(tmp_path: Path) -
             channel.call("KV/Put", b"")
 
 
+@pytest.mark.thorough
+def test_a_load_waits_for_the_snapshot_that_the_last_one_began(tmp_path: Path) -> None:
+    count = 22_400  # just past the 64 MiB of log that make the first snapshot due
+    with open_place(str(tmp_path)) as place, start_zraft(place, is_patient=True) as servers:
+        Objects(servers, count)
+        servers.settle()
+        assert [*place.data.rglob("*.snap")]
+
+
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 @pytest.mark.thorough
 def test_an_interrupted_run_leaves_nothing(number: signal.Signals, tmp_path: Path) -> None:
