@@ -193,6 +193,7 @@ class Backend:
         if not serializable:
             return await ask()
         least, reported, leader_lost = self.least_revision, self.revision, self.monitor.leader_lost
+        began_ms = clock.now_ms()
         try:
             if (result := await ask()).revision >= least or leader_lost.is_set():
                 return result
@@ -203,13 +204,22 @@ class Backend:
         else:
             must_wait = must_be_recent and result.revision < reported
             del result  # any number of reads may wait here, so they must hold nothing
-            if not await self._try_to_catch_up(call) and must_wait:
+            spare_ms = clock.now_ms() - began_ms if must_wait else 0  # to ask once more
+            if not await self._try_to_catch_up(call, spare_ms) and must_wait:
+                # Only the read index may be late. A poll would show that, but cost a query more.
+                if (result := await ask()).revision >= reported or leader_lost.is_set():
+                    return result
+                del result
                 await self._wait_until_applied(call, reported)
         return await ask()
 
-    async def _try_to_catch_up(self, call: Call) -> bool:
-        """Wait briefly until the node has applied all that is committed; return whether it has."""
-        timeout_s = min(call.timeout_s / 2, LEADERLESS_MS / 1000)
+    async def _try_to_catch_up(self, call: Call, spare_ms: int) -> bool:
+        """Wait briefly until the node has applied all that is committed; return whether it has.
+
+        This takes at most half of the time that the call has beyond `spare_ms`.
+        """
+        left_ms = call.within_deadline_ms(REQUEST_TIMEOUT_MS) - spare_ms
+        timeout_s = max(1, min(left_ms / 2, LEADERLESS_MS)) / 1000
         try:
             await self._query(_CURRENT_REVISION, decode_changes_result, LINEARIZABLE, timeout_s)
         except RpcError as error:

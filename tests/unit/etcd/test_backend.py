@@ -154,6 +154,36 @@ def test_a_read_fails_rather_than_go_back_if_its_node_lags_until_the_deadline(
     assert sum(slept_ms) == timeout_ms * 9 // 10, "the error must come before the client's own"
 
 
+class SlowNode(LaggingNode):
+    """Its local reads take 400 ms of its own clock, and it catches up during the first."""
+
+    def __init__(self, refuses_at_once):
+        super().__init__()
+        self.now_ms, self.refuses_at_once = 0, refuses_at_once
+
+    async def call(self, query, consistency, *, timeout, **_):  # noqa: ASYNC109
+        timeout_ms = round(1000 * timeout)
+        if consistency is Consistency.LINEARIZABLE:
+            self.now_ms += 0 if self.refuses_at_once else timeout_ms
+            raise Unavailable("not in time")
+        self.now_ms += min(400, timeout_ms)
+        if timeout_ms < 400:
+            raise Unavailable("not in time")
+        answer = await super().call(query, consistency)
+        self.revision = 5
+        return answer
+
+
+@pytest.mark.parametrize("end", [b"", b"l"])
+@pytest.mark.parametrize("refuses_at_once", [True, False])
+def test_a_read_whose_node_has_caught_up_needs_time_for_only_two_queries(
+    monkeypatch, end, refuses_at_once
+):
+    node = SlowNode(refuses_at_once)
+    monkeypatch.setattr(clock, "now_ms", lambda: node.now_ms)
+    assert asyncio.run(node.read(timeout_ms=1_000, range_end=end)) == 5
+
+
 @pytest.mark.parametrize("has_shortcut", [True, False])
 @pytest.mark.parametrize(
     ("message", "shows_leader"),
