@@ -332,13 +332,21 @@ def failover_text(document: Mapping[str, Any]) -> str:
 
 @command(app, "node start", examples=["zraft node start n3", "zraft node start down"])
 def start(run: Run, targets: Targets, seed: Seed = None) -> int:
-    """Start nodes that are down. Wait until they have caught up."""
+    """Start nodes that are down. Wait until they have caught up.
+
+    The wait ends after 10 seconds without progress, whatever --timeout says. A node that runs but
+    has not caught up is reported, and is no error.
+    """
     return _repair(run, "start", resolve_targets(run, targets, None, seed))
 
 
 @command(app, "node restart", examples=["zraft node restart n3", "zraft node restart followers"])
 def restart(run: Run, targets: Targets, expect_term: ExpectTerm = None, seed: Seed = None) -> int:
-    """Restart nodes gracefully. Wait until they have caught up."""
+    """Restart nodes gracefully. Wait until they have caught up.
+
+    The wait ends after 10 seconds without progress, whatever --timeout says. A node that runs but
+    has not caught up is reported, and is no error.
+    """
     return _repair(run, "restart", resolve_targets(run, targets, expect_term, seed))
 
 
