@@ -178,6 +178,7 @@ def test_sides_are_who_can_talk_to_whom_in_any_way() -> None:
             fault("one-way", [("n2", name) for name in NAMES if name != "n2"]),
             ["n1 n3 n4 n5 no longer hear n2; n2 still hears them"],
         ),
+        (fault("one-way", [("n2", "n3")]), ["n3 no longer hears n2; n2 still hears it"]),
         (
             fault("one-way", [("n5", name) for name in NAMES if name != "n5"]),
             ["too few nodes hear leader n5"],

@@ -340,10 +340,9 @@ def _one_way(
 ) -> list[str]:
     sources = list(dict.fromkeys(one for one, _ in fault.links))
     goals = list(dict.fromkeys(other for _, other in fault.links))
-    still = "hears" if len(sources) == 1 else "hear"
-    lines = [
-        f"{listed(goals)} no longer hear {listed(sources)}; {listed(sources)} still {still} them"
-    ]
+    hear, them = ("hears", "it") if len(goals) == 1 else ("hear", "them")
+    still, senders = "hears" if len(sources) == 1 else "hear", listed(sources)
+    lines = [f"{listed(goals)} no longer {hear} {senders}; {senders} still {still} {them}"]
     if leader is None:
         return lines
     need = len(nodes) // 2 + 1
