@@ -97,6 +97,15 @@ def read_inventory(client):
     return [client.proxy(Inventory).count(f"sku{number}") for number in range(7)]
 
 
+def fill_both(client, turn):
+    fill_store(client, turn)
+    fill_inventory(client, turn)
+
+
+def read_both(client):
+    return [read_store(client), read_inventory(client)]
+
+
 if __name__ == "__main__":
     kind, verb, *numbers = sys.argv[1:]
     with zraft.Client() as connected:

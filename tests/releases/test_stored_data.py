@@ -11,7 +11,7 @@ import pytest
 from tests.cluster.harness import wait_until
 from tests.cluster.supervised import NAME, home
 from tests.releases.programs import COMMAND, RELEASES, ROOT, key_paths, python, unpack
-from zraft.machine.levels import NEWEST, WITH_HISTORY
+from zraft.machine.levels import NEWEST, WITH_HISTORY, WITH_OBJECTS
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("history")]
 
@@ -20,7 +20,9 @@ MACHINES = {
     "store": (),
     "bank": ("--state-machine", "examples.bank:Bank"),
     "inventory": ("--state-machine", "examples.inventory:Inventory"),
+    "both": ("--object", "examples.inventory:Inventory"),
 }
+SINCE_LEVEL = {"inventory": WITH_HISTORY, "both": WITH_OBJECTS}
 DOCUMENTS = (
     "cluster status",
     "node list",
@@ -69,7 +71,7 @@ def json_keys(user):
 def cases():
     for release in RELEASES:
         for kind in MACHINES:
-            if kind != "inventory" or release.level >= WITH_HISTORY:
+            if release.level >= SINCE_LEVEL.get(kind, 1):
                 marks = () if (release, kind) == (RELEASES[-1], "store") else pytest.mark.thorough
                 yield pytest.param(release, kind, id=f"{release}-{kind}", marks=marks)
 

@@ -25,7 +25,7 @@ from zraft.machine.kv.commands import (
     encode_raise,
 )
 from zraft.machine.kv.results import decode_incr_result
-from zraft.machine.levels import NEWEST
+from zraft.machine.levels import NEWEST, WITH_RAISE
 from zraft.machine.session_ops import SessionOp, encode_op
 from zraft.protocol.client import Code, Consistency, Flag, Request
 from zraft.protocol.entries import pack
@@ -122,7 +122,10 @@ def test_two_versions_share_a_log_until_the_upgrade(version: Version, tmp_path: 
             else:  # the old program does not know better, and all refuse alike what it proposes
                 assert early.code == (Code.INVALID if leader == OLD else Code.UNSUPPORTED)
             raised = nodes.request(leader, encode_raise(10**6), Consistency.WRITE)
-            assert raised.code == (Code.INVALID if leader == OLD else Code.UNSUPPORTED)
+            if old_level >= WITH_RAISE:
+                assert raised.code == Code.OK
+            else:
+                assert raised.code == (Code.INVALID if leader == OLD else Code.UNSUPPORTED)
             agree(nodes)
         assert sum(codes.values()) >= OPERATIONS
         assert set(codes) == {Code.OK, Code.INVALID, Code.SESSION_EXPIRED}, codes

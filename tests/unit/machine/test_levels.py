@@ -11,7 +11,7 @@ from zraft.machine.base import Ctx
 from zraft.machine.kv.commands import encode_incr, encode_put
 from zraft.machine.kv.results import decode_incr_result
 from zraft.machine.kv.store import KV
-from zraft.machine.levels import FIRST, Level, decode_level, encode_level
+from zraft.machine.levels import FIRST, NEWEST, Level, decode_level, encode_level
 from zraft.machine.replica import SESSIONS, Outcome, Replica
 from zraft.protocol.client import Code
 from zraft.protocol.entries import EntryCodec, decode_entry, pack, unpack
@@ -207,8 +207,8 @@ def test_a_newer_level_stops_a_node_that_does_not_know_it() -> None:
     """Before anything is applied at it, with exit code 78 and the version that is needed."""
     replica = Replica(KV())
     before = replica.applied, replica.digest()
-    with pytest.raises(LevelError, match="level 7") as caught:
-        apply(replica, pack([7, b"0.9.1"]), EntryType.LEVEL)
+    with pytest.raises(LevelError, match=f"level {NEWEST.number + 1}") as caught:
+        apply(replica, pack([NEWEST.number + 1, b"0.9.1"]), EntryType.LEVEL)
     assert caught.value.exit_code == EXIT_CONFIG
     assert "0.9.1" in caught.value.try_[0]
     assert (replica.applied, replica.digest()) == before

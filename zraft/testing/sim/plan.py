@@ -239,7 +239,7 @@ def _draw_rollbacks(plan: Plan, draws: RandomStream) -> Plan:
     if not draws.chance(GUARDED_SHARE) or plan.nodes == 1:
         return plan
     added = ("roll-back", 1.0 + 2 * draws.random()), ("shorten", draws.random())
-    upgrade_us = plan.upgrade_us if draws.chance(0.4) else 0  # older versions keep no watermarks
+    upgrade_us = plan.upgrade_us if draws.chance(0.4) else 0  # 0.5.0 keeps no watermarks
     return replace(plan, guarded=True, faults=(*plan.faults, *added), upgrade_us=upgrade_us)
 
 
