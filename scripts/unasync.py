@@ -27,7 +27,7 @@ REPLACEMENTS = [
         (r"\basynccontextmanager\b", "contextmanager"),
         (r"\banext\b", "next"),
         (r"\bAsync([A-Z]\w*)", r"\1"),
-        (r"\bAwaitable, ", ""),
+        (r"\bAwaitable, |, Awaitable$", ""),
         (r"\bAwaitable\[([\w |]+)\]", r"\1"),
         (r"^import asyncio$", "import threading"),
         (r"\basyncio\.Event\b", "threading.Event"),

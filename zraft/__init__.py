@@ -61,9 +61,8 @@ if TYPE_CHECKING:
     from zraft.client.aio.requests import AsyncRepeat, AsyncSession
     from zraft.client.aio.shared_locks import AsyncReadWriteLock, AsyncSemaphore
     from zraft.client.cache import Cache
-    from zraft.client.deprecated import AnswerOrigin, Info
-    from zraft.client.pending import Finished, FinishedRequest
-    from zraft.client.results import CallResult, ResolveResult
+    from zraft.client.engine.pending import Finished, FinishedRequest
+    from zraft.client.holding.wait_queue import Participant, Place
     from zraft.client.sync.barriers import Barrier, DoubleBarrier
     from zraft.client.sync.client import Client
     from zraft.client.sync.counters import Counter
@@ -76,8 +75,9 @@ if TYPE_CHECKING:
     from zraft.client.sync.queues import Delivery, Queue
     from zraft.client.sync.requests import Repeat, Session
     from zraft.client.sync.shared_locks import ReadWriteLock, Semaphore
-    from zraft.client.transactions import Branch, Conditions, KeyAttribute, Side
-    from zraft.client.wait_queue import Participant, Place
+    from zraft.client.values.deprecated import AnswerOrigin, Info
+    from zraft.client.values.results import CallResult, ResolveResult
+    from zraft.client.values.transactions import Branch, Conditions, KeyAttribute, Side
     from zraft.cluster.control import Cluster
     from zraft.cluster.faults import Faults, FaultView
     from zraft.cluster.up import UpFailed
@@ -252,10 +252,10 @@ _NAMES = {
     "zraft.client.aio.requests": "AsyncRepeat AsyncSession",
     "zraft.client.aio.shared_locks": "AsyncReadWriteLock AsyncSemaphore",
     "zraft.client.cache": "Cache",
-    "zraft.client.deprecated": "AnswerOrigin Info",
-    "zraft.client.wait_queue": "Participant Place",
-    "zraft.client.pending": "FinishedRequest Finished",
-    "zraft.client.results": "CallResult ResolveResult",
+    "zraft.client.values.deprecated": "AnswerOrigin Info",
+    "zraft.client.holding.wait_queue": "Participant Place",
+    "zraft.client.engine.pending": "FinishedRequest Finished",
+    "zraft.client.values.results": "CallResult ResolveResult",
     "zraft.client.sync.barriers": "Barrier DoubleBarrier",
     "zraft.client.sync.client": "Client",
     "zraft.client.sync.counters": "Counter",
@@ -267,7 +267,7 @@ _NAMES = {
     "zraft.client.sync.queues": "Delivery Queue",
     "zraft.client.sync.requests": "Repeat Session",
     "zraft.client.sync.shared_locks": "ReadWriteLock Semaphore",
-    "zraft.client.transactions": "Branch Conditions KeyAttribute Side",
+    "zraft.client.values.transactions": "Branch Conditions KeyAttribute Side",
     "zraft.cluster.control": "Cluster",
     "zraft.cluster.faults": "Faults FaultView",
     "zraft.cluster.up": "UpFailed",

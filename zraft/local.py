@@ -29,9 +29,9 @@ from typing import TYPE_CHECKING, Any, Self, Unpack, cast
 import msgspec
 
 from zraft.client.aio.client import AsyncClient
-from zraft.client.arguments import ProxyOptions
-from zraft.client.sockets import Process
+from zraft.client.net.sockets import Process
 from zraft.client.sync.client import Client
+from zraft.client.values.arguments import ProxyOptions
 from zraft.cluster.control import Cluster, Settings, UpSpec
 from zraft.cluster.faults import Faults
 from zraft.cluster.logs.files import LogFiles

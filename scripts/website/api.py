@@ -23,21 +23,21 @@ TOPICS = {
     "client": Topic(
         "Client",
         "Connect to a cluster, and send requests ([guide](../guide/python.md)).",
-        r"client\.(sync\.(client|requests)|results|pending|deprecated)|protocol\.client"
+        r"client\.(sync\.(client|requests)|values\.(results|deprecated)|engine)|protocol\.client"
         r"|machine\.session_ops",
         "Client Session Repeat Answer",
     ),
     "store": Topic(
         "Key-value store",
         "`client.kv`, with transactions, watches and leases ([guide](../guide/store.md)).",
-        r"client\.(sync\.(kv|leases)|transactions)|machine\.kv",
+        r"client\.(sync\.(kv|leases)|values\.transactions)|machine\.kv",
         "KvClient KeyValue Event Lease Transaction Conditions Branch",
     ),
     "recipes": Topic(
         "Locks and recipes",
         "[Locks, elections](../guide/locks.md) and [other recipes](../guide/recipes.md). "
         "The methods of a client make them: `client.lock(name)`.",
-        r"client\.(sync|cache|wait_queue)",
+        r"client\.(sync|cache|holding)",
         "Lock Election LeaderJob Semaphore ReadWriteLock Queue Delivery",
     ),
     "asyncio": Topic(

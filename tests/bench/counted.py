@@ -141,7 +141,7 @@ def run_client(counting, cluster, leader):
     """Run each load from stdin twice: to warm up, and counted. Answer with the counted phase."""
     from tests.support.guarded_puts import guarded_put
     from zraft import Client
-    from zraft.client.sessions import ClientSession
+    from zraft.client.engine.sessions import ClientSession
     from zraft.machine.kv.commands import encode_get, encode_put
     from zraft.protocol.client import Code, Consistency
 

@@ -6,8 +6,8 @@ from contextlib import asynccontextmanager
 import zmq.asyncio
 
 from tests.support.server_bench import CLUSTER, ServerBench
-from zraft.client.discovery import DiscoveredCluster
-from zraft.client.nodes import Member
+from zraft.client.engine.nodes import Member
+from zraft.client.net.discovery import DiscoveredCluster
 from zraft.core.model import Settings
 from zraft.etcd.backend import LEVEL, Backend
 from zraft.etcd.client import GatewayClient

@@ -7,9 +7,9 @@ import pytest
 from tests.cluster.harness import STEADY, wait_until
 from tests.etcd.gateways import etcd_cluster
 from tests.etcd.grpc_client import GrpcClient, StatusError
-from zraft.client.discovery import DiscoveredCluster, Discovery
-from zraft.client.nodes import Member
-from zraft.client.witness_choice import SURVEY_ROUNDS
+from zraft.client.engine.nodes import Member
+from zraft.client.engine.witness_choice import SURVEY_ROUNDS
+from zraft.client.net.discovery import DiscoveredCluster, Discovery
 from zraft.etcd.messages import pb
 
 pytestmark = pytest.mark.cluster

@@ -7,7 +7,7 @@ import random
 import pytest
 
 from tests.support.client_shell import CLUSTER, READ, WRITE, Shell
-from zraft.client.pending import FinishedRequest
+from zraft.client.engine.pending import FinishedRequest
 from zraft.errors import (
     Busy,
     OutcomeUnknown,

@@ -11,7 +11,7 @@ import pytest
 
 from tests.support.etcd_server import Etcd, Refused, etcd
 from tests.support.kv_store import Store
-from zraft.client.watches import WatchPosition
+from zraft.client.values.watches import WatchPosition
 from zraft.machine.base import CommandError
 from zraft.machine.kv.commands import (
     Compare,

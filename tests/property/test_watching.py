@@ -7,7 +7,7 @@ import random
 import pytest
 
 from tests.support.server_bench import ServerBench
-from zraft.client.watches import WatchPosition
+from zraft.client.values.watches import WatchPosition
 from zraft.core.model import Settings
 from zraft.machine.kv.commands import Delete, Put, Txn, encode_txn
 from zraft.machine.kv.results import Event, decode_changes_result

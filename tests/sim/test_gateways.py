@@ -3,11 +3,11 @@
 import pytest
 
 from tests.support.sim_worlds import MS, make_plan, make_world, roles, run
-from zraft.client.core import ClientCore
-from zraft.client.home import HomeCore, _HomeChoice, _HomeTable, _HomeWitnesses
-from zraft.client.nodes import NodeTable
-from zraft.client.witness_choice import WitnessChoice
-from zraft.client.witnesses import Witnesses
+from zraft.client.engine.core import ClientCore
+from zraft.client.engine.home import HomeCore, _HomeChoice, _HomeTable, _HomeWitnesses
+from zraft.client.engine.nodes import NodeTable
+from zraft.client.engine.witness_choice import WitnessChoice
+from zraft.client.engine.witnesses import Witnesses
 from zraft.node.server.ports import Limits
 from zraft.node.server.witnessed import WitnessedReads
 from zraft.protocol.client import Code

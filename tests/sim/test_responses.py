@@ -7,7 +7,7 @@ from itertools import pairwise
 import pytest
 
 from tests.support.sim_worlds import MS, hand_over, make_plan, make_world, roles, run
-from zraft.client.witnesses import Witnesses
+from zraft.client.engine.witnesses import Witnesses
 from zraft.core import election, replication
 from zraft.core.model import Settings
 from zraft.machine.replica import Replica

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import random
 
-from zraft.client.core import ClientCore
-from zraft.client.nodes import Member
-from zraft.client.pending import FinishedRequest
-from zraft.client.sessions import ClientSession
+from zraft.client.engine.core import ClientCore
+from zraft.client.engine.nodes import Member
+from zraft.client.engine.pending import FinishedRequest
+from zraft.client.engine.sessions import ClientSession
 from zraft.errors import (
     ZraftError,
 )

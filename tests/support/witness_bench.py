@@ -5,8 +5,8 @@ from __future__ import annotations
 import random
 
 from tests.support.server_bench import CLUSTER, ServerBench
-from zraft.client.core import ClientCore
-from zraft.client.nodes import Member
+from zraft.client.engine.core import ClientCore
+from zraft.client.engine.nodes import Member
 from zraft.core.model import ChangeKind, EntryId, MemberChange, MemberInfo
 from zraft.machine.kv.commands import encode_get, encode_put
 from zraft.machine.kv.results import decode_get_result

@@ -24,7 +24,7 @@ from zraft.cli.commands.kv.json_stream import JsonStream
 from zraft.cli.commands.kv.options import parse_ttl_ms
 from zraft.cli.durations import parse_duration_ms
 from zraft.cli.main import load_command, main
-from zraft.client.arguments import to_ttl_ms
+from zraft.client.values.arguments import to_ttl_ms
 from zraft.cluster.logs.where import parse_where
 from zraft.cluster.provision.ports import parse_host
 from zraft.cluster.refusals import check_nodes

@@ -22,9 +22,9 @@ from collections.abc import Callable, Iterable, Iterator
 import msgspec
 
 from zraft import clock
-from zraft.client.arguments import read_level
-from zraft.client.sessions import ClientSession
+from zraft.client.engine.sessions import ClientSession
 from zraft.client.sync.client import Client
+from zraft.client.values.arguments import read_level
 from zraft.errors import OutcomeUnknown, ZraftError
 from zraft.machine.kv.commands import encode_get, encode_put
 from zraft.protocol.client import Consistency, Reply

@@ -15,15 +15,15 @@ from typing import TYPE_CHECKING, NamedTuple, Self
 
 from zraft import clock
 from zraft.client.aio.prefixes import read_all
-from zraft.client.nodes import WATCH_MS
-from zraft.client.threads import Process
+from zraft.client.engine.nodes import WATCH_MS
+from zraft.client.net.threads import Process
 from zraft.errors import Busy, Compacted, ControlError, RequestError, Unavailable
 from zraft.machine.kv.results import ChangesResult, KeyValue
 
 if TYPE_CHECKING:
     from zraft.client.aio.kv import AsyncKvClient
     from zraft.client.aio.requests import AsyncRequests
-    from zraft.client.keepalive import Job
+    from zraft.client.holding.keepalive import Job
     from zraft.client.sync.requests import Requests
 
     AnyClient = AsyncRequests | Requests

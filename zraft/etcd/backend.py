@@ -8,7 +8,7 @@ before it has applied the write itself, so a local read may be older than a revi
 has reported. Such a read lets the node catch up, for a second at most, and is repeated. So is the
 first one of a gateway, which does not know what the gateway before it has reported. A client's read
 of the newest state waits longer. The leader's answer to a read is never ahead of the node
-(`zraft.client.home`).
+(`zraft.client.engine.home`).
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from typing import Protocol, TypeVar
 
 from zraft import clock
 from zraft.client.aio.client import AsyncClient
-from zraft.client.results import CallResult
+from zraft.client.values.results import CallResult
 from zraft.errors import ZraftError
 from zraft.etcd.call import REQUEST_TIMEOUT_MS, Call
 from zraft.etcd.codec import decode_changes_result

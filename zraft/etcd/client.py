@@ -6,9 +6,9 @@ from collections.abc import Callable
 
 from zraft import clock
 from zraft.client.aio.client import AsyncClient
-from zraft.client.discovery import DiscoveredCluster
-from zraft.client.pending import FinishedRequest, Inbox
-from zraft.client.timers import NEVER_MS
+from zraft.client.engine.pending import FinishedRequest, Inbox
+from zraft.client.engine.timers import NEVER_MS
+from zraft.client.net.discovery import DiscoveredCluster
 from zraft.errors import ZraftError
 from zraft.protocol.client import Reply
 

@@ -9,8 +9,8 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
 
-from zraft.client.discovery import DiscoveredCluster
-from zraft.client.nodes import Member
+from zraft.client.engine.nodes import Member
+from zraft.client.net.discovery import DiscoveredCluster
 from zraft.cluster.gateways import gateway_dir, needs_credentials
 from zraft.cluster.logs.files import SUPERVISOR
 from zraft.cluster.supervisors.record import recorded_config, supervisor_dir

@@ -14,7 +14,7 @@ import pytest
 from tests.cluster.bare_nodes import BareNodes, bare_nodes
 from tests.cluster.harness import wait_until
 from zraft import Client
-from zraft.client.sessions import ClientSession
+from zraft.client.engine.sessions import ClientSession
 from zraft.errors import Busy, OutcomeUnknown, SessionExpired, Unavailable, Withdrawn
 from zraft.machine.kv.commands import encode_put
 from zraft.machine.kv.results import decode_put_result

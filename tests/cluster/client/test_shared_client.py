@@ -18,8 +18,8 @@ import pytest
 import zraft
 from tests.cluster.client.test_client_interrupts import is_interrupted
 from tests.cluster.harness import STEADY, wait_until
-from zraft.client.discovery import find_nodes
-from zraft.client.threads import Process
+from zraft.client.net.discovery import find_nodes
+from zraft.client.net.threads import Process
 from zraft.machine.kv.commands import encode_incr
 from zraft.protocol.client import Consistency
 from zraft.testing.live.drivers import Drivers

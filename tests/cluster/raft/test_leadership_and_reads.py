@@ -11,7 +11,7 @@ import pytest
 
 from tests.cluster.harness import LiveCluster, live_cluster, wait_until
 from zraft import Client
-from zraft.client.arguments import ReadConsistency
+from zraft.client.values.arguments import ReadConsistency
 from zraft.cluster.control import Settings
 from zraft.errors import NotRunning, Unavailable, ZraftError
 from zraft.machine.kv.commands import encode_put

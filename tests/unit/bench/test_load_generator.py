@@ -12,7 +12,7 @@ from zraft import Client, OutcomeUnknown, Unavailable, ZraftError
 from zraft.bench import generator
 from zraft.bench.generator import Histogram, Load, Tally, generate, total
 from zraft.bench.plot import BOTTOM, TOP, Chart, svg
-from zraft.client.pending import FinishedRequest
+from zraft.client.engine.pending import FinishedRequest
 from zraft.protocol.client import Code, Consistency, Reply
 
 MS = 1_000_000

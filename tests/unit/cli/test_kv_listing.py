@@ -7,9 +7,9 @@ import pytest
 from tests.support.kv_store import Store
 from zraft.cli.commands.kv.listing import HELD_PAGES, Listing
 from zraft.cli.commands.kv.options import ReadOptions
-from zraft.client.outcomes import RequestContext, refused
-from zraft.client.results import CallResult
+from zraft.client.engine.outcomes import RequestContext, refused
 from zraft.client.sync.kv import KvClient
+from zraft.client.values.results import CallResult
 from zraft.errors import Compacted
 from zraft.machine.base import CommandError
 from zraft.machine.kv.commands import encode_compact

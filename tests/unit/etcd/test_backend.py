@@ -11,7 +11,7 @@ import pytest
 from tests.etcd.node_bench import idle_monitor
 from tests.etcd.port_bench import Peer, open_port, until
 from zraft import clock
-from zraft.client.results import CallResult
+from zraft.client.values.results import CallResult
 from zraft.errors import Unavailable
 from zraft.etcd.backend import _CURRENT_REVISION, MAX_PAGES, Backend
 from zraft.etcd.call import Call

@@ -47,7 +47,7 @@ def test_a_seed_determines_the_draw_and_an_edit_elsewhere_keeps_it():
 
 def test_the_tests_near_the_code_and_their_budget():
     near = near_tests(ROOT)
-    assert {"tests/paper/test_reads.py", "tests/unit/client/test_witnesses.py"} < {*near}
+    assert {"tests/paper/test_reads.py", "tests/unit/client/engine/test_witnesses.py"} < {*near}
     assert "tests/unit/test_config.py" not in near
     assert within(3, ["c", "a", "b"], {"a": 2, "b": 1, "c": 2}) == {"c": 2, "a": 2}
 

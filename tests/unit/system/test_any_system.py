@@ -11,8 +11,8 @@ from contextlib import contextmanager
 
 import pytest
 
-from zraft.client.polling import Poller
-from zraft.client.threads import start_thread
+from zraft.client.net.polling import Poller
+from zraft.client.net.threads import start_thread
 from zraft.config import Config
 from zraft.node.setup import raft_settings
 from zraft.system import IS_LINUX, processes

@@ -15,8 +15,8 @@ from tests.cluster.harness import wait_until
 from tests.support.cluster_files import tcp_cluster_file
 from tests.support.server_bench import ServerBench
 from zraft import clock
-from zraft.client.discovery import DiscoveredCluster, Discovery
-from zraft.client.nodes import Member
+from zraft.client.engine.nodes import Member
+from zraft.client.net.discovery import DiscoveredCluster, Discovery
 from zraft.core.model import MemberInfo
 from zraft.node.discovery.address_book import RESOLVE_MS, AddressBook
 from zraft.node.discovery.member_table import to_known

@@ -24,7 +24,7 @@ from zraft.system.interrupts import exit_on_signals
 
 if TYPE_CHECKING:
     from zraft.bench.generator import Histogram, Load, Tally
-    from zraft.client.arguments import ReadConsistency
+    from zraft.client.values.arguments import ReadConsistency
     from zraft.cluster.control import Cluster
     from zraft.protocol.supervisor import Action, ActionResult
 

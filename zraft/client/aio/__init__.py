@@ -4,7 +4,8 @@ Every module but `client` is also the source of its blocking twin: run `scripts/
 change.
 
     client        `AsyncClient`: the client core on an event loop
-    requests      the API that both clients share: commands, queries, sessions, recipe factories
+    factories     the methods that make recipes, proxies and watched queries
+    requests      the API that both clients share: commands, queries, sessions
     caller        the interface through which `kv` sends requests
     kv            the key-value API
     watching      the loop behind `kv.watch` and `kv.changes`

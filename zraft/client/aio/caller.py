@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from typing import Protocol
 
-from zraft.client.results import CallResult
+from zraft.client.values.results import CallResult
 from zraft.protocol.client import Consistency
 
 

@@ -22,23 +22,24 @@ from threading import get_ident
 from types import TracebackType
 
 from zraft import clock
-from zraft.client.aio.requests import AsyncRequests, Result
-from zraft.client.arguments import DEFAULT_TIMEOUT_S, to_timeout_ms
-from zraft.client.deprecated import old_timeout
-from zraft.client.discovery import DiscoveredCluster, finder
-from zraft.client.keepalive import Job, Work
-from zraft.client.outcomes import watch_closed
-from zraft.client.pending import FinishedRequest
-from zraft.client.results import CallResult, call_result
-from zraft.client.sessions import ClientSession
-from zraft.client.sockets import FRAMES_PER_TURN, Connection, Process, Sockets
-from zraft.client.timers import NEVER_MS
+from zraft.client.aio.factories import AsyncFactories
+from zraft.client.aio.requests import Result
+from zraft.client.engine.outcomes import watch_closed
+from zraft.client.engine.pending import FinishedRequest
+from zraft.client.engine.sessions import ClientSession
+from zraft.client.engine.timers import NEVER_MS
+from zraft.client.holding.keepalive import Job, Work
+from zraft.client.net.discovery import DiscoveredCluster, finder
+from zraft.client.net.sockets import FRAMES_PER_TURN, Connection, Process, Sockets
+from zraft.client.values.arguments import DEFAULT_TIMEOUT_S, to_timeout_ms
+from zraft.client.values.deprecated import old_timeout
+from zraft.client.values.results import CallResult, call_result
 from zraft.errors import ControlError, LockLost
 from zraft.protocol.client import Consistency, Flag
 from zraft.protocol.request_ids import NO_WRITE_ID, WriteId
 
 
-class AsyncClient(AsyncRequests):
+class AsyncClient(AsyncFactories):
     """A client of one cluster, for one event loop in each process: the first that it is used in.
 
         async with zraft.AsyncClient() as client:

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Self
 
 from zraft.client.aio.prefixes import AsyncWait, Blocked
 from zraft.client.aio.requests import AsyncRequests
-from zraft.client.job_log import JobLog
-from zraft.client.threads import Process
+from zraft.client.holding.job_log import JobLog
+from zraft.client.net.threads import Process
 
 if TYPE_CHECKING:
     from zraft.client.aio.elections import AsyncElection

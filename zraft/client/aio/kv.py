@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from zraft import clock
 from zraft.client.aio.caller import AsyncCaller
 from zraft.client.aio.watching import follow_changes
-from zraft.client.arguments import (
+from zraft.client.values.arguments import (
     DEFAULT_TIMEOUT_S,
     ReadConsistency,
     ReadLevel,
@@ -31,9 +31,9 @@ from zraft.client.arguments import (
     to_timeout_ms,
     to_ttl_ms,
 )
-from zraft.client.results import CallResult, no_key, store_result
-from zraft.client.transactions import Conditions
-from zraft.client.watches import WatchPosition
+from zraft.client.values.results import CallResult, no_key, store_result
+from zraft.client.values.transactions import Conditions
+from zraft.client.values.watches import WatchPosition
 from zraft.errors import Compacted, ControlError, InvalidCommand, TooLargeError, Unsupported
 from zraft.machine.kv.commands import (
     Range,

@@ -9,8 +9,8 @@ from types import TracebackType
 
 from zraft import clock
 from zraft.client.aio.requests import AsyncRequests
-from zraft.client.arguments import to_ttl_ms
-from zraft.client.keepalive import OUTAGES, POLL_S, HeldLease, Job
+from zraft.client.holding.keepalive import OUTAGES, POLL_S, HeldLease, Job
+from zraft.client.values.arguments import to_ttl_ms
 from zraft.errors import ControlError, LockLost, NotHeld, RequestError
 
 END_TIMEOUT_S = 1.0

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 
 from zraft.client.aio.prefixes import AsyncWait
 from zraft.client.aio.waiter import AsyncWaitQueueEntry
-from zraft.client.wait_queue import Participant
+from zraft.client.holding.wait_queue import Participant
 
 
 class AsyncParty(AsyncWaitQueueEntry):

@@ -13,8 +13,8 @@ from typing import NamedTuple, TypeVar
 from zraft import clock
 from zraft.client.aio.kv import AsyncKvClient
 from zraft.client.aio.requests import AsyncRequests
-from zraft.client.arguments import MAX_TIMEOUT_S, to_timeout_ms
-from zraft.client.keepalive import OUTAGES, RETRY_S, Event
+from zraft.client.holding.keepalive import OUTAGES, RETRY_S, Event
+from zraft.client.values.arguments import MAX_TIMEOUT_S, to_timeout_ms
 from zraft.errors import Compacted, ZraftError
 from zraft.machine.kv.results import KeyValue
 

@@ -7,10 +7,10 @@ from functools import wraps
 from typing import TYPE_CHECKING, Any
 
 from zraft import clock
-from zraft.client.arguments import ProxyOptions, read_level
-from zraft.client.fences import Fencing
-from zraft.client.outcomes import too_large
-from zraft.client.pickling import PickleGuard
+from zraft.client.engine.outcomes import too_large
+from zraft.client.values.arguments import ProxyOptions, read_level
+from zraft.client.values.fences import Fencing
+from zraft.client.values.pickling import PickleGuard
 from zraft.errors import InvalidCommand, Unsupported
 from zraft.machine.kv.commands import encode_level_query
 from zraft.machine.objects.addressed import FENCED, NO_FENCE, Fence, encode_addressed

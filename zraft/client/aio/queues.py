@@ -25,9 +25,9 @@ import msgspec
 from zraft.client.aio.leases import WHY_LOST, AsyncKeyLease
 from zraft.client.aio.prefixes import AsyncWait, Blocked, read_all
 from zraft.client.aio.requests import AsyncRequests
-from zraft.client.keepalive import OUTAGES
-from zraft.client.transactions import Branch
-from zraft.client.wait_queue import encoded, recipe_prefix, this_process
+from zraft.client.holding.keepalive import OUTAGES
+from zraft.client.holding.wait_queue import encoded, recipe_prefix, this_process
+from zraft.client.values.transactions import Branch
 from zraft.errors import ControlError, DecodeError, InvalidCommand, LockLost, TimedOut
 from zraft.inputs.text import printable
 from zraft.machine.kv.commands import Set

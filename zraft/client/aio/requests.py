@@ -1,4 +1,4 @@
-"""The API that both clients share: commands, queries, sessions and the recipe factories.
+"""The API that both clients share: commands, queries and sessions.
 
 In a session (`AsyncSession`) each write gets a request id, (session, sequence), and is applied once
 however often it is sent (thesis §6.3). `AsyncRepeat` retries a write under the same request id.
@@ -11,41 +11,25 @@ from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import suppress
 from types import TracebackType
-from typing import TYPE_CHECKING, TypeVar, Unpack, cast, overload
+from typing import TYPE_CHECKING, TypeVar, Unpack, cast
 
-from zraft import clock
 from zraft.client.aio.kv import AsyncKvClient
-from zraft.client.arguments import (
-    ProxyOptions,
-    ReadConsistency,
-    Text,
-    WatchOptions,
-    as_bytes,
-    read_level,
-)
-from zraft.client.deprecated import AnswerOrigin, info_of, old_timeout, warn
-from zraft.client.pickling import PickleGuard
-from zraft.client.results import CallResult, ResolveResult, resolve_result
-from zraft.client.sessions import ClientSession
-from zraft.client.threads import Process
+from zraft.client.engine.sessions import ClientSession
+from zraft.client.net.threads import Process
+from zraft.client.values.arguments import ProxyOptions, ReadConsistency, read_level
+from zraft.client.values.deprecated import AnswerOrigin, info_of, old_timeout, warn
+from zraft.client.values.pickling import PickleGuard
+from zraft.client.values.results import CallResult, ResolveResult, resolve_result
 from zraft.errors import ProtocolError, RequestError
 from zraft.machine.session_ops import SessionOp, encode_op
 from zraft.protocol.client import Answer, Consistency, Flag
 from zraft.protocol.request_ids import NO_WRITE_ID, WriteId, parse_write_id
 
 if TYPE_CHECKING:
-    from zraft.client.aio.barriers import AsyncBarrier, AsyncDoubleBarrier
-    from zraft.client.aio.counters import AsyncCounter
-    from zraft.client.aio.elections import AsyncElection
-    from zraft.client.aio.leases import AsyncLease
-    from zraft.client.aio.locks import AsyncLock
-    from zraft.client.aio.parties import AsyncParty
-    from zraft.client.aio.queues import AsyncQueue
-    from zraft.client.aio.shared_locks import AsyncReadWriteLock, AsyncSemaphore
-    from zraft.client.cache import Cache
-    from zraft.client.core import ClientCore
-    from zraft.client.discovery import DiscoveredCluster
-    from zraft.client.keepalive import Job, Work
+    from zraft.client.aio.factories import AsyncFactories
+    from zraft.client.engine.core import ClientCore
+    from zraft.client.holding.keepalive import Job, Work
+    from zraft.client.net.discovery import DiscoveredCluster
     from zraft.machine.objects.classes import AsyncProxy, Object
 
 CLOSE_TIMEOUT_S = 1.0
@@ -54,7 +38,7 @@ Result = TypeVar("Result")
 
 
 class AsyncRequests(ABC):
-    """The base class of a client: the whole API, implemented on top of `call`."""
+    """The requests of a client, implemented on top of `call`."""
 
     timeout: float
     """The default timeout of a request, in seconds."""
@@ -274,229 +258,6 @@ class AsyncRequests(ABC):
         """
         return AsyncRepeat(self, name=parse_write_id(request_id))
 
-    def lease(self, ttl: float) -> AsyncLease:
-        """Return a lease of `ttl` seconds that is renewed until its `with` block ends."""
-        from zraft.client.aio.leases import AsyncLease
-
-        return AsyncLease(self, ttl)
-
-    def lock(
-        self,
-        name: str,
-        *,
-        ttl: float = 10.0,
-        timeout: float | None = None,
-        owner: str | None = None,
-        keep_waiting: bool = False,
-    ) -> AsyncLock:
-        """Return a lock that one client of the cluster holds at a time; see `AsyncLock`."""
-        from zraft.client.aio.locks import AsyncLock
-
-        return AsyncLock(
-            self,
-            name,
-            ttl=ttl,
-            timeout=timeout,
-            owner=owner,
-            keep_waiting=keep_waiting,
-        )
-
-    def election(
-        self,
-        name: str,
-        *,
-        ttl: float = 10.0,
-        timeout: float | None = None,
-        owner: str | None = None,
-        keep_waiting: bool = False,
-    ) -> AsyncElection:
-        """Return a leader election among clients; see `AsyncElection`."""
-        from zraft.client.aio.elections import AsyncElection
-
-        return AsyncElection(
-            self,
-            name,
-            ttl=ttl,
-            timeout=timeout,
-            owner=owner,
-            keep_waiting=keep_waiting,
-        )
-
-    async def cache(self, prefix: Text) -> Cache:
-        """Return a local, automatically updated mapping of the keys with a prefix; see `Cache`."""
-        from zraft.client.aio.prefixes import read_all
-        from zraft.client.cache import Cache
-
-        asked_ms = clock.now_ms()
-        revision, items = await read_all(self.kv, as_bytes(prefix))
-        return Cache(as_bytes(prefix), revision, items, self, asked_ms=asked_ms)
-
-    def queue(self, name: str) -> AsyncQueue:
-        """Return a queue whose jobs stay until a worker has finished them; see `AsyncQueue`."""
-        from zraft.client.aio.queues import AsyncQueue
-
-        return AsyncQueue(self, name)
-
-    def semaphore(
-        self,
-        name: str,
-        limit: int,
-        *,
-        ttl: float = 10.0,
-        timeout: float | None = None,
-        owner: str | None = None,
-        keep_waiting: bool = False,
-    ) -> AsyncSemaphore:
-        """Return a lock that up to `limit` clients hold at a time; see `AsyncSemaphore`."""
-        from zraft.client.aio.shared_locks import AsyncSemaphore
-
-        return AsyncSemaphore(
-            self,
-            name,
-            limit,
-            ttl=ttl,
-            timeout=timeout,
-            owner=owner,
-            keep_waiting=keep_waiting,
-        )
-
-    def rwlock(
-        self,
-        name: str,
-        *,
-        ttl: float = 10.0,
-        owner: str | None = None,
-    ) -> AsyncReadWriteLock:
-        """Return a lock for many readers or one writer; see `AsyncReadWriteLock`."""
-        from zraft.client.aio.shared_locks import AsyncReadWriteLock
-
-        return AsyncReadWriteLock(self, name, ttl, owner)
-
-    def counter(self, name: str) -> AsyncCounter:
-        """Return a shared counter; see `AsyncCounter`."""
-        from zraft.client.aio.counters import AsyncCounter
-
-        return AsyncCounter(self, name)
-
-    @overload
-    def barrier(self, name: str) -> AsyncBarrier: ...
-
-    @overload
-    def barrier(
-        self,
-        *,
-        timeout_s: float | None = None,
-        at: str | None = None,
-    ) -> Awaitable[AnswerOrigin]: ...
-
-    def barrier(
-        self,
-        name: str | None = None,
-        *,
-        timeout_s: float | None = None,
-        at: str | None = None,
-    ) -> AsyncBarrier | Awaitable[AnswerOrigin]:
-        """Return a barrier at which clients wait until it is released; see `AsyncBarrier`.
-
-        Without a name, this is the deprecated form of `noop`, and only that takes the options.
-        """
-        if name is None:
-            warn("barrier() without a name", "noop()")
-            return self._old_barrier(timeout_s, at)
-        if timeout_s is not None or at is not None:
-            raise TypeError("a barrier with a name has no options; its `wait` takes a timeout")
-        from zraft.client.aio.barriers import AsyncBarrier
-
-        return AsyncBarrier(self, name)
-
-    async def _old_barrier(self, timeout: float | None, at: str | None) -> AnswerOrigin:
-        answer = await self.call(b"", Consistency.WRITE, flags=Flag.BARRIER, timeout=timeout, at=at)
-        return info_of(answer, self.core.cluster, 0)
-
-    def double_barrier(
-        self,
-        name: str,
-        size: int,
-        *,
-        ttl: float = 10.0,
-        timeout: float | None = None,
-        owner: str | None = None,
-        keep_waiting: bool = False,
-    ) -> AsyncDoubleBarrier:
-        """Return a block that `size` clients enter and leave together; see `AsyncDoubleBarrier`."""
-        from zraft.client.aio.barriers import AsyncDoubleBarrier
-
-        return AsyncDoubleBarrier(
-            self,
-            name,
-            size,
-            ttl=ttl,
-            timeout=timeout,
-            owner=owner,
-            keep_waiting=keep_waiting,
-        )
-
-    def party(
-        self,
-        name: str,
-        owner: str | None = None,
-        *,
-        ttl: float = 10.0,
-        keep_waiting: bool = False,
-    ) -> AsyncParty:
-        """Return a group that you can list, or join as `owner`; see `AsyncParty`."""
-        from zraft.client.aio.parties import AsyncParty
-
-        return AsyncParty(
-            self,
-            name,
-            ttl=ttl,
-            timeout=None,
-            owner=owner,
-            keep_waiting=keep_waiting,
-        )
-
-    def proxy(self, kind: type[Object], **options: Unpack[ProxyOptions]) -> AsyncProxy[Object]:
-        """Return an object with the commands and queries of a class that the cluster replicates.
-
-        A command is sent again until its outcome is certain, and applied once. All proxies of a
-        client share the session of `once` for that, which ends when the client is closed.
-
-        With `fence=lock`, a command raises LockLost and changes nothing unless that lock or
-        election is held when the command is applied. A proxy that is made while it is held belongs
-        to that turn, and stays refused even if the same object acquires it again.
-        """
-        return self._own_session.proxy(kind, **options)
-
-    def watch(self, kind: type[Object], **options: Unpack[WatchOptions]) -> type[Object]:
-        """Return the queries of a replicated class. Each yields its value, and again on a change.
-
-        async for count in client.watch(Shop).count("apple"):
-            print(count)
-
-        Values may be skipped, but the last one always arrives. Each is at least as new as all that
-        any client had read or written when the loop asked for it. The watch resumes at another
-        node when one fails. The options `within`, `timeout`, `at` and `keep_waiting` are those of
-        `kv.watch`. The loop raises what the query raises, and these errors.
-
-        Raises:
-            InvalidCommand: the query keeps taking more than 5 ms.
-            Unavailable, Busy: no node could answer within `timeout`.
-            Unsupported: the node is older than 0.6.0.
-        """
-        from zraft.client.aio.watched_queries import AsyncWatcher
-
-        return cast("type[Object]", AsyncWatcher(self, kind, options))  # see `QueryMethod`
-
-    def watch_query(self, body: bytes, **options: Unpack[WatchOptions]) -> AsyncIterator[bytes]:
-        """Yield a custom state machine's answer to a query, and again on a change; see `watch`."""
-        from zraft.client.aio.watched_queries import check_options, follow_query
-
-        if type(body) is not bytes:
-            raise TypeError(f"the body of a request is bytes, not {type(body).__name__}")
-        check_options(options)
-        return follow_query(self, body, **options)
-
     async def resolve(
         self,
         request_id: str,
@@ -552,9 +313,9 @@ class AsyncRepeat:
         self._idempotent = idempotent
 
     @property
-    def client(self) -> AsyncRequests:
+    def client(self) -> AsyncFactories:
         """The client that sends the requests."""
-        return self._client
+        return cast("AsyncFactories", self._client)  # every client is one
 
     @property
     def session_id(self) -> int:

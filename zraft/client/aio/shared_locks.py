@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from zraft.client.aio.locks import AsyncLock
 from zraft.client.aio.prefixes import AsyncWait
 from zraft.client.aio.requests import AsyncRequests
-from zraft.client.wait_queue import Participant
+from zraft.client.holding.wait_queue import Participant
 from zraft.errors import ControlError
 
 

@@ -1,8 +1,8 @@
 """The base class of locks, parties and double barriers: an entry in a wait queue.
 
-A client puts a key with a lease (`zraft.client.wait_queue`), and waits for its turn. Each recipe
-only defines when that is. It does not matter whether the put is applied once or twice, or answered
-at all: the key is unique, and it expires with its lease.
+A client puts a key with a lease (`zraft.client.holding.wait_queue`), and waits for its turn. Each
+recipe only defines when that is. It does not matter whether the put is applied once or twice, or
+answered at all: the key is unique, and it expires with its lease.
 """
 
 from __future__ import annotations
@@ -17,9 +17,15 @@ from typing import ClassVar, Self
 from zraft.client.aio.leases import WHY_LOST, AsyncKeyLease
 from zraft.client.aio.prefixes import AsyncWait, Blocked, read_all
 from zraft.client.aio.requests import AsyncRequests
-from zraft.client.transactions import NO_TOKEN
-from zraft.client.turnstile import Turnstile
-from zraft.client.wait_queue import Participant, encoded, in_order, recipe_prefix, this_process
+from zraft.client.holding.turnstile import Turnstile
+from zraft.client.holding.wait_queue import (
+    Participant,
+    encoded,
+    in_order,
+    recipe_prefix,
+    this_process,
+)
+from zraft.client.values.transactions import NO_TOKEN
 from zraft.errors import ControlError, InvalidCommand, LockLost, NotHeld, TimedOut, ZraftError
 from zraft.inputs.text import printable
 from zraft.machine.kv.commands import encode_get

@@ -6,11 +6,11 @@ from collections.abc import AsyncIterator
 
 from zraft import clock
 from zraft.client.aio.caller import AsyncCaller
-from zraft.client.arguments import to_timeout_ms
-from zraft.client.nodes import WATCH_MS
-from zraft.client.results import store_result
-from zraft.client.timers import NEVER_MS
-from zraft.client.watches import WatchPosition
+from zraft.client.engine.nodes import WATCH_MS
+from zraft.client.engine.timers import NEVER_MS
+from zraft.client.values.arguments import to_timeout_ms
+from zraft.client.values.results import store_result
+from zraft.client.values.watches import WatchPosition
 from zraft.errors import Busy, Unavailable
 from zraft.machine.kv.results import ChangesResult, decode_changes_result
 from zraft.protocol.client import Consistency

@@ -5,7 +5,8 @@ modules from `zraft.client.aio`.
 
     client        `Client`: the API on a driver, in each process
     background    the thread that renews leases and updates caches between calls
-    requests      the API that both clients share: commands, queries, sessions, recipe factories
+    factories     the methods that make recipes, proxies and watched queries
+    requests      the API that both clients share: commands, queries, sessions
     caller        the interface through which `kv` sends requests
     kv            the key-value API
     watching      the loop behind `kv.watch` and `kv.changes`

@@ -26,9 +26,9 @@ from contextlib import suppress
 from functools import partial
 
 from zraft.client.aio.client import AsyncClient
-from zraft.client.discovery import DiscoveredCluster
-from zraft.client.keepalive import Job, Work
-from zraft.client.threads import Process, original, start_thread
+from zraft.client.net.discovery import DiscoveredCluster
+from zraft.client.holding.keepalive import Job, Work
+from zraft.client.net.threads import Process, original, start_thread
 from zraft.errors import ControlError
 
 

@@ -19,29 +19,30 @@ from types import TracebackType
 from typing import TYPE_CHECKING
 
 from zraft import clock
-from zraft.client.arguments import DEFAULT_TIMEOUT_S, Text, as_bytes, to_timeout_ms
-from zraft.client.deprecated import old_timeout
-from zraft.client.discovery import DiscoveredCluster, finder
-from zraft.client.driver import Caller, Driver, client_is_closed
-from zraft.client.pending import FinishedRequest, Inbox
-from zraft.client.results import CallResult, call_result
-from zraft.client.sessions import ClientSession
-from zraft.client.sync.requests import Requests, Result
-from zraft.client.threads import Event, Process, make_event
-from zraft.client.timers import NEVER_MS
+from zraft.client.values.arguments import DEFAULT_TIMEOUT_S, Text, as_bytes, to_timeout_ms
+from zraft.client.values.deprecated import old_timeout
+from zraft.client.net.discovery import DiscoveredCluster, finder
+from zraft.client.net.driver import Caller, Driver, client_is_closed
+from zraft.client.engine.pending import FinishedRequest, Inbox
+from zraft.client.values.results import CallResult, call_result
+from zraft.client.engine.sessions import ClientSession
+from zraft.client.sync.requests import Result
+from zraft.client.sync.factories import Factories
+from zraft.client.net.threads import Event, Process, make_event
+from zraft.client.engine.timers import NEVER_MS
 from zraft.errors import ControlError
 from zraft.protocol.client import Consistency, Flag
 from zraft.protocol.request_ids import NO_WRITE_ID, WriteId
 
 if TYPE_CHECKING:
     from zraft.client.cache import Cache
-    from zraft.client.keepalive import Job, Work
+    from zraft.client.holding.keepalive import Job, Work
     from zraft.client.sync.background import Background
 
 _OWN_THREADS = {"zraft-background", "zraft-members"}  # they import nothing
 
 
-class Client(Requests):
+class Client(Factories):
     """A client of one cluster. Any number of threads may use it at once, and so may a fork.
 
         with zraft.Client() as client:
@@ -369,7 +370,7 @@ def _finish_imports() -> None:
         from pkgutil import iter_modules
 
         recipes = [f"sync.{module.name}" for module in iter_modules([str(Path(__file__).parent)])]
-        for name in ("cache", "tracking", *recipes):
+        for name in ("cache", "net.tracking", *recipes):
             import_module(f"zraft.client.{name}")
 
 

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from zraft.client.sync.requests import Requests
-from zraft.client.wait_queue import recipe_prefix
+from zraft.client.holding.wait_queue import recipe_prefix
 
 
 class Counter:

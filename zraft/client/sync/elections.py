@@ -12,8 +12,8 @@ from typing import TypeVar
 
 from zraft.client.sync.jobs import LeaderJob
 from zraft.client.sync.locks import Lock
-from zraft.client.keepalive import OUTAGES, RETRY_S
-from zraft.client.wait_queue import Participant
+from zraft.client.holding.keepalive import OUTAGES, RETRY_S
+from zraft.client.holding.wait_queue import Participant
 from zraft.errors import ControlError, LockLost
 
 PROBE_TIMEOUT_S = 1.0

@@ -10,10 +10,10 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Self
 
-from zraft.client.job_log import JobLog
+from zraft.client.holding.job_log import JobLog
 from zraft.client.sync.leases import END_TIMEOUT_S
 from zraft.client.sync.prefixes import Blocked, Wait
-from zraft.client.threads import Process, make_event
+from zraft.client.net.threads import Process, make_event
 from zraft.errors import ControlError, RequestError
 
 if TYPE_CHECKING:

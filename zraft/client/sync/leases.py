@@ -10,8 +10,8 @@ from types import TracebackType
 
 from zraft import clock
 from zraft.client.sync.requests import Requests
-from zraft.client.arguments import to_ttl_ms
-from zraft.client.keepalive import OUTAGES, POLL_S, HeldLease, Job
+from zraft.client.holding.keepalive import OUTAGES, POLL_S, HeldLease, Job
+from zraft.client.values.arguments import to_ttl_ms
 from zraft.errors import ControlError, LockLost, NotHeld, RequestError
 
 END_TIMEOUT_S = 1.0

@@ -1,9 +1,10 @@
 # Generated from zraft/client/aio/locks.py by scripts/unasync.py: edit that file.
 """`client.lock`: a distributed mutex with a fencing token.
 
-The lock is implemented entirely in the client. A client enqueues a key (`zraft.client.wait_queue`),
-and holds the lock once no key is ahead of it. Each client watches only its predecessor, so the lock
-is granted in order of arrival, and a release wakes only one waiter.
+The lock is implemented entirely in the client. A client enqueues a key
+(`zraft.client.holding.wait_queue`), and holds the lock once no key is ahead of it. Each client
+watches only its predecessor, so the lock is granted in order of arrival, and a release wakes only
+one waiter.
 """
 
 from __future__ import annotations
@@ -11,8 +12,8 @@ from __future__ import annotations
 from zraft.client.sync.leases import WHY_LOST
 from zraft.client.sync.prefixes import Wait
 from zraft.client.sync.waiter import WaitQueueEntry
-from zraft.client.threads import Process
-from zraft.client.wait_queue import Participant
+from zraft.client.holding.wait_queue import Participant
+from zraft.client.net.threads import Process
 from zraft.errors import LockBusy, LockLost
 from zraft.inputs.text import printable
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from zraft.client.sync.prefixes import Wait
 from zraft.client.sync.waiter import WaitQueueEntry
-from zraft.client.wait_queue import Participant
+from zraft.client.holding.wait_queue import Participant
 
 
 class Party(WaitQueueEntry):

@@ -26,9 +26,9 @@ import msgspec
 from zraft.client.sync.leases import WHY_LOST, KeyLease
 from zraft.client.sync.prefixes import Wait, Blocked, read_all
 from zraft.client.sync.requests import Requests
-from zraft.client.keepalive import OUTAGES
-from zraft.client.transactions import Branch
-from zraft.client.wait_queue import encoded, recipe_prefix, this_process
+from zraft.client.holding.keepalive import OUTAGES
+from zraft.client.holding.wait_queue import encoded, recipe_prefix, this_process
+from zraft.client.values.transactions import Branch
 from zraft.errors import ControlError, DecodeError, InvalidCommand, LockLost, TimedOut
 from zraft.inputs.text import printable
 from zraft.machine.kv.commands import Set

@@ -1,5 +1,5 @@
 # Generated from zraft/client/aio/requests.py by scripts/unasync.py: edit that file.
-"""The API that both clients share: commands, queries, sessions and the recipe factories.
+"""The API that both clients share: commands, queries and sessions.
 
 In a session (`Session`) each write gets a request id, (session, sequence), and is applied once
 however often it is sent (thesis §6.3). `Repeat` retries a write under the same request id.
@@ -12,41 +12,25 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterator, Callable
 from contextlib import suppress
 from types import TracebackType
-from typing import TYPE_CHECKING, TypeVar, Unpack, cast, overload
+from typing import TYPE_CHECKING, TypeVar, Unpack, cast
 
-from zraft import clock
 from zraft.client.sync.kv import KvClient
-from zraft.client.arguments import (
-    ProxyOptions,
-    ReadConsistency,
-    Text,
-    WatchOptions,
-    as_bytes,
-    read_level,
-)
-from zraft.client.deprecated import AnswerOrigin, info_of, old_timeout, warn
-from zraft.client.pickling import PickleGuard
-from zraft.client.results import CallResult, ResolveResult, resolve_result
-from zraft.client.sessions import ClientSession
-from zraft.client.threads import Process
+from zraft.client.engine.sessions import ClientSession
+from zraft.client.net.threads import Process
+from zraft.client.values.arguments import ProxyOptions, ReadConsistency, read_level
+from zraft.client.values.deprecated import AnswerOrigin, info_of, old_timeout, warn
+from zraft.client.values.pickling import PickleGuard
+from zraft.client.values.results import CallResult, ResolveResult, resolve_result
 from zraft.errors import ProtocolError, RequestError
 from zraft.machine.session_ops import SessionOp, encode_op
 from zraft.protocol.client import Answer, Consistency, Flag
 from zraft.protocol.request_ids import NO_WRITE_ID, WriteId, parse_write_id
 
 if TYPE_CHECKING:
-    from zraft.client.sync.barriers import Barrier, DoubleBarrier
-    from zraft.client.sync.counters import Counter
-    from zraft.client.sync.elections import Election
-    from zraft.client.sync.leases import Lease
-    from zraft.client.sync.locks import Lock
-    from zraft.client.sync.parties import Party
-    from zraft.client.sync.queues import Queue
-    from zraft.client.sync.shared_locks import ReadWriteLock, Semaphore
-    from zraft.client.cache import Cache
-    from zraft.client.core import ClientCore
-    from zraft.client.discovery import DiscoveredCluster
-    from zraft.client.keepalive import Job, Work
+    from zraft.client.sync.factories import Factories
+    from zraft.client.engine.core import ClientCore
+    from zraft.client.holding.keepalive import Job, Work
+    from zraft.client.net.discovery import DiscoveredCluster
     from zraft.machine.objects.classes import Proxy, Object
 
 CLOSE_TIMEOUT_S = 1.0
@@ -55,7 +39,7 @@ Result = TypeVar("Result")
 
 
 class Requests(ABC):
-    """The base class of a client: the whole API, implemented on top of `call`."""
+    """The requests of a client, implemented on top of `call`."""
 
     timeout: float
     """The default timeout of a request, in seconds."""
@@ -275,229 +259,6 @@ class Requests(ABC):
         """
         return Repeat(self, name=parse_write_id(request_id))
 
-    def lease(self, ttl: float) -> Lease:
-        """Return a lease of `ttl` seconds that is renewed until its `with` block ends."""
-        from zraft.client.sync.leases import Lease
-
-        return Lease(self, ttl)
-
-    def lock(
-        self,
-        name: str,
-        *,
-        ttl: float = 10.0,
-        timeout: float | None = None,
-        owner: str | None = None,
-        keep_waiting: bool = False,
-    ) -> Lock:
-        """Return a lock that one client of the cluster holds at a time; see `Lock`."""
-        from zraft.client.sync.locks import Lock
-
-        return Lock(
-            self,
-            name,
-            ttl=ttl,
-            timeout=timeout,
-            owner=owner,
-            keep_waiting=keep_waiting,
-        )
-
-    def election(
-        self,
-        name: str,
-        *,
-        ttl: float = 10.0,
-        timeout: float | None = None,
-        owner: str | None = None,
-        keep_waiting: bool = False,
-    ) -> Election:
-        """Return a leader election among clients; see `Election`."""
-        from zraft.client.sync.elections import Election
-
-        return Election(
-            self,
-            name,
-            ttl=ttl,
-            timeout=timeout,
-            owner=owner,
-            keep_waiting=keep_waiting,
-        )
-
-    def cache(self, prefix: Text) -> Cache:
-        """Return a local, automatically updated mapping of the keys with a prefix; see `Cache`."""
-        from zraft.client.sync.prefixes import read_all
-        from zraft.client.cache import Cache
-
-        asked_ms = clock.now_ms()
-        revision, items = read_all(self.kv, as_bytes(prefix))
-        return Cache(as_bytes(prefix), revision, items, self, asked_ms=asked_ms)
-
-    def queue(self, name: str) -> Queue:
-        """Return a queue whose jobs stay until a worker has finished them; see `Queue`."""
-        from zraft.client.sync.queues import Queue
-
-        return Queue(self, name)
-
-    def semaphore(
-        self,
-        name: str,
-        limit: int,
-        *,
-        ttl: float = 10.0,
-        timeout: float | None = None,
-        owner: str | None = None,
-        keep_waiting: bool = False,
-    ) -> Semaphore:
-        """Return a lock that up to `limit` clients hold at a time; see `Semaphore`."""
-        from zraft.client.sync.shared_locks import Semaphore
-
-        return Semaphore(
-            self,
-            name,
-            limit,
-            ttl=ttl,
-            timeout=timeout,
-            owner=owner,
-            keep_waiting=keep_waiting,
-        )
-
-    def rwlock(
-        self,
-        name: str,
-        *,
-        ttl: float = 10.0,
-        owner: str | None = None,
-    ) -> ReadWriteLock:
-        """Return a lock for many readers or one writer; see `ReadWriteLock`."""
-        from zraft.client.sync.shared_locks import ReadWriteLock
-
-        return ReadWriteLock(self, name, ttl, owner)
-
-    def counter(self, name: str) -> Counter:
-        """Return a shared counter; see `Counter`."""
-        from zraft.client.sync.counters import Counter
-
-        return Counter(self, name)
-
-    @overload
-    def barrier(self, name: str) -> Barrier: ...
-
-    @overload
-    def barrier(
-        self,
-        *,
-        timeout_s: float | None = None,
-        at: str | None = None,
-    ) -> AnswerOrigin: ...
-
-    def barrier(
-        self,
-        name: str | None = None,
-        *,
-        timeout_s: float | None = None,
-        at: str | None = None,
-    ) -> Barrier | AnswerOrigin:
-        """Return a barrier at which clients wait until it is released; see `Barrier`.
-
-        Without a name, this is the deprecated form of `noop`, and only that takes the options.
-        """
-        if name is None:
-            warn("barrier() without a name", "noop()")
-            return self._old_barrier(timeout_s, at)
-        if timeout_s is not None or at is not None:
-            raise TypeError("a barrier with a name has no options; its `wait` takes a timeout")
-        from zraft.client.sync.barriers import Barrier
-
-        return Barrier(self, name)
-
-    def _old_barrier(self, timeout: float | None, at: str | None) -> AnswerOrigin:
-        answer = self.call(b"", Consistency.WRITE, flags=Flag.BARRIER, timeout=timeout, at=at)
-        return info_of(answer, self.core.cluster, 0)
-
-    def double_barrier(
-        self,
-        name: str,
-        size: int,
-        *,
-        ttl: float = 10.0,
-        timeout: float | None = None,
-        owner: str | None = None,
-        keep_waiting: bool = False,
-    ) -> DoubleBarrier:
-        """Return a block that `size` clients enter and leave together; see `DoubleBarrier`."""
-        from zraft.client.sync.barriers import DoubleBarrier
-
-        return DoubleBarrier(
-            self,
-            name,
-            size,
-            ttl=ttl,
-            timeout=timeout,
-            owner=owner,
-            keep_waiting=keep_waiting,
-        )
-
-    def party(
-        self,
-        name: str,
-        owner: str | None = None,
-        *,
-        ttl: float = 10.0,
-        keep_waiting: bool = False,
-    ) -> Party:
-        """Return a group that you can list, or join as `owner`; see `Party`."""
-        from zraft.client.sync.parties import Party
-
-        return Party(
-            self,
-            name,
-            ttl=ttl,
-            timeout=None,
-            owner=owner,
-            keep_waiting=keep_waiting,
-        )
-
-    def proxy(self, kind: type[Object], **options: Unpack[ProxyOptions]) -> Proxy[Object]:
-        """Return an object with the commands and queries of a class that the cluster replicates.
-
-        A command is sent again until its outcome is certain, and applied once. All proxies of a
-        client share the session of `once` for that, which ends when the client is closed.
-
-        With `fence=lock`, a command raises LockLost and changes nothing unless that lock or
-        election is held when the command is applied. A proxy that is made while it is held belongs
-        to that turn, and stays refused even if the same object acquires it again.
-        """
-        return self._own_session.proxy(kind, **options)
-
-    def watch(self, kind: type[Object], **options: Unpack[WatchOptions]) -> type[Object]:
-        """Return the queries of a replicated class. Each yields its value, and again on a change.
-
-        for count in client.watch(Shop).count("apple"):
-            print(count)
-
-        Values may be skipped, but the last one always arrives. Each is at least as new as all that
-        any client had read or written when the loop asked for it. The watch resumes at another
-        node when one fails. The options `within`, `timeout`, `at` and `keep_waiting` are those of
-        `kv.watch`. The loop raises what the query raises, and these errors.
-
-        Raises:
-            InvalidCommand: the query keeps taking more than 5 ms.
-            Unavailable, Busy: no node could answer within `timeout`.
-            Unsupported: the node is older than 0.6.0.
-        """
-        from zraft.client.sync.watched_queries import Watcher
-
-        return cast("type[Object]", Watcher(self, kind, options))  # see `QueryMethod`
-
-    def watch_query(self, body: bytes, **options: Unpack[WatchOptions]) -> Iterator[bytes]:
-        """Yield a custom state machine's answer to a query, and again on a change; see `watch`."""
-        from zraft.client.sync.watched_queries import check_options, follow_query
-
-        if type(body) is not bytes:
-            raise TypeError(f"the body of a request is bytes, not {type(body).__name__}")
-        check_options(options)
-        return follow_query(self, body, **options)
-
     def resolve(
         self,
         request_id: str,
@@ -553,9 +314,9 @@ class Repeat:
         self._idempotent = idempotent
 
     @property
-    def client(self) -> Requests:
+    def client(self) -> Factories:
         """The client that sends the requests."""
-        return self._client
+        return cast("Factories", self._client)  # every client is one
 
     @property
     def session_id(self) -> int:

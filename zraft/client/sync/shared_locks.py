@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from zraft.client.sync.locks import Lock
 from zraft.client.sync.prefixes import Wait
 from zraft.client.sync.requests import Requests
-from zraft.client.wait_queue import Participant
+from zraft.client.holding.wait_queue import Participant
 from zraft.errors import ControlError
 
 

@@ -14,10 +14,10 @@ from typing import TYPE_CHECKING, Any
 from zraft import clock
 from zraft.client.sync.proxies import request_for
 from zraft.client.sync.watching import GRACE_MS, RETRY_MS
-from zraft.client.arguments import WatchOptions, to_timeout_ms
-from zraft.client.nodes import WATCH_MS
-from zraft.client.pickling import PickleGuard
-from zraft.client.timers import NEVER_MS
+from zraft.client.engine.nodes import WATCH_MS
+from zraft.client.engine.timers import NEVER_MS
+from zraft.client.values.arguments import WatchOptions, to_timeout_ms
+from zraft.client.values.pickling import PickleGuard
 from zraft.errors import Busy, InvalidCommand, RequestError, Unavailable, Unsupported
 from zraft.machine.apply import NO_CHANGES
 from zraft.machine.kv.refusals import NOT_A_COMMAND

@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from itertools import combinations
 
-from zraft.client.pending import Inquiry
+from zraft.client.engine.pending import Inquiry
 from zraft.core.model import NOBODY, Configuration, HardState, MemberId
 from zraft.protocol.client import Code, Reply
 from zraft.protocol.voters import Voters

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple
 
-from zraft.client.sessions import ClientSession
+from zraft.client.engine.sessions import ClientSession
 from zraft.testing.broken.stage import NAMES, Stage
 
 

@@ -13,9 +13,9 @@ from contextlib import contextmanager, suppress
 from itertools import count
 
 from zraft import clock
-from zraft.client.results import CallResult, call_result
-from zraft.client.sessions import ClientSession
+from zraft.client.engine.sessions import ClientSession
 from zraft.client.sync.client import Client
+from zraft.client.values.results import CallResult, call_result
 from zraft.cluster.control import Cluster, Settings
 from zraft.cluster.faults import CLI
 from zraft.cluster.view import ASK_MS, POLL_MS

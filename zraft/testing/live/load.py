@@ -27,7 +27,7 @@ from typing import Any
 import msgspec
 
 from zraft import clock
-from zraft.client.pending import FinishedRequest
+from zraft.client.engine.pending import FinishedRequest
 from zraft.client.sync.client import Client
 from zraft.errors import RequestError, ZraftError
 from zraft.machine.kv.commands import encode_cas, encode_delete, encode_get, encode_incr, encode_put

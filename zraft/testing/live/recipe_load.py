@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from zraft import clock
 from zraft.client.aio.client import AsyncClient
-from zraft.client.results import CallResult
+from zraft.client.values.results import CallResult
 from zraft.errors import LockLost, RequestError, TimedOut
 from zraft.testing.checker.history import Status
 from zraft.testing.checker.store import ROUNDING_NS

@@ -12,8 +12,8 @@ from typing import Any, NamedTuple
 
 from zraft import clock
 from zraft.client.aio.client import AsyncClient
-from zraft.client.results import CallResult
 from zraft.client.sync.client import Client
+from zraft.client.values.results import CallResult
 from zraft.errors import RequestError
 from zraft.machine.base import CommandError
 from zraft.machine.kv.commands import (

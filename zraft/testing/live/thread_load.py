@@ -16,8 +16,8 @@ from pathlib import Path
 import msgspec
 
 from zraft import clock
-from zraft.client.results import CallResult, call_result
 from zraft.client.sync.client import Client
+from zraft.client.values.results import CallResult, call_result
 from zraft.errors import ControlError, ZraftError
 from zraft.protocol.client import Consistency
 from zraft.testing.checker.history import HistoryWriter

@@ -13,8 +13,9 @@ from contextlib import contextmanager
 from itertools import count
 from typing import Any, NamedTuple
 
-from zraft.client import subscriptions, wait_queue
-from zraft.client.witnesses import Witnesses
+from zraft.client.engine import subscriptions
+from zraft.client.engine.witnesses import Witnesses
+from zraft.client.holding import wait_queue
 from zraft.core import (
     election,
     leases,

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from heapq import heappop, heappush
 
-from zraft.client.pending import Subscription
-from zraft.client.wait_queue import Place, in_order
+from zraft.client.engine.pending import Subscription
+from zraft.client.holding.wait_queue import Place, in_order
 from zraft.core.roles import _last_log_time_ms
 from zraft.core.state import RaftState
 from zraft.machine.base import CommandError, Steps

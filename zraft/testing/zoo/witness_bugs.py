@@ -5,8 +5,8 @@
 
 from __future__ import annotations
 
-from zraft.client.pending import Inquiry, Node
-from zraft.client.witnesses import Verdict, Witnesses
+from zraft.client.engine.pending import Inquiry, Node
+from zraft.client.engine.witnesses import Verdict, Witnesses
 from zraft.core.model import Configuration
 from zraft.core.state import RaftState
 from zraft.node.server.tracing import RequestTrace

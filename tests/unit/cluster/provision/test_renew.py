@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from tests.unit.cluster.provision.test_credentials import ACCESS, MEMBERS
-from zraft.client.tracking import _Members
+from zraft.client.net.tracking import _Members
 from zraft.cluster.contexts import store_known, update_known, use_access
 from zraft.cluster.provision.renew import HostCode, _check_replaces
 from zraft.errors import Conflict, ControlError

@@ -7,7 +7,7 @@ import pytest
 from tests.support.kv_store import Store
 from tests.support.server_bench import ServerBench
 from zraft import clock
-from zraft.client.outcomes import RequestContext, refused
+from zraft.client.engine.outcomes import RequestContext, refused
 from zraft.core.model import Command, EntryType, Settings
 from zraft.errors import Compacted
 from zraft.machine.base import CommandError, Ctx

@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.kv_store import Store
 from zraft.cli.commands.kv.txn_text import parse_txn
-from zraft.client.transactions import Conditions
+from zraft.client.values.transactions import Conditions
 from zraft.errors import ControlError, InvalidCommand
 from zraft.machine.base import CommandError
 from zraft.machine.kv.commands import (

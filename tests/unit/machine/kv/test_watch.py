@@ -7,7 +7,7 @@ import random
 import pytest
 
 from tests.support.kv_store import Store
-from zraft.client.watches import WatchPosition
+from zraft.client.values.watches import WatchPosition
 from zraft.machine.base import CommandError
 from zraft.machine.kv import history
 from zraft.machine.kv import watch as kv_watch

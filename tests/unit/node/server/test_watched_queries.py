@@ -11,11 +11,11 @@ from examples.bank import Bank
 from examples.inventory import Inventory
 from tests.support.server_bench import CLUSTER, ServerBench
 from zraft import clock
-from zraft.client.aio.requests import AsyncRequests
-from zraft.client.arguments import to_timeout_ms
-from zraft.client.core import ClientCore
-from zraft.client.nodes import WATCH_MS, Member
-from zraft.client.results import call_result
+from zraft.client.aio.factories import AsyncFactories
+from zraft.client.engine.core import ClientCore
+from zraft.client.engine.nodes import WATCH_MS, Member
+from zraft.client.values.arguments import to_timeout_ms
+from zraft.client.values.results import call_result
 from zraft.core.model import Settings
 from zraft.core.notices import SnapshotInstalled
 from zraft.machine.kv.commands import encode_put
@@ -74,7 +74,7 @@ def next_step():
     yield
 
 
-class Client(AsyncRequests):
+class Client(AsyncFactories):
     """The real API and core. Its coroutines advance with each step of the world."""
 
     _found = subscribe = run_until = run_in_background = make_event = None

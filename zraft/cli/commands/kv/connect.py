@@ -24,10 +24,10 @@ from zraft.errors import (
 from zraft.machine.kv.refusals import LEASE_NOT_FOUND
 
 if TYPE_CHECKING:
-    from zraft.client.arguments import ReadLevel
-    from zraft.client.results import CallResult
     from zraft.client.sync.client import Client
     from zraft.client.sync.kv import KvClient
+    from zraft.client.values.arguments import ReadLevel
+    from zraft.client.values.results import CallResult
     from zraft.topology.paths import ClusterFile
 
 DEFAULT_TIMEOUT_MS = 5_000
@@ -89,7 +89,7 @@ def call_each(
     client: Client, bodies: Sequence[bytes], level: ReadLevel, at: str | None = None
 ) -> list[CallResult]:
     """Send requests together, and return their answers in order. A write may be applied twice."""
-    from zraft.client.results import call_result
+    from zraft.client.values.results import call_result
     from zraft.protocol.client import Consistency
 
     submit = partial(
@@ -145,8 +145,8 @@ def connected(
         from zraft.cluster.control import Cluster
 
         Cluster.open(run.cluster, run.environ)
-    from zraft.client.arguments import DEFAULT_TIMEOUT_S
     from zraft.client.sync.client import Client
+    from zraft.client.values.arguments import DEFAULT_TIMEOUT_S
     from zraft.transport.deadlines import IdleTimeout
 
     target = None if at is None else _resolve_at(run, at, file)

@@ -48,7 +48,7 @@ from zraft.cli.commands.kv.values import (
 from zraft.cli.errors import EXIT_OK, SystemFailure
 from zraft.cli.options import Run, command, for_cluster
 from zraft.cli.output import plural, to_json
-from zraft.client.arguments import read_level
+from zraft.client.values.arguments import read_level
 from zraft.errors import Unsupported
 from zraft.inputs.text import printable
 from zraft.machine.kv.commands import encode_get, encode_lease_query

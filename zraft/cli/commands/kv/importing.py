@@ -26,7 +26,7 @@ from zraft.cli.commands.kv.values import command_line, excerpt
 from zraft.cli.errors import EXIT_OK, SystemFailure, usage_error
 from zraft.cli.options import Run, command
 from zraft.cli.output import Output, plural
-from zraft.client.arguments import ReadLevel
+from zraft.client.values.arguments import ReadLevel
 from zraft.errors import ControlError, InvalidCommand, Unsupported
 from zraft.inputs.files import STDIN, name_of, read_pieces
 from zraft.machine.kv import refusals

@@ -16,7 +16,7 @@ from zraft.errors import ControlError
 from zraft.inputs import units
 
 if TYPE_CHECKING:
-    from zraft.client.arguments import ReadConsistency
+    from zraft.client.values.arguments import ReadConsistency
     from zraft.protocol.client import Answer
 
 LEVELS = ("linearizable", "lease", "stale")
@@ -104,7 +104,7 @@ def read_options(revision: int, consistency: str, max_staleness: str | None) -> 
 
 def parse_ttl_ms(text: str, flag: str) -> int:
     """Return a time to live, which is never zero, and may be longer than other durations."""
-    from zraft.client.arguments import MAX_TTL_S
+    from zraft.client.values.arguments import MAX_TTL_S
 
     try:
         ttl_ms = units.parse_duration_ms(text)

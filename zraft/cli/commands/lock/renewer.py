@@ -22,10 +22,10 @@ from contextlib import suppress
 import msgspec
 
 from zraft import clock
-from zraft.client.arguments import to_ttl_ms
-from zraft.client.keepalive import POLL_S
+from zraft.client.holding.keepalive import POLL_S
 from zraft.client.sync.client import Client
 from zraft.client.sync.locks import Lock
+from zraft.client.values.arguments import to_ttl_ms
 from zraft.errors import RequestError
 from zraft.system.processes import open_pidfd, signal_pidfd
 

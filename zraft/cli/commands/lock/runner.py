@@ -32,9 +32,9 @@ from zraft.system.interrupts import exit_on_signals
 
 if TYPE_CHECKING:
     from zraft.cli.options import Run
+    from zraft.client.holding.wait_queue import Participant
     from zraft.client.sync.client import Client
     from zraft.client.sync.locks import Lock
-    from zraft.client.wait_queue import Participant
 
 ENDING = frozenset({signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT})
 SUSPENDING = frozenset({signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU})

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from zraft.client.pending import FinishedRequest
+from zraft.client.engine.pending import FinishedRequest
 from zraft.faults.links import LinkFault
 from zraft.protocol.client import Consistency, Flag, Reply
 from zraft.testing.sim.trace import Violation

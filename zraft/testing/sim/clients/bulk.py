@@ -11,7 +11,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING
 
-from zraft.client.pending import FinishedRequest
+from zraft.client.engine.pending import FinishedRequest
 from zraft.machine.kv import commands
 from zraft.machine.kv.results import decode_lease_result, decode_range_result
 from zraft.protocol.client import Consistency, Reply

@@ -9,9 +9,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from zraft.client.home import HomeCore
-from zraft.client.nodes import Member
-from zraft.client.pending import FinishedRequest
+from zraft.client.engine.home import HomeCore
+from zraft.client.engine.nodes import Member
+from zraft.client.engine.pending import FinishedRequest
 from zraft.core.model import MemberId
 from zraft.protocol.client import EXEMPT, Code, Consistency, Flag, Reply
 from zraft.testing.sim.clients.kv import SimClient

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from zraft.client.pending import FinishedRequest
+from zraft.client.engine.pending import FinishedRequest
 from zraft.errors import OutcomeUnknown, SessionExpired
 from zraft.machine.kv.commands import (
     Set,

@@ -16,9 +16,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, NamedTuple
 
-from zraft.client.core import ClientCore
-from zraft.client.pending import FinishedRequest
-from zraft.client.sessions import ClientSession
+from zraft.client.engine.core import ClientCore
+from zraft.client.engine.pending import FinishedRequest
+from zraft.client.engine.sessions import ClientSession
 from zraft.errors import OutcomeUnknown, SessionExpired, Withdrawn, ZraftError
 from zraft.machine.session_ops import SessionOp, encode_op
 from zraft.protocol.client import Consistency, Flag, Reply

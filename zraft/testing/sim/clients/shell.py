@@ -6,9 +6,9 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from zraft.client.core import ClientCore
-from zraft.client.nodes import Member
-from zraft.client.pending import FinishedRequest
+from zraft.client.engine.core import ClientCore
+from zraft.client.engine.nodes import Member
+from zraft.client.engine.pending import FinishedRequest
 from zraft.core.model import MemberId
 from zraft.node.server.tickets import tickets_of
 from zraft.protocol.client import Reply, Request

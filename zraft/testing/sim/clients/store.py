@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from zraft.client.nodes import WATCH_MS
-from zraft.client.pending import FinishedRequest, Subscription
-from zraft.client.watches import WatchPosition
+from zraft.client.engine.nodes import WATCH_MS
+from zraft.client.engine.pending import FinishedRequest, Subscription
+from zraft.client.values.watches import WatchPosition
 from zraft.errors import Compacted, InvalidCommand, RequestError, ZraftError
 from zraft.machine.kv.commands import encode_compact, encode_grant, encode_renew
 from zraft.machine.kv.results import decode_changes_result, decode_lease_result

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from zraft.client.pending import FinishedRequest
-from zraft.client.sessions import ClientSession
+from zraft.client.engine.pending import FinishedRequest
+from zraft.client.engine.sessions import ClientSession
 from zraft.config import Machine
 from zraft.errors import RequestError
 from zraft.machine.load import load_machine

@@ -1,0 +1,109 @@
+"""A client stays with a node while a large transfer advances, and leaves it as soon as it stops."""
+
+import pytest
+
+from tests.support.client_shell import READ, Shell
+from zraft.client.engine.nodes import SILENCE_MS
+from zraft.client.engine.transfers import LOOK_MS
+from zraft.client.values.arguments import DEFAULT_TIMEOUT_S, to_timeout_ms
+from zraft.errors import ZraftError
+from zraft.protocol.client import Consistency, Reply
+from zraft.transport.pacing import transfer_ms
+from zraft.transport.traffic import Traffic
+
+LARGE = bytes(200_000)
+DEFAULT_MS = to_timeout_ms(DEFAULT_TIMEOUT_S)
+
+
+class SlowShell(Shell):
+    """Each connection carries `rates` bytes in a millisecond; `leader` answers questions."""
+
+    def __init__(self, *, received=0, acked=0, unsent_bytes=0, leader=None):
+        super().__init__()
+        self.leader = leader
+        self.core.watch_transfers(
+            lambda _: Traffic(1, None, acked * self.now_ms, received * self.now_ms, unsent_bytes)
+        )
+
+    def run_for(self, duration_ms):
+        ends_ms = self.now_ms + duration_ms
+        while self.now_ms < ends_ms:
+            for sent in self.turn():
+                if sent[1].consistency == Consistency.QUESTION and self.leader is not None:
+                    self.answer(sent, leader=self.leader)
+            if not self.core.outstanding:
+                return
+            self.now_ms = self.wake_ms()
+
+    @property
+    def attempts(self):
+        return [sent for sent in self.sent if sent[1].consistency != Consistency.QUESTION]
+
+
+ADVANCING = {
+    "reply-arrives": ({"received": 100}, {"kind": READ}),
+    "request-leaves": ({"acked": 100, "unsent_bytes": 1}, {"body": LARGE, "idempotent": True}),
+    "write-is-replicated": ({"leader": 1}, {"body": LARGE, "idempotent": True}),
+}
+STOPPED = {
+    "black-hole": ({"unsent_bytes": 1}, {"body": LARGE, "idempotent": True}),
+    "paused-node-takes-bytes": ({"acked": 100}, {"body": LARGE, "idempotent": True}),
+    "node-without-leader": ({"leader": 0}, {"body": LARGE, "idempotent": True}),
+    "small-write": ({"leader": 1}, {"idempotent": True}),
+}
+
+
+@pytest.mark.parametrize(("link", "request_"), ADVANCING.values(), ids=ADVANCING)
+def test_a_transfer_that_advances_is_not_repeated_and_outlasts_the_default_timeout(link, request_):
+    shell = SlowShell(**link)
+    shell.submit(timeout_ms=DEFAULT_MS, **request_)
+    shell.run_for(12_000)
+    (attempt,) = shell.attempts
+    assert "body" not in request_ or attempt[1].deadline_ms > 12_000, "the node waits as long"
+    shell.answer(attempt)
+    assert isinstance(shell.result(), Reply)
+
+
+@pytest.mark.parametrize(("link", "request_"), ADVANCING.values(), ids=ADVANCING)
+def test_the_callers_own_timeout_is_kept(link, request_):
+    shell = SlowShell(**link)
+    shell.submit(timeout_ms=to_timeout_ms(float("5")), **request_)
+    shell.run_for(5_001)
+    assert isinstance(shell.result(), ZraftError)
+
+
+@pytest.mark.parametrize(("link", "request_"), STOPPED.values(), ids=STOPPED)
+def test_a_node_without_progress_is_left_after_a_second(link, request_):
+    shell = SlowShell(**link)
+    shell.submit(timeout_ms=DEFAULT_MS, **request_)
+    shell.run_for(SILENCE_MS + 1)
+    assert len({key for key, _ in shell.attempts}) == 2
+
+
+def test_a_node_that_only_answers_questions_is_left_when_the_size_explains_no_more():
+    shell = SlowShell(leader=1)
+    shell.submit(timeout_ms=60_000, body=LARGE, idempotent=True)
+    shell.run_for(transfer_ms(len(LARGE)) + SILENCE_MS + LOOK_MS)
+    assert len(shell.attempts) == 2
+
+
+@pytest.mark.parametrize("seconds", [2, 100])
+def test_a_write_may_take_a_second_for_each_16_kb(seconds):
+    shell = SlowShell(leader=1)
+    shell.submit(timeout_ms=600_000, body=bytes(16_000 * seconds), idempotent=True)
+    shell.run_for(1000 * seconds)
+    assert len(shell.attempts) == 1
+    shell.run_for(SILENCE_MS + LOOK_MS)
+    assert len({key for key, _ in shell.attempts}) == 2
+
+
+def test_progress_extends_the_default_timeout_by_about_four_minutes():
+    """Although the bytes would flow for an hour."""
+    shell = SlowShell(received=100)
+    began_ms = shell.now_ms
+    shell.submit(READ, timeout_ms=DEFAULT_MS)
+    shell.run_for(240_000)
+    assert shell.core.outstanding
+    shell.run_for(3_600_000)
+    assert isinstance(shell.result(), ZraftError)
+    assert shell.now_ms - began_ms < 270_000

@@ -1,0 +1,16 @@
+"""`ClientCore` and its parts. They have no socket and no clock, so the simulator runs them too.
+
+core            request routing, retries and timeouts, without I/O
+home            a client that shares the fate of one node, as a gateway does
+pending         records of pending requests and of nodes
+timers          deadlines, retries, and pauses of this process
+attempts        the wire form of requests, and their frames
+subscriptions   the keep-alives that prolong subscriptions
+nodes           connection states and node selection
+transfers       telling a slow transfer from a silent node
+witnesses       confirming reads without ReadIndex
+witness_choice  which witnesses to ask
+sessions        request ids, and the results that are still needed
+outcomes        the errors for failed requests
+failures        which facts go into those errors
+"""

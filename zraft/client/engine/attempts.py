@@ -1,0 +1,110 @@
+"""One attempt of a request: how late it may be made, its wire form, and its frame.
+
+The timeout that the client sends to a node is a little shorter than its own (by a tenth, at most
+100 ms), so that the node's "no leader in time" arrives before the deadline: that reply is a
+definite outcome, and a timeout is not.
+"""
+
+from __future__ import annotations
+
+from operator import attrgetter
+
+from zraft.client.engine.pending import Inquiry, Node, Pending
+from zraft.client.engine.witnesses import Witnesses
+from zraft.core.records import new_record
+from zraft.protocol.client import Consistency, Request
+from zraft.protocol.wire import MAX_CLIENT_FRAME_BYTES
+from zraft.transport.pacing import LARGE_BYTES, transfer_ms
+
+MAX_FRAME_REQUESTS = 1000
+MARGIN_MAX_MS = 100  # a node's timeout is shorter by this, or by a tenth if that is less
+REQUEST_OVERHEAD_BYTES = 80  # at most, around a body in a frame
+
+_LINEARIZABLE = int(Consistency.LINEARIZABLE)
+_body_of = attrgetter("body")
+
+
+def retry_cutoff_ms(pending: Pending) -> int:
+    """Return the time after which a refused request is no longer retried.
+
+    A node would have too little time to refuse it before the deadline, and a write that was
+    certainly not applied would end as unknown. Reads have no such risk.
+    """
+    if not pending.is_write:
+        return pending.deadline_ms
+    timeout_ms = pending.deadline_ms - pending.submitted_ms
+    return pending.deadline_ms - min(timeout_ms // 5, 2 * MARGIN_MAX_MS)
+
+
+def inquire(
+    witnesses: Witnesses, node: Node, requests: list[Pending], now_ms: int
+) -> Inquiry | None:
+    """Return the inquiry of the reads among `requests`: it begins after all of them did."""
+    inquiry = None
+    for pending in requests:
+        if pending.consistency != _LINEARIZABLE:
+            continue
+        if pending.attempts or pending.flags or pending.target is not None:
+            pending.inquiry = None
+        else:
+            pending.inquiry = inquiry = inquiry or witnesses.begin(node, now_ms)
+    return inquiry
+
+
+def wire_form(pending: Pending, now_ms: int) -> Request:
+    """Return the current attempt of a request as it is sent."""
+    left_ms = pending.deadline_ms - now_ms
+    if left_ms >= 10 * MARGIN_MAX_MS:
+        node_timeout_ms = left_ms - MARGIN_MAX_MS
+    else:
+        node_timeout_ms = max(1, left_ms - left_ms // 10)
+    if pending.wait_ms:
+        node_timeout_ms = max(1, min(node_timeout_ms, pending.wait_ends_ms - now_ms))
+    elif pending.idle_ms and len(pending.body) >= LARGE_BYTES:
+        node_timeout_ms += transfer_ms(len(pending.body))  # the node's cannot be extended later
+    session_id, sequence = pending.name
+    flags = pending.flags
+    if pending.inquiry is not None:
+        flags, sequence = pending.inquiry.flags, pending.inquiry.sequence
+    fields = (
+        pending.wire_id,
+        session_id,
+        sequence,
+        _ack_below(pending) if session_id else 0,
+        node_timeout_ms,
+        pending.consistency,
+        flags,
+        pending.body,
+        pending.max_staleness_ms,
+    )
+    return new_record(Request, fields)
+
+
+def _ack_below(pending: Pending) -> int:
+    """Return the request's `ack_below`: the first sequence whose result is still needed."""
+    if not pending.is_write:
+        return 0
+    session = pending.session
+    if session is None or session.session_id != pending.name[0]:
+        return 1  # only the session's own client knows which results it still needs
+    return session.ack_below()
+
+
+def in_frames(requests: list[Request]) -> list[list[Request]]:
+    """Split requests into frames that every node accepts; a larger request gets its own."""
+    count = len(requests)
+    if count == 1:
+        return [requests]
+    size_bytes = sum(map(len, map(_body_of, requests))) + count * REQUEST_OVERHEAD_BYTES
+    if count <= MAX_FRAME_REQUESTS and size_bytes <= MAX_CLIENT_FRAME_BYTES:
+        return [requests]
+    frames: list[list[Request]] = []
+    room_bytes = 0
+    for request in requests:
+        size_bytes = len(request.body) + REQUEST_OVERHEAD_BYTES
+        if size_bytes > room_bytes or len(frames[-1]) == MAX_FRAME_REQUESTS:
+            frames.append([])
+            room_bytes = MAX_CLIENT_FRAME_BYTES
+        frames[-1].append(request)
+        room_bytes -= size_bytes
+    return frames

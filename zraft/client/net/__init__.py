@@ -1,0 +1,11 @@
+"""The I/O around `ClientCore`: sockets, polling, threads, and finding the nodes.
+
+driver       the blocking client's loop, for all threads
+turns        which of those threads polls
+polling      the blocking client's poller
+sockets      the ZeroMQ sockets that both clients use
+discovery    finding the nodes in the cluster directory
+tracking     polling the membership from other hosts
+descriptors  the check for free descriptors before a connection
+threads      real threads and events, also under gevent and eventlet
+"""

@@ -1,0 +1,327 @@
+"""The client's ZeroMQ sockets, which pass replies and connection events to `ClientCore`.
+
+There is a DEALER for each node that was contacted so far, and a monitor for each DEALER. Both
+shells use this: the blocking client polls the sockets, the asyncio one has the loop watch their
+descriptors.
+
+The loss of a connection is detected immediately: whatever had arrived is read first, then the
+socket is closed and the core is notified; a new socket is made when it is needed. So a dead node
+costs nothing while it gets no requests, and no socket can stay dead forever. That is also why
+IMMEDIATE is off, unlike on the sockets between nodes: with it, libzmq drops what has arrived but
+was not read yet when a connection ends (measured), and acknowledged writes would look unknown. What
+it guards against cannot happen here, since nothing is sent before the handshake and nothing is kept
+after a loss.
+"""
+
+from __future__ import annotations
+
+import os
+import random
+import struct
+import warnings
+import weakref
+from collections.abc import Callable
+from contextlib import ExitStack
+from functools import partial
+from itertools import count
+
+import zmq
+
+from zraft import clock
+from zraft.client.engine.core import ClientCore
+from zraft.client.engine.home import HomeCore
+from zraft.client.engine.pending import State
+from zraft.client.net.descriptors import check_descriptors
+from zraft.client.net.discovery import DiscoveredCluster, Discovery
+from zraft.client.net.threads import Process
+from zraft.errors import DecodeError, VersionError
+from zraft.protocol.client import EXEMPT
+from zraft.protocol.entries import MAX_FRAME_BYTES
+from zraft.protocol.wire import decode_replies, encode_requests
+from zraft.system.interrupts import interrupt_later
+from zraft.topology.keys import KeyPair
+from zraft.transport.poller import has_message
+from zraft.transport.tcp import connect, is_tcp
+from zraft.transport.traffic import Traffic, traffic
+
+__all__ = ["FRAMES_PER_TURN", "Connection", "Process", "Sockets", "check_descriptors"]
+
+MEMBERS_MS = 1000  # between two membership checks, while no connection is lost
+HANG_UP_MS = 1000  # well below the timeout of a handshake
+FRAMES_PER_TURN = 64  # of one node
+_NOBLOCK = int(zmq.NOBLOCK)
+_FAILURES = (
+    zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL
+    | zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL
+    | zmq.EVENT_HANDSHAKE_FAILED_AUTH
+)
+_WATCHED = (
+    zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_DISCONNECTED | zmq.EVENT_CONNECT_RETRIED | _FAILURES
+)
+_PROBLEMS: dict[int, str] = {
+    zmq.EVENT_HANDSHAKE_FAILED_AUTH: "refused this client's key",
+    zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL: "closed the connection during the handshake",
+}
+_OPTIONS = {
+    zmq.LINGER: 0,
+    zmq.IMMEDIATE: 0,
+    zmq.RCVHWM: 0,
+    zmq.SNDHWM: 1000,
+    zmq.RECONNECT_IVL: 50,
+    zmq.RECONNECT_IVL_MAX: 500,
+    zmq.HANDSHAKE_IVL: 2000,
+    zmq.MAXMSGSIZE: MAX_FRAME_BYTES,
+}
+_monitor_numbers = count()
+
+
+class Connection:
+    """A DEALER to a node, and the monitor that sees its connection come and go.
+
+    The two descriptors become readable when something changes on their sockets. Any call on a
+    socket may consume that signal, so look at the socket after each.
+    """
+
+    __slots__ = (
+        "endpoint",
+        "key",
+        "monitor",
+        "monitor_descriptor",
+        "socket",
+        "socket_descriptor",
+        "tcp_descriptor",
+    )
+
+    def __init__(
+        self,
+        context: zmq.Context[zmq.Socket[bytes]],
+        key: int,
+        endpoint: str,
+        keys: KeyPair | None,
+        *,
+        is_exempt: bool = False,
+    ) -> None:
+        self.key = key
+        self.endpoint = endpoint
+        self.tcp_descriptor: int | None = None  # libzmq's, once it has connected
+        with ExitStack() as undo:  # an open socket would make the end of its context wait forever
+            self.socket = context.socket(zmq.DEALER)
+            undo.callback(self.socket.close, 0)
+            for option, value in _OPTIONS.items():
+                self.socket.setsockopt(option, value)
+            if is_exempt:
+                self.socket.setsockopt(zmq.ROUTING_ID, EXEMPT + os.urandom(8))
+            self.monitor = context.socket(zmq.PAIR)
+            undo.callback(self.monitor.close, 0)
+            self.monitor.setsockopt(zmq.LINGER, 0)
+            self.monitor.setsockopt(zmq.RCVHWM, 0)
+            address = f"inproc://client-monitor-{next(_monitor_numbers)}"
+            self.socket.monitor(address, _WATCHED | (0 if keys is None else zmq.EVENT_CONNECTED))
+            undo.callback(self.socket.disable_monitor)
+            self.monitor.connect(address)
+            self.socket_descriptor = int(self.socket.getsockopt(zmq.FD))
+            self.monitor_descriptor = int(self.monitor.getsockopt(zmq.FD))
+            connect(self.socket, endpoint, keys)
+            undo.pop_all()
+
+    def has_frames(self) -> bool:
+        """Return whether a frame waits to be read."""
+        return has_message(self.socket)
+
+    def close(self) -> None:
+        """Close both sockets; what was not sent yet is dropped.
+
+        The monitor is turned off first: an event for a monitor that is gone would block ZeroMQ's
+        I/O thread forever, and every connection with it.
+        """
+        if not self.socket.closed:
+            self.socket.disable_monitor()
+        self.monitor.close(0)
+        self.socket.close(0)
+
+
+class Sockets:
+    """The core of one client, and its connections.
+
+    `watch` is called with each new connection, and `unwatch` before one closes.
+    """
+
+    def __init__(
+        self,
+        found: DiscoveredCluster,
+        watch: Callable[[Connection], None],
+        unwatch: Callable[[Connection], None],
+    ) -> None:
+        rng = random.Random(os.urandom(16))
+        kind = HomeCore if found.has_home else ClientCore
+        self.core = kind(found.members, rng=rng, cluster=found.cluster_id)
+        self.connections: dict[int, Connection] = {}
+        if found.keys is not None:
+            self.core.watch_transfers(partial(_traffic_of, self.connections))
+        self.discovery = Discovery(found)
+        self._found = found  # as the core knows it
+        self._members_due_ms = 0
+        self._watch = watch
+        self._unwatch = unwatch
+        self._context: zmq.Context[zmq.Socket[bytes]] = zmq.Context(io_threads=1)
+        # A context that is collected before its sockets waits for them forever. What `finalize`
+        # holds is not collected before it has run, whatever order the collector picks.
+        self._finalizer = weakref.finalize(
+            self, _close_dropped, Process.current, self._context, self.connections
+        )
+        self._finalizer.atexit = False  # pyzmq releases everything at exit
+
+    @property
+    def is_connected(self) -> bool:
+        """Whether some node has a connection, and has not fallen silent."""
+        return any(node.state is State.UP and not node.silent for node in self.core.nodes.ring)
+
+    def send(self, now_ms: int) -> list[Connection]:
+        """Run the core's timers, send its requests, and open the connections that it needs.
+
+        Returns the connections on which it sent, unless it has replaced them.
+        """
+        core, used = self.core, []
+        core.notice_stall(now_ms)
+        if now_ms >= self._members_due_ms:
+            self._members_due_ms = now_ms + MEMBERS_MS
+            self._update_members()
+        for key, requests in core.outgoing(now_ms):
+            frame, connection = encode_requests(core.cluster, requests), self.connections[key]
+            used.append(connection)
+            try:
+                connection.socket.send(frame, _NOBLOCK)
+            except zmq.Again:
+                core.on_send_failed(key, [request.request_id for request in requests], now_ms)
+        for key in core.take_connects():
+            self._open(key, now_ms)
+            used = [connection for connection in used if self.is_open(connection)]
+        return used
+
+    def look_for(self, name: str) -> None:
+        """Refresh the members, unless a node of this name is known."""
+        if self.core.nodes.named(name) is None:
+            self._update_members()
+
+    def _update_members(self) -> None:
+        found = self.discovery.refresh()
+        self.core.nodes.is_replaced = self.discovery.is_replaced
+        if found is not self._found or self.core.nodes.has_former:
+            for key in self.core.on_members(found.members):
+                self._close_connection(key)
+            self._found = found
+
+    def is_open(self, connection: Connection) -> bool:
+        """Return whether a connection is still in use."""
+        return self.connections.get(connection.key) is connection
+
+    def receive(self, connection: Connection, most: int | None) -> bool:
+        """Read up to `most` frames; None: all there are. Return whether more may wait."""
+        for _ in count() if most is None else range(most):
+            try:
+                frame = connection.socket.recv(_NOBLOCK)
+            except zmq.Again:
+                return False
+            self._on_frame(connection, frame)
+            if not has_message(connection.socket):
+                return False
+        return True
+
+    def _on_frame(self, connection: Connection, frame: bytes) -> None:
+        try:
+            cluster, replies = decode_replies(frame)
+        except (DecodeError, VersionError):
+            self.core.counters["frames_bad"] += 1
+            return
+        now_ms = clock.now_ms()
+        self.core.notice_stall(now_ms)
+        self.core.on_replies(connection.key, cluster, replies, now_ms)
+
+    def take_events(self, connection: Connection) -> None:
+        """Pass a connection's monitor events to the core."""
+        while self.is_open(connection):
+            try:
+                parts = connection.monitor.recv_multipart(zmq.NOBLOCK)
+            except zmq.Again:
+                return
+            event, value = struct.unpack_from("=HI", parts[0])
+            if event == zmq.EVENT_CONNECTED:
+                connection.tcp_descriptor = value
+            elif event == zmq.EVENT_HANDSHAKE_SUCCEEDED:
+                self.core.on_connected(connection.key, clock.now_ms())
+            elif event != zmq.EVENT_MONITOR_STOPPED:
+                self.receive(connection, None)  # it had arrived before the connection ended
+                self._close_connection(connection.key)
+                self._members_due_ms = 0  # the membership may have changed
+                self._count_hang_up(connection, event)
+                self.core.on_disconnected(connection.key, clock.now_ms(), _PROBLEMS.get(event, ""))
+
+    def _count_hang_up(self, connection: Connection, event: int) -> None:
+        """Note whether a node ended a CURVE handshake. One that timed out has the same event."""
+        node = self.core.nodes[connection.key]
+        has_failed = event == zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL and is_tcp(connection.endpoint)
+        is_prompt = clock.now_ms() - node.since_ms < HANG_UP_MS
+        node.hang_ups = node.hang_ups + 1 if has_failed and is_prompt else 0
+
+    def repair(self) -> None:
+        """Restart with new connections, after an exception has interrupted a step."""
+        for key in list(self.connections):
+            self._close_connection(key)
+        self._members_due_ms = 0
+        self.core.restart(clock.now_ms())
+
+    def close(self) -> None:
+        """End all requests, close all connections and end ZeroMQ's thread."""
+        self._finalizer.detach()
+        self.core.end_all()
+        self.discovery.close()
+        for key in list(self.connections):
+            self._close_connection(key)
+        self._context.destroy(linger=0)  # also closes a socket that an interrupt left untracked
+
+    def _open(self, key: int, now_ms: int) -> None:
+        self._close_connection(key)
+        self.discovery.renew_addresses()
+        found = self._found
+        endpoint = next((one.endpoint for one in found.members if one.key == key), None)
+        if endpoint is None:
+            self.core.on_disconnected(key, now_ms, "was removed from the cluster")
+            return
+        try:
+            with interrupt_later():
+                check_descriptors()
+                self.connections[key] = Connection(
+                    self._context, key, endpoint, found.keys, is_exempt=found.is_exempt
+                )
+        except (OSError, zmq.ZMQError) as error:  # usually: this process is out of descriptors
+            self.core.on_disconnected(key, now_ms, f"was not tried ({error.strerror})")
+        else:
+            self._watch(self.connections[key])
+
+    def _close_connection(self, key: int) -> None:
+        connection = self.connections.get(key)
+        if connection is not None:
+            self._unwatch(connection)
+            connection.close()
+            del self.connections[key]
+
+
+def _traffic_of(connections: dict[int, Connection], key: int) -> Traffic | None:
+    connection = connections.get(key)
+    if connection is None or connection.tcp_descriptor is None:
+        return None
+    with interrupt_later():  # or a dropped socket object would close libzmq's descriptor
+        return traffic(connection.tcp_descriptor)
+
+
+def _close_dropped(
+    process: object, context: zmq.Context[zmq.Socket[bytes]], connections: dict[int, Connection]
+) -> None:
+    """Do what `close` does, for a client that was dropped; not in a fork of its process."""
+    if process is not Process.current:
+        Process.inherited.append((context, connections))
+        return
+    for connection in connections.values():
+        connection.close()
+    context.term()
+    warnings.warn("a zraft client was not closed", ResourceWarning, stacklevel=2)

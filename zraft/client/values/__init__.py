@@ -1,0 +1,10 @@
+"""What a program passes to a client, and what it gets back.
+
+arguments     validation of arguments
+results       result types of client calls
+transactions  the transaction builder
+watches       the resume position of a watch
+fences        the lock that a proxy's commands depend on
+pickling      the error for a client or a proxy that is pickled
+deprecated    deprecated parts of the 0.1.0 API
+"""

@@ -1,0 +1,66 @@
+"""The `fence` of a proxy: which turn of which lock its commands depend on."""
+
+from __future__ import annotations
+
+from zraft.client.values.arguments import HeldLease, Holder
+from zraft.errors import LockLost, NotHeld
+from zraft.inputs.text import printable
+from zraft.machine.objects.addressed import NO_FENCE, Fence
+
+
+class Fencing:
+    """Supplies the fence of each command.
+
+    An election's object is held again and again. Work that is left over from a lost turn must not
+    use the token of the next one, so a proxy that is made during a turn keeps that turn's fence.
+    """
+
+    def __init__(self, holder: Holder | None) -> None:
+        """TypeError unless `holder` is a lock or the like; None means no fence."""
+        self._holder = holder
+        self._kept: tuple[Fence, HeldLease] | None = None
+        if holder is None:
+            return
+        if not all(hasattr(holder, name) for name in ("name", "key", "token")):
+            raise TypeError(f"a fence is a lock or an election, not {type(holder).__name__}")
+        fence, lease = _turn_of(holder)
+        if lease is not None and not lease.is_inherited:
+            self._kept = fence, lease
+
+    def current(self) -> Fence:
+        """Return the fence for a command. Only the cluster can tell whether it still holds.
+
+        Raises:
+            NotHeld: the lock has not been acquired, or only by the parent of this fork.
+        """
+        if self._holder is None:
+            return NO_FENCE
+        fence, lease = self._kept or _turn_of(self._holder)
+        if not (fence.key and fence.token) or (lease is not None and lease.is_inherited):
+            raise NotHeld(
+                f"{self._title} is not held; nothing was sent",
+                try_="call the proxy's commands inside the block that holds it",
+            )
+        return fence
+
+    def lost(self, called: str) -> LockLost:
+        """Return the error for a command that the fence has stopped."""
+        return LockLost(
+            f"{called} was refused, because {self._title} is lost; nothing changed",
+            why="its key is gone: it has expired, was released, or belongs to another cluster",
+            try_="acquire it again, and make a new proxy with it",
+        )
+
+    @property
+    def _title(self) -> str:
+        assert self._holder is not None, "only a fence is lost"
+        return f'the fence "{printable(self._holder.name)}"'
+
+
+def _turn_of(holder: Holder) -> tuple[Fence, HeldLease | None]:
+    """Return the fence of the latest turn, and its lease until the end of its block."""
+    fence = Fence(holder.key, holder.token)
+    try:
+        return fence, holder.lease
+    except NotHeld:
+        return fence, None

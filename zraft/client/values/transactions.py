@@ -1,0 +1,175 @@
+"""The transaction builder: conditions written as Python comparisons, then two branches.
+
+t.check(t.value("a") == "1", t.version("b") == 0)
+t.then.put("b", "2")
+t.otherwise.get("a")
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from enum import IntEnum
+from typing import SupportsIndex
+
+from zraft.client.values.arguments import Text, as_bytes, as_natural
+from zraft.machine.kv.commands import (
+    Compare,
+    Delete,
+    DeleteRange,
+    Get,
+    Operation,
+    Put,
+    Range,
+    Relation,
+    Set,
+    Take,
+    Target,
+    Txn,
+    prefix_end,
+)
+
+
+class _NoToken(IntEnum):
+    NONE = 0
+    __repr__ = int.__repr__
+
+
+NO_TOKEN: int = _NoToken.NONE
+"""The token of a client that holds nothing. It is 0, but matches no key, not even a missing one."""
+
+
+@dataclass(frozen=True, eq=False)
+class KeyAttribute:
+    """An attribute of a key, or of every key with a prefix. Compare it to get a condition."""
+
+    target: Target
+    key: bytes
+    end: bytes | None
+
+    def compare(self, relation: Relation, operand: object) -> Compare:
+        """Return the condition; `==`, `!=`, `<` and `>` do the same."""
+        name, is_value = f"the {self.target.name.lower()} of a key", self.target is Target.VALUE
+        found: bytes | int
+        if is_value and isinstance(operand, str | bytes | bytearray | memoryview):
+            found = operand.encode() if isinstance(operand, str) else bytes(operand)
+        elif not is_value and isinstance(operand, SupportsIndex):
+            found = as_natural(operand.__index__(), name)
+        else:
+            kind = "str or bytes" if is_value else "a number without a fraction"
+            raise TypeError(f"{name} is compared with {kind}, not {type(operand).__name__}")
+        if operand is NO_TOKEN and relation is Relation.EQUAL:
+            relation = Relation.LESS  # no revision is below 0
+        return Compare(self.target, relation, self.key, found, self.end)
+
+    def __eq__(self, operand: object) -> Compare:  # type: ignore[override]
+        return self.compare(Relation.EQUAL, operand)
+
+    def __ne__(self, operand: object) -> Compare:  # type: ignore[override]
+        return self.compare(Relation.NOT_EQUAL, operand)
+
+    def __lt__(self, operand: object) -> Compare:
+        return self.compare(Relation.LESS, operand)
+
+    def __gt__(self, operand: object) -> Compare:
+        return self.compare(Relation.GREATER, operand)
+
+    __hash__ = None  # type: ignore[assignment]  # equality makes a condition
+
+
+Side = KeyAttribute  # its name up to 0.5.0
+
+
+class Branch:
+    """The operations, in order, of a transaction's `then` or `otherwise` branch."""
+
+    def __init__(self) -> None:
+        """Create an empty branch."""
+        self.operations: list[Operation] = []
+
+    def put(self, key: Text, value: Text, *, lease: int = 0) -> None:
+        """Set a key, attached to `lease` if given. The response is None."""
+        found, data = as_bytes(key), as_bytes(value)
+        lease = as_natural(lease or 0, "lease")
+        self.operations.append(Set(found, data, lease) if lease else Put(found, data))
+
+    def get(self, key: Text) -> None:
+        """Read a key. The response is a KeyValue, or None."""
+        self.operations.append(Get(as_bytes(key)))
+
+    def delete(self, key: Text) -> None:
+        """Delete a key. The response is how many were deleted."""
+        self.operations.append(Delete(as_bytes(key)))
+
+    def delete_prefix(self, prefix: Text) -> None:
+        """Delete all keys that start with `prefix`.
+
+        While a member runs a version before 0.5.0, this deletes 2,000 keys, and `more` in the
+        result is true if some are left.
+        """
+        start = as_bytes(prefix)
+        self.operations.append(DeleteRange(start, prefix_end(start)))
+
+    def take(self, prefix: Text) -> None:
+        """Delete and return keys that start with `prefix`, as many as fit into the answer."""
+        start = as_bytes(prefix)
+        self.operations.append(Take(start, prefix_end(start)))
+
+    def scan(self, prefix: Text = b"", *, limit: int = 0) -> None:
+        """Read the keys that start with `prefix`. The response is a RangeResult."""
+        start = as_bytes(prefix)
+        self.operations.append(Range(start, prefix_end(start), as_natural(limit, "limit")))
+
+    def txn(self) -> Conditions:
+        """Nest a transaction: fill in what this returns. The response is a TxnResult."""
+        nested = Conditions()
+        self.operations.append(nested.txn)
+        return nested
+
+
+def _as_condition(value: object) -> Compare:
+    if not isinstance(value, Compare):
+        kind = type(value).__name__
+        raise TypeError(f'a condition looks like t.version("key") == 0; this is a {kind}')
+    return value
+
+
+class Conditions:
+    """A transaction under construction: its conditions and its two branches."""
+
+    def __init__(self) -> None:
+        """Create an empty transaction. Without conditions, the `then` branch runs."""
+        self.then = Branch()
+        """The `Branch` that runs if all conditions hold."""
+        self.otherwise = Branch()
+        """The `Branch` that runs if one does not."""
+        self._compares: list[Compare] = []
+        self.txn = Txn(self._compares, self.then.operations, self.otherwise.operations)
+        """The transaction as built so far."""
+
+    def check(self, *conditions: Compare) -> None:
+        """Add conditions, all of which have to be true."""
+        self._compares += map(_as_condition, conditions)
+
+    def value(self, key: Text) -> KeyAttribute:
+        """Return the value of a key. Every condition on the value of a missing key is false."""
+        return KeyAttribute(Target.VALUE, as_bytes(key), None)
+
+    def version(self, key: Text) -> KeyAttribute:
+        """Return how often a key was put since it was created; 0 if it does not exist."""
+        return KeyAttribute(Target.VERSION, as_bytes(key), None)
+
+    def created(self, key: Text) -> KeyAttribute:
+        """Return the revision that created a key; 0 if it does not exist."""
+        return KeyAttribute(Target.CREATE_REVISION, as_bytes(key), None)
+
+    def modified(self, key: Text) -> KeyAttribute:
+        """Return the revision that last put a key; 0 if it does not exist."""
+        return KeyAttribute(Target.MOD_REVISION, as_bytes(key), None)
+
+    def lease(self, key: Text) -> KeyAttribute:
+        """Return the lease of a key; 0 if it has none."""
+        return KeyAttribute(Target.LEASE, as_bytes(key), None)
+
+    def every(self, side: KeyAttribute) -> KeyAttribute:
+        """Return the same attribute for every key that has this key as its prefix."""
+        return replace(side, end=prefix_end(side.key))
