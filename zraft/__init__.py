@@ -79,8 +79,9 @@ if TYPE_CHECKING:
     from zraft.client.values.results import CallResult, ResolveResult
     from zraft.client.values.transactions import Branch, Conditions, KeyAttribute, Side
     from zraft.cluster.control import Cluster
-    from zraft.cluster.faults import Faults, FaultView
-    from zraft.cluster.up import UpFailed
+    from zraft.cluster.injection.faults import Faults
+    from zraft.cluster.injection.views import FaultView
+    from zraft.cluster.lifecycle.up import UpFailed
     from zraft.local import LocalCluster, start
     from zraft.machine.base import CommandError, Ctx, StateMachine
     from zraft.machine.kv.results import (
@@ -269,8 +270,9 @@ _NAMES = {
     "zraft.client.sync.shared_locks": "ReadWriteLock Semaphore",
     "zraft.client.values.transactions": "Branch Conditions KeyAttribute Side",
     "zraft.cluster.control": "Cluster",
-    "zraft.cluster.faults": "Faults FaultView",
-    "zraft.cluster.up": "UpFailed",
+    "zraft.cluster.injection.faults": "Faults",
+    "zraft.cluster.injection.views": "FaultView",
+    "zraft.cluster.lifecycle.up": "UpFailed",
     "zraft.local": "LocalCluster start",
     "zraft.protocol.node": "CallSelector PowerLoss",
     "zraft.protocol.supervisor": "FlippedBit RotReply ShortenedLog",

@@ -19,9 +19,9 @@ from zraft.cli.render.logs import LogPrinter, name_width
 from zraft.cli.render.verdict import write_verdict
 from zraft.client.aio.client import AsyncClient
 from zraft.client.sync.client import Client
+from zraft.cluster.lifecycle.up import UpSpec
 from zraft.cluster.logs.files import LogFiles
 from zraft.cluster.logs.search import Filters
-from zraft.cluster.up import UpSpec
 from zraft.config import BUILT_IN_MACHINE
 from zraft.errors import ControlError, did_you_mean
 from zraft.events.catalog import EVENTS

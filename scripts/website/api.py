@@ -54,14 +54,14 @@ TOPICS = {
         "Clusters",
         "Start and stop clusters, kill nodes, and "
         "[add or remove them](../guide/membership.md#add-and-remove-nodes-from-python).",
-        r"local|cluster\.(?!faults)",
+        r"local|cluster\.(?!injection)",
         "start LocalCluster Cluster",
     ),
     "faults": Topic(
         "Faults and tests",
         "`cluster.faults` breaks [links, disks, clocks](../guide/faults.md) and "
         "[calls](../guide/call-faults.md). The [pytest plugin](../guide/pytest.md) checks results.",
-        r"cluster\.faults|protocol|checked",
+        r"cluster\.injection|protocol|checked",
         "Faults FaultView",
     ),
     "errors": Topic(

@@ -20,8 +20,8 @@ import msgspec
 
 from zraft import clock
 from zraft._version import __version__
+from zraft.cluster.checks.refusals import check_platform
 from zraft.cluster.provision import container
-from zraft.cluster.refusals import check_platform
 from zraft.cluster.supervisors.launch import START_TIMEOUT_MS, retire_supervisor
 from zraft.cluster.supervisors.record import supervisor_dir
 from zraft.errors import (

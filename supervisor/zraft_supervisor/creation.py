@@ -22,9 +22,9 @@ from typing import Any
 
 import msgspec
 
-from zraft.cluster.provision.ports import block_port, can_bind, free_block, ports_of
-from zraft.cluster.refusals import DEFAULT_NODES, check_nodes
-from zraft.cluster.settings import differences
+from zraft.cluster.access.ports import block_port, can_bind, free_block, ports_of
+from zraft.cluster.checks.refusals import DEFAULT_NODES, check_nodes
+from zraft.cluster.checks.settings import differences
 from zraft.config import Config, to_recorded
 from zraft.errors import ConfigError, ControlError
 from zraft.protocol.supervisor import Progress, Up

@@ -9,8 +9,8 @@ from collections.abc import Collection
 
 import msgspec
 
-from zraft.cluster.gateways import check_gateways
-from zraft.cluster.provision.ports import HIGHEST_PORT, can_bind, parse_listen
+from zraft.cluster.access.ports import HIGHEST_PORT, can_bind, parse_listen
+from zraft.cluster.checks.gateways import check_gateways
 from zraft.cluster.supervisors.record import recorded_config
 from zraft.errors import EXIT_LOCKED, ControlError, SupervisorError
 from zraft.protocol.supervisor import Up

@@ -24,7 +24,7 @@ import zmq
 
 from zraft import clock
 from zraft.calls.armed import REREAD_SIGNAL
-from zraft.cluster.gateways import GATEWAY_PROGRAM, file_stamps, find_gateway, gateway_dir
+from zraft.cluster.checks.gateways import GATEWAY_PROGRAM, file_stamps, find_gateway, gateway_dir
 from zraft.cluster.supervisors.ownership import Owner
 from zraft.errors import EXIT_CONFIG
 from zraft.events.spec import EventReporter

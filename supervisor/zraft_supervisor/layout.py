@@ -20,7 +20,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from zraft.cluster.aliases import claim
+from zraft.cluster.lifecycle.aliases import claim
 from zraft.cluster.provision.container import is_own_volume
 from zraft.cluster.provision.rekey_files import remove_staged
 from zraft.cluster.supervisors.record import LockFile, supervisor_dir

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from zraft import clock
-from zraft.cluster.gateways import gateway_failure
+from zraft.cluster.checks.gateways import gateway_failure
 from zraft.errors import EXIT_DATA, EXIT_LOCKED, ControlError
 from zraft.protocol.node import ControlFailure, PowerLoss
 from zraft.protocol.supervisor import (

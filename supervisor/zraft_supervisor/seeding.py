@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from zraft import clock
-from zraft.cluster.etcd_backups import EtcdBackup
+from zraft.cluster.backup.etcd_backups import EtcdBackup
 from zraft.errors import ForeignDataError
 from zraft.machine.replica import MARK, Section, in_new_cluster
 from zraft.protocol.supervisor import Progress

@@ -25,9 +25,9 @@ import zmq
 
 from zraft import clock
 from zraft._version import __version__
-from zraft.cluster.faults import check_allowed
-from zraft.cluster.last_backup import record_backup
-from zraft.cluster.refusals import check_same, check_same_id
+from zraft.cluster.backup.last_backup import record_backup
+from zraft.cluster.checks.refusals import check_same, check_same_id
+from zraft.cluster.injection.views import check_allowed
 from zraft.cluster.supervisors.record import recorded_config, supervisor_dir
 from zraft.config import Logging
 from zraft.errors import (

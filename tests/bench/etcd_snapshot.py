@@ -26,7 +26,7 @@ from tests.conformance.processes import eventually
 from tests.etcd.grpc_client import GrpcClient
 from tests.support.etcd_server import etcd
 from zraft import clock
-from zraft.cluster.gateways import find_gateway
+from zraft.cluster.checks.gateways import find_gateway
 from zraft.etcd.messages import pb
 
 MB = 1_000_000

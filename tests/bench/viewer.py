@@ -33,7 +33,7 @@ from tests.bench.place import (
 from zraft import clock
 from zraft.bench.cluster_load import KEYS, ClusterLoad
 from zraft.bench.latency import median
-from zraft.cluster.provision.ports import HIGHEST_PORT, can_bind
+from zraft.cluster.access.ports import HIGHEST_PORT, can_bind
 from zraft.errors import Unavailable
 from zraft.topology.addresses import FIRST_PORT
 from zraft.topology.paths import LOOPBACK

@@ -12,9 +12,9 @@ import pytest
 import yaml
 
 from zraft import __version__
+from zraft.cluster.access.view import TABLE_TIMEOUT_MS
 from zraft.cluster.provision.service import unit_for
 from zraft.cluster.supervisors.launch import HELLO_TIMEOUT_MS
-from zraft.cluster.view import TABLE_TIMEOUT_MS
 from zraft.config import load_config
 from zraft.topology.addresses import FIRST_PORT, PORTS_PER_CLUSTER, WEB_PORT, NodeAddress
 

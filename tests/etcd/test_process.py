@@ -16,7 +16,7 @@ import zraft
 from tests.cluster.faults.test_check_run import place, processes_in  # noqa: F401
 from tests.cluster.harness import NAME, live_cluster, wait_until
 from tests.etcd.gateways import etcd_cluster
-from zraft.cluster.gateways import INSECURE, find_gateway
+from zraft.cluster.checks.gateways import INSECURE, find_gateway
 from zraft.cluster.supervisors.record import find_supervisor
 from zraft.errors import ConfigError
 from zraft.inputs.text import install_hint

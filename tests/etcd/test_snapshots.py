@@ -17,7 +17,7 @@ from tests.etcd.gateways import etcd_cluster
 from tests.etcd.grpc_client import GrpcClient, StatusError
 from tests.etcd.json_client import opened
 from tests.support.etcd_server import etcd
-from zraft.cluster.gateways import find_gateway, gateway_dir
+from zraft.cluster.checks.gateways import find_gateway, gateway_dir
 from zraft.etcd.messages import pb
 from zraft.etcd.services.snapshots import MAX_SNAPSHOTS
 from zraft.storage.snapshots.store import WRITING_NAME

@@ -14,7 +14,12 @@ import pytest
 
 from tests.etcd.certificates import AUTHORITY, issue, openssl
 from zraft import clock
-from zraft.cluster.gateway_tls import certificates_in, client_warnings, load_tls, server_warnings
+from zraft.cluster.checks.gateway_tls import (
+    certificates_in,
+    client_warnings,
+    load_tls,
+    server_warnings,
+)
 from zraft.cluster.provision.etcd_credentials import read_chain
 from zraft.config import Etcd
 from zraft.errors import ConfigError

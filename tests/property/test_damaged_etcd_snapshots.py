@@ -8,7 +8,7 @@ from collections import Counter
 import pytest
 
 from tests.support.etcd_files import database, delete, lease, message, put, revision, with_hash
-from zraft.cluster.etcd_backups import EtcdBackup
+from zraft.cluster.backup.etcd_backups import EtcdBackup
 from zraft.errors import CorruptLogError, ForeignDataError
 from zraft.machine.base import Ctx
 from zraft.machine.kv.store import KV

@@ -7,13 +7,15 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from zraft.cluster.provision.credentials import (
+from zraft.cluster.access.credentials import (
     AccessFile,
     JoinCode,
     parse_access_file,
     render_access_file,
     revoke_command,
 )
+from zraft.cluster.access.pasted import LIMIT_BYTES
+from zraft.cluster.access.ports import parse_address, parse_host, parse_http
 from zraft.cluster.provision.hosts_file import (
     HostEntry,
     HostsFile,
@@ -22,8 +24,6 @@ from zraft.cluster.provision.hosts_file import (
     read_hosts_file,
     render_hosts_file,
 )
-from zraft.cluster.provision.pasted import LIMIT_BYTES
-from zraft.cluster.provision.ports import parse_address, parse_host, parse_http
 from zraft.errors import ConfigError, ControlError, ForeignDataError
 from zraft.topology.addresses import KnownMember, NodeAddress, host_and_port
 from zraft.topology.keys import Role, pair_of

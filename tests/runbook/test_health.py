@@ -11,8 +11,8 @@ import pytest
 
 from tests.cluster.harness import wait_until
 from tests.runbook.harness import DOCS, recipe, three_hosts
-from zraft.cluster.conditions import leader_status
-from zraft.cluster.view import ClusterView
+from zraft.cluster.access.view import ClusterView
+from zraft.cluster.health.conditions import leader_status
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.thorough]
 

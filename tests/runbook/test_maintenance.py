@@ -11,10 +11,10 @@ import pytest
 
 from tests.cluster.harness import wait_until
 from tests.runbook.harness import recipe, three_hosts
-from zraft.cluster import membership
+from zraft.cluster.access.credentials import JoinCode
 from zraft.cluster.control import Cluster
+from zraft.cluster.members import membership
 from zraft.cluster.provision import announcement, rekey
-from zraft.cluster.provision.credentials import JoinCode
 from zraft.cluster.provision.join import JoinOperation, JoinSpec
 from zraft.cluster.supervisors.record import find_supervisor
 from zraft.errors import ControlError, MembershipRefused, Unavailable

@@ -10,7 +10,7 @@ from importlib import import_module
 from pathlib import Path
 
 import zraft
-from zraft.cluster.up import UpResult
+from zraft.cluster.lifecycle.up import UpResult
 
 ROOT = Path(__file__).parents[2]
 CLASS = re.compile(r"^class (\w+)\(([\w., ]+)\):", re.MULTILINE)

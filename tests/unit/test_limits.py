@@ -25,9 +25,9 @@ from zraft.cli.commands.kv.options import parse_ttl_ms
 from zraft.cli.durations import parse_duration_ms
 from zraft.cli.main import load_command, main
 from zraft.client.values.arguments import to_ttl_ms
+from zraft.cluster.access.ports import parse_host
+from zraft.cluster.checks.refusals import check_nodes
 from zraft.cluster.logs.where import parse_where
-from zraft.cluster.provision.ports import parse_host
-from zraft.cluster.refusals import check_nodes
 from zraft.config import load_config
 from zraft.core.configuration import ChangeRefused, changed
 from zraft.core.model import ChangeKind, Configuration, MemberChange, MemberInfo

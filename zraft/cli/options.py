@@ -224,7 +224,7 @@ class ZraftCommand(typer.core.TyperCommand):
             return super().invoke(ctx)
         except ZraftError as error:
             if error.exit_code == Unavailable.exit_code and ctx.may_be_outdated:
-                from zraft.cluster.outdated import diagnose  # only after a failure
+                from zraft.cluster.access.outdated import diagnose  # only after a failure
 
                 if (advice := diagnose(ctx.directory)) is not None:
                     advice.add_to(error)

@@ -12,7 +12,14 @@ from typing import TYPE_CHECKING, Annotated, NamedTuple
 import typer
 
 from zraft.cli.options import Run
-from zraft.cluster.targets import NodeView, check_term, current_term, leader_of, resolve, views
+from zraft.cluster.health.targets import (
+    NodeView,
+    check_term,
+    current_term,
+    leader_of,
+    resolve,
+    views,
+)
 from zraft.protocol.node import NodeStatus
 
 if TYPE_CHECKING:

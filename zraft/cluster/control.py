@@ -22,21 +22,34 @@ import msgspec
 
 from zraft import clock
 from zraft._version import __version__
-from zraft.cluster import aliases
-from zraft.cluster.conditions import Leadership, check_conditions, leadership
-from zraft.cluster.faults import TRACK_MS, Faults
-from zraft.cluster.leadership import LeadershipChange, force_election, transfer
-from zraft.cluster.listing import ClusterSummary, list_clusters
-from zraft.cluster.membership import MemberEvent, MemberResult, MembershipOperation
-from zraft.cluster.refusals import DEFAULT_NODES, check_platform, check_restartable
-from zraft.cluster.renewal import stop_renewing
-from zraft.cluster.restarts import RestartEvent, RestartResult, RollingRestart, kill_and_restart_all
+from zraft.cluster.access.view import DEFAULT_TIMEOUT_MS, ClusterView, WaitResult
+from zraft.cluster.checks.refusals import DEFAULT_NODES, check_platform, check_restartable
+from zraft.cluster.health.conditions import Leadership, check_conditions, leadership
+from zraft.cluster.injection.faults import TRACK_MS, Faults
+from zraft.cluster.injection.renewal import stop_renewing
+from zraft.cluster.lifecycle import aliases
+from zraft.cluster.lifecycle.listing import ClusterSummary, list_clusters
+from zraft.cluster.lifecycle.restarts import (
+    RestartEvent,
+    RestartResult,
+    RollingRestart,
+    kill_and_restart_all,
+)
+from zraft.cluster.lifecycle.up import (
+    Foreground,
+    Settings,
+    UpEvent,
+    UpFailed,
+    UpOperation,
+    UpResult,
+    UpSpec,
+)
+from zraft.cluster.members.leadership import LeadershipChange, force_election, transfer
+from zraft.cluster.members.membership import MemberEvent, MemberResult, MembershipOperation
 from zraft.cluster.supervisors.launch import LaunchOptions, ensure_supervisor, wait_for_end
 from zraft.cluster.supervisors.ownership import find_owner
 from zraft.cluster.supervisors.record import find_supervisor
 from zraft.cluster.supervisors.remote import Host, ask_hosts, host_of, other_hosts
-from zraft.cluster.up import Foreground, Settings, UpEvent, UpFailed, UpOperation, UpResult, UpSpec
-from zraft.cluster.view import DEFAULT_TIMEOUT_MS, ClusterView, WaitResult
 from zraft.errors import (
     EXIT_LOCKED,
     ControlError,
@@ -150,7 +163,7 @@ class Cluster(ClusterView):
 
     @property
     def faults(self) -> Faults:
-        """The faults of links, disks and clocks; see `zraft.cluster.faults`."""
+        """The faults of links, disks and clocks; see `zraft.cluster.injection.faults`."""
         return Faults(self, self._ask_owners, self._environ)
 
     # ------------------------------------------------------------------------------ operations

@@ -15,7 +15,7 @@ import socket
 import sys
 from pathlib import Path
 
-from zraft.cluster.gateways import check_gateways
+from zraft.cluster.checks.gateways import check_gateways
 from zraft.cluster.supervisors.record import recorded_config
 from zraft.errors import EXIT_LOCKED, ConfigError, SupervisorError, ZraftError, say_last_words
 from zraft.events.preload import preload_structlog

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from itertools import accumulate
 
-from zraft.cluster.quorum import is_in_contact
+from zraft.cluster.health.quorum import is_in_contact
 from zraft.etcd import json_api
 from zraft.etcd.call import Call
 from zraft.etcd.call_counts import CODE_NAMES, LIMITS_MS, CallCounts

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from zraft.client.engine.nodes import Member
 from zraft.client.net.discovery import DiscoveredCluster
-from zraft.cluster.gateways import gateway_dir, needs_credentials
+from zraft.cluster.checks.gateways import gateway_dir, needs_credentials
 from zraft.cluster.logs.files import SUPERVISOR
 from zraft.cluster.supervisors.record import recorded_config, supervisor_dir
 from zraft.etcd.app import Gateway

@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from functools import partial
 
 from zraft import clock
-from zraft.cluster.gateway_tls import load_tls, reason_of, server_warnings
-from zraft.cluster.gateways import file_stamps
+from zraft.cluster.checks.gateway_tls import load_tls, reason_of, server_warnings
+from zraft.cluster.checks.gateways import file_stamps
 from zraft.config import Etcd
 from zraft.errors import ConfigError
 from zraft.events.spec import EventReporter

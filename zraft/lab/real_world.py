@@ -13,7 +13,7 @@ from collections.abc import Mapping, Sequence
 from zraft import clock
 from zraft.client.sync.client import Client
 from zraft.cluster.control import Cluster, UpSpec
-from zraft.cluster.faults import NodeOptions
+from zraft.cluster.injection.faults import NodeOptions
 from zraft.cluster.logs.files import LogFiles
 from zraft.cluster.logs.merge import WINDOW_NS, Merger
 from zraft.core.model import Entries, HardState

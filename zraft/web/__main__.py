@@ -17,7 +17,7 @@ import sys
 from contextlib import suppress
 from pathlib import Path
 
-from zraft.cluster.provision.ports import parse_listen
+from zraft.cluster.access.ports import parse_listen
 from zraft.errors import (
     EXIT_LOCKED,
     ConfigError,

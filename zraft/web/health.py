@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from zraft.cluster.conditions import MAX_BEHIND, backlog
-from zraft.cluster.quorum import is_in_contact
-from zraft.cluster.stuck import stuck_ms, stuck_text
+from zraft.cluster.health.conditions import MAX_BEHIND, backlog
+from zraft.cluster.health.quorum import is_in_contact
+from zraft.cluster.health.stuck import stuck_ms, stuck_text
 from zraft.protocol.node import NodeStatus
 from zraft.web.poller import HostSample
 

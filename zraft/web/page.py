@@ -23,10 +23,10 @@ from starlette.responses import PlainTextResponse, Response, StreamingResponse
 from starlette.routing import Route
 
 from zraft import clock
+from zraft.cluster.access.view import ASK_MS, ClusterView
 from zraft.cluster.control import Cluster
 from zraft.cluster.logs.merge import WINDOW_ELSEWHERE_NS, WINDOW_NS, Merger
 from zraft.cluster.logs.remote import open_logs
-from zraft.cluster.view import ASK_MS, ClusterView
 from zraft.errors import ZraftError
 from zraft.protocol.node import Trace
 from zraft.topology.paths import DEFAULT_CLUSTER

@@ -11,10 +11,10 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import NamedTuple
 
-from zraft.cluster.last_backup import backup_age_ms
-from zraft.cluster.quorum import Statuses, is_in_contact
+from zraft.cluster.access.view import ASK_MS, ClusterView
+from zraft.cluster.backup.last_backup import backup_age_ms
+from zraft.cluster.health.quorum import Statuses, is_in_contact
 from zraft.cluster.supervisors.record import rows_without_supervisor
-from zraft.cluster.view import ASK_MS, ClusterView
 from zraft.config import Timing
 from zraft.errors import ZraftError
 from zraft.protocol.node import GetStatus, NodeStatus

@@ -26,7 +26,9 @@ def test_the_losers_of_a_race_for_a_directory_leave_no_alias(monkeypatch):
         with winner:
             with pytest.raises(SupervisorError, match=f'"{winner.name}" runs already'):
                 late.up()
-            monkeypatch.setattr("zraft.cluster.up.greet", lambda *_: None)  # it looked too early
+            monkeypatch.setattr(
+                "zraft.cluster.lifecycle.up.greet", lambda *_: None
+            )  # it looked too early
             with pytest.raises(SupervisorError, match="runs already"):
                 Cluster.up(UpSpec(name="loser", directory=str(data), owned=True), place.environ)
             assert os.listdir(place.state) == [winner.name]

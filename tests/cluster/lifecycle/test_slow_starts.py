@@ -7,9 +7,9 @@ import zraft
 from tests.cluster.harness import wait_until
 from tests.cluster.slow_machines import PLAN, Slow
 from tests.cluster.supervised import home
-from zraft.cluster.catchup import wait_caught_up
 from zraft.cluster.control import Cluster, UpFailed, UpSpec
-from zraft.cluster.restarts import kill_and_restart_all
+from zraft.cluster.lifecycle.catchup import wait_caught_up
+from zraft.cluster.lifecycle.restarts import kill_and_restart_all
 from zraft.protocol.node import TakeSnapshot
 from zraft.transport.deadlines import IdleTimeout
 

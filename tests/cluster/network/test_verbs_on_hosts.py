@@ -150,7 +150,7 @@ def test_up_waits_for_a_host_that_comes_up_meanwhile(hosts, monkeypatch):
 
     with seen_from(hosts[0]) as cluster:
         cluster.act("stop", ["n3"])
-    monkeypatch.setattr("zraft.cluster.up.ask_hosts", too_early)
+    monkeypatch.setattr("zraft.cluster.lifecycle.up.ask_hosts", too_early)
     result = Cluster.up(UpSpec(name="default"), hosts[0].environ)
     assert (result.started, result.silent) == (["n3"], [])
 

@@ -12,8 +12,8 @@ import pytest
 from tests.support.ports import own_address, reserved_ports
 from tests.unit.cli.test_status import NAMES, answer, document, shown
 from zraft.cli.main import main
+from zraft.cluster.checks.settings import differences
 from zraft.cluster.control import Cluster
-from zraft.cluster.settings import differences
 from zraft.config import Config, Etcd, Timing
 from zraft.errors import Unavailable
 from zraft.local import start
@@ -151,7 +151,7 @@ def test_a_host_keeps_its_port_at_a_new_address(dirs):
 
 @pytest.mark.needs("linux")
 def test_a_loopback_cluster_gets_the_usual_ports_with_its_first_address(dirs, monkeypatch):
-    monkeypatch.setattr("zraft.cluster.provision.ports.can_bind", lambda *_: True)
+    monkeypatch.setattr("zraft.cluster.access.ports.can_bind", lambda *_: True)
     tcp = msgspec.structs.replace(read_cluster_file(dirs.directory), transport="tcp")
     cluster = creation.with_keys(dirs, tcp)
     assert creation.with_keys(dirs, cluster, own_address(2)).base_port == FIRST_PORT

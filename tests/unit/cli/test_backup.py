@@ -14,10 +14,10 @@ from zraft.cli.commands.backup import note_of
 from zraft.cli.commands.backup_restore import print_restored
 from zraft.cli.commands.cluster.hosts import bootstrap_address
 from zraft.cli.main import main
-from zraft.cluster.backups import keys_in, save_backup
-from zraft.cluster.gateways import INSECURE
+from zraft.cluster.backup.backups import keys_in, save_backup
+from zraft.cluster.backup.restoring import changed_settings, settings_of
+from zraft.cluster.checks.gateways import INSECURE
 from zraft.cluster.provision.hosts_file import new_entries, render_hosts_file
-from zraft.cluster.restoring import changed_settings, settings_of
 from zraft.core.model import EntryType
 from zraft.errors import ConfigError
 from zraft.machine.access import AddKey, RevokeKey

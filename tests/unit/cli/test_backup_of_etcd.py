@@ -11,7 +11,7 @@ import pytest
 
 from tests.support.etcd_files import database, delete, lease, message, put, with_hash
 from zraft.cli.main import main
-from zraft.cluster.etcd_backups import EtcdBackup
+from zraft.cluster.backup.etcd_backups import EtcdBackup
 from zraft.errors import ForeignDataError
 from zraft.machine.base import Ctx
 from zraft.machine.kv.commands import MAX_KEY_BYTES

@@ -14,7 +14,7 @@ import pytest
 
 from tests.support.data_directories import DiskCluster, append, make_cluster, noop, put
 from zraft.cli.main import main
-from zraft.cluster.environment import Check, check_clusters, check_environment, measure_syncs
+from zraft.cluster.doctor.environment import Check, check_clusters, check_environment, measure_syncs
 from zraft.storage.directory import lock
 from zraft.system import IS_LINUX
 
@@ -247,7 +247,7 @@ def test_a_new_cluster_is_not_made_of_what_runs_or_needs_none(
 
 
 def test_a_check_that_could_not_run_is_not_passed(cluster, monkeypatch):
-    monkeypatch.setattr("zraft.cluster.environment.free_bytes", lambda _path: None)
+    monkeypatch.setattr("zraft.cluster.doctor.environment.free_bytes", lambda _path: None)
     assert named(check_environment(os.environ), "state").verdict == "warn"
     record = cluster.place.directory / "supervisor" / "state.json"
     record.parent.mkdir(exist_ok=True)

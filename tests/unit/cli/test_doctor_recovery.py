@@ -13,7 +13,7 @@ from tests.support.snapshot_files import take
 from zraft.cli.commands import backup_restore
 from zraft.cli.commands.doctor import recovery
 from zraft.cli.main import main
-from zraft.cluster.backups import replay
+from zraft.cluster.backup.backups import replay
 from zraft.config import BUILT_IN_MACHINE
 from zraft.core.messages import Watermark
 from zraft.core.model import SnapshotMeta

@@ -9,9 +9,9 @@ import pytest
 from tests.etcd.certificates import issue
 from tests.unit.cli.test_backup import save  # noqa: F401
 from zraft.cli.main import main
+from zraft.cluster.checks.gateway_tls import load_tls
+from zraft.cluster.checks.gateways import INSECURE, gateway_failure
 from zraft.cluster.control import Cluster, UpResult
-from zraft.cluster.gateway_tls import load_tls
-from zraft.cluster.gateways import INSECURE, gateway_failure
 from zraft.config import Etcd
 from zraft.errors import ConfigError, ControlError
 from zraft.local import up_spec

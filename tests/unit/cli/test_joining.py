@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.cluster.provision.test_credentials import ACCESS
+from tests.unit.cluster.access.test_credentials import ACCESS
 from zraft.cli.main import main
-from zraft.cluster.provision.credentials import JoinCode, render_access_file
+from zraft.cluster.access.credentials import JoinCode, render_access_file
 from zraft.errors import Unavailable
 
 

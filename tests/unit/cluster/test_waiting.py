@@ -8,12 +8,12 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from tests.unit.cluster.test_conditions import view
-from zraft.cluster import membership
-from zraft.cluster.conditions import Statuses
+from tests.unit.cluster.health.test_conditions import view
+from zraft.cluster.access.view import NotYet
 from zraft.cluster.control import Cluster
-from zraft.cluster.membership import MemberEvent, MembershipOperation
-from zraft.cluster.view import NotYet
+from zraft.cluster.health.conditions import Statuses
+from zraft.cluster.members import membership
+from zraft.cluster.members.membership import MemberEvent, MembershipOperation
 from zraft.errors import MembershipRefused, Unavailable
 from zraft.protocol.node import ControlFailure, NodeReply, NodeRequest, NodeStatus, PeerStatus
 from zraft.protocol.supervisor import MemberReply, MemberRequest, NodeRow

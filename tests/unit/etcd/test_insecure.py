@@ -2,7 +2,7 @@
 
 import pytest
 
-from zraft.cluster.gateways import check_gateways, needs_credentials
+from zraft.cluster.checks.gateways import check_gateways, needs_credentials
 from zraft.config import Config, Etcd, to_recorded
 from zraft.errors import ConfigError
 from zraft.topology.paths import FORMAT, ClusterFile

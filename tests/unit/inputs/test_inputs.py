@@ -14,7 +14,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from zraft.cli.main import load_command, main
-from zraft.cluster.refusals import check_data_dir
+from zraft.cluster.checks.refusals import check_data_dir
 from zraft.config import load_config
 from zraft.errors import ConfigError, ControlError
 from zraft.inputs import files, units

@@ -9,8 +9,8 @@ import msgpack
 import pytest
 
 from tests.support.data_directories import DiskCluster, append, make_cluster, noop, put
-from zraft.cluster.backups import save_backup, verify_backup
-from zraft.cluster.refusals import check_same
+from zraft.cluster.backup.backups import save_backup, verify_backup
+from zraft.cluster.checks.refusals import check_same
 from zraft.core.model import EntryId, SnapshotMeta
 from zraft.errors import ControlError, CorruptLogError, ForeignDataError, StorageError
 from zraft.machine.base import Ctx

@@ -12,8 +12,8 @@ import msgspec
 import pytest
 
 from tests.support.data_directories import make_cluster
-from zraft.cluster.aliases import original_of, owner_of
 from zraft.cluster.control import Cluster
+from zraft.cluster.lifecycle.aliases import original_of, owner_of
 from zraft.cluster.provision.rekey_files import stage
 from zraft.cluster.supervisors.record import recorded_owner
 from zraft.errors import ControlError

@@ -15,14 +15,14 @@ import pytest
 from tests.support.data_directories import make_cluster
 from tests.support.power import DAMAGES
 from zraft.cli.main import main
-from zraft.cluster.aliases import owner_of
-from zraft.cluster.contexts import use_access
-from zraft.cluster.last_backup import record_backup
+from zraft.cluster.access.contexts import use_access
+from zraft.cluster.access.credentials import AccessFile
+from zraft.cluster.backup.last_backup import record_backup
+from zraft.cluster.lifecycle.aliases import owner_of
 from zraft.cluster.logs.files import LogFiles
-from zraft.cluster.membership import ReplacementNote
+from zraft.cluster.members.membership import ReplacementNote
 from zraft.cluster.provision import service
 from zraft.cluster.provision.bootstrap import install_host_key
-from zraft.cluster.provision.credentials import AccessFile
 from zraft.cluster.provision.join import JoinOperation
 from zraft.cluster.provision.rekey_files import remove_staged, stage
 from zraft.cluster.supervisors.ownership import find_owner, last_exit_of, read_load_state

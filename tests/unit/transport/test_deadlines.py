@@ -6,10 +6,10 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from tests.unit.cluster.test_conditions import view
+from tests.unit.cluster.health.test_conditions import view
 from zraft import clock
 from zraft.cli.commands import snapshot
-from zraft.cluster.view import ClusterView
+from zraft.cluster.access.view import ClusterView
 from zraft.errors import Unavailable
 from zraft.protocol.node import PeerStatus
 from zraft.protocol.supervisor import NodeRow
@@ -81,7 +81,7 @@ def test_snapshot_take_waits_while_snapshots_up_to_its_own_advance(monkeypatch, 
 
     monkeypatch.setattr(clock, "now_ms", lambda: sum(pauses))
     monkeypatch.setattr(clock, "pause", pauses.append)
-    monkeypatch.setattr("zraft.cluster.view.rows_without_supervisor", lambda *_: {})
+    monkeypatch.setattr("zraft.cluster.access.view.rows_without_supervisor", lambda *_: {})
     monkeypatch.setattr(snapshot, "snapshots_of", lambda *_: [])
     file = SimpleNamespace(member=lambda _: None)
     cluster = SimpleNamespace(statuses=statuses, table=dict, reload=dict, file=file, directory=None)

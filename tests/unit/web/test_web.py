@@ -11,7 +11,7 @@ import pytest
 from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.parser import text_string_to_metric_families
 
-from tests.unit.cluster.test_conditions import view
+from tests.unit.cluster.health.test_conditions import view
 from zraft import clock
 from zraft.cluster.logs.merge import Line
 from zraft.core.model import Command

@@ -49,11 +49,11 @@ def save(run: Run, path: File) -> int:
     The backup holds every write that was acknowledged before the command started.
     """
     from zraft.client.sync.client import Client
-    from zraft.cluster.backups import save_backup
-    from zraft.cluster.disks import disk_of
-    from zraft.cluster.host_settings import with_host_settings
-    from zraft.cluster.last_backup import announce_backup
-    from zraft.cluster.view import ClusterView
+    from zraft.cluster.access.disks import disk_of
+    from zraft.cluster.access.host_settings import with_host_settings
+    from zraft.cluster.access.view import ClusterView
+    from zraft.cluster.backup.backups import save_backup
+    from zraft.cluster.backup.last_backup import announce_backup
     from zraft.protocol.supervisor import RecordBackup
 
     begun_ms = clock.now_ms()
@@ -119,7 +119,7 @@ def verify(run: Run, path: File, skip_hash_check: SkipHashCheck = False) -> int:
 
     For a snapshot of etcd, it checks the hash, and says what a restore takes and leaves out.
     """
-    from zraft.cluster.backups import has_digest, keys_in
+    from zraft.cluster.backup.backups import has_digest, keys_in
 
     backup, etcd = read_backup(run, path.absolute(), skip_hash_check=skip_hash_check)
     document = {

@@ -31,8 +31,8 @@ from zraft.errors import Conflict, ControlError, ZraftError
 from zraft.inputs.text import quoted
 
 if TYPE_CHECKING:
+    from zraft.cluster.backup.etcd_backups import EtcdBackup
     from zraft.cluster.control import UpResult, UpSpec
-    from zraft.cluster.etcd_backups import EtcdBackup
     from zraft.cluster.provision.hosts_file import HostsFile
     from zraft.storage.backups import Backup, Settings
     from zraft.topology.paths import ClusterFile
@@ -71,9 +71,9 @@ class RestoreFlags(NamedTuple):
 
 def read_backup(run: Run, path: Path, *, skip_hash_check: bool) -> tuple[Backup, EtcdBackup | None]:
     """Check a whole backup, and return it; for a snapshot of etcd, also that snapshot."""
-    from zraft.cluster.backups import verify_backup
-    from zraft.cluster.etcd_backups import EtcdBackup
-    from zraft.cluster.restoring import check_kind
+    from zraft.cluster.backup.backups import verify_backup
+    from zraft.cluster.backup.etcd_backups import EtcdBackup
+    from zraft.cluster.backup.restoring import check_kind
     from zraft.storage.etcd_snapshots.database import is_database
 
     check_kind(path)
@@ -88,10 +88,10 @@ def read_backup(run: Run, path: Path, *, skip_hash_check: bool) -> tuple[Backup,
 
 def restore_backup(run: Run, path: Path, flags: RestoreFlags, *, confirmed: bool) -> None:
     """Create the cluster that `-C` names from a backup, report it, and wait for further hosts."""
+    from zraft.cluster.access.ports import parse_http
+    from zraft.cluster.backup.restoring import check_hosts, check_restorable, settings_of
+    from zraft.cluster.lifecycle.up import UpFailed
     from zraft.cluster.provision.hosts_file import read_hosts_file
-    from zraft.cluster.provision.ports import parse_http
-    from zraft.cluster.restoring import check_hosts, check_restorable, settings_of
-    from zraft.cluster.up import UpFailed
 
     address, port, bound = _parse_host(flags)
     hosts = None if flags.hosts is None else read_hosts_file(flags.hosts)
@@ -141,7 +141,7 @@ def restore_backup(run: Run, path: Path, flags: RestoreFlags, *, confirmed: bool
 
 def _parse_host(flags: RestoreFlags) -> tuple[str, int, str | None]:
     """Return the advertised address, its port and the bind address."""
-    from zraft.cluster.provision.ports import check_own_name
+    from zraft.cluster.access.ports import check_own_name
 
     if flags.hosts is not None and flags.dir is not None:
         raise ControlError(
@@ -156,7 +156,7 @@ def _parse_host(flags: RestoreFlags) -> tuple[str, int, str | None]:
 
 def _confirm(run: Run, backup: Backup, settings: Settings, flags: RestoreFlags) -> None:
     """Ask, after showing the settings that would change: they are easier to choose now."""
-    from zraft.cluster.restoring import changed_settings
+    from zraft.cluster.backup.restoring import changed_settings
 
     if not run.no_input and (changes := changed_settings(backup, settings)):
         run.out.message("\n".join(settings_lines(changes, run.suffix)))
@@ -216,7 +216,7 @@ def _usual_settings(run: Run, like: ClusterFile | None = None) -> Settings:
 def _spec(run: Run, backup: Backup, nodes: int | None, settings: Settings) -> UpSpec:
     from msgspec.structs import asdict
 
-    from zraft.cluster.backups import machine_of
+    from zraft.cluster.backup.backups import machine_of
     from zraft.cluster.control import UpSpec
     from zraft.machine.object_settings import found_here
 
@@ -246,9 +246,9 @@ def print_restored(
     etcd: EtcdBackup | None = None,
 ) -> None:
     """Report the restored cluster, how it differs from the saved one, and what to do next."""
-    from zraft.cluster.backups import keys_in
-    from zraft.cluster.gateways import insecure_warnings
-    from zraft.cluster.restoring import changed_settings, open_port_warnings
+    from zraft.cluster.backup.backups import keys_in
+    from zraft.cluster.backup.restoring import changed_settings, open_port_warnings
+    from zraft.cluster.checks.gateways import insecure_warnings
 
     meta, cluster = backup.meta, run.cluster_file()
     changes, keys = changed_settings(backup, cluster.settings), [] if etcd else keys_in(backup)

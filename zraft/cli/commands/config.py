@@ -114,7 +114,7 @@ def warn_of_unused_settings(run: Run) -> None:
 
     For the commands that start nodes without changing settings.
     """
-    from zraft.cluster.settings import differences, value_text
+    from zraft.cluster.checks.settings import differences, value_text
     from zraft.config import load_config, to_jsonable
 
     try:

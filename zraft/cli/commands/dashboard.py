@@ -52,7 +52,7 @@ def dashboard_address(run: Run, http: str | None) -> str | None:
         ControlError: `--http off` was given.
         ConfigError: the `web` extra is not installed.
     """
-    from zraft.cluster.provision.ports import HIGHEST_PORT, can_bind
+    from zraft.cluster.access.ports import HIGHEST_PORT, can_bind
     from zraft.topology.addresses import FIRST_PORT, PORTS_PER_CLUSTER, WEB_PORT, host_and_port
     from zraft.topology.paths import LOOPBACK
 

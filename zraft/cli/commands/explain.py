@@ -30,7 +30,7 @@ ERROR_MODULES = (
     "zraft.cli.commands.check",
     "zraft.cli.commands.logs",
     "zraft.transport.control",
-    "zraft.cluster.up",
+    "zraft.cluster.lifecycle.up",
     "zraft.testing.bare.notation",
     "zraft.testing.checker.history",
     "zraft.protocol.wire",

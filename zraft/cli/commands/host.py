@@ -104,9 +104,9 @@ def run_(
 
     from zraft.cli.commands.cluster.hosts import hosts_path
     from zraft.cli.commands.config import warn_of_unused_settings
+    from zraft.cluster.access.ports import parse_host, parse_http
     from zraft.cluster.provision.bootstrap import JoinWaiter
     from zraft.cluster.provision.hosts_file import read_hosts_file
-    from zraft.cluster.provision.ports import parse_host, parse_http
     from zraft.cluster.supervisors.launch import become_supervisor
     from zraft.topology.paths import runtime_root
 
@@ -165,9 +165,9 @@ def find_(
     It works on a host, and with an access file. A host that is found passes on the addresses that
     it knows; the members that are still missing are named.
     """
+    from zraft.cluster.access.ports import parse_host
+    from zraft.cluster.access.view import ClusterView
     from zraft.cluster.provision.locate import search
-    from zraft.cluster.provision.ports import parse_host
-    from zraft.cluster.view import ClusterView
 
     places = [parse_host(address, "zraft host find", ours=False) for address in addresses]
     cluster = ClusterView.open(run.cluster, run.environ)
@@ -211,8 +211,8 @@ def code(run: Run) -> int:
 
     The code holds this host's address and public key. It is no secret, and grants nothing.
     """
+    from zraft.cluster.access.view import ClusterView
     from zraft.cluster.provision.renew import host_code
-    from zraft.cluster.view import ClusterView
 
     text = str(host_code(ClusterView.open(run.cluster, run.environ)))
     document = {"schema": "zraft.host.code/1", "ok": True, "cluster": run.cluster, "code": text}
@@ -251,8 +251,8 @@ def keys(
     with zraft cluster up on the first one.
     """
     from zraft.cli.commands.key import make_stdout_private
+    from zraft.cluster.access.ports import LAST_FIRST_PORT
     from zraft.cluster.provision.hosts_file import new_entries, read_hosts_file, render_hosts_file
-    from zraft.cluster.provision.ports import LAST_FIRST_PORT
 
     file = new_entries(names, None if add is None else read_hosts_file(add), LAST_FIRST_PORT)
     text = render_hosts_file(file)

@@ -78,8 +78,8 @@ def add(
 
     Move the file to the other machine and install it there: zraft cluster use prod.zraft.
     """
+    from zraft.cluster.access.credentials import render_access_file, revoke_command
     from zraft.cluster.control import Cluster
-    from zraft.cluster.provision.credentials import render_access_file, revoke_command
     from zraft.cluster.provision.keyring import MAX_LABEL, add_key
 
     if role not in ROLES:
@@ -133,8 +133,8 @@ def etcd_credential(
 
 def add_etcd_credential(run: Run, label: str, role: Role, credential: EtcdCredential) -> int:
     """Authorize a credential. A password is printed, only this once."""
+    from zraft.cluster.access.credentials import revoke_command
     from zraft.cluster.control import Cluster
-    from zraft.cluster.provision.credentials import revoke_command
     from zraft.cluster.provision.keyring import add_row
     from zraft.machine.levels import WITH_NEW_CREDENTIALS
     from zraft.protocol.node import NewKey

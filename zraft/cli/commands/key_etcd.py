@@ -9,11 +9,11 @@ from pathlib import Path
 from typing import NamedTuple
 
 from zraft.cli.options import Run
-from zraft.cluster.contexts import is_context
+from zraft.cluster.access.contexts import is_context
+from zraft.cluster.access.credentials import revoke_command
+from zraft.cluster.checks.gateway_tls import client_warnings
 from zraft.cluster.control import Cluster
-from zraft.cluster.gateway_tls import client_warnings
 from zraft.cluster.provision import etcd_credentials as etcd
-from zraft.cluster.provision.credentials import revoke_command
 from zraft.cluster.provision.keyring import known_keys
 from zraft.errors import ControlError
 from zraft.inputs.files import name_of

@@ -186,7 +186,7 @@ def _run_once(
 
     from zraft.cli.commands.run_child import run_under_faults
     from zraft.cli.render.runs import Result
-    from zraft.cluster.gateways import INSECURE
+    from zraft.cluster.checks.gateways import INSECURE
     from zraft.local import LocalCluster, up_spec
     from zraft.system.reaper import reaping
     from zraft.testing.live.directory import run_directory

@@ -19,7 +19,7 @@ from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import Run, command, noun
 from zraft.cli.output import join_and, printable
 from zraft.cli.render.entries import Names, configuration_document, describe_configuration
-from zraft.cluster.targets import resolve, views
+from zraft.cluster.health.targets import resolve, views
 from zraft.errors import (
     EXIT_DATA,
     CorruptLogError,
@@ -31,9 +31,9 @@ from zraft.errors import (
 from zraft.transport.deadlines import IdleTimeout
 
 if TYPE_CHECKING:
-    from zraft.cluster.conditions import Statuses
+    from zraft.cluster.access.view import ClusterView
     from zraft.cluster.control import Cluster
-    from zraft.cluster.view import ClusterView
+    from zraft.cluster.health.conditions import Statuses
     from zraft.core.model import SnapshotMeta
     from zraft.protocol.node import Accepted
     from zraft.transport.deadlines import Deadline
@@ -119,7 +119,7 @@ def _wait(cluster: Cluster, name: str, index: int, deadline: Deadline) -> Snapsh
         NotRunning: the node exited meanwhile.
         Unavailable: it takes too long.
     """
-    from zraft.cluster.view import NotYet
+    from zraft.cluster.access.view import NotYet
 
     slices = 0
 
@@ -165,7 +165,7 @@ def list_(
     ] = None,
 ) -> int:
     """List the snapshots on the disks of all nodes. Exit 65 if one is damaged."""
-    from zraft.cluster.view import ClusterView
+    from zraft.cluster.access.view import ClusterView
 
     cluster = ClusterView.open(run.cluster, run.environ)
     names = _known(run, nodes)
@@ -205,7 +205,7 @@ def _known(run: Run, nodes: Sequence[str] | None) -> list[str]:
 
 def snapshots_of(cluster: ClusterView, name: str) -> list[SnapshotListing]:
     """Return the snapshots of a node, on whatever host it is. Raises as `find_snapshots`."""
-    from zraft.cluster.disks import disk_of
+    from zraft.cluster.access.disks import disk_of
 
     with disk_of(cluster, name, "heads") as directory:
         found = find_snapshots(directory)
@@ -290,8 +290,8 @@ def show(
 
 def show_snapshot(run: Run, node: str, index: int | None = None) -> int:
     """Run `snapshot show`, which `node inspect NAME snapshot` uses, too."""
-    from zraft.cluster.disks import disk_of
-    from zraft.cluster.view import ClusterView
+    from zraft.cluster.access.disks import disk_of
+    from zraft.cluster.access.view import ClusterView
 
     cluster = ClusterView.open(run.cluster, run.environ)
     with disk_of(cluster, node, "snapshots") as directory:

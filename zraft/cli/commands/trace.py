@@ -20,12 +20,12 @@ from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import Run, command
 from zraft.cli.output import join_and, to_json
 from zraft.cli.render.logs import local_time
+from zraft.cluster.access.view import ASK_MS, ClusterView
 from zraft.cluster.logs.blocks import HELD_LINES, BackwardScan, Block, Selection
 from zraft.cluster.logs.files import LogFiles
 from zraft.cluster.logs.merge import WINDOW_ELSEWHERE_NS, WINDOW_NS, Line, Merger
 from zraft.cluster.logs.request_trace import AROUND_NS, RequestStep, is_decided, request_steps
 from zraft.cluster.logs.streams import Span, Stream
-from zraft.cluster.view import ASK_MS, ClusterView
 from zraft.errors import ControlError, NotFound, RequestError
 from zraft.inputs.text import printable
 from zraft.protocol.node import Trace

@@ -9,7 +9,7 @@ from zraft.cli.options import Run
 from zraft.cli.output import Output, plural, printable
 
 if TYPE_CHECKING:
-    from zraft.cluster.settings import Difference, Sections
+    from zraft.cluster.checks.settings import Difference, Sections
     from zraft.storage.backups import Backup
     from zraft.topology.addresses import KnownKey
     from zraft.topology.paths import ClusterFile
@@ -70,7 +70,7 @@ def print_rows(rows: Sequence[tuple[str, str]], out: Output) -> None:
 
 
 def _settings_text(settings: Sections | None) -> str:
-    from zraft.cluster.settings import differences, value_text
+    from zraft.cluster.checks.settings import differences, value_text
 
     if settings is None:
         return "not recorded"

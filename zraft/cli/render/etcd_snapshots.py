@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 from zraft.cli.output import plural, printable
 
 if TYPE_CHECKING:
-    from zraft.cluster.etcd_backups import EtcdBackup
+    from zraft.cluster.backup.etcd_backups import EtcdBackup
     from zraft.storage.etcd_snapshots.reader import EtcdSnapshot
 
 NAMED = 5  # users or roles

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from zraft.cli.output import join_and, printable
-from zraft.cluster.settings import by_key, value_text
+from zraft.cluster.checks.settings import by_key, value_text
 from zraft.protocol.node import NodeStatus
 
 

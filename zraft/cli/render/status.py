@@ -20,13 +20,14 @@ from zraft.cli.render.faults import cut_off, fault_document, one_line
 from zraft.cli.render.node_faults import loss_text
 from zraft.cli.render.settings import settings_document, settings_lines
 from zraft.cli.render.voters import spare_text, weak_spot
-from zraft.cluster.conditions import backlog
-from zraft.cluster.contexts import NOT_ASKED
-from zraft.cluster.faults import FaultView, faults_of
-from zraft.cluster.gateways import INSECURE
-from zraft.cluster.objects import ObjectState, object_states
-from zraft.cluster.quorum import Quorum, Statuses, assess_quorum
-from zraft.cluster.stuck import stuck_ms, stuck_text
+from zraft.cluster.access.contexts import NOT_ASKED
+from zraft.cluster.checks.gateways import INSECURE
+from zraft.cluster.health.conditions import backlog
+from zraft.cluster.health.objects import ObjectState, object_states
+from zraft.cluster.health.quorum import Quorum, Statuses, assess_quorum
+from zraft.cluster.health.stuck import stuck_ms, stuck_text
+from zraft.cluster.injection.faults import faults_of
+from zraft.cluster.injection.views import FaultView
 from zraft.cluster.supervisors.remote import UNRESOLVED
 from zraft.inputs.units import format_size
 from zraft.protocol.node import NodeStatus

@@ -13,8 +13,8 @@ from zraft.topology.addresses import host_and_port
 from zraft.topology.paths import ClusterFile
 
 if TYPE_CHECKING:
+    from zraft.cluster.checks.settings import Difference
     from zraft.cluster.control import UpEvent, UpResult
-    from zraft.cluster.settings import Difference
 
 NODES_PER_LINE = 5
 
@@ -103,7 +103,7 @@ def print_etcd_api(out: Output, file: ClusterFile) -> None:
 
 def _etcd_text(file: ClusterFile) -> str:
     """Return where this host serves the etcd API, and who can use it."""
-    from zraft.cluster.gateways import INSECURE, needs_credentials
+    from zraft.cluster.checks.gateways import INSECURE, needs_credentials
     from zraft.cluster.supervisors.record import recorded_config
 
     first, *others = sorted(file.etcd_address(member.name) for member in file.members)

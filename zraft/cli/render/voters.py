@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 
 from zraft.cli.output import join_and, plural
-from zraft.cluster.conditions import majority
+from zraft.cluster.health.conditions import majority
 
 _NUMBERS = ("none", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine")
 _ORDINALS = ("", "", "", "third", "", "fifth", "", "seventh", "", "ninth")

@@ -1,8 +1,5 @@
-"""Setting up hosts: bootstrap, joining, keys, ports, and running under systemd or in containers.
+"""Setting up hosts: bootstrap, joining, keys, and running under systemd or in containers.
 
-ports           parsing addresses and choosing free TCP ports
-credentials     join codes and access files
-pasted          parsing those and hosts files after a trip through mail or chat
 keyring         adding, listing and revoking the keys of clients, operators and invitations
 etcd_credentials  passwords and certificates for the etcd API, as rows of the key table
 join            joining this machine to an existing cluster

@@ -15,11 +15,11 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from zraft import clock
-from zraft.cluster.conditions import Statuses, leader_status, majority, members, unmet
+from zraft.cluster.access.view import ASK_MS, POLL_MS
 from zraft.cluster.control import Cluster
-from zraft.cluster.leadership import NOT_LEADER
-from zraft.cluster.quorum import in_contact
-from zraft.cluster.view import ASK_MS, POLL_MS
+from zraft.cluster.health.conditions import Statuses, leader_status, majority, members, unmet
+from zraft.cluster.health.quorum import in_contact
+from zraft.cluster.members.leadership import NOT_LEADER
 from zraft.errors import ControlError, MembershipRefused, Unavailable
 from zraft.protocol.node import ChangeHostKey, ControlFailure, GetStatus, NodeStatus
 from zraft.topology.keys import KeyPair, can_confirm_key

@@ -22,15 +22,15 @@ from typing import NamedTuple
 import msgspec
 
 from zraft import clock
-from zraft.cluster.conditions import Statuses, leader_status, unmet
+from zraft.cluster.access.credentials import JoinCode
+from zraft.cluster.access.ports import address_towards, free_block
+from zraft.cluster.access.view import ClusterView, NotYet
+from zraft.cluster.checks.gateways import settings_for_host
 from zraft.cluster.control import Cluster
-from zraft.cluster.gateways import settings_for_host
-from zraft.cluster.leadership import NOT_LEADER
-from zraft.cluster.provision.credentials import JoinCode
+from zraft.cluster.health.conditions import Statuses, leader_status, unmet
+from zraft.cluster.members.leadership import NOT_LEADER
 from zraft.cluster.provision.join_listener import JoinListener
 from zraft.cluster.provision.keyring import authorize_key
-from zraft.cluster.provision.ports import address_towards, free_block
-from zraft.cluster.view import ClusterView, NotYet
 from zraft.config import Machine
 from zraft.errors import ControlError, NotRunning, SupervisorError, Unavailable, ZraftError
 from zraft.machine.levels import NEWEST

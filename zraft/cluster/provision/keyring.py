@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from zraft.cluster.conditions import Statuses, leader_status, unmet
-from zraft.cluster.leadership import NOT_LEADER
-from zraft.cluster.provision.credentials import AccessFile, revoke_command
-from zraft.cluster.provision.pasted import QUOTES, unquoted
-from zraft.cluster.view import ClusterView, NotYet
+from zraft.cluster.access.credentials import AccessFile, revoke_command
+from zraft.cluster.access.pasted import QUOTES, unquoted
+from zraft.cluster.access.view import ClusterView, NotYet
+from zraft.cluster.health.conditions import Statuses, leader_status, unmet
+from zraft.cluster.members.leadership import NOT_LEADER
 from zraft.errors import ControlError, NotFound
 from zraft.inputs.text import printable
 from zraft.protocol.node import (

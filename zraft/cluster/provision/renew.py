@@ -18,11 +18,11 @@ from typing import NamedTuple, Self
 
 import msgspec
 
-from zraft.cluster.contexts import is_context, store_known, use_access
-from zraft.cluster.outdated import GET_CODE
-from zraft.cluster.provision.credentials import AccessFile
-from zraft.cluster.provision.pasted import unquoted
-from zraft.cluster.view import ClusterView
+from zraft.cluster.access.contexts import is_context, store_known, use_access
+from zraft.cluster.access.credentials import AccessFile
+from zraft.cluster.access.outdated import GET_CODE
+from zraft.cluster.access.pasted import unquoted
+from zraft.cluster.access.view import ClusterView
 from zraft.errors import Conflict, ControlError, NotRunning, Unavailable
 from zraft.protocol.node import (
     ControlFailure,

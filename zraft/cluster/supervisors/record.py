@@ -14,7 +14,7 @@ from typing import NamedTuple
 import msgspec
 
 from zraft import clock
-from zraft.cluster.gateways import gateway_row
+from zraft.cluster.checks.gateways import gateway_row
 from zraft.cluster.supervisors.ownership import Owner, find_owner, last_exit_noted, read_load_state
 from zraft.config import Config
 from zraft.errors import ConfigError, ForeignDataError, StorageError, ZraftError
@@ -33,7 +33,7 @@ class LockFile(msgspec.Struct, frozen=True):
     pid: int
     endpoint: str
     version: str
-    owner: str = ""  # the entry in STATE that owns the directory: `zraft.cluster.aliases`
+    owner: str = ""  # the entry in STATE that owns the directory: `zraft.cluster.lifecycle.aliases`
 
 
 class Holder(NamedTuple):

@@ -6,7 +6,7 @@ that a follower still has what it once acknowledged.
 
 Only time in contact with the leader counts: silence is reported on its own, and neither a new
 leader nor a member that returns should begin with a debt. The state is sampled between turns, so
-replication pays nothing for it. `zraft.cluster.stuck` decides how long is too long.
+replication pays nothing for it. `zraft.cluster.health.stuck` decides how long is too long.
 """
 
 from __future__ import annotations

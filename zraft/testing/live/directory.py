@@ -12,7 +12,7 @@ from typing import TypeVar
 import msgspec
 
 from zraft import clock
-from zraft.cluster.gateways import gateway_dir
+from zraft.cluster.checks.gateways import gateway_dir
 from zraft.errors import ControlError
 from zraft.inputs.files import read_text
 from zraft.inputs.text import printable

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from zraft import clock
-from zraft.cluster.faults import FaultView, NodeOptions
+from zraft.cluster.injection.faults import NodeOptions
+from zraft.cluster.injection.views import FaultView
 from zraft.faults.node_faults import describe
 from zraft.testing.live.target import (
     GRACE_MS,

@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 
 from zraft import clock
-from zraft.cluster.conditions import leadership
+from zraft.cluster.health.conditions import leadership
 from zraft.errors import ZraftError
 from zraft.protocol.node import Accepted, TakeSnapshot
 from zraft.testing.live.target import ASK_MS, InjectedFault, TargetCluster

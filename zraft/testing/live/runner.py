@@ -28,8 +28,8 @@ import msgspec
 
 from zraft import clock
 from zraft.client.sync.client import Client
-from zraft.cluster.conditions import leadership, members
 from zraft.cluster.control import Cluster, UpSpec
+from zraft.cluster.health.conditions import leadership, members
 from zraft.errors import RequestError, Unavailable
 from zraft.faults.node_faults import stopping_fault
 from zraft.protocol.supervisor import NodeRow

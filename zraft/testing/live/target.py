@@ -6,8 +6,8 @@ import contextlib
 import random
 from dataclasses import dataclass
 
-from zraft.cluster.conditions import leadership
 from zraft.cluster.control import Cluster
+from zraft.cluster.health.conditions import leadership
 from zraft.errors import NotFound
 from zraft.protocol.supervisor import NodeRow
 

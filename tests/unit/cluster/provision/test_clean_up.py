@@ -9,10 +9,10 @@ from types import SimpleNamespace
 import pytest
 
 from tests.support.data_directories import make_cluster
+from zraft.cluster.access.credentials import JoinCode
+from zraft.cluster.lifecycle.up import UpOperation, UpSpec
 from zraft.cluster.provision import rekey
-from zraft.cluster.provision.credentials import JoinCode
 from zraft.cluster.provision.join import JoinOperation, JoinSpec
-from zraft.cluster.up import UpOperation, UpSpec
 from zraft.errors import ControlError, Unavailable
 from zraft.topology.keys import new_key_pair
 from zraft.transport.deadlines import Deadline

@@ -60,7 +60,7 @@ class EtcdFlags(NamedTuple):
         Settings without `etcd.listen` keep the recorded address, TLS files and `etcd.insecure`:
         only `--etcd off` closes the ports. A flag for TLS ends `etcd.insecure`.
         """
-        from zraft.cluster.gateways import DEFAULT_LISTEN
+        from zraft.cluster.checks.gateways import DEFAULT_LISTEN
 
         if self.listen is not None and self.listen.strip().lower() == "off":
             return dict.fromkeys(("listen", *TLS_FILES), "")

@@ -34,7 +34,7 @@ UP_TIMEOUT_MS = IdleTimeout(30_000)
 
 def parse_host_flags(host: str | None, listen: str | None) -> tuple[str, int, str | None]:
     """Return the advertised address, its port and the bind address of `--host` and `--listen`."""
-    from zraft.cluster.provision.ports import parse_address
+    from zraft.cluster.access.ports import parse_address
 
     if host is not None:
         return parse_address(host, listen)

@@ -121,8 +121,8 @@ def join(
     It takes the settings of the host that invited it. If it is interrupted, run the same
     command again to resume.
     """
-    from zraft.cluster.gateways import insecure_warnings
-    from zraft.cluster.provision.credentials import JoinCode
+    from zraft.cluster.access.credentials import JoinCode
+    from zraft.cluster.checks.gateways import insecure_warnings
     from zraft.cluster.provision.join import JoinOperation, JoinSpec
 
     run.may_be_outdated = False  # the code says whom to ask
@@ -215,8 +215,8 @@ def use(
 
     On this machine, the cluster is then named after the file: -C prod for prod.zraft.
     """
-    from zraft.cluster.contexts import use_access
-    from zraft.cluster.provision.credentials import parse_access_file
+    from zraft.cluster.access.contexts import use_access
+    from zraft.cluster.access.credentials import parse_access_file
 
     access = parse_access_file(_read(file, "the access file"), name_of(file))
     named = run.given.get("cluster")
@@ -260,6 +260,6 @@ def _name_after(file: str) -> str:
 
 
 def _read(file: str, what: str) -> str:
-    from zraft.cluster.provision.pasted import LIMIT_BYTES
+    from zraft.cluster.access.pasted import LIMIT_BYTES
 
     return read_text(file, what=what, limit_bytes=LIMIT_BYTES)

@@ -74,8 +74,8 @@ def status(
 ) -> int:
     """Show the state of every node, and where nodes disagree."""
     from zraft.cli.render.status import observe, print_status
+    from zraft.cluster.checks.gateways import gateway_warnings
     from zraft.cluster.control import Cluster
-    from zraft.cluster.gateways import gateway_warnings
 
     cluster = Cluster.open(run.cluster, run.environ)
     if etcd_urls:
@@ -106,7 +106,7 @@ def status(
 
 def _advise_if_alone(run: Run, answering: set[str], file: ClusterFile) -> None:
     """Say what may help if no node on another host answers."""
-    from zraft.cluster.outdated import diagnose
+    from zraft.cluster.access.outdated import diagnose
 
     is_alone = not any(member.name in answering for member in file.elsewhere)
     if is_alone and not run.out.machine and (advice := diagnose(run.directory)) is not None:
@@ -242,8 +242,8 @@ def down(
     yes: Annotated[bool, typer.Option("--yes", help="Delete without asking.")] = False,
 ) -> int:
     """Stop all nodes, on all hosts. Keep the data, unless you pass --purge."""
-    from zraft.cluster.aliases import owner_of
     from zraft.cluster.control import Cluster
+    from zraft.cluster.lifecycle.aliases import owner_of
     from zraft.cluster.provision.service import is_stop_after_reload
     from zraft.transport.control import error_of
 

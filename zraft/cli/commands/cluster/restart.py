@@ -59,7 +59,7 @@ def restart(
 
 def _rolling(run: Run) -> int:
     from zraft.cluster.control import Cluster
-    from zraft.cluster.restarts import RollingRestart
+    from zraft.cluster.lifecycle.restarts import RollingRestart
 
     cluster = Cluster.open(run.cluster, run.environ)
     timeout_ms = run.timeout_ms(TIMEOUT_MS)

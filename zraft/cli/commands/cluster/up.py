@@ -34,8 +34,8 @@ from zraft.cli.render.up import print_changes, print_up, show_progress, up_docum
 from zraft.errors import ControlError, NotRunning, Unavailable, ZraftError
 
 if TYPE_CHECKING:
+    from zraft.cluster.checks.settings import Difference
     from zraft.cluster.control import UpResult, UpSpec
-    from zraft.cluster.settings import Difference
     from zraft.topology.paths import ClusterFile
 
 INVITE_TIMEOUT_MS = 10_000
@@ -209,7 +209,7 @@ def up(
 
 
 def _up(run: Run, flags: UpFlags) -> int:
-    from zraft.cluster.gateways import forgotten_tls_warnings
+    from zraft.cluster.checks.gateways import forgotten_tls_warnings
     from zraft.cluster.provision.hosts_file import read_hosts_file
 
     before = _cluster_file(run)
@@ -244,7 +244,7 @@ def _cluster_file(run: Run) -> ClusterFile | None:
 
 def _changes(run: Run, before: ClusterFile | None) -> list[Difference]:
     """Return what has changed in an existing cluster since `before`."""
-    from zraft.cluster.settings import recorded_changes
+    from zraft.cluster.checks.settings import recorded_changes
 
     after = None if before is None else _cluster_file(run)
     return [] if before is None or after is None else recorded_changes(before, after)
@@ -252,7 +252,7 @@ def _changes(run: Run, before: ClusterFile | None) -> list[Difference]:
 
 def _parse_host(flags: UpFlags, previous_host: str) -> tuple[str, int, str | None]:
     """Return the advertised address, its port and the bind address. Check a new address."""
-    from zraft.cluster.provision.ports import check_own_name
+    from zraft.cluster.access.ports import check_own_name
 
     if flags.host is not None and flags.transport == "ipc":
         raise ControlError(
@@ -275,7 +275,7 @@ def _parse_transport(text: str | None) -> Literal["ipc", "tcp"] | None:
 
 
 def _http_address(run: Run, flags: UpFlags) -> str | None:
-    from zraft.cluster.provision.ports import parse_http
+    from zraft.cluster.access.ports import parse_http
 
     http = parse_http(flags.http)
     if not flags.dashboard:

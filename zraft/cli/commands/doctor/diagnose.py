@@ -21,7 +21,7 @@ from zraft.cli.output import Output, join_and, printable
 from zraft.errors import ControlError
 
 if TYPE_CHECKING:
-    from zraft.cluster.checkup import Check
+    from zraft.cluster.doctor.checkup import Check
     from zraft.storage.survivors import Survivor, SurvivorComparison
 
 app = typer.Typer(add_completion=False, rich_markup_mode=None)
@@ -113,7 +113,7 @@ def doctor(
 
 def _check_installation(run: Run) -> int:
     """Check this machine and every cluster of this user."""
-    from zraft.cluster.environment import check_clusters, check_environment
+    from zraft.cluster.doctor.environment import check_clusters, check_environment
 
     with run.out.working("measuring the disk"):
         checks = [*check_environment(run.environ), *check_clusters(run.environ)]

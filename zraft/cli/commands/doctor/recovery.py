@@ -27,7 +27,7 @@ from zraft.cli.commands.doctor.replay import find_fatal_entries, report_replay
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import Run
 from zraft.cli.output import join_and
-from zraft.cluster.backups import save_backup
+from zraft.cluster.backup.backups import save_backup
 from zraft.config import BUILT_IN_MACHINE
 from zraft.core.model import EntryType
 from zraft.errors import Conflict, ControlError, LockedError, NotRunning, ZraftError

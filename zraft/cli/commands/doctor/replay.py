@@ -23,7 +23,7 @@ import msgspec
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_OK
 from zraft.cli.options import Run
 from zraft.cli.render.entries import describe_entry
-from zraft.cluster.backups import replay
+from zraft.cluster.backup.backups import replay
 from zraft.core.model import EntryType
 from zraft.errors import MachineError, ZraftError, say_last_words
 from zraft.inputs.text import printable, quoted

@@ -18,8 +18,9 @@ from zraft.cli.commands.fault.group import (
 from zraft.cli.options import Run, command
 from zraft.cli.render.faults import parse_ms
 from zraft.cli.targets import ResolvedTargets
-from zraft.cluster.call_faults import EventOptions
-from zraft.cluster.faults import CLI, FaultView
+from zraft.cluster.injection.call_faults import EventOptions
+from zraft.cluster.injection.faults import CLI
+from zraft.cluster.injection.views import FaultView
 from zraft.errors import ControlError
 
 Key = Annotated[str | None, typer.Option("--key", metavar="KEY", help="Count only this key.")]

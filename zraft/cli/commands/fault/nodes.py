@@ -21,8 +21,9 @@ from zraft.cli.options import Run, command
 from zraft.cli.render.faults import parse_ms, parse_rate
 from zraft.cli.render.node_faults import parse_choice, parse_clock_rate, parse_jump_ms
 from zraft.cli.targets import ExpectTerm, ResolvedTargets, Seed, Targets, resolve_targets
-from zraft.cluster.conditions import may_hold_data
-from zraft.cluster.faults import CLI, FaultView, NodeOptions, check_allowed
+from zraft.cluster.health.conditions import may_hold_data
+from zraft.cluster.injection.faults import CLI, NodeOptions
+from zraft.cluster.injection.views import FaultView, check_allowed
 from zraft.errors import Conflict, ControlError
 from zraft.faults.node_faults import describe
 from zraft.protocol.node import ClockName, DiskOperation

@@ -180,7 +180,7 @@ def _resolve_at(run: Run, at: str, file: ClusterFile) -> str:
     if at in file.names:
         return at
     from zraft.cluster.control import Cluster
-    from zraft.cluster.targets import resolve, views
+    from zraft.cluster.health.targets import resolve, views
 
     cluster = Cluster.open(run.cluster, run.environ)
     found = resolve([at], views(cluster.statuses(), cluster.table()), random.Random())

@@ -159,7 +159,7 @@ def measured_change(
     run: Run, goal: ResolvedTargets, act: Callable[[], LeadershipChange], *, wait: bool
 ) -> tuple[LeadershipChange, dict[str, Any]]:
     """Run `act`; with `wait`, measure the time until a write is accepted in a later term."""
-    from zraft.cluster.failover import WriteProbe
+    from zraft.cluster.members.failover import WriteProbe
 
     if not wait:
         change = act()

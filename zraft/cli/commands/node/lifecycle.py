@@ -23,7 +23,7 @@ from zraft.errors import ControlError, Unavailable, ZraftError
 from zraft.transport.deadlines import IdleTimeout
 
 if TYPE_CHECKING:
-    from zraft.cluster.catchup import CatchUpResult
+    from zraft.cluster.lifecycle.catchup import CatchUpResult
     from zraft.protocol.supervisor import Action, ActionResult, Progress
 
 app = noun(
@@ -170,8 +170,8 @@ def _break(
 
     With a `cut_seed`, the kill is a power cut; 0 is a random seed.
     """
-    from zraft.cluster.failover import WriteProbe, failover_timings
-    from zraft.cluster.faults import CLI
+    from zraft.cluster.injection.faults import CLI
+    from zraft.cluster.members.failover import WriteProbe, failover_timings
 
     for_ms = None if undo_after is None else parse_duration_ms(undo_after, "--for")
     timeout_ms = run.timeout_ms(ACTION_TIMEOUT_MS)
@@ -357,7 +357,7 @@ def resume(run: Run, targets: Targets, seed: Seed = None) -> int:
 
 
 def _repair(run: Run, action: Action, goal: ResolvedTargets) -> int:
-    from zraft.cluster.catchup import wait_caught_up, with_late_failures
+    from zraft.cluster.lifecycle.catchup import wait_caught_up, with_late_failures
 
     begun_ms = clock.monotonic_ms()
     caught = []

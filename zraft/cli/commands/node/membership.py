@@ -77,7 +77,7 @@ class ProgressPrinter:
 
 def step_text(event: MemberEvent) -> str:
     """Return a step as a sentence."""
-    from zraft.cluster.membership import progress_text
+    from zraft.cluster.members.membership import progress_text
 
     match event.kind:
         case "started":
@@ -318,7 +318,7 @@ def demote(
 
 def _confirm_lost_quorum(run: Run, goal: ResolvedTargets, name: str, verb: str) -> None:
     """Make the user type the cluster's name if the other voters have no quorum."""
-    from zraft.cluster.membership import would_lose_quorum
+    from zraft.cluster.members.membership import would_lose_quorum
 
     leader = goal.statuses.get(goal.leader or "")
     if leader is None or name not in leader.voters:

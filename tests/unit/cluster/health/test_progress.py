@@ -1,0 +1,194 @@
+"""What status, /ready, metrics and `doctor` say of stuck nodes, and of checks that did not run."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from tests.unit.cli.test_status import NAMES, answer, document, row, shown
+from tests.unit.web.test_web import host
+from zraft.cluster.access.contexts import NOT_ASKED
+from zraft.cluster.doctor.checkup import judge_progress
+from zraft.cluster.health.conditions import unmet
+from zraft.cluster.health.quorum import failure_tolerance
+from zraft.cluster.health.stuck import stuck_ms
+from zraft.protocol.node import PeerStatus
+from zraft.web import health
+from zraft.web.metrics import HostCollector
+
+STUCK = "stuck: lacks entries, and has taken none for 12 s"
+
+
+def cluster(*, own=(), seen=(), down=(), old=(), **fields):
+    """Return five nodes, led by n5. Those in `own` know that they are stuck, of `seen` n5 does."""
+
+    def timer(observer, is_stuck):
+        return None if observer in old else 12_000 * is_stuck
+
+    peers = [
+        PeerStatus(name, True, 9000 * (name in down), stuck_ms=timer("n5", name in seen))
+        for name in NAMES[:4]
+    ]
+    fields = {"voters": NAMES, "election_max_ms": 300, "counters": {"storage.syncs": 0}, **fields}
+    found = {
+        name: answer(
+            name,
+            stuck_ms=timer(name, name in own),
+            last_index=57 - (name in (*own, *seen)),
+            peers=peers if name == "n5" else [],
+            **fields,
+        )
+        for name in NAMES
+    }
+    return found | dict.fromkeys(down)
+
+
+def doctor(statuses):
+    return [(check.verdict, check.says) for check in judge_progress("c", statuses)]
+
+
+def metrics(sample):
+    wanted = {"zraft_server_is_stuck", "zraft_server_failure_tolerance"}
+    return {
+        (family.name.removeprefix("zraft_server_"), one.labels["node"]): one.value
+        for family in HostCollector(sample).collect()
+        for one in family.samples
+        if family.name in wanted
+    }
+
+
+@pytest.mark.parametrize(
+    ("timeout_ms", "elapsed_ms", "expected"),
+    [(300, 9_999, 0), (300, 10_000, 10_000), (2000, 19_999, 0), (2000, 20_000, 20_000)],
+)
+def test_the_limit_is_ten_election_timeouts_and_at_least_10_s(timeout_ms, elapsed_ms, expected):
+    assert stuck_ms(answer("n1", election_max_ms=timeout_ms, stuck_ms=elapsed_ms), None) == expected
+
+
+def test_a_sound_cluster_says_how_many_may_fail():
+    statuses = cluster()
+    doc = document(statuses)
+    assert (doc["status"], doc["failure_tolerance"], doc["unchecked"]) == ("ok", 2, [])
+    assert "voters  2 more may fail" in shown(doc)
+    assert doctor(statuses) == [("ok", "5 of 5 voters make progress, 2 more may fail")]
+
+
+@pytest.mark.parametrize(
+    "how",
+    [
+        {"own": ["n1"]},
+        {"seen": ["n1"]},
+        {"seen": ["n1"], "old": ["n1"]},
+        {"own": ["n1"], "old": ["n5"]},
+    ],
+)
+def test_a_stuck_voter_is_reported_everywhere_by_either_view(how):
+    statuses = cluster(**how)
+    doc = document(statuses)
+    assert (doc["status"], doc["quorum"]["have"], doc["failure_tolerance"]) == ("degraded", 4, 1)
+    assert [node["stuck_ms"] for node in doc["nodes"]] == [12_000, 0, 0, 0, 0]
+    assert STUCK in shown(doc)
+    assert "no contact" not in shown(doc)
+    assert doctor(statuses)[0] == ("error", f"n1 is {STUCK}")
+    sample = host(statuses["n1"], statuses["n2"])._replace(leader=statuses["n5"])
+    assert health.ready(sample) == (False, {"n1": STUCK, "n2": "ready"})
+    assert metrics(sample) == {("is_stuck", "n1"): 1, ("is_stuck", "n2"): 0}
+    assert health.node_trouble(statuses["n5"], statuses["n5"]) == ""
+
+
+def test_the_view_of_a_former_leader_does_not_count():
+    statuses = cluster(seen=["n1"])
+    assert stuck_ms(replace(statuses["n1"], term=5), statuses["n5"]) == 0
+
+
+def test_a_stuck_voter_makes_no_quorum():
+    statuses = cluster(seen=["n1"], down=["n2", "n3"])
+    doc = document(statuses)
+    assert (doc["status"], doc["quorum"]["ok"], doc["failure_tolerance"]) == ("no_quorum", False, 0)
+    assert unmet("quorum", statuses) == "3 of 5 voters answer, but no entries reach n1"
+    assert "may fail" not in shown(doc)
+
+
+@pytest.mark.parametrize(
+    ("how", "spare"),
+    [
+        ({}, 2),
+        ({"down": ["n1"]}, 1),
+        ({"down": ["n1"], "seen": ["n2"]}, 0),
+        ({"seen": ["n1", "n2", "n3"]}, 0),
+        ({"voters": NAMES[1:]}, 1),
+        ({"voters": NAMES[2:], "seen": ["n1"]}, 1),
+        ({"outgoing": NAMES[2:], "down": ["n3"]}, 0),
+    ],
+)
+def test_status_and_the_leaders_metric_agree_on_the_tolerance(how, spare):
+    statuses = cluster(**how)
+    assert document(statuses)["failure_tolerance"] == spare
+    assert metrics(host(statuses["n5"]))["failure_tolerance", "n5"] == spare
+    assert failure_tolerance(statuses["n4"]) is None
+
+
+def test_progress_that_old_nodes_do_not_measure_is_not_passed():
+    statuses = cluster(seen=["n1"], old=NAMES)
+    doc = document(statuses)
+    assert [node["stuck_ms"] for node in doc["nodes"]] == [None, 0, 0, 0, 0], "the others have all"
+    assert "skipped progress of n1: releases before 0.6.0 do not measure it" in shown(doc)
+    assert doctor(statuses) == [("warn", "progress of n1 not checked: it is older than 0.6.0")]
+    assert metrics(host(statuses["n1"], statuses["n5"])) == {}
+
+
+def test_doctor_passes_no_cluster_that_is_silent_or_has_lost_voters():
+    assert doctor(dict.fromkeys(NAMES)) == [("warn", "progress not checked: no node answers")]
+    assert doctor(cluster(down=NAMES[:1])) == [
+        ("warn", "4 of 5 voters make progress, 1 more may fail")
+    ]
+    assert doctor(cluster(down=NAMES[:3])) == [("warn", "2 of 5 voters answer")]
+
+
+def test_status_names_the_nodes_whose_supervisor_was_not_asked():
+    doc = document(cluster(), {"n2": row("n2", state="unknown", message=NOT_ASKED)})
+    assert "skipped disk space and gateways of n2: " in shown(doc)
+
+
+@pytest.mark.parametrize(
+    ("how", "compared", "words"),
+    [
+        ({"has_digest": True, "revision": 0}, "state", "hash 9c1f9c1f… equal on n1 n2 n3 n4 n5"),
+        ({"has_digest": None}, "state", "hash 9c1f9c1f… equal on n1 n2 n3 n4 n5"),
+        ({"has_digest": False, "revision": 0}, "results", "not compared: the state machine has no"),
+        ({"has_digest": None, "revision": 0}, "unknown", "the state too, if its machine has a"),
+        ({"down": NAMES[:4]}, "nothing", "on n5 at index 57; not compared"),
+    ],
+)
+def test_only_states_that_were_compared_are_called_equal(how, compared, words):
+    doc = document(cluster(**how))
+    assert doc["state"]["compared"] == compared
+    assert words in shown(doc)
+    assert ("equal" in shown(doc)) == (compared == "state")
+
+
+@pytest.mark.parametrize(("count", "advice"), [(2, "node replace n1"), (3, "snapshot take all")])
+def test_a_running_node_with_a_deleted_file_is_reported(count, advice):
+    statuses = cluster()
+    statuses |= {name: replace(statuses[name], lost_file="/w/1.wal") for name in NAMES[:count]}
+    doc = document(statuses)
+    assert doc["status"] == "degraded"
+    assert "/w/1.wal was deleted" in doc["nodes"][0]["note"]
+    first = next(judge_progress("c", statuses))
+    assert first.verdict == "error"
+    assert first.try_.endswith(f"{advice} -C c")
+
+
+def test_without_a_leader_an_unconfirmed_configuration_is_no_change():
+    statuses = cluster(config_committed=False)
+    doc = document(statuses)
+    assert "membership changing" in shown(doc)
+    assert "membership changing" not in shown(doc | {"leader": None})
+
+
+@pytest.mark.parametrize(("member_id", "is_earlier"), [("0a", False), ("0b", True), ("", False)])
+def test_a_node_that_is_not_the_member_of_its_name_is_pointed_out(member_id, is_earlier):
+    statuses = cluster(member_id="0a")
+    peers = [replace(peer, member_id=member_id) for peer in statuses["n5"].peers]
+    statuses["n5"] = replace(statuses["n5"], peers=peers)
+    assert ("since replaced" in document(statuses)["nodes"][0]["note"]) == is_earlier

@@ -1,0 +1,11 @@
+"""Reaching a cluster and its hosts, and reading its state.
+
+view           `ClusterView`: read-only queries and waits
+contexts       local entries for clusters that run elsewhere
+outdated       why no other host answers: this machine's list of members may be outdated
+disks          access to a node's directory, on this host or another
+host_settings  a host's settings, for a backup that is saved elsewhere
+credentials    join codes and access files
+pasted         parsing those and hosts files after a trip through mail or chat
+ports          parsing addresses and choosing free TCP ports
+"""

@@ -1,0 +1,43 @@
+"""The settings of a cluster, for a backup that is saved on a machine without a node."""
+
+from __future__ import annotations
+
+import msgspec
+
+from zraft.cluster.access.contexts import is_context
+from zraft.cluster.access.view import ClusterView
+from zraft.cluster.supervisors.remote import host_of
+from zraft.errors import ControlError
+from zraft.protocol.node import GetStatus, NodeStatus
+from zraft.protocol.supervisor import GetSettings, SettingsReply
+from zraft.topology.paths import ClusterFile
+from zraft.transport.control import ControlSockets
+
+ASK_MS = 5_000
+
+
+def with_host_settings(view: ClusterView, node: str) -> ClusterFile:
+    """Return the cluster file; a context, which has no settings, gets those of a node's host.
+
+    A supervisor before 0.6.0 does not tell them. The file then stays without, which stands for
+    the key-value store.
+
+    Raises:
+        ControlError: they are unknown, and the node runs another state machine (exit 2).
+        Unavailable: they are unknown, and the node does not answer (exit 6).
+    """
+    host = host_of(view.file, node)
+    if host is None or not is_context(view.file):
+        return view.file
+    with ControlSockets(view.directory) as sockets:
+        answers = sockets.ask_supervisors({host.supervisor: GetSettings()}).finish(ASK_MS)
+    if isinstance(reply := answers.get(host.supervisor), SettingsReply):
+        return msgspec.structs.replace(view.file, settings=reply.settings)
+    status = view.ask(node, GetStatus(), timeout_ms=ASK_MS)
+    if isinstance(status, NodeStatus) and status.revision == 0:  # the store begins at 1
+        raise ControlError(
+            f"{host.name} does not say which state machine it runs; nothing was saved",
+            why="it is not the key-value store, and the supervisor is silent or older than 0.6.0",
+            try_="on a host of the cluster: zraft backup save FILE",
+        )
+    return view.file

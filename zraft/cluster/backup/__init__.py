@@ -1,0 +1,7 @@
+"""Saving, verifying and restoring backups.
+
+backups       saving and verifying backups
+etcd_backups  a snapshot of etcd as a backup
+restoring     the checks before a restore, and the settings that it takes from a backup
+last_backup   each host's record of the last backup
+"""

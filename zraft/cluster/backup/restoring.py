@@ -1,0 +1,139 @@
+"""What a restore checks and decides before it creates anything."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+from pathlib import Path
+
+import msgspec
+
+from zraft.cluster.backup.backups import key_table_of
+from zraft.cluster.checks.gateways import listen_for_host, needs_credentials
+from zraft.cluster.checks.refusals import check_nodes, check_same
+from zraft.cluster.checks.settings import Difference, Sections, by_key, differences
+from zraft.cluster.provision.hosts_file import HostsFile
+from zraft.cluster.supervisors.record import recorded_config
+from zraft.config import KEYS, Config, to_jsonable
+from zraft.errors import ConfigError, Conflict, CorruptLogError, NotRunning, StorageError
+from zraft.inputs.files import packing_of
+from zraft.inputs.text import printable, quoted
+from zraft.protocol.supervisor import Up
+from zraft.storage.backups import Backup, Settings
+from zraft.topology.paths import ClusterFile, read_cluster
+
+WITHOUT_FLAG = "repeat the command without --with-settings"
+
+_ETCDCTL_JSON = re.compile(rb'\s*\{\s*"header"\s*:')
+
+
+def check_kind(path: Path) -> None:
+    """Refuse what is easily mistaken for a backup, and name the command that fits it.
+
+    Raises:
+        StorageError: a directory (exit 74).
+        CorruptLogError: a compressed file, or the output of etcdctl (exit 65).
+    """
+    if os.path.isdir(path):  # noqa: PTH112  # Path's raises on EACCES
+        raise StorageError(
+            f"{path} is a directory, not a backup",
+            why="a backup of zraft and a snapshot of etcd are single files",
+            try_=(
+                "etcdctl snapshot save snapshot.db    makes one from a running etcd",
+                (
+                    f"zraft backup restore {quoted(path / 'member/snap/db')} --skip-hash-check"
+                    "    reads the data of a stopped etcd, perhaps without its last writes"
+                ),
+                "zraft backup save FILE    makes one from a cluster of zraft",
+            ),
+        )
+    if (packing := packing_of(path)) is not None:
+        why, unpacker = packing
+        try_ = f"{unpacker} {quoted(path)} > FILE    unpacks it"
+    elif _is_etcdctl_json(path):
+        why = "it is JSON, as etcdctl get -w json prints it"
+        try_ = f"zraft kv import {quoted(path)}    adds its keys to a running cluster"
+    else:
+        return
+    raise CorruptLogError("not a backup", path=str(path), offset=0, why=why, try_=try_)
+
+
+def _is_etcdctl_json(path: Path) -> bool:
+    with contextlib.suppress(OSError):
+        if path.is_file():
+            with path.open("rb") as file:
+                return _ETCDCTL_JSON.match(file.read(64)) is not None
+    return False
+
+
+def check_restorable(link: Path, backup: Path, nodes: int | None) -> None:
+    """Refuse a restore over a cluster, unless it resumes its own: ControlError (exit 2)."""
+    if nodes is not None:
+        check_nodes(nodes)
+    with contextlib.suppress(NotRunning):
+        check_same(Up(name=link.name, restore=os.fspath(backup)), read_cluster(link))
+
+
+def check_hosts(backup: Backup, hosts: HostsFile) -> None:
+    """Refuse hosts whose keys the restored cluster would refuse: Conflict (exit 5)."""
+    table = key_table_of(backup)
+    if revoked := [host.name for host in hosts.hosts if table.is_revoked(host.key_pair.public)]:
+        raise Conflict(
+            f"the backup has revoked the key that the hosts file has for {', '.join(revoked)}",
+            why="host rekey or key revoke did that, and it cannot be undone",
+            try_="zraft host keys NAME NAME NAME > hosts.toml    makes a new file for all hosts",
+        )
+
+
+def settings_of(backup: Backup, host: str, listen: str) -> Settings:
+    """Return a backup's settings for a host, whose etcd gateways listen on its own address.
+
+    Raises:
+        ConfigError: the backup has none, or some that this version cannot use (exit 78).
+    """
+    recorded = backup.note.settings
+    if recorded is None:
+        raise ConfigError(
+            f"{backup.path} has no settings",
+            why="they are recorded once all nodes, and the program that saves, are 0.6.0 or newer;"
+            " a snapshot of etcd never has any",
+            try_=WITHOUT_FLAG,
+        )
+    unusable = f"the settings in {backup.path} cannot be used"
+    try_ = ("restore it with the version of zraft that wrote it", WITHOUT_FLAG)
+    if unknown := [key for key in by_key(recorded) if key not in KEYS]:
+        why = f"this version does not know {printable(', '.join(unknown))}"
+        raise ConfigError(unusable, why=why, try_=try_)
+    try:
+        settings = to_jsonable(msgspec.convert(recorded, Config))
+    except msgspec.ValidationError as error:
+        raise ConfigError(unusable, why=str(error), try_=try_) from error
+    if host and settings["etcd"]["listen"]:
+        settings["etcd"]["listen"] = listen_for_host(str(settings["etcd"]["listen"]), host, listen)
+    return settings
+
+
+def open_port_warnings(backup: Backup, cluster: ClusterFile, *, had_credentials: bool) -> list[str]:
+    """Return a warning if the restored etcd API serves to everyone what the backup protected."""
+    if not cluster.etcd_listen or cluster.settings["etcd"].get("insecure"):  # that has its own
+        return []
+    saved, now = (backup.note.settings or {}).get("etcd", {}), recorded_config(cluster).etcd
+    had_credentials = had_credentials or bool(saved.get("ca"))
+    lost_tls = bool(saved.get("cert")) and not now.cert
+    if needs_credentials(cluster, now) or not (had_credentials or lost_tls):
+        return []
+    warning = (
+        f"the backup had {'credentials' if had_credentials else 'TLS'}, but this etcd API serves"
+        f" all data without credentials; to protect it: zraft cluster up -C {cluster.name}"
+        " --etcd-cert FILE --etcd-key FILE --etcd-ca FILE"
+    )
+    return [warning]
+
+
+def changed_settings(backup: Backup, settings: Sections) -> list[Difference] | None:
+    """Return how a restored cluster's settings differ from the backup's; None if it has none."""
+    recorded = backup.note.settings
+    if recorded is None:
+        return None
+    return [one for one in differences(recorded, settings) if not one.key.startswith("machine.")]

@@ -1,0 +1,80 @@
+"""The check of `zraft doctor` that asks a cluster's nodes: do they take writes, and keep up?"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Literal
+
+import msgspec
+
+from zraft.cluster.access.view import ClusterView
+from zraft.cluster.health.conditions import leader_status
+from zraft.cluster.health.quorum import Statuses, assess_quorum
+from zraft.cluster.health.stuck import stuck_ms, stuck_text
+from zraft.errors import ZraftError
+from zraft.protocol.node import NodeStatus
+from zraft.topology.paths import read_cluster
+
+Verdict = Literal["ok", "warn", "error"]
+
+
+class Check(msgspec.Struct, frozen=True, kw_only=True):
+    """The result of one check: its name, verdict, finding (`says`) and advice."""
+
+    name: str
+    verdict: Verdict
+    says: str
+    try_: str = msgspec.field(default="", name="try")
+
+
+def check_progress(link: Path, environ: Mapping[str, str]) -> list[Check]:
+    """Ask the nodes of the cluster in the directory `link`, on all its hosts."""
+    try:
+        file = read_cluster(link, look_up=True)
+        with contextlib.closing(ClusterView(link, file, environ)) as view:
+            statuses = view.statuses()
+    except ZraftError as error:
+        return [_check(link.name, "warn", f"progress not checked: {error.what}")]
+    return [*judge_progress(link.name, statuses)]
+
+
+def judge_progress(cluster: str, statuses: Statuses) -> Iterator[Check]:
+    """Yield a check for each node in trouble or that cannot tell, and one for the quorum."""
+    answers = {name: status for name, status in statuses.items() if status is not None}
+    if not answers:
+        yield _check(cluster, "warn", "progress not checked: no node answers")
+        return
+    leader = leader_status(statuses)
+    quorum = assess_quorum(statuses, leader)
+    for name, status in answers.items():
+        if status.lost_file:
+            says = f"{name} runs, but will not start again: {status.lost_file} was deleted"
+            yield _check(cluster, "error", says, _rescue(cluster, name, answers, quorum.need))
+    stuck = {name: stuck_ms(status, leader) for name, status in answers.items()}
+    for name, elapsed_ms in stuck.items():
+        if elapsed_ms:
+            says, try_ = f"{name} is {stuck_text(elapsed_ms)}", f"zraft node restart {name}"
+            yield _check(cluster, "error", says, try_)
+        elif elapsed_ms is None:
+            yield _check(cluster, "warn", f"progress of {name} not checked: it is older than 0.6.0")
+    if quorum.verdict != "ok":  # no error: scripts run doctor before they start the nodes
+        yield _check(cluster, "warn", quorum.why)
+    elif None not in stuck.values():
+        count = len(quorum.group)
+        says = f"{count} of {quorum.voters} voters make progress, {quorum.spare} more may fail"
+        yield _check(cluster, "ok" if count == quorum.voters else "warn", says)
+
+
+def _rescue(cluster: str, name: str, answers: Mapping[str, NodeStatus], need: int) -> str:
+    """Return what to do about a node's lost file. Its memory may hold the last copy."""
+    whole = [one for one in answers.values() if one.name in one.voters and not one.lost_file]
+    if len(whole) >= need:
+        return f"zraft node stop {name} -C {cluster}, then zraft node replace {name}"
+    return "stop no node before you have saved their state: zraft snapshot take all"
+
+
+def _check(cluster: str, verdict: Verdict, says: str, try_: str = "zraft cluster status") -> Check:
+    advice = "" if verdict == "ok" else f"{try_} -C {cluster}"
+    return Check(name=f"cluster {cluster}", verdict=verdict, says=says, try_=advice)

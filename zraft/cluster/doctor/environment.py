@@ -1,0 +1,370 @@
+"""Checks of this machine: Python, kernel, sockets, disk, limits, and leftovers of clusters.
+
+Each check is one line with a verdict: `ok`, `warn` (zraft works, but something will be worse) or
+`error` (zraft will not work). The checks change nothing, except for one file on each disk that
+measures it and is deleted again. A check that could not run says so, and is never `ok`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import importlib
+import os
+import platform
+import stat
+import sys
+import tempfile
+from collections.abc import Callable, Iterator, Mapping
+from pathlib import Path
+
+import msgspec
+
+from zraft import clock
+from zraft.cluster.checks.gateways import gateway_warnings
+from zraft.cluster.checks.refusals import check_platform
+from zraft.cluster.doctor.checkup import Check, Verdict, check_progress
+from zraft.cluster.supervisors.ownership import find_owner
+from zraft.cluster.supervisors.record import (
+    find_supervisor,
+    free_bytes,
+    read_state,
+    recorded_config,
+)
+from zraft.config import Config
+from zraft.errors import ControlError, NotRunning, ZraftError
+from zraft.inputs.text import pip_install, quoted
+from zraft.protocol.supervisor import FULL_DISK_BYTES
+from zraft.storage.audit import audit_member
+from zraft.storage.directory import open_member
+from zraft.system import IS_LINUX, processes
+from zraft.system.files import fdatasync, fsync
+from zraft.system.procfs import volatile_kind
+from zraft.topology.paths import (
+    MAX_SOCKET_PATH_BYTES,
+    ClusterFile,
+    cluster_dir,
+    read_cluster_file,
+    runtime_root,
+    socket_dir,
+    state_root,
+)
+from zraft.transport.listeners import DescriptorBudget, attainable_limit
+
+OLDEST_PYTHON = (3, 11)
+SYNCS = 64
+SYNC_BYTES = 4096
+SPACE_WARN_BYTES = 1 << 30
+SPACE_ERROR_BYTES = 64 << 20
+FILES_WARN = 1024
+FILES_ERROR = 256
+
+
+def check_environment(environ: Mapping[str, str]) -> list[Check]:
+    """Run the checks that do not depend on a particular cluster."""
+    return [
+        _python(),
+        _libraries(),
+        _kernel(),
+        _open_files(),
+        *_state(environ),
+        *_run_directory(environ),
+    ]
+
+
+def _python() -> Check:
+    says = f"python {platform.python_version()} · {os.cpu_count()} cores"
+    if sys.version_info < OLDEST_PYTHON:
+        return Check(name="python", verdict="error", says=says, try_="use Python 3.11 or newer")
+    if sys.flags.optimize:
+        says += " with -O: nodes refuse to start without their assertions"
+        return Check(name="python", verdict="error", says=says, try_="unset PYTHONOPTIMIZE")
+    return Check(name="python", verdict="ok", says=says)
+
+
+def _libraries() -> Check:
+    import zmq
+
+    says = f"pyzmq {zmq.__version__} (libzmq {zmq.zmq_version()})"
+    if not zmq.has("ipc"):
+        says += " without ipc sockets"
+        return Check(name="pyzmq", verdict="error", says=says, try_=pip_install("-U", "pyzmq"))
+    if not zmq.has("curve"):
+        says += " without CURVE: clusters on one machine work, tcp does not"
+        return Check(name="pyzmq", verdict="warn", says=says, try_=pip_install("-U", "pyzmq"))
+    return Check(name="pyzmq", verdict="ok", says=says)
+
+
+def _kernel() -> Check:
+    try:
+        check_platform()
+    except ZraftError as error:
+        return Check(name="kernel", verdict="error", says=error.what, try_=", ".join(error.try_))
+    says = f"{sys.platform} {platform.release()}"
+    for need, attempt in _NEEDS.items():
+        try:
+            attempt()
+        except (OSError, ImportError) as error:
+            try_ = "allow it in the container or sandbox; or use another build of Python"
+            return Check(name="kernel", verdict="error", says=f"{says}: {need}: {error}", try_=try_)
+    return Check(name="kernel", verdict="ok", says=says)
+
+
+def _try_pidfd() -> None:
+    pidfd = processes.open_pidfd(os.getpid())
+    try:
+        processes.signal_pidfd(pidfd, 0)
+    finally:
+        os.close(pidfd)
+
+
+def _try_proc() -> None:
+    processes.boot_id()
+    for name in ("locks", f"{os.getpid()}/stat", "self/mountinfo") if IS_LINUX else ():
+        Path("/proc", name).read_bytes()
+
+
+_NEEDS: Mapping[str, Callable[[], object]] = {
+    "cannot import ctypes": lambda: importlib.import_module("ctypes"),
+    "cannot watch processes (pidfd)": _try_pidfd,
+    "cannot read /proc": _try_proc,
+    "cannot read the clock": clock.now_ns,
+}
+"""Features are probed, not inferred from versions: sandboxes filter calls, and builds lack some."""
+
+
+def _open_files() -> Check:
+    """Check the hard limit; nodes raise the soft limit themselves."""
+    limit = attainable_limit()
+    clients = DescriptorBudget(limit).clients.regular
+    says = f"open files: at most {limit} a process, for {clients} clients a node"
+    try_ = "raise the hard limit: ulimit -Hn as root, LimitNOFILE in a unit"
+    if limit < FILES_ERROR:
+        return Check(name="open_files", verdict="error", says=says, try_=try_)
+    if limit < FILES_WARN:
+        return Check(name="open_files", verdict="warn", says=says, try_=try_)
+    return Check(name="open_files", verdict="ok", says=says)
+
+
+# -------------------------------------------------------------------------------------------- disk
+
+
+def _state(environ: Mapping[str, str]) -> Iterator[Check]:
+    """Check the STATE directory, or its nearest existing parent."""
+    root = state_root(environ)
+    existing = _nearest_existing(root)
+    if not existing.is_dir() or not os.access(existing, os.W_OK | os.X_OK):
+        says = f"{existing} is not writable, and clusters live in {root}"
+        yield Check(name="state", verdict="error", says=says, try_="set ZRAFT_HOME")
+        return
+    free = free_bytes(existing)
+    says = f"{root}: free space unknown" if free is None else f"{root}: {free >> 20} MiB free"
+    verdict: Verdict = "ok"
+    advice = ""
+    if free is None:
+        verdict = "warn"
+    elif free < SPACE_WARN_BYTES:
+        advice = "free some space, or use another disk: zraft cluster up --dir DIR"
+        verdict = "error" if free < SPACE_ERROR_BYTES else "warn"
+    elif kind := volatile_kind(existing):
+        verdict = "warn"
+        says += f", on {kind}: writes survive a crash of processes, not of the machine"
+        advice = "keep the data on a disk: zraft cluster up --dir DIR"
+    yield Check(name="state", verdict=verdict, says=says, try_=advice)
+    yield _sync_latency(existing)
+
+
+def _nearest_existing(path: Path) -> Path:
+    while not os.path.lexists(path) and path != path.parent:
+        path = path.parent
+    return path
+
+
+def _sync_latency(directory: Path) -> Check:
+    """Measure what a write of the log costs: 4 KiB into a filled file, and fdatasync."""
+    try:
+        times_us = measure_syncs(directory, SYNCS)
+    except OSError as error:
+        says = f"{directory}: {error.strerror}"
+        return Check(name="fsync", verdict="error", says=says, try_="another disk: --dir DIR")
+    p50_ms = times_us[len(times_us) // 2] / 1000
+    p99_ms = times_us[(len(times_us) - 1) * 99 // 100] / 1000
+    timing = Config().timing
+    says = f"fsync p50 {p50_ms:.1f}ms p99 {p99_ms:.1f}ms ({SYNCS} × 4 KiB)"
+    if p99_ms > timing.election_min_ms:
+        says += f", above the election timeout of {timing.election_min_ms}ms: leaders will change"
+        return Check(name="fsync", verdict="error", says=says, try_="a faster disk: --dir DIR")
+    if p99_ms > timing.heartbeat_ms / 2:
+        says += f", above half a heartbeat ({timing.heartbeat_ms / 2:.0f}ms)"
+        return Check(name="fsync", verdict="warn", says=says, try_="longer timeouts: [timing]")
+    return Check(name="fsync", verdict="ok", says=says)
+
+
+def measure_syncs(directory: Path, count: int) -> list[int]:
+    """Return the sorted durations of `count` synced writes, in µs. Raises OSError."""
+    block = b"\xa5" * SYNC_BYTES
+    times_us = []
+    with tempfile.NamedTemporaryFile(dir=directory, prefix=".zraft-doctor-") as file:
+        fd = file.fileno()
+        os.pwrite(fd, bytes(SYNC_BYTES * count), 0)
+        fsync(fd)
+        for number in range(count):
+            started_ns = clock.monotonic_ns()
+            os.pwrite(fd, block, number * SYNC_BYTES)
+            fdatasync(fd)
+            times_us.append((clock.monotonic_ns() - started_ns) // 1000)
+    return sorted(times_us)
+
+
+# ----------------------------------------------------------------------------------------- sockets
+
+
+def _run_directory(environ: Mapping[str, str]) -> Iterator[Check]:
+    root = runtime_root(environ)
+    try:
+        longest = socket_dir(state_root(environ) / "default", environ) / "n99.client"
+    except ZraftError as error:
+        yield Check(name="sockets", verdict="error", says=error.why, try_=", ".join(error.try_))
+        return
+    length = len(os.fsencode(longest))
+    says = f"socket path {length}/{MAX_SOCKET_PATH_BYTES} bytes"
+    try:
+        seen = root.lstat()
+    except OSError:
+        existing = _nearest_existing(root)
+        if existing.is_dir() and os.access(existing, os.W_OK | os.X_OK):
+            yield Check(name="sockets", verdict="ok", says=says)
+        else:
+            says = f"{root} cannot be made, and the sockets live there"
+            yield Check(name="sockets", verdict="error", says=says, try_="unset XDG_RUNTIME_DIR")
+        return
+    if not stat.S_ISDIR(seen.st_mode) or seen.st_uid != os.getuid() or seen.st_mode & 0o077:
+        says = f"{root} is not a private directory owned by you"
+        yield Check(name="sockets", verdict="error", says=says, try_=f"chmod 700 {quoted(root)}")
+        return
+    yield Check(name="sockets", verdict="ok", says=says)
+
+
+# --------------------------------------------------------------------------------------- leftovers
+
+
+def check_clusters(environ: Mapping[str, str]) -> list[Check]:
+    """Check each of this user's clusters for leftovers, TLS files and, if it runs, progress."""
+    root = state_root(environ)
+    names = sorted(os.listdir(root)) if root.is_dir() else []
+    checks: list[Check] = []
+    for name in names:
+        try:
+            link = cluster_dir(name, environ)
+            cluster = read_cluster_file(link)
+            recorded_config(cluster)
+        except (NotRunning, ControlError):  # a crash report, lost+found, a file of the user's
+            continue
+        except ZraftError as error:
+            says = f"{error.what}: {error.why}" if error.why else error.what
+            checks.append(Check(name=f"cluster {name}", verdict="error", says=says))
+            continue
+        directory = Path(os.path.realpath(link))
+        checks += _leftovers(directory, cluster, name)
+        for says in gateway_warnings(cluster):
+            checks.append(Check(name=f"cluster {name}", verdict="warn", says=says))
+        if cluster.members and directory.stat().st_dev != root.stat().st_dev:  # with --dir
+            disk = _sync_latency(directory)
+            checks.append(msgspec.structs.replace(disk, name=f"cluster {name}"))
+        if not cluster.members or _is_alive(directory, cluster):
+            checks += check_progress(link, environ)
+    return checks
+
+
+def _is_alive(directory: Path, cluster: ClusterFile) -> bool:
+    runs = any(find_owner(directory / node).kind == "ours" for node in cluster.names)
+    return runs or find_supervisor(directory) is not None
+
+
+def _leftovers(directory: Path, cluster: ClusterFile, name: str) -> Iterator[Check]:
+    title = f"cluster {name}"
+    owners = {node: find_owner(directory / node) for node in cluster.names}
+    running = {node: owner for node, owner in owners.items() if owner.kind == "ours"}
+    alive = _is_alive(directory, cluster)
+    reported = False
+    for node, owner in owners.items():
+        if owner.kind == "foreign":
+            reported = True
+            says = f"process {owner.pid}, which is not a node, holds the lock of {node}"
+            yield Check(name=title, verdict="error", says=says, try_=f"look at {owner.pid}")
+        if not (directory / node).is_dir():
+            reported = True
+            says = f"the data of {node} is gone"
+            yield Check(name=title, verdict="error", says=says, try_="replace that member")
+        elif owner.kind == "nobody" and (refusal := _refusal(directory / node)):
+            reported = True
+            says, try_ = f"{node} will not start: {refusal}", f"zraft node replace {node} -C {name}"
+            yield Check(name=title, verdict="error", says=says, try_=try_)
+    if running and find_supervisor(directory) is None:
+        reported = True
+        pids = ", ".join(f"{node} (pid {owner.pid})" for node, owner in running.items())
+        says = f"nodes without a supervisor: {pids}"
+        try_ = f"zraft cluster up -C {name}, which takes them over, or cluster down"
+        yield Check(name=title, verdict="warn", says=says, try_=try_)
+    free = free_bytes(directory)  # with --dir, this can be another disk than STATE's
+    if owners and free is not None and free < FULL_DISK_BYTES:
+        reported = True
+        says = f"the disk of {directory} is full"
+        yield Check(name=title, verdict="error", says=says, try_="free some space")
+    for check in _given_up(directory, cluster, title):
+        reported = True
+        yield check
+    files = [] if alive else [*_sockets(cluster), *_interrupted(directory, cluster)]
+    if files:
+        reported = True
+        says = f"left behind: {', '.join(map(str, files[:4]))}{' …' if len(files) > 4 else ''}"
+        try_ = f"zraft cluster up -C {name} clears them away"
+        yield Check(name=title, verdict="warn", says=says, try_=try_)
+    if reported:
+        return
+    if not owners:
+        yield Check(name=title, verdict="ok", says="has no nodes on this machine")
+    elif not alive:
+        yield Check(name=title, verdict="ok", says="stopped, nothing left behind")
+    else:
+        says = f"{len(running)} of {len(owners)} nodes of this machine run"
+        yield Check(name=title, verdict="ok" if running == owners else "warn", says=says)
+
+
+def _given_up(directory: Path, cluster: ClusterFile, title: str) -> Iterator[Check]:
+    """Yield the nodes that the supervisor no longer starts."""
+    try:
+        state = read_state(directory)
+    except ZraftError as error:
+        says = f"not checked whether a node was given up: {error.what}"
+        yield Check(name=title, verdict="warn", says=says)
+        return
+    for node, record in (state.nodes if state is not None else {}).items():
+        if record.fatal and node in cluster.names:
+            says = f"{node} was given up: {record.fatal}"
+            yield Check(name=title, verdict="error", says=says, try_=f"node inspect {node}")
+
+
+def _refusal(directory: Path) -> str:
+    """Return why a start would refuse the directory of a stopped node, or nothing."""
+    try:
+        damage = audit_member(open_member(directory)).damage
+    except ZraftError as error:
+        return f"{error.what}: {error.why}"
+    return "" if damage is None else f"{damage.what}: {damage.why}"
+
+
+def _sockets(cluster: ClusterFile) -> list[Path]:
+    directory = Path(cluster.socket_dir)
+    with contextlib.suppress(OSError):
+        return sorted(path for path in directory.iterdir() if path.is_socket())
+    return []
+
+
+def _interrupted(directory: Path, cluster: ClusterFile) -> list[Path]:
+    """Return the temporary files that an interrupted write left behind."""
+    found = [path for path in directory.glob("*.tmp") if path.is_file()]
+    found += [directory / f".{name}.new" for name in cluster.names]
+    for name in cluster.names:
+        found += (directory / name).glob("*.tmp")
+        found += (directory / name / "snap").glob("*.tmp")
+    return sorted(path for path in found if path.exists())

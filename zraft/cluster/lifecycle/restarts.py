@@ -1,0 +1,264 @@
+"""Restarting all nodes of a cluster: rolling, without an outage, or simultaneously.
+
+Rolling: followers restart first. The leader is last, and transfers leadership before it stops. A
+node stops only while the others are a majority of the voters, and only after the previous one
+follows the leader again and has applied what was committed when it came back. After Ctrl-C, every
+node is running or starting.
+
+Simultaneous: every node gets SIGKILL, then all are started. Every acknowledged write must survive.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from typing import Literal, Protocol
+
+import msgspec
+
+from zraft.cluster.access.view import ClusterView, NotYet
+from zraft.cluster.checks.gateways import check_tls_files
+from zraft.cluster.checks.refusals import check_restartable
+from zraft.cluster.health.conditions import (
+    Statuses,
+    catch_up_index,
+    leader_status,
+    leadership,
+    majority,
+    unmet,
+)
+from zraft.cluster.lifecycle.readiness import wait_for_replay
+from zraft.cluster.members.leadership import transfer
+from zraft.errors import ZraftError
+from zraft.protocol.node import NodeStatus
+from zraft.protocol.supervisor import Action, ActionResult
+from zraft.transport.deadlines import Deadline
+
+TRANSFER_MS = 5_000
+KILLED_FOR_MS = 1  # the supervisor undoes a timed kill, even if this process is gone by then
+
+
+class RestartEvent(msgspec.Struct, frozen=True, kw_only=True):
+    """A progress event of a restart. `handover_ms`: from the request to the new leader."""
+
+    kind: Literal["waiting", "transferred", "not-transferred", "stopping", "caught-up"]
+    name: str
+    leader: str | None = None
+    term: int | None = None
+    handover_ms: int | None = None
+    entries: int | None = None
+    elapsed_ms: int | None = None
+    message: str = ""
+
+
+class RestartResult(msgspec.Struct, frozen=True, kw_only=True):
+    """The result of a restart. `left`: the nodes that were not restarted."""
+
+    results: list[ActionResult]
+    handovers_ms: list[int]
+    left: list[str]
+    leader: str | None
+    term: int | None
+    elapsed_ms: int
+
+
+Progress = Callable[[RestartEvent], None]
+
+
+class ActFunction(Protocol):
+    """The signature of `Cluster.act`."""
+
+    def __call__(
+        self,
+        action: Action,
+        names: Sequence[str],
+        *,
+        for_ms: int | None = None,
+        timeout_ms: int,
+    ) -> list[ActionResult]:
+        """Return one result per name."""
+        ...
+
+
+def ignore(_event: RestartEvent) -> None:
+    """Discard a progress event."""
+
+
+class RollingRestart:
+    """One rolling restart. `results` has what was done, also when `run` raises."""
+
+    def __init__(
+        self,
+        cluster: ClusterView,
+        act: ActFunction,
+        timeout_ms: int,
+        progress: Progress | None = None,
+    ) -> None:
+        """Select the nodes to restart; those that were stopped on purpose stay down.
+
+        Raises:
+            ControlError: see `check_restartable`.
+            ConfigError: an etcd gateway of this host could not start again.
+        """
+        check_restartable(cluster.file)
+        self._cluster = cluster
+        self._act = act
+        self._deadline = Deadline(timeout_ms)
+        self._report = progress or ignore
+        self.left = [name for name, row in cluster.table().items() if row.desired != "down"]
+        _check_gateways(cluster, self.left)
+        self.results: list[ActionResult] = []
+        self.handovers_ms: list[int] = []
+
+    def run(self) -> RestartResult:
+        """Restart all; return when the last one has caught up. Stops at a node that fails.
+
+        Raises:
+            Unavailable: no leader, no quorum without the next node, or not in time (exit 6).
+            SupervisorError: no supervisor in time (exit 75).
+        """
+        while self.left:
+            name = self._next()
+            self._wait_until_dispensable(name)
+            self._report(RestartEvent(kind="stopping", name=name))
+            (result,) = self._act("restart", [name], timeout_ms=self._deadline.step_ms)
+            self._deadline.on_progress()
+            self.results.append(result)
+            self.left.remove(name)
+            if result.failure is not None:
+                break  # do not take down a second node
+            self._wait_until_caught_up(name)
+        leader = leader_status(self._cluster.statuses())
+        return RestartResult(
+            results=self.results,
+            handovers_ms=self.handovers_ms,
+            left=self.left,
+            leader=leader.name if leader is not None else None,
+            term=leader.term if leader is not None else None,
+            elapsed_ms=self._deadline.elapsed_ms,
+        )
+
+    def _next(self) -> str:
+        """Return the next node: the leader only when it is the last one, and no longer leads."""
+        leader = self._cluster.wait_for_leader(self._deadline)
+        others = [name for name in self.left if name != leader.name]
+        if others:
+            return others[0]
+        if len(leader.voters or self._cluster.file.names) > 1:
+            self._hand_over(leader)
+        return leader.name
+
+    def _hand_over(self, leader: NodeStatus) -> None:
+        """Transfer leadership. If that fails, the leader tries again when it stops."""
+        timeout_ms = min(TRANSFER_MS, self._deadline.left_ms)
+        try:
+            done = transfer(self._cluster, "", timeout_ms, wait=True)
+        except ZraftError as error:
+            self._report(RestartEvent(kind="not-transferred", name=leader.name, message=error.what))
+            return
+        if done.handover_ms is not None:
+            self.handovers_ms.append(done.handover_ms)
+        self._report(
+            RestartEvent(
+                kind="transferred",
+                name=leader.name,
+                leader=done.leader,
+                term=done.term,
+                handover_ms=done.handover_ms,
+            )
+        )
+
+    def _wait_until_dispensable(self, name: str) -> None:
+        """Wait until the voters without this node are a majority that follows the leader."""
+
+        def dispensable(statuses: Statuses) -> NotYet | None:
+            found = leadership(statuses)
+            leader = leader_status(statuses)
+            if found is None or leader is None:
+                return NotYet(unmet("leader", statuses))
+            voters = leader.voters or self._cluster.file.names
+            available = {found.leader, *found.followers} & {*voters} - {name}
+            if name not in voters or len(voters) == 1 or len(available) >= majority(voters):
+                return None
+            return NotYet(f"without {name} only {_names(available)} of {len(voters)} voters")
+
+        def report_waiting(why: str) -> None:
+            self._report(RestartEvent(kind="waiting", name=name, message=why))
+
+        self._watch(name, dispensable, report_waiting)
+
+    def _wait_until_caught_up(self, name: str) -> None:
+        began_ms = self._deadline.elapsed_ms
+        goal: int | None = None
+
+        def caught_up(statuses: Statuses) -> NotYet | None:
+            nonlocal goal
+            leader = leader_status(statuses)
+            status = statuses.get(name)
+            if leader is None:
+                return NotYet(unmet("leader", statuses))
+            goal = catch_up_index(leader) if goal is None else goal
+            if status is None:
+                return NotYet(f"{name} does not answer")
+            if status.leader != leader.name or status.applied < goal:
+                return NotYet(f"{name} has applied {status.applied} of {goal} entries")
+            return None
+
+        self._watch(name, caught_up)
+        elapsed_ms = self._deadline.elapsed_ms - began_ms
+        self._report(RestartEvent(kind="caught-up", name=name, elapsed_ms=elapsed_ms))
+
+    def _watch(
+        self,
+        name: str,
+        until: Callable[[Statuses], NotYet | None],
+        waiting: Callable[[str], None] | None = None,
+    ) -> None:
+        done = [result.name for result in self.results]
+        self._cluster.watch(
+            until,
+            self._deadline,
+            f"only {_names(done)} restarted" if done else "no node restarted",
+            try_=("zraft cluster status", f"zraft node restart {name}    one at a time"),
+            waiting=waiting,
+        )
+
+
+def _check_gateways(cluster: ClusterView, names: Iterable[str]) -> None:
+    """Refuse to stop a gateway of this host whose TLS files have become unusable."""
+    if any(cluster.file.member(name) is not None for name in names):
+        check_tls_files(cluster.file)
+
+
+def _names(names: Iterable[str]) -> str:
+    return ", ".join(sorted(names)) or "none"
+
+
+def kill_and_restart_all(cluster: ClusterView, act: ActFunction, timeout_ms: int) -> RestartResult:
+    """SIGKILL every node that should be running, start them all, and wait until they serve.
+
+    Raises:
+        ControlError: see `check_restartable`.
+        ConfigError: an etcd gateway of this host could not start again.
+        Unavailable: no leader in time, or the log was not applied.
+    """
+    check_restartable(cluster.file)
+    deadline = Deadline(timeout_ms)
+    names = [name for name, row in cluster.table().items() if row.desired == "up"]
+    _check_gateways(cluster, names)
+    killed = act("kill", names, for_ms=KILLED_FOR_MS, timeout_ms=timeout_ms)
+    names = [result.name for result in killed if result.failure is None]
+    results = act("start", names, timeout_ms=deadline.step_ms) if names else []
+    deadline.on_progress()
+    failed = [result for result in [*killed, *results] if result.failure is not None]
+    leader = None if failed else cluster.wait_for_leader(deadline)
+    if leader is not None:
+        statuses = wait_for_replay(cluster, leader, names, deadline, lambda _status, _text: None)
+        leader = leader_status(statuses) or leader
+    return RestartResult(
+        results=[*[one for one in killed if one.failure is not None], *results],
+        handovers_ms=[],
+        left=[],
+        leader=leader.name if leader is not None else None,
+        term=leader.term if leader is not None else None,
+        elapsed_ms=deadline.elapsed_ms,
+    )

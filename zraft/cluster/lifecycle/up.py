@@ -1,0 +1,602 @@
+"""The `up` operation: create or start a cluster, and wait for a leader.
+
+The supervisor creates what is missing and starts the nodes. Supervisors of other hosts start theirs
+concurrently. Then `up` polls every node until a majority follows a leader. If a node does not
+start, the others still do; the failure is raised at the end and lists what is running.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import subprocess
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from types import FrameType
+from typing import Any, Literal
+
+import msgspec
+
+from zraft.cluster.access.view import DEFAULT_TIMEOUT_MS, ClusterView
+from zraft.cluster.checks.gateways import gateway_failure, gateway_warnings
+from zraft.cluster.checks.refusals import check_data_dir, check_nodes, check_platform, check_same
+from zraft.cluster.health.conditions import leader_status, unmet
+from zraft.cluster.health.failures import has_failed, why_not_serving
+from zraft.cluster.lifecycle.aliases import started_as
+from zraft.cluster.lifecycle.listing import list_clusters
+from zraft.cluster.lifecycle.readiness import wait_for_level, wait_for_objects, wait_for_replay
+from zraft.cluster.supervisors.launch import (
+    LaunchOptions,
+    SupervisorHandle,
+    ensure_supervisor,
+    greet,
+    reap,
+    wait_for_end,
+)
+from zraft.cluster.supervisors.remote import SILENT, Host, HostRequests, ask_hosts, other_hosts
+from zraft.config import without_newest_defaults
+from zraft.core.model import quorum_size
+from zraft.errors import (
+    EXIT_DATA,
+    EXIT_LOCKED,
+    EXIT_SOFTWARE,
+    NotRunning,
+    SupervisorError,
+    Unavailable,
+    ZraftError,
+)
+from zraft.inputs.text import quoted
+from zraft.protocol.node import ControlFailure, NodeStatus
+from zraft.protocol.supervisor import (
+    STOPPING,
+    Act,
+    ActReply,
+    NodeRow,
+    Progress,
+    SupervisorReply,
+    Up,
+    UpReply,
+)
+from zraft.topology.paths import ClusterFile, cluster_dir, read_cluster
+from zraft.transport.control import ControlSockets, SupervisorGone
+from zraft.transport.deadlines import Deadline, with_margin
+
+SILENT_MS = 5_000  # how long to wait for a leader while other hosts are unreachable
+
+Settings = dict[str, dict[str, int | bool | str]]
+
+
+class UpSpec(msgspec.Struct, frozen=True, kw_only=True):
+    """The arguments of `up`. None means the recorded value, or the default for a new cluster.
+
+    `settings` is `config.to_jsonable(config)`. Pass None if the user gave no file, flag or
+    variable, to keep the recorded settings. Different settings are accepted while no node is
+    running, and refused otherwise. They replace the recorded ones; only a missing `testing.faults`
+    keeps its value.
+    """
+
+    name: str
+    nodes: int | None = None  # default 5
+    directory: str | None = None  # --dir: the data lives there, STATE/<name> is a link to it
+    transport: Literal["ipc", "tcp"] | None = None  # default ipc
+    settings: Settings | None = None
+    ephemeral: bool = False  # a temporary directory, removed at `down`
+    owned: bool = False  # the nodes end with this process, however it ends
+    foreground: bool = False  # the same, and it passes its signals on to them
+    restart: bool | None = None  # False: --no-restart; None: the key supervisor.restart
+    restore: str | None = None  # the path of a backup: a new cluster begins with its state
+    host: str = ""  # the address at which other hosts reach this one; a new cluster has one node
+    port: int = 0  # the first of its ports
+    listen: str | None = None  # the address to listen on, if it differs from `host`
+    http: str | None = None  # the HTTP listen address: HOST:PORT or "off"
+    etcd: dict[str, str | bool] = {}  # `etcd` settings that override the others: {"listen": "0"}
+    timeout_ms: int = DEFAULT_TIMEOUT_MS
+
+
+class UpEvent(msgspec.Struct, frozen=True, kw_only=True):
+    """A progress event of `up`. `elapsed_ms` counts from the call."""
+
+    kind: Literal[
+        "supervisor",  # started (pid)
+        "created",  # a new cluster
+        "spawned",  # node `name` as `pid`
+        "recovering",  # node `name` loads its data; `message` says how far
+        "ready",  # node `name` is ready
+        "failed",  # node `name` failed permanently; `message` has the reason
+        "leader",  # `name` leads `term`
+        "warning",  # `message`
+    ]
+    elapsed_ms: int
+    name: str = ""
+    pid: int | None = None
+    term: int | None = None
+    elected_ms: int | None = None
+    message: str = ""
+
+
+@dataclass(slots=True, kw_only=True)
+class UpResult:
+    """The result of `up`: what it did, and the state of the cluster."""
+
+    name: str
+    directory: str
+    transport: str
+    created: bool  # the cluster was new
+    started: list[str]  # nodes that this call started
+    already_running: bool  # every node ran before, nothing was done
+    left_paused: list[str]  # still paused: `node resume`
+    pids: dict[str, int | None]
+    leader: str | None
+    term: int | None
+    elected_ms: int | None  # from its first pre-vote to its leadership, by its own clock
+    elapsed_ms: int
+    warnings: list[str] = field(default_factory=list)
+    silent: list[str] = field(default_factory=list)  # hosts whose supervisors do not answer
+    foreground: Foreground | None = None
+
+
+class UpFailed(SupervisorError):
+    """`up` could not start every node, or found no leader; `result` describes what is running.
+
+    `exit_code` is that of the first node that failed (65, 70, 74, 75, 78), 1 when the reason is
+    another, 6 when all nodes run and no leader appeared in time.
+    """
+
+    code = "up_failed"
+
+    def __init__(
+        self,
+        what: str,
+        *,
+        result: UpResult,
+        why: str = "",
+        try_: tuple[str, ...] | str = (),
+        exit_code: int = 1,
+    ) -> None:
+        super().__init__(what, why=why, try_=try_, exit_code=exit_code)
+        self.result = result
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Leave out the supervisor's handle, which only its parent process can use."""
+        new, arguments, state = super().__reduce__()
+        return new, arguments, {**state, "result": replace(self.result, foreground=None)}
+
+
+class OwnSupervisor:
+    """A supervisor that this process started with `owned=True`: it ends with this process."""
+
+    def __init__(self, popen: subprocess.Popen[bytes]) -> None:
+        """Take ownership of the child process."""
+        self.pid = popen.pid
+        self._popen = popen
+
+    def wait(self) -> int:
+        """Wait until the cluster has stopped and return the supervisor's exit code."""
+        status = self._popen.wait()
+        reap()
+        return status
+
+    def stop(self) -> None:
+        """Stop the nodes gracefully and wait for the supervisor to exit."""
+        self._popen.terminate()
+        self.wait()
+
+
+class Foreground(OwnSupervisor):
+    """A supervisor that this process started with `foreground=True`, and must wait for.
+
+    While it runs, SIGINT, SIGTERM and SIGHUP are forwarded to it: the first signal stops the nodes
+    gracefully, the second kills them. Main thread only.
+    """
+
+    def __init__(self, popen: subprocess.Popen[bytes]) -> None:
+        """Take ownership of the child process and install the signal handlers."""
+        super().__init__(popen)
+        self._before = {
+            number: signal.signal(number, self._forward)
+            for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+        }
+
+    def wait(self) -> int:
+        """Wait until the cluster has stopped and return the supervisor's exit code."""
+        status = super().wait()
+        for number, handler in self._before.items():
+            signal.signal(number, handler)
+        return status
+
+    def _forward(self, number: int, _frame: FrameType | None) -> None:
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(self.pid, number)  # our child, not reaped yet, so the pid cannot be reused
+
+
+class UpOperation:
+    """One execution of `Cluster.up`."""
+
+    def __init__(
+        self,
+        spec: UpSpec,
+        environ: Mapping[str, str],
+        progress: Callable[[UpEvent], None] | None,
+    ) -> None:
+        """Validate the request, without starting anything.
+
+        Raises:
+            ControlError, ConfigError: see `Cluster.up`.
+        """
+        check_platform()
+        self._spec = spec
+        self._environ = environ
+        self._progress = progress
+        self._deadline = Deadline(spec.timeout_ms)
+        self._link = cluster_dir(spec.name, environ)
+        self._sockets = ControlSockets(Path(os.path.realpath(self._link)))
+        self._silent: list[str] = []
+        self._spawned: subprocess.Popen[bytes] | None = None  # the supervisor, if it is ours
+        self._others: ClusterFile | None = None  # a cluster that has nodes elsewhere
+        self._data = Path(spec.directory) if spec.directory is not None else None
+        self._up = Up(
+            name=spec.name,
+            nodes=spec.nodes,
+            transport=spec.transport,
+            settings=None if spec.settings is None else without_newest_defaults(spec.settings),
+            ephemeral=spec.ephemeral,
+            restart=spec.restart,
+            restore=spec.restore,
+            host=spec.host,
+            port=spec.port,
+            listen=spec.listen,
+            http=spec.http,
+            etcd=spec.etcd,
+            timeout_ms=int(spec.timeout_ms),
+            extends=self._deadline.is_renewable,
+        )
+        if spec.nodes is not None:
+            check_nodes(spec.nodes)
+        check_data_dir(self._link, self._data, ephemeral=spec.ephemeral)
+        with contextlib.suppress(NotRunning):
+            cluster = read_cluster(self._link)
+            check_same(self._up, cluster)
+            self._others = cluster if cluster.elsewhere else None
+
+    def run(self) -> UpResult:
+        """Start the cluster and wait for a leader; see `Cluster.up`."""
+        with self._sockets, self._unlisted_if_refused():
+            directory = Path(os.path.realpath(self._data or self._link))
+            if self._owned and greet(self._sockets, directory) is not None:
+                raise self._not_ours()
+            pending = self._start_remote()
+            reply, own = self._start_local()
+            with _stopped_if_it_fails(own):
+                return self._finish(self._with_others(reply, pending), own)
+
+    @contextlib.contextmanager
+    def _unlisted_if_refused(self) -> Iterator[None]:
+        """Remove the link that this call has made to its `--dir`, if the block is refused."""
+        is_new = not os.path.lexists(self._link)
+        try:
+            yield
+        except ZraftError as error:
+            if is_new and self._links_to_our_dir() and not isinstance(error, UpFailed):
+                self._unlist()
+            raise
+
+    def _links_to_our_dir(self) -> bool:
+        if self._data is None or not self._link.is_symlink():
+            return False
+        return os.path.realpath(self._link) == os.path.realpath(self._data)
+
+    def _unlist(self) -> None:
+        if self._spawned is not None and self._spawned.poll() is None:
+            if any(one.name == self._spec.name and one.up for one in list_clusters(self._environ)):
+                return  # its nodes run under this name
+            self._spawned.terminate()
+            wait_for_end(self._spawned.pid, 2_000)
+        if started_as(self._link) != self._link.absolute():  # else a concurrent call has won
+            with contextlib.suppress(OSError):
+                self._link.unlink()
+
+    def _start_remote(self) -> HostRequests | None:
+        """Ask the supervisors of other hosts to start their nodes, without waiting for replies."""
+        return None if self._others is None else self._ask_to_start(other_hosts(self._others))
+
+    def _ask_to_start(self, hosts: list[Host]) -> HostRequests:
+        starts = {
+            host: Act(
+                action="start",
+                names=[*host.nodes],
+                timeout_ms=self._up.timeout_ms,
+                extends=self._up.extends,
+            )
+            for host in hosts
+        }
+        return ask_hosts(self._sockets, starts)
+
+    def _with_others(self, reply: UpReply, pending: HostRequests | None) -> UpReply:
+        """Merge the replies of the other hosts into that of the local supervisor."""
+        if pending is None or self._others is None:
+            return reply
+        started, warnings = [*reply.started], [*reply.warnings]
+        answers, rows = self._remote_outcome(self._others, pending)
+        for host, answer in answers.items():
+            if isinstance(answer, ActReply):
+                started += [result.name for result in answer.results if result.changed]
+            elif _is_silent(answer):
+                self._silent.append(host.name)
+                warnings.append(
+                    f"{host.name} does not answer; to start its nodes, run there: zraft cluster up"
+                )
+            elif isinstance(answer, ControlFailure):
+                warnings.append(f"{host.name}: {answer.message}")
+        return msgspec.structs.replace(
+            reply, started=started, warnings=warnings, rows=[*reply.rows, *rows]
+        )
+
+    def _remote_outcome(
+        self, cluster: ClusterFile, pending: HostRequests
+    ) -> tuple[dict[Host, SupervisorReply], list[NodeRow]]:
+        """Return the replies of the other hosts, and the rows of their nodes.
+
+        After a power failure, `up` runs on all hosts at once. A host that was silent at first may
+        be starting its nodes by now. It is asked again, because its reply waits for them.
+        """
+        answers: dict[Host, SupervisorReply] = {}
+        with contextlib.closing(ClusterView(self._link, cluster, self._environ)) as view:
+            while True:
+                answers |= pending.finish(self._deadline.step_ms)
+                self._deadline.on_progress()
+                rows = [row for row in view.table().values() if cluster.remote(row.name)]
+                seen = {row.name for row in rows if row.state != "unknown"}
+                late = [h for h, one in answers.items() if _is_silent(one) and seen & {*h.nodes}]
+                if not late or self._deadline.elapsed_ms >= self._deadline.timeout_ms:
+                    return answers, rows
+                pending = self._ask_to_start(late)
+
+    def _start_local(self) -> tuple[UpReply, OwnSupervisor | None]:
+        """Have the local supervisor start the nodes; retry with a new one if it exits."""
+        if self._others is not None and not self._others.members:
+            nothing = UpReply(
+                created=False, started=[], already_running=[], left_paused=[], rows=[]
+            )
+            return nothing, None
+        options = LaunchOptions(self._link, self._data, self._spec.ephemeral, self._owned)
+        while True:
+            found = ensure_supervisor(self._sockets, options, self._environ)
+            if found.popen is not None:
+                self._spawned = found.popen
+                self._report("supervisor", pid=found.running.pid)
+            if self._owned and found.popen is None:
+                raise self._not_ours()
+            own = None
+            if self._owned and found.popen is not None:
+                own = (Foreground if self._spec.foreground else OwnSupervisor)(found.popen)
+            try:
+                with _stopped_if_it_fails(own):
+                    return self._ask_once(found), own
+            except ZraftError as error:
+                retry = isinstance(error, SupervisorGone) or error.code == STOPPING
+                if not retry or self._deadline.over or self._owned:
+                    self._wait_if_nothing_is_left(found)
+                    raise
+                wait_for_end(found.running.pid, self._deadline.left_ms)
+
+    @property
+    def _owned(self) -> bool:
+        return self._spec.owned or self._spec.foreground
+
+    def _not_ours(self) -> SupervisorError:
+        return SupervisorError(
+            f'cluster "{self._spec.name}" runs already',
+            why="so it would not end with this process",
+            try_=f"zraft cluster down -C {self._spec.name}, then the same again",
+            exit_code=EXIT_LOCKED,
+        )
+
+    def _ask_once(self, found: SupervisorHandle) -> UpReply:
+        reply = self._sockets.ask_supervisor(
+            found.running,
+            self._up,
+            timeout_ms=with_margin(self._deadline.step_ms, 5_000),
+            on_progress=self._on_progress,
+        )
+        if isinstance(reply, UpReply):
+            return reply
+        raise SupervisorError(
+            f"the supervisor (pid {found.running.pid}) did not answer in time",
+            try_=("zraft cluster status", "zraft cluster up"),
+            exit_code=EXIT_LOCKED,
+        )
+
+    def _wait_if_nothing_is_left(self, found: SupervisorHandle) -> None:
+        """Wait for a supervisor that refused to create the cluster to exit and clean up."""
+        if not (self._link / "cluster.toml").exists():
+            wait_for_end(found.running.pid, 2_000)
+
+    def _finish(self, reply: UpReply, own: OwnSupervisor | None) -> UpResult:
+        cluster = read_cluster(self._link)
+        failed = [row for row in reply.rows if row.state not in {"running", "paused", "unknown"}]
+        running = len([row for row in reply.rows if row.state == "running"])
+        silent = _count_unknown(reply.rows)
+        leader, why = None, f"{running} of {len(reply.rows)} nodes run"
+        if running + silent >= quorum_size([*range(len(reply.rows))]):
+            view = ClusterView(self._link, cluster, self._environ)
+            timeout_ms = self._deadline.step_ms
+            if silent:
+                timeout_ms = min(self._deadline.left_ms, SILENT_MS)
+            leader, why = self._wait_until_serving(view, reply, timeout_ms)
+            if leader is None and silent and _count_unknown(view.table().values()) < silent:
+                leader, why = self._wait_until_serving(view, reply, self._deadline.step_ms)
+            if not failed and reply.started:  # a node may have stopped since it was ready
+                rows = view.table() if leader is None else view.supervisor_table() or {}
+                failed = [row for row in rows.values() if has_failed(row)]
+        result = self._result(cluster, reply, leader)
+        result.foreground = own if isinstance(own, Foreground) else None
+        if failed:
+            raise self._some_failed(result, failed)
+        if leader is None:
+            raise self._no_leader(result, why)
+        for row in reply.rows:
+            if (failure := gateway_failure(row.name, row.etcd)) is not None:
+                raise UpFailed(
+                    failure.message,
+                    result=result,
+                    why=failure.why,
+                    try_=() if self._owned else tuple(failure.try_),
+                    exit_code=failure.exit_code,
+                )
+        if not result.already_running:
+            self._report("leader", name=leader.name, term=leader.term, elected_ms=result.elected_ms)
+        return result
+
+    def _wait_until_serving(
+        self, view: ClusterView, reply: UpReply, timeout_ms: int
+    ) -> tuple[NodeStatus | None, str]:
+        """Return the leader once the started nodes serve; or None, and why there is none."""
+        try:
+            leader = view.wait_for_leader(Deadline(timeout_ms))
+        except Unavailable as error:
+            return None, error.why
+        if not reply.started:
+            if leader.loaded_objects:
+                reply.warnings.extend(
+                    wait_for_objects(view, view.statuses(), self._deadline.step_ms)
+                )
+            return leader, ""
+
+        def report_replay(status: NodeStatus, text: str) -> None:
+            self._report("recovering", name=status.name, pid=status.pid, message=text)
+
+        deadline = Deadline(self._deadline.step_ms)
+        try:
+            statuses = wait_for_replay(view, leader, reply.started, deadline, report_replay)
+        except Unavailable as error:
+            reply.warnings.append(error.why)
+            return leader_status(view.statuses()), error.why
+        wait_for_level(view, statuses, deadline.left_ms)
+        reply.warnings.extend(wait_for_objects(view, statuses, deadline.left_ms))
+        return leader_status(statuses), unmet("leader", statuses)
+
+    def _result(self, cluster: ClusterFile, reply: UpReply, leader: NodeStatus | None) -> UpResult:
+        warnings = [*reply.warnings, *gateway_warnings(cluster, is_setup=True)]
+        for warning in warnings:
+            self._report("warning", message=warning)
+        return UpResult(
+            name=cluster.name,
+            directory=os.path.realpath(self._link),
+            transport=cluster.transport,
+            created=reply.created,
+            started=reply.started,
+            already_running=not reply.started and not reply.created,
+            left_paused=reply.left_paused,
+            pids={row.name: row.pid for row in reply.rows},
+            leader=leader.name if leader is not None else None,
+            term=leader.term if leader is not None else None,
+            elected_ms=_elected_ms(leader),
+            elapsed_ms=self._deadline.elapsed_ms,
+            warnings=warnings,
+            silent=self._silent,
+        )
+
+    def _some_failed(self, result: UpResult, failed: list[NodeRow]) -> UpFailed:
+        first = failed[0]
+        codes = [row.last_exit.code for row in failed if row.last_exit and row.last_exit.code]
+        code = EXIT_LOCKED if first.state == "foreign" else (codes[0] if codes else 1)
+        names, total = ", ".join(row.name for row in failed), len(result.pids)
+        running = {name for name, pid in result.pids.items() if pid}  # a silent host gives no pid
+        running -= {row.name for row in failed}
+        rest = f"leader {result.leader}" if result.leader else "no leader without them"
+        repair = f"zraft node start {first.name}"
+        if code == EXIT_DATA:  # another start would fail in the same way
+            replace, rescue = (
+                f"zraft node replace {first.name}",
+                f"zraft doctor {quoted(result.directory)}",
+            )
+            repair = replace if result.leader else rescue
+        elif first.progress:
+            repair = "zraft cluster wait"
+        elif code in {1, EXIT_SOFTWARE} and has_failed(first) and not result.leader:
+            repair = f"zraft doctor {quoted(result.directory)} --replay"  # is it an entry?
+        return UpFailed(
+            f"{names} did not start; {len(running)} of {total} nodes run, {rest}",
+            result=result,
+            why=why_not_serving(first),
+            try_=()
+            if self._owned
+            else (f"zraft logs tail {first.name}", repair),  # else it is gone
+            exit_code=code,
+        )
+
+    def _no_leader(self, result: UpResult, why: str) -> UpFailed:
+        if result.left_paused:
+            why += f"; paused: {', '.join(result.left_paused)}"
+        if result.silent:
+            why += f"; no supervisor answers on {', '.join(result.silent)}"
+        there = [f"on {host}: zraft cluster up" for host in result.silent]
+        return UpFailed(
+            f"there was no leader after {result.elapsed_ms} ms",
+            result=result,
+            why=why,
+            try_=(*there, "zraft cluster status", "zraft logs tail"),
+            exit_code=6,
+        )
+
+    def _on_progress(self, progress: Progress) -> None:
+        self._deadline.on_progress()
+        if progress.step != "adopted":
+            self._report(
+                progress.step, name=progress.name, pid=progress.pid, message=progress.message
+            )
+
+    def _report(
+        self,
+        kind: Literal[
+            "supervisor", "created", "spawned", "recovering", "ready", "failed", "leader", "warning"
+        ],
+        *,
+        name: str = "",
+        pid: int | None = None,
+        term: int | None = None,
+        elected_ms: int | None = None,
+        message: str = "",
+    ) -> None:
+        if self._progress is not None:
+            self._progress(
+                UpEvent(
+                    kind=kind,
+                    elapsed_ms=self._deadline.elapsed_ms,
+                    name=name,
+                    pid=pid,
+                    term=term,
+                    elected_ms=elected_ms,
+                    message=message,
+                )
+            )
+
+
+@contextlib.contextmanager
+def _stopped_if_it_fails(own: OwnSupervisor | None) -> Iterator[None]:
+    """Stop an owned supervisor if the block raises, so that a failed `up` leaves no process."""
+    done = False
+    try:
+        yield
+        done = True
+    finally:
+        if own is not None and not done:
+            own.stop()
+
+
+def _is_silent(answer: SupervisorReply) -> bool:
+    return isinstance(answer, ControlFailure) and answer.code == SILENT
+
+
+def _count_unknown(rows: Iterable[NodeRow]) -> int:
+    return sum(row.state == "unknown" for row in rows)
+
+
+def _elected_ms(leader: NodeStatus | None) -> int | None:
+    if leader is None or leader.leader_since_mono_ns is None:
+        return None
+    if leader.election_started_mono_ns is None:
+        return None
+    return (leader.leader_since_mono_ns - leader.election_started_mono_ns) // 1_000_000

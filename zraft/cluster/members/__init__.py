@@ -1,0 +1,6 @@
+"""Changes of membership and of leadership.
+
+membership  adding, removing, replacing, promoting and demoting members
+leadership  leadership transfer, step-down and campaign
+failover    measuring a failover: the write probe and the timings
+"""

@@ -1,0 +1,649 @@
+"""Membership changes: the supervisor runs the node, the leader changes the configuration.
+
+    add       node created and started ─▶ configured as joining ─▶ catches up ─▶ promoted
+    remove    removed from the configuration ─▶ node stopped, its directory set aside
+    replace   a new directory and id under the old name ─▶ one change: old id out, new id joining
+
+The supervisor and the log each persist their part, so the caller may die between any two steps:
+repeating the operation resumes it, and `cluster status` shows what is unfinished. A change is
+resent until the leader's newest configuration contains it, and is done when that is committed. The
+configuration is checked before each attempt, so a lost reply or a new leader never applies a change
+twice.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Collection, Sequence
+from pathlib import Path
+from typing import Literal, NamedTuple
+
+import msgspec
+
+from zraft.cluster.access.view import ClusterView, NotYet
+from zraft.cluster.health.conditions import (
+    Statuses,
+    catch_up_index,
+    is_settled,
+    leader_status,
+    majority,
+    members,
+    unmet,
+)
+from zraft.cluster.health.quorum import in_contact
+from zraft.cluster.members.leadership import NOT_LEADER
+from zraft.cluster.supervisors.remote import Host, host_of
+from zraft.errors import Conflict, ControlError, MembershipRefused, OutcomeUnknown, Unavailable
+from zraft.protocol.node import ChangeMembers, ChangeSpec, ControlFailure, NodeStatus, PeerStatus
+from zraft.protocol.supervisor import (
+    ALIVE,
+    AddMember,
+    DropMember,
+    MemberReply,
+    MemberRequest,
+    ReplaceMember,
+)
+from zraft.storage.directory import new_id
+from zraft.storage.files import OS_FILES, replace_file, sync_directory
+from zraft.topology.paths import REPLACING_PREFIX
+from zraft.transport.control import error_of
+from zraft.transport.deadlines import Deadline
+
+REFUSED = "membership_refused"
+REFUSED_MS = 1_000  # a refusal must persist this long: the leader's view may be about to change
+
+MemberAction = Literal["add", "remove", "replace", "promote", "demote"]
+Progress = Callable[["MemberEvent"], None]
+
+
+class MemberEvent(msgspec.Struct, frozen=True, kw_only=True):
+    """A progress event of a membership change."""
+
+    kind: Literal[
+        "started",  # the node's process is ready
+        "waiting",  # for another change, or a leader; `message` says which
+        "joined",  # it is in the configuration, without a vote
+        "catching-up",  # it holds `match` of `last`, or so many bytes of a snapshot
+        "promoted",
+        "out",  # it is no longer in the configuration
+        "stopped",
+    ]
+    name: str
+    match: int | None = None
+    last: int | None = None
+    snapshot_offset: int | None = None
+    snapshot_bytes: int | None = None
+    message: str = ""
+
+
+class MemberResult(msgspec.Struct, frozen=True, kw_only=True):
+    """The result of a membership change. `data`: the name of a directory that was set aside."""
+
+    action: MemberAction
+    name: str
+    member_id: str
+    role: Literal["voter", "learner", "joining", "gone"]
+    changed: bool
+    pid: int | None = None
+    config_index: int = 0
+    voters: list[str] = []
+    learners: list[str] = []
+    old_leader: str | None = None
+    old_term: int = 0
+    leader: str | None = None
+    term: int = 0
+    caught_up_ms: int | None = None  # from joining to promotion; learners: to holding everything
+    data: str = ""
+    message: str = ""  # a remark for the operator
+    elapsed_ms: int = 0
+
+
+def ignore(_event: MemberEvent) -> None:
+    """Discard a progress event."""
+
+
+class ConfiguredMember(NamedTuple):
+    """A member's name and id in the leader's configuration."""
+
+    name: str
+    member_id: str
+
+
+class ReplacementNote:
+    """Records which member a `node replace` began to replace, until the command has ended.
+
+    The leader promotes the new member by itself. Without the note, a repeated command could not
+    tell it from a sound node that was named by mistake. Nothing else depends on it, so a disk that
+    refuses it stops no repair.
+    """
+
+    def __init__(self, directory: Path, name: str) -> None:
+        self._path = directory / f"{REPLACING_PREFIX}{name}"
+
+    def old_id(self) -> str:
+        """Return the id of that member; empty if no command is unfinished."""
+        with contextlib.suppress(OSError, UnicodeDecodeError):
+            return self._path.read_text("ascii")
+        return ""
+
+    def write(self, old_id: str) -> None:
+        """Record the member."""
+        with contextlib.suppress(OSError):
+            replace_file(OS_FILES, self._path, old_id.encode())
+
+    def remove(self) -> None:
+        """Record that the command has ended."""
+        with contextlib.suppress(OSError):
+            self._path.unlink()
+            sync_directory(OS_FILES, self._path.parent)
+
+
+def configured(leader: NodeStatus) -> set[ConfiguredMember]:
+    """Return all members of the leader's newest configuration."""
+    names = {*leader.voters, *leader.outgoing, *leader.learners}
+    found = {
+        ConfiguredMember(peer.name, peer.member_id) for peer in leader.peers if peer.name in names
+    }
+    return found | (
+        {ConfiguredMember(leader.name, leader.member_id)} if leader.name in names else set()
+    )
+
+
+def has_member(leader: NodeStatus, member_id: str) -> bool:
+    """Return whether a member id is in the leader's newest configuration."""
+    return any(member.member_id == member_id for member in configured(leader))
+
+
+def would_lose_quorum(name: str, leader: NodeStatus, up: Collection[str]) -> str:
+    """Return why the voters in `up` are not a quorum without `name`; empty if they are."""
+    left = [voter for voter in leader.voters if voter != name]
+    if not left:
+        return f"{name} is the last voter"
+    available = [voter for voter in left if voter in up]
+    if len(available) >= majority(left):
+        return ""
+    return (
+        f"of the voters that are left ({', '.join(left)}) only {', '.join(available) or 'none'} "
+        f"answer, and {majority(left)} have to"
+    )
+
+
+class MembershipOperation:
+    """One membership operation on one cluster. Use `Cluster.add_node` and its siblings."""
+
+    def __init__(
+        self,
+        cluster: ClusterView,
+        ask_supervisor: Callable[[MemberRequest, int], MemberReply],
+        timeout_ms: int,
+        progress: Progress | None = None,
+    ) -> None:
+        """`ask_supervisor` reaches the node's supervisor; see `Cluster.add_node` for the rest."""
+        self._cluster = cluster
+        self._ask_supervisor = ask_supervisor
+        self._deadline = Deadline(timeout_ms)
+        self._report = progress or ignore
+        self._leader = cluster.wait_for_leader(self._deadline)  # start nothing without a leader
+        self._before = self._leader
+        self._pid: int | None = None
+        self._data = ""
+        self._changed = False
+        self._owner: Host | None = None  # the node's host; None: this host
+        self._message = ""
+
+    # -------------------------------------------------------------------------------- operations
+
+    def add(self, name: str, *, learner: bool, wait: bool) -> MemberResult:
+        """See `Cluster.add_node`."""
+        file = self._cluster.reload()
+        if file.transport == "tcp" and not file.members:
+            raise ControlError(
+                f"no node of {file.name} is on this machine",
+                why="a node is added on the host that will run it",
+                try_=(
+                    "zraft node add    on a host of the cluster",
+                    "zraft cluster invite    prints what makes another machine a host",
+                ),
+            )
+        elsewhere = host_of(file, name)
+        if elsewhere is not None:
+            raise ControlError(
+                f'there is a node "{name}" already',
+                why=f"it is on {elsewhere.name}",
+                try_="zraft node add    (takes the first free name)",
+            )
+        known = file.member(name) if name else None
+        if known is not None and self._has_role(known.name, known.member_id, learner=learner):
+            raise ControlError(
+                f'there is a node "{name}" already',
+                why=f"it is a {'learner' if learner else 'voter'} of cluster {file.name}",
+                try_="zraft node add    (takes the first free name)",
+            )
+        member_id = known.member_id if known is not None else f"{new_id():016x}"
+        reply = self._ask(
+            AddMember(member_id=member_id, name=name, timeout_ms=self._deadline.left_ms)
+        )
+        kind: Literal["add", "add-learner"] = "add-learner" if learner else "add"
+        spec = self._addition(kind, reply.name, member_id)
+        return self._join("add", [spec], spec, learner=learner, wait=wait)
+
+    def replace(self, name: str, *, force: bool, wait: bool) -> MemberResult:
+        """See `Cluster.replace_node`."""
+        self._wait_until_settled()
+        file = self._cluster.reload()
+        self._owner = host_of(file, name)
+        current = f"{file.member_id(name):016x}"
+        old = next((one.member_id for one in _named(self._leader, name)), current)
+        note = ReplacementNote(self._cluster.directory, name)
+        is_successor = name in self._leader.joining or note.old_id() not in {"", old}
+        if is_successor and self._cluster.table()[name].state in ALIVE:  # nothing left but to wait
+            spec = self._addition("add", name, old)
+            self._data = self._put_aside(note.old_id())
+            self._message = f"{name} is a new member already; it was not replaced again"
+            result = self._join("replace", [spec], spec, learner=False, wait=wait)
+        else:
+            self._check_quorum("replace", name, force=force)
+            member_id = self._successor_id(name, old, current)
+            note.write(old)
+            try:
+                spec = self._start_successor(name, old, member_id)
+            except (ControlError, Conflict, Unavailable):  # refused: nothing was begun
+                note.remove()
+                raise
+            lost = [one.member_id for one in _named(self._leader, name)]
+            specs = [ChangeSpec(kind="remove", name=name, member_id=one) for one in lost] + [spec]
+            self._data = self._put_aside(old)
+            result = self._join("replace", specs, spec, learner=False, wait=wait)
+        note.remove()
+        return result
+
+    def remove(self, name: str, *, purge: bool, force: bool) -> MemberResult:
+        """See `Cluster.remove_node`."""
+        file = self._cluster.reload()
+        self._owner = host_of(file, name)
+        member_id = f"{file.member_id(name):016x}"
+        if has_member(self._leader, member_id):
+            self._check_quorum("remove", name, force=force)
+            spec = ChangeSpec(kind="remove", name=name, member_id=member_id)
+            self._change([spec], lambda leader: not has_member(leader, member_id))
+        self._report(MemberEvent(kind="out", name=name))
+        config = self._leader
+        request = DropMember(
+            name=name, member_id=member_id, purge=purge, timeout_ms=self._deadline.left_ms
+        )
+        self._drop(request)
+        self._cluster.reload()
+        if config.name == name:  # the removed node was the leader
+            self._leader = self._cluster.wait_for_leader(self._deadline)
+        return self._result("remove", name, member_id, "gone")
+
+    def promote(self, name: str, *, wait: bool) -> MemberResult:
+        """See `Cluster.promote`."""
+        member_id = f"{self._cluster.reload().member_id(name):016x}"
+        self._check_member(name, member_id)
+        spec = ChangeSpec(kind="promote", name=name, member_id=member_id)
+        return self._join("promote", [spec], spec, learner=False, wait=wait)
+
+    def demote(self, name: str, *, force: bool) -> MemberResult:
+        """See `Cluster.demote`."""
+        member_id = f"{self._cluster.reload().member_id(name):016x}"
+        self._check_member(name, member_id)
+        if name in self._leader.voters:
+            self._check_quorum("demote", name, force=force)
+        spec = ChangeSpec(kind="demote", name=name, member_id=member_id)
+        self._change([spec], lambda leader: self._is_learner(leader, name))
+        self._leader = self._cluster.wait_for_leader(self._deadline)
+        return self._result("demote", name, member_id, "learner")
+
+    # -------------------------------------------------------------------------------- the change
+
+    def _join(
+        self,
+        action: MemberAction,
+        specs: Sequence[ChangeSpec],
+        spec: ChangeSpec,
+        *,
+        learner: bool,
+        wait: bool,
+    ) -> MemberResult:
+        """Add a member to the log, and wait until it has the role that was asked for."""
+        name, member_id = spec.name, spec.member_id
+        promote = spec.kind == "promote"
+
+        def is_in(leader: NodeStatus) -> bool:
+            if promote:
+                return name in leader.voters or name in leader.joining
+            return has_member(leader, member_id) and len([*_named(leader, name)]) == 1
+
+        caught_up_ms = None
+        while True:
+            self._change(specs, is_in)
+            self._report(MemberEvent(kind="joined", name=name))
+            if not wait:
+                break
+            caught_up_ms = self._wait_for_catch_up(name, member_id, learner=learner)
+            if caught_up_ms is not None:
+                break
+        role: Literal["voter", "learner", "joining"] = "joining"
+        if learner:
+            role = "learner"
+        elif self._has_role(name, member_id, learner=False):
+            role = "voter"
+        result = self._result(action, name, member_id, role)
+        return msgspec.structs.replace(result, caught_up_ms=caught_up_ms)
+
+    def _change(self, specs: Sequence[ChangeSpec], reached: Callable[[NodeStatus], bool]) -> None:
+        """Send a change until the newest configuration has it, and that is committed.
+
+        Raises:
+            MembershipRefused: the leader refuses it, and not because another change is in progress.
+            Unavailable: not in time; whether it happens later is not known.
+        """
+        refused_ms: int | None = None  # since when the leader refuses
+
+        def done(statuses: Statuses) -> NotYet | None:
+            nonlocal refused_ms
+            leader = leader_status(statuses)
+            if leader is None:
+                refused_ms = None
+                return NotYet(unmet("leader", statuses))
+            self._leader = leader
+            if not is_settled(leader):
+                refused_ms = None
+                return NotYet(_under_way(leader))
+            if reached(leader):
+                return None
+            failure = self._send(leader, specs)
+            if failure is None:
+                refused_ms = None
+                return NotYet(f"{leader.name} has begun the change")
+            now_ms = self._deadline.elapsed_ms
+            refused_ms = now_ms if refused_ms is None else refused_ms
+            down = self._cluster.need_help(statuses, self._deadline)
+            lasting = not failure.passes or specs[-1].name in down
+            if lasting and now_ms - refused_ms >= REFUSED_MS:
+                raise error_of(failure)
+            return NotYet(failure.message)
+
+        self._cluster.watch(
+            done,
+            self._deadline,
+            f"{' and '.join(f'{spec.kind} {spec.name}' for spec in specs)}: not done",
+            try_=("zraft cluster status", "the same command again: it resumes the change"),
+            waiting=lambda why: self._report_waiting(specs[-1].name, why),
+        )
+
+    def _send(self, leader: NodeStatus, specs: Sequence[ChangeSpec]) -> ControlFailure | None:
+        """Send the change; return a refusal, else None. The next poll shows the outcome."""
+        request = ChangeMembers(changes=[*specs])
+        reply = self._cluster.ask_all([leader.name], request)[leader.name]
+        if not isinstance(reply, ControlFailure):
+            self._changed = True
+            return None
+        if reply.code in {NOT_LEADER, REFUSED}:
+            return reply if reply.code == REFUSED else None
+        raise error_of(reply)
+
+    def _wait_for_catch_up(self, name: str, member_id: str, *, learner: bool) -> int | None:
+        """Wait for a member to catch up; return the duration, or None if it was removed.
+
+        Raises:
+            Unavailable: timed out; catching up continues in the background.
+        """
+        began_ms = self._deadline.elapsed_ms
+        goal: int | None = None
+        shown: MemberEvent | None = None
+
+        def caught_up(statuses: Statuses) -> int | NotYet | None:
+            nonlocal goal, shown
+            leader = leader_status(statuses)
+            if leader is None:
+                return NotYet(unmet("leader", statuses))
+            self._leader = leader
+            if not has_member(leader, member_id) and is_settled(leader):
+                return None
+            peer = _peer(leader, member_id)
+            goal = catch_up_index(leader) if goal is None else goal
+            if self._is_caught_up(leader, name, peer, goal, learner=learner):
+                self._report(MemberEvent(kind="promoted", name=name))
+                return self._deadline.elapsed_ms - began_ms
+            event = _catching_up(name, peer, leader)
+            if event != shown:
+                self._report(event)
+                shown = event
+            return NotYet(f"{name} {progress_text(event)}")
+
+        return self._cluster.watch(
+            caught_up,
+            self._deadline,
+            f"{name} has joined, but {'did not catch up' if learner else 'was not promoted'}",
+            try_=(
+                f"zraft cluster wait --for learner-caught-up={name}    (it continues)",
+                f"zraft node remove {name}    undoes it",
+            ),
+        )
+
+    def _is_caught_up(
+        self, leader: NodeStatus, name: str, peer: PeerStatus | None, goal: int, *, learner: bool
+    ) -> bool:
+        if not is_settled(leader):
+            return False
+        if learner:
+            return peer is None or (peer.match_index or 0) >= goal
+        return name in leader.voters and name not in leader.joining
+
+    # --------------------------------------------------------------------------------- internal
+
+    def _wait_until_settled(self) -> None:
+        """Wait until no change is under way, so that each name stands for one member."""
+
+        def settled(statuses: Statuses) -> NotYet | None:
+            leader = leader_status(statuses)
+            if leader is None:
+                return NotYet(unmet("leader", statuses))
+            self._leader = leader
+            return None if is_settled(leader) else NotYet(_under_way(leader))
+
+        self._cluster.watch(settled, self._deadline, "an earlier change was not done")
+
+    def _successor_id(self, name: str, old: str, current: str) -> str:
+        """Return a new id, or the one that an interrupted call has recorded on this host."""
+        if old == current or self._owner is not None:
+            return f"{new_id():016x}"
+        if all(former.member_id != old for former in self._cluster.file.former):
+            raise Conflict(
+                f'"{name}" is now a different member; nothing was done',
+                why=f"this machine's {name} was replaced by another machine's,"
+                " or its disk was put back to a time before a replacement",
+                try_=(
+                    "the same command on that machine",
+                    f"if there is none: zraft cluster down --here --purge -C {self._cluster.name}",
+                    f"then: zraft cluster join CODE --replace {name} -C {self._cluster.name}",
+                ),
+            )
+        return current
+
+    def _start_successor(self, name: str, old: str, member_id: str) -> ChangeSpec:
+        """Have the node's host create and start the new member; return the step that adds it."""
+        spec = self._addition("add", name, member_id)
+        request = ReplaceMember(
+            name=name, old_id=old, member_id=member_id, timeout_ms=self._deadline.left_ms
+        )
+        try:
+            return msgspec.structs.replace(spec, member_id=self._ask(request).member_id)
+        except Unavailable as error:
+            if self._owner is None:
+                raise
+            suffix = f"-C {self._cluster.name}"
+            raise Unavailable(
+                error.what,
+                why=f"{error.why}; only its own host can give {name} a new directory",
+                try_=(
+                    f"on {self._owner.name}: zraft cluster up {suffix}    if it still exists",
+                    f"zraft cluster invite {suffix}    if it is gone; then, on a new machine:",
+                    f"zraft cluster join CODE --replace {name} {suffix}",
+                    f"zraft node remove {name} {suffix}    to go on without it",
+                ),
+            ) from error
+
+    def _report_waiting(self, name: str, why: str) -> None:
+        self._report(MemberEvent(kind="waiting", name=name, message=why))
+
+    def _addition(
+        self, kind: Literal["add", "add-learner"], name: str, member_id: str
+    ) -> ChangeSpec:
+        """Return the change that adds a node; with tcp, it includes the address and key."""
+        file = self._cluster.file
+        address = key = ""
+        if (remote := file.remote(name)) is not None:
+            address, key = remote.address, remote.key
+        elif file.transport == "tcp":
+            address, key = str(file.address(name)), file.key
+        return ChangeSpec(kind=kind, name=name, member_id=member_id, address=address, key=key)
+
+    def _drop(self, request: DropMember) -> None:
+        """Have the node's host drop it. An unreachable host keeps the node's directory."""
+        try:
+            self._data = self._ask(request).data
+        except (Unavailable, OutcomeUnknown):
+            if self._owner is None:
+                raise
+            self._message = f"{self._owner.name} does not answer, and may still hold its directory"
+
+    def _ask(self, request: MemberRequest) -> MemberReply:
+        reply = self._ask_supervisor(request, self._deadline.left_ms + 5_000)
+        self._cluster.reload()
+        if reply.failure is not None:
+            raise error_of(reply.failure)
+        self._changed |= reply.changed
+        self._pid = reply.pid
+        kind: Literal["started", "stopped"] = (
+            "stopped" if isinstance(request, DropMember) else "started"
+        )
+        self._report(MemberEvent(kind=kind, name=reply.name))
+        return reply
+
+    def _has_role(self, name: str, member_id: str, *, learner: bool) -> bool:
+        """Return whether a member already has the requested role."""
+        if not has_member(self._leader, member_id):
+            return False
+        if learner:
+            return self._is_learner(self._leader, name)
+        return name in self._leader.voters and name not in self._leader.joining
+
+    @staticmethod
+    def _is_learner(leader: NodeStatus, name: str) -> bool:
+        return name in leader.learners and name not in {*leader.joining, *leader.outgoing}
+
+    def _check_member(self, name: str, member_id: str) -> None:
+        if not has_member(self._leader, member_id):
+            raise MembershipRefused(
+                f"{name} is not a member; nothing was changed",
+                why=f"the members are {', '.join(sorted(members(self._leader, {})))}",
+                try_=f"zraft node add {name}",
+            )
+
+    def _check_quorum(self, action: str, name: str, *, force: bool) -> None:
+        """Wait until the other voters are a quorum, allowing for nodes that recover unaided.
+
+        Raises:
+            MembershipRefused: there is no quorum without `name`, and there will be none in time.
+        """
+        if force:
+            return
+
+        def can_go(statuses: Statuses) -> NotYet | None:
+            self._leader = leader_status(statuses) or self._leader
+            why = would_lose_quorum(name, self._leader, in_contact(self._leader, statuses))
+            if not why or name not in self._leader.voters:
+                return None
+            up = {*statuses} - self._cluster.need_help(statuses, self._deadline)
+            if would_lose_quorum(name, self._leader, up):
+                raise self._no_quorum(action, name, why, up)
+            return NotYet(why)
+
+        self._cluster.watch(
+            can_go,
+            self._deadline,
+            f"without {name} there was no quorum",
+            waiting=lambda why: self._report_waiting(name, why),
+        )
+
+    def _no_quorum(
+        self, action: str, name: str, why: str, up: Collection[str]
+    ) -> MembershipRefused:
+        down = [voter for voter in self._leader.voters if voter not in {*up, name}]
+        suffix = f"-C {self._cluster.name}"
+        start = (f"zraft node start {','.join(down)} {suffix}",) if down else ()
+        force_it = f"zraft node {action} {name} --force {suffix}"
+        return MembershipRefused(
+            f"without {name} there would be no quorum; nothing was changed",
+            why=why,
+            try_=(*start, f"{force_it}    (writes stop until others are back)"),
+        )
+
+    def _put_aside(self, member_id: str) -> str:
+        former = [one for one in self._cluster.file.former if one.member_id == member_id]
+        return former[-1].data if former else ""
+
+    def _result(
+        self,
+        action: MemberAction,
+        name: str,
+        member_id: str,
+        role: Literal["voter", "learner", "joining", "gone"],
+    ) -> MemberResult:
+        leader = self._leader
+        return MemberResult(
+            action=action,
+            name=name,
+            member_id=member_id,
+            role=role,
+            changed=self._changed,
+            pid=self._pid,
+            config_index=leader.config_index,
+            voters=leader.voters,
+            learners=leader.learners,
+            old_leader=self._before.name,
+            old_term=self._before.term,
+            leader=leader.name,
+            term=leader.term,
+            data=self._data,
+            message=self._message,
+            elapsed_ms=self._deadline.elapsed_ms,
+        )
+
+
+def _named(leader: NodeStatus, name: str) -> set[ConfiguredMember]:
+    return {member for member in configured(leader) if member.name == name}
+
+
+def _under_way(leader: NodeStatus) -> str:
+    if leader.outgoing:
+        old, new = ", ".join(leader.outgoing), ", ".join(leader.voters)
+        return f"a change is under way: from {old} to {new}"
+    return f"the configuration at index {leader.config_index} is not committed"
+
+
+def _peer(leader: NodeStatus, member_id: str) -> PeerStatus | None:
+    return next((peer for peer in leader.peers if peer.member_id == member_id), None)
+
+
+def _catching_up(name: str, peer: PeerStatus | None, leader: NodeStatus) -> MemberEvent:
+    return MemberEvent(
+        kind="catching-up",
+        name=name,
+        match=peer.match_index if peer is not None else None,
+        last=leader.last_index,
+        snapshot_offset=peer.snapshot_offset if peer is not None else None,
+        snapshot_bytes=peer.snapshot_bytes if peer is not None else None,
+    )
+
+
+def progress_text(event: MemberEvent) -> str:
+    """Describe a member's progress, as a phrase that follows its name."""
+    if event.snapshot_bytes:
+        return f"holds {event.snapshot_offset or 0} of {event.snapshot_bytes} bytes of a snapshot"
+    if event.last is None:
+        return "holds nothing yet"
+    return f"has reached index {event.match or 0} of {event.last}"
