@@ -27,7 +27,7 @@ from tests.etcd.grpc_client import GrpcClient
 from tests.support.etcd_server import etcd
 from zraft import clock
 from zraft.cluster.checks.gateways import find_gateway
-from zraft.etcd.messages import pb
+from zraft.etcd.rpc.messages import pb
 
 MB = 1_000_000
 SAMPLE_MS = 20

@@ -19,7 +19,7 @@ from tests.etcd.gateways import etcd_cluster
 from tests.etcd.grpc_client import GrpcClient
 from tests.support.etcd_server import etcd
 from zraft.errors import ConfigError
-from zraft.etcd.messages import pb
+from zraft.etcd.rpc.messages import pb
 
 MAX_RATIO = 3
 EXIT_MISSED = 8

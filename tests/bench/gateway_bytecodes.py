@@ -15,8 +15,8 @@ import pytest
 from tests.etcd.port_bench import Peer, data_frames, open_port
 from zraft import clock
 from zraft.cluster.provision.etcd_credentials import certificate_key
-from zraft.etcd.messages import CompareTarget, pb
 from zraft.etcd.methods import Access
+from zraft.etcd.rpc.messages import CompareTarget, pb
 
 KEYS = [b"/registry/%02d" % number for number in range(64)]
 VALUE = bytes(3_000)

@@ -16,13 +16,13 @@ from hpack import Encoder
 from tests.etcd.in_process import Transport
 from tests.etcd.node_bench import idle_monitor
 from zraft.etcd.__main__ import YOUNG_OBJECTS
-from zraft.etcd.app import Gateway
-from zraft.etcd.backend import Backend
 from zraft.etcd.http import frames
 from zraft.etcd.http.http2 import Http2Connection
-from zraft.etcd.limits import Limits, MemoryBudget
-from zraft.etcd.messages import pb
 from zraft.etcd.methods import make_methods
+from zraft.etcd.rpc.limits import Limits, MemoryBudget
+from zraft.etcd.rpc.messages import pb
+from zraft.etcd.server.app import Gateway
+from zraft.etcd.store.backend import Backend
 
 IN_FLIGHT, BATCHES, ROUNDS = 64, 20, 15
 PATH = "/etcdserverpb.KV/Put"

@@ -27,7 +27,7 @@ from tests.cluster.harness import wait_until
 from tests.etcd import json_client
 from tests.etcd.grpc_client import GrpcClient
 from zraft.config import MIB
-from zraft.etcd.messages import SortOrder, SortTarget, pb
+from zraft.etcd.rpc.messages import SortOrder, SortTarget, pb
 
 ROOM_BYTES = 8 << 30  # the quota of both stores
 PAUSE_S = 0.005  # between two gets

@@ -17,7 +17,7 @@ import pytest
 from tests.conformance.kubernetes import SCALE_VARIABLE, START_TIMEOUT_S, new_kubernetes
 from tests.conformance.processes import eventually
 from tests.etcd.grpc_client import GrpcClient
-from zraft.etcd.messages import pb
+from zraft.etcd.rpc.messages import pb
 
 SECRETS, SECRET_BYTES = 300, 1_000_000
 CONFIG_MAPS = 100_000

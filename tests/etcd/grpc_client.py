@@ -8,7 +8,7 @@ from h2 import events
 from h2.config import H2Configuration
 from h2.connection import H2Connection
 
-from zraft.etcd.messages import pb
+from zraft.etcd.rpc.messages import pb
 
 TIMEOUT_S = 60
 METHODS = {

@@ -6,10 +6,10 @@ import io
 import itertools
 from types import SimpleNamespace
 
-from zraft.etcd.app import Gateway
-from zraft.etcd.limits import Limits, MemoryBudget
-from zraft.etcd.messages import pb
 from zraft.etcd.methods import Access, Method
+from zraft.etcd.rpc.limits import Limits, MemoryBudget
+from zraft.etcd.rpc.messages import pb
+from zraft.etcd.server.app import Gateway
 
 LIMITS = Limits(message_bytes=1000, json_bytes=1000, header_bytes=1000)
 

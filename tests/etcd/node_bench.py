@@ -9,9 +9,9 @@ from tests.support.server_bench import CLUSTER, ServerBench
 from zraft.client.engine.nodes import Member
 from zraft.client.net.discovery import DiscoveredCluster
 from zraft.core.model import Settings
-from zraft.etcd.backend import LEVEL, Backend
-from zraft.etcd.client import GatewayClient
-from zraft.etcd.monitor import NodeMonitor
+from zraft.etcd.store.backend import LEVEL, Backend
+from zraft.etcd.store.client import GatewayClient
+from zraft.etcd.store.monitor import NodeMonitor
 from zraft.machine.kv.commands import encode_grant, encode_put
 from zraft.protocol.client import Code, Consistency, Flag
 from zraft.protocol.wire import decode_requests, encode_replies

@@ -11,15 +11,15 @@ import hpack
 from tests.etcd.grpc_client import METHODS
 from tests.etcd.in_process import Transport
 from tests.etcd.node_bench import Node, backend_of
-from zraft.etcd.app import Gateway
-from zraft.etcd.auth import Authenticator
-from zraft.etcd.call_counts import CODE_NAMES
+from zraft.etcd.access.auth import Authenticator
 from zraft.etcd.http import frames
 from zraft.etcd.http.frames import DATA, END_STREAM, HEADERS, MAX_PAYLOAD_BYTES, frame
 from zraft.etcd.http.server import HttpServer
-from zraft.etcd.limits import Limits, MemoryBudget
 from zraft.etcd.methods import make_methods
-from zraft.etcd.short_calls import ShortCalls
+from zraft.etcd.routes.call_counts import CODE_NAMES
+from zraft.etcd.rpc.limits import Limits, MemoryBudget
+from zraft.etcd.server.app import Gateway
+from zraft.etcd.server.short_calls import ShortCalls
 
 HANG_S = 60
 WIDE_BYTES = 1 << 30

@@ -15,7 +15,7 @@ import pytest
 from tests.cluster.harness import live_cluster, wait_until
 from tests.etcd.gateways import etcd_cluster
 from tests.etcd.grpc_client import GrpcClient, StatusError
-from zraft.etcd.messages import pb
+from zraft.etcd.rpc.messages import pb
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("openssl")]
 

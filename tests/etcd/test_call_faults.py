@@ -15,7 +15,7 @@ from tests.etcd.grpc_client import GrpcClient, StatusError
 from tests.etcd.json_client import b64, opened, post
 from zraft.calls.records import read_calls
 from zraft.errors import Compacted, LockLost, NotFound, OutcomeUnknown, Unavailable
-from zraft.etcd.messages import pb
+from zraft.etcd.rpc.messages import pb
 
 pytestmark = pytest.mark.cluster
 

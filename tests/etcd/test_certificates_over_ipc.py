@@ -22,12 +22,12 @@ from zraft.cluster.logs.files import LogFiles
 from zraft.cluster.provision.etcd_credentials import certificate_key, new_name_key
 from zraft.cluster.provision.keyring import add_key, add_row, revoke_keys
 from zraft.errors import ControlError, Unavailable
-from zraft.etcd.auth import Authenticator
-from zraft.etcd.call import Call
-from zraft.etcd.errors import NO_LEADER, TIMED_OUT, RpcError
-from zraft.etcd.limits import Limits, RateCounter
-from zraft.etcd.messages import pb
+from zraft.etcd.access.auth import Authenticator
 from zraft.etcd.methods import Access, Method
+from zraft.etcd.rpc.call import Call
+from zraft.etcd.rpc.errors import NO_LEADER, TIMED_OUT, RpcError
+from zraft.etcd.rpc.limits import Limits, RateCounter
+from zraft.etcd.rpc.messages import pb
 from zraft.machine.levels import NEWEST
 from zraft.protocol.node import KnownReply, NewKey
 from zraft.topology.addresses import Known, KnownKey

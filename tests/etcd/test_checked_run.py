@@ -11,7 +11,7 @@ pytestmark = pytest.mark.cluster
 BREAKS_SHORT_CALLS = """
 import sys
 if "zraft.etcd" in sys.orig_argv:
-    from zraft.etcd.short_calls import _ShortCall
+    from zraft.etcd.server.short_calls import _ShortCall
     _ShortCall._succeed = lambda *_: 1 / 0
 """
 

@@ -9,7 +9,7 @@ import pytest
 from tests.cluster.harness import wait_until
 from tests.etcd.grpc_client import TIMEOUT_S, StatusError
 from tests.etcd.json_client import b64
-from zraft.etcd.messages import pb
+from zraft.etcd.rpc.messages import pb
 
 pytestmark = pytest.mark.cluster
 

@@ -17,7 +17,7 @@ from tests.etcd.grpc_client import TIMEOUT_S, GrpcClient
 from tests.etcd.json_client import b64, opened, post
 from tests.etcd.test_process import is_open, until
 from zraft.etcd.http import frames
-from zraft.etcd.messages import pb
+from zraft.etcd.rpc.messages import pb
 
 pytestmark = pytest.mark.cluster
 

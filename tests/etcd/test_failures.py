@@ -10,7 +10,7 @@ from tests.etcd.grpc_client import GrpcClient, StatusError
 from zraft.client.engine.nodes import Member
 from zraft.client.engine.witness_choice import SURVEY_ROUNDS
 from zraft.client.net.discovery import DiscoveredCluster, Discovery
-from zraft.etcd.messages import pb
+from zraft.etcd.rpc.messages import pb
 
 pytestmark = pytest.mark.cluster
 

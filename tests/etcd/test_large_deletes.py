@@ -8,7 +8,7 @@ from h2.settings import SettingCodes
 from tests.etcd.gateways import etcd_cluster
 from tests.etcd.grpc_client import GrpcClient, StatusError
 from zraft.config import MIB
-from zraft.etcd.messages import EventType, pb
+from zraft.etcd.rpc.messages import EventType, pb
 
 pytestmark = pytest.mark.cluster
 

@@ -10,7 +10,7 @@ from tests.etcd.gateways import etcd_cluster
 from tests.etcd.grpc_client import GrpcClient
 from tests.etcd.json_client import b64, opened
 from zraft.config import KIB
-from zraft.etcd.messages import pb
+from zraft.etcd.rpc.messages import pb
 
 pytestmark = pytest.mark.cluster
 

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.etcd.grpc_client import StatusError
-from zraft.etcd.messages import EventType, pb
+from zraft.etcd.rpc.messages import EventType, pb
 
 pytestmark = pytest.mark.cluster
 

@@ -15,7 +15,7 @@ from tests.etcd.gateways import etcd_cluster
 from tests.etcd.grpc_client import TIMEOUT_S, GrpcClient, StatusError
 from zraft.config import KIB, MIB
 from zraft.etcd.http.frames import PING, SETTINGS, frame
-from zraft.etcd.messages import pb
+from zraft.etcd.rpc.messages import pb
 
 pytestmark = pytest.mark.cluster
 

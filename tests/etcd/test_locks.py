@@ -11,7 +11,7 @@ from tests.etcd.gateways import etcd_cluster
 from tests.etcd.grpc_client import GrpcClient, StatusError
 from tests.etcd.json_client import b64, opened, post, with_error
 from tests.support.etcd_server import etcd
-from zraft.etcd.messages import pb
+from zraft.etcd.rpc.messages import pb
 
 pytestmark = pytest.mark.cluster
 

@@ -8,7 +8,7 @@ from tests.cluster.harness import STEADY, wait_until
 from tests.etcd.gateways import etcd_cluster
 from tests.etcd.grpc_client import GrpcClient, StatusError
 from tests.etcd.json_client import get, post
-from zraft.etcd.messages import AlarmAction, AlarmType, pb
+from zraft.etcd.rpc.messages import AlarmAction, AlarmType, pb
 
 pytestmark = pytest.mark.cluster
 

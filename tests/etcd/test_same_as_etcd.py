@@ -8,7 +8,7 @@ import pytest
 from tests.etcd.gateways import etcd_cluster
 from tests.etcd.grpc_client import GrpcClient, StatusError
 from tests.support.etcd_server import etcd
-from zraft.etcd.messages import CompareTarget, SortOrder, SortTarget, pb
+from zraft.etcd.rpc.messages import CompareTarget, SortOrder, SortTarget, pb
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("etcd")]
 

@@ -18,7 +18,7 @@ from tests.etcd.grpc_client import GrpcClient, StatusError
 from tests.etcd.json_client import opened
 from tests.support.etcd_server import etcd
 from zraft.cluster.checks.gateways import find_gateway, gateway_dir
-from zraft.etcd.messages import pb
+from zraft.etcd.rpc.messages import pb
 from zraft.etcd.services.snapshots import MAX_SNAPSHOTS
 from zraft.storage.snapshots.store import WRITING_NAME
 

@@ -23,9 +23,9 @@ from zraft.cluster.checks.gateway_tls import (
 from zraft.cluster.provision.etcd_credentials import read_chain
 from zraft.config import Etcd
 from zraft.errors import ConfigError
+from zraft.etcd.access.tls import LINES_PER_WINDOW, WINDOW_MS, ServerTls
 from zraft.etcd.http.server import HttpServer
-from zraft.etcd.limits import Limits, MemoryBudget
-from zraft.etcd.tls import LINES_PER_WINDOW, WINDOW_MS, ServerTls
+from zraft.etcd.rpc.limits import Limits, MemoryBudget
 from zraft.inputs.certificates import parse_der
 
 pytestmark = pytest.mark.needs("openssl")

@@ -6,7 +6,7 @@ from tests.cluster.harness import wait_until
 from tests.etcd.gateways import etcd_cluster
 from tests.etcd.grpc_client import GrpcClient, StatusError
 from tests.etcd.test_process import cli
-from zraft.etcd.messages import pb
+from zraft.etcd.rpc.messages import pb
 
 pytestmark = pytest.mark.cluster
 

@@ -4,7 +4,7 @@ from itertools import count
 
 import pytest
 
-from zraft.etcd.messages import EventType, FilterType, pb
+from zraft.etcd.rpc.messages import EventType, FilterType, pb
 
 pytestmark = pytest.mark.cluster
 

@@ -17,11 +17,11 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from tests.etcd.in_process import serve
-from zraft.etcd import json_api
-from zraft.etcd.errors import Code, RpcError
 from zraft.etcd.http.http1 import Http1Connection
 from zraft.etcd.http.http2 import Http2Connection
-from zraft.etcd.messages import pb
+from zraft.etcd.rpc.errors import Code, RpcError
+from zraft.etcd.rpc.messages import pb
+from zraft.etcd.wire import json_api
 
 quick = settings(derandomize=True, max_examples=80, deadline=None)
 

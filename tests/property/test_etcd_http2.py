@@ -37,7 +37,7 @@ from zraft.etcd.http.frames import (
     Http2Error,
     frame,
 )
-from zraft.etcd.limits import Limits, MemoryBudget
+from zraft.etcd.rpc.limits import Limits, MemoryBudget
 
 REQUEST = [(b":method", b"POST"), (b":scheme", b"http"), (b":path", b"/"), (b":authority", b"a")]
 

@@ -6,11 +6,10 @@ from collections.abc import Awaitable, Callable
 from enum import IntEnum
 from typing import NamedTuple
 
-from zraft.etcd.backend import Backend
-from zraft.etcd.call import Call, Stream
-from zraft.etcd.errors import Code, RpcError
-from zraft.etcd.limits import Limits
-from zraft.etcd.messages import Message, pb
+from zraft.etcd.rpc.call import Call, Stream
+from zraft.etcd.rpc.errors import Code, RpcError
+from zraft.etcd.rpc.limits import Limits
+from zraft.etcd.rpc.messages import Message, pb
 from zraft.etcd.services.cluster import ClientUrls, ClusterService
 from zraft.etcd.services.elections import ElectionService
 from zraft.etcd.services.grpc_health import HealthService
@@ -22,6 +21,7 @@ from zraft.etcd.services.maintenance import MaintenanceService
 from zraft.etcd.services.one_key import KeyPlan, plan_get, plan_guarded_put, plan_put
 from zraft.etcd.services.snapshots import SnapshotPaths, SnapshotService
 from zraft.etcd.services.watch import WatchService
+from zraft.etcd.store.backend import Backend
 
 
 class Access(IntEnum):

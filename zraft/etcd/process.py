@@ -14,20 +14,20 @@ from zraft.client.net.discovery import DiscoveredCluster
 from zraft.cluster.checks.gateways import gateway_dir, needs_credentials
 from zraft.cluster.logs.files import SUPERVISOR
 from zraft.cluster.supervisors.record import recorded_config, supervisor_dir
-from zraft.etcd.app import Gateway
-from zraft.etcd.auth import Authenticator
-from zraft.etcd.backend import Backend
-from zraft.etcd.call_counts import make_counts
-from zraft.etcd.client import GatewayClient
-from zraft.etcd.health import make_routes
+from zraft.etcd.access.auth import Authenticator
+from zraft.etcd.access.tls import ServerTls
 from zraft.etcd.http.server import HttpServer
-from zraft.etcd.limits import MIN_MEMORY_BYTES, Limits, MemoryBudget
 from zraft.etcd.methods import make_methods, snapshot_method
-from zraft.etcd.metrics import serve_metrics
-from zraft.etcd.monitor import NodeMonitor
+from zraft.etcd.routes.call_counts import make_counts
+from zraft.etcd.routes.health import make_routes
+from zraft.etcd.routes.metrics import serve_metrics
+from zraft.etcd.rpc.limits import MIN_MEMORY_BYTES, Limits, MemoryBudget
+from zraft.etcd.server.app import Gateway
+from zraft.etcd.server.short_calls import ShortCalls
 from zraft.etcd.services.snapshots import SnapshotPaths
-from zraft.etcd.short_calls import ShortCalls
-from zraft.etcd.tls import ServerTls
+from zraft.etcd.store.backend import Backend
+from zraft.etcd.store.client import GatewayClient
+from zraft.etcd.store.monitor import NodeMonitor
 from zraft.events.spec import EventReporter
 from zraft.storage.directory import SNAPSHOT_DIRECTORY
 from zraft.topology.paths import ClusterFile, read_cluster, read_keys

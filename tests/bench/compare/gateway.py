@@ -19,7 +19,7 @@ from tests.bench.place import Place, open_place
 from tests.conformance import programs
 from tests.conformance.processes import eventually
 from zraft.bench.generator import Load
-from zraft.etcd.messages import pb
+from zraft.etcd.rpc.messages import pb
 
 OBJECTS = 10_000
 MEMORY_KEYS = 1_000_000

@@ -18,7 +18,7 @@ from tests.bench.compare.contenders import Sample, repeat_for, time_each
 from tests.bench.compare.servers import Servers
 from zraft import clock
 from zraft.bench.generator import Histogram
-from zraft.etcd.messages import CompareTarget, pb
+from zraft.etcd.rpc.messages import CompareTarget, pb
 
 OUTSTANDING = 64
 KINDS = 50  # each has a prefix, and one watcher

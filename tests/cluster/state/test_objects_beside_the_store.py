@@ -14,7 +14,7 @@ from tests.cluster.harness import STEADY
 from tests.cluster.supervised import home
 from tests.etcd.grpc_client import GrpcClient, StatusError
 from tests.support.shop import Jobs, Shop
-from zraft.etcd.messages import pb
+from zraft.etcd.rpc.messages import pb
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

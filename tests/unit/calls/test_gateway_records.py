@@ -9,10 +9,10 @@ from tests.unit.calls.test_interceptor import Bench
 from zraft.calls.armed import calls_dir
 from zraft.calls.interceptor import Interceptor
 from zraft.calls.records import read_calls
-from zraft.etcd import errors
-from zraft.etcd.intercepted_stream import InterceptedStream
-from zraft.etcd.intercepting import _intercepted
-from zraft.etcd.messages import pb
+from zraft.etcd.intercept.intercepting import _intercepted
+from zraft.etcd.rpc import errors
+from zraft.etcd.rpc.messages import pb
+from zraft.etcd.services.intercepted_stream import InterceptedStream
 
 
 @pytest.fixture

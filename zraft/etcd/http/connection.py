@@ -8,7 +8,7 @@ from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, Protocol
 
 from zraft import clock
-from zraft.etcd.limits import STALLED_MS, Limits, MemoryBudget, RateCounter
+from zraft.etcd.rpc.limits import STALLED_MS, Limits, MemoryBudget, RateCounter
 from zraft.transport.pacing import transfer_ms
 
 CONGESTED_BYTES = 256 << 10  # of an exchange's response that the client has not read

@@ -12,7 +12,7 @@ from http import HTTPStatus
 import h11
 
 from zraft.etcd.http.connection import FLUSH_BYTES, Application, Connection, Exchange, Headers
-from zraft.etcd.limits import Limits, MemoryBudget
+from zraft.etcd.rpc.limits import Limits, MemoryBudget
 
 MAX_UNREAD_BYTES = 256 << 10  # of a body, or of pipelined requests
 

@@ -27,7 +27,7 @@ from zraft.etcd.http.connection import (
     Headers,
 )
 from zraft.etcd.http.frames import ErrorCode, Http2Error, Setting, StreamError, frame, header_frames
-from zraft.etcd.limits import Allowance, Limits, MemoryBudget
+from zraft.etcd.rpc.limits import Allowance, Limits, MemoryBudget
 
 DEFAULT_WINDOW_BYTES = 65_535
 STREAM_WINDOW_BYTES = 256 << 10

@@ -15,7 +15,7 @@ from zraft.etcd.http.connection import QUIET_S, Application, Connection
 from zraft.etcd.http.http1 import Http1Connection
 from zraft.etcd.http.http2 import Http2Connection
 from zraft.etcd.http.shortcut import Shortcut, ShortcutConnection
-from zraft.etcd.limits import STALLED_MS, Limits, MemoryBudget
+from zraft.etcd.rpc.limits import STALLED_MS, Limits, MemoryBudget
 
 KEEPALIVE_IDLE_S = 60
 ACCEPT_RETRY_S = 0.1

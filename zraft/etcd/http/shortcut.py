@@ -23,7 +23,7 @@ from zraft.etcd.http.frames import (
     MAX_PAYLOAD_BYTES,
 )
 from zraft.etcd.http.http2 import Http2Connection, Http2Stream
-from zraft.etcd.limits import Limits, MemoryBudget
+from zraft.etcd.rpc.limits import Limits, MemoryBudget
 
 _pack = HEADER.pack
 

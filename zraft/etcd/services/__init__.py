@@ -19,5 +19,6 @@ grpc_health  the standard service grpc.health.v1
 locks        the Lock service
 elections    the Election service
 lock_queue   the queue of contenders behind both
-keys         conversions of keys, ranges and lease ids
+intercepted_stream  where the messages of a stream meet injected faults, and are recorded
+call_facts   describes a call for faults and records
 """

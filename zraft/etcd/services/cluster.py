@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from zraft.etcd.backend import Backend
-from zraft.etcd.call import Call
-from zraft.etcd.messages import Message, pb
+from zraft.etcd.rpc.call import Call
+from zraft.etcd.rpc.messages import Message, pb
+from zraft.etcd.store.backend import Backend
 from zraft.protocol.node import NodeStatus
 
 ClientUrls = Callable[[], Mapping[str, str]]

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
-from zraft.etcd.call import Call
-from zraft.etcd.errors import DEADLINE_EXCEEDED, Code, RpcError
+from zraft.etcd.rpc.call import Call
+from zraft.etcd.rpc.errors import DEADLINE_EXCEEDED, Code, RpcError
 
 MAX_RESPONSE_BYTES = (1 << 31) - 1  # gRPC's limit, in etcd too
 INLINE_BYTES = 64 << 10  # of memory for the items that a response holds as ordinary messages

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator
 from contextlib import aclosing, suppress
 
-from zraft.etcd.backend import Backend
-from zraft.etcd.call import Call, Stream
-from zraft.etcd.errors import Code, CompactedError, RpcError
-from zraft.etcd.messages import CompareTarget, EventType, Message, pb
+from zraft.etcd.rpc.call import Call, Stream
+from zraft.etcd.rpc.errors import Code, CompactedError, RpcError
+from zraft.etcd.rpc.messages import CompareTarget, EventType, Message, pb
 from zraft.etcd.services.lock_queue import LockQueue, as_nested_call, contenders, owner
+from zraft.etcd.store.backend import Backend
 
 NOT_LEADER = Code.UNKNOWN, "election: not leader"
 NO_LEADER = Code.UNKNOWN, "election: no leader"

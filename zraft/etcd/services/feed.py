@@ -21,12 +21,12 @@ from contextlib import aclosing, suppress
 from itertools import islice
 from operator import attrgetter
 
-from zraft.etcd.backend import Backend
-from zraft.etcd.call import Call
-from zraft.etcd.errors import Code, RpcError
-from zraft.etcd.limits import MemoryBudget
-from zraft.etcd.services.keys import ITEM_BYTES
+from zraft.etcd.rpc.call import Call
+from zraft.etcd.rpc.errors import Code, RpcError
+from zraft.etcd.rpc.keys import ITEM_BYTES
+from zraft.etcd.rpc.limits import MemoryBudget
 from zraft.etcd.services.watcher import Watcher, answer_bytes
+from zraft.etcd.store.backend import Backend
 from zraft.machine.kv.commands import Watch, in_range
 from zraft.machine.kv.results import ChangesResult, Event, KeyValue
 from zraft.machine.kv.watch import common_prefix

@@ -9,10 +9,10 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import NoReturn
 
-from zraft.etcd.call import Call, Stream
-from zraft.etcd.errors import Code, RpcError
-from zraft.etcd.messages import Message, ServingStatus, pb
-from zraft.etcd.monitor import NodeMonitor
+from zraft.etcd.rpc.call import Call, Stream
+from zraft.etcd.rpc.errors import Code, RpcError
+from zraft.etcd.rpc.messages import Message, ServingStatus, pb
+from zraft.etcd.store.monitor import NodeMonitor
 
 UNKNOWN_SERVICE = Code.NOT_FOUND, 'unknown service: ask for "", "liveness" or "readiness"'
 

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from zraft.etcd.backend import Backend
-from zraft.etcd.call import Call
-from zraft.etcd.errors import COMPACTED, KEY_NOT_FOUND, LEASE_NOT_FOUND, TOO_LARGE, RpcError
-from zraft.etcd.long_response import LongResponse
-from zraft.etcd.messages import Message, pb
+from zraft.etcd.rpc.call import Call
+from zraft.etcd.rpc.errors import COMPACTED, KEY_NOT_FOUND, LEASE_NOT_FOUND, TOO_LARGE, RpcError
+from zraft.etcd.rpc.long_response import LongResponse
+from zraft.etcd.rpc.messages import Message, pb
 from zraft.etcd.services.draft import Draft
 from zraft.etcd.services.one_key import plan_get, plan_guarded_put, plan_set, run_plan
 from zraft.etcd.services.ranges import select
 from zraft.etcd.services.selection import Selection
 from zraft.etcd.services.txn import put_operation, run_txn
+from zraft.etcd.store.backend import Backend
 from zraft.machine.kv.commands import (
     encode_compact,
     encode_get,

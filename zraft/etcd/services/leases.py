@@ -8,13 +8,13 @@ from array import array
 from heapq import merge
 from itertools import islice
 
-from zraft.etcd.backend import Backend
-from zraft.etcd.call import Call, Stream
-from zraft.etcd.errors import LEASE_TTL_TOO_LARGE, RpcError
-from zraft.etcd.long_response import Listing, LongResponse
-from zraft.etcd.messages import Message, pb
+from zraft.etcd.rpc.call import Call, Stream
+from zraft.etcd.rpc.errors import LEASE_TTL_TOO_LARGE, RpcError
+from zraft.etcd.rpc.keys import COPIES, ITEM_BYTES, etcd_lease, store_lease
+from zraft.etcd.rpc.long_response import Listing, LongResponse
+from zraft.etcd.rpc.messages import Message, pb
 from zraft.etcd.services.draft import Draft
-from zraft.etcd.services.keys import COPIES, ITEM_BYTES, etcd_lease, store_lease
+from zraft.etcd.store.backend import Backend
 from zraft.machine.kv.commands import (
     MAX_KEY_BYTES,
     MAX_PAGE_ITEMS,

@@ -12,15 +12,15 @@ from contextlib import aclosing, contextmanager, suppress
 from typing import NamedTuple
 
 from zraft import clock
-from zraft.etcd import errors
-from zraft.etcd.backend import Backend
-from zraft.etcd.call import Call
-from zraft.etcd.errors import Code, CompactedError, RpcError, Status
-from zraft.etcd.limits import MemoryBudget
-from zraft.etcd.messages import CompareTarget, EventType, Message, SortOrder, SortTarget, pb
+from zraft.etcd.rpc import errors
+from zraft.etcd.rpc.call import Call
+from zraft.etcd.rpc.errors import Code, CompactedError, RpcError, Status
+from zraft.etcd.rpc.limits import MemoryBudget
+from zraft.etcd.rpc.messages import CompareTarget, EventType, Message, SortOrder, SortTarget, pb
 from zraft.etcd.services.kv import MAX_WRITE_BYTES, KvService
 from zraft.etcd.services.leases import LeaseService
 from zraft.etcd.services.watcher import Watcher
+from zraft.etcd.store.backend import Backend
 
 DEFAULT_TTL_S = 60  # of the lease of a contender that brings none; never renewed
 RETRY_S = 0.1

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from zraft.etcd.backend import Backend
-from zraft.etcd.call import Call
-from zraft.etcd.errors import Code
-from zraft.etcd.messages import Message, pb
+from zraft.etcd.rpc.call import Call
+from zraft.etcd.rpc.errors import Code
+from zraft.etcd.rpc.messages import Message, pb
 from zraft.etcd.services.lock_queue import LockQueue, as_nested_call
+from zraft.etcd.store.backend import Backend
 
 SESSION_EXPIRED = Code.UNKNOWN, "mutex: session is expired"
 

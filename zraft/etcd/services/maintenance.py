@@ -7,12 +7,12 @@ import struct
 import zlib
 
 from zraft import clock
-from zraft.etcd.backend import Backend
-from zraft.etcd.call import Call
-from zraft.etcd.errors import NO_LEADER, TIMED_OUT, Code, CompactedError, RpcError
-from zraft.etcd.messages import AlarmAction, AlarmType, Message, pb
+from zraft.etcd.rpc.call import Call
+from zraft.etcd.rpc.errors import NO_LEADER, TIMED_OUT, Code, CompactedError, RpcError
+from zraft.etcd.rpc.messages import AlarmAction, AlarmType, Message, pb
 from zraft.etcd.services.cluster import is_learner, members
 from zraft.etcd.services.ranges import pages
+from zraft.etcd.store.backend import Backend
 from zraft.machine.kv.commands import Range, encode_get
 from zraft.machine.kv.results import decode_get_result
 from zraft.protocol.node import Accepted, NodeStatus, TransferLeadership

@@ -1,7 +1,7 @@
 """The calls on one key that take one request to the node: put, get, and Kubernetes' guarded put.
 
-Each is a `KeyPlan`, which does no I/O. A task runs it with `run_plan`, and `zraft.etcd.short_calls`
-without one.
+Each is a `KeyPlan`, which does no I/O. A task runs it with `run_plan`, and
+`zraft.etcd.server.short_calls` without one.
 """
 
 from __future__ import annotations
@@ -11,12 +11,12 @@ from typing import Any
 
 import msgspec
 
-from zraft.etcd import codec
-from zraft.etcd.backend import LINEARIZABLE, STALE, WRITE, Backend
-from zraft.etcd.call import Call
-from zraft.etcd.messages import CompareResult, CompareTarget, Message, pb
-from zraft.etcd.services.keys import fill, memory_bytes
+from zraft.etcd.rpc.call import Call
+from zraft.etcd.rpc.keys import fill, memory_bytes
+from zraft.etcd.rpc.messages import CompareResult, CompareTarget, Message, pb
 from zraft.etcd.services.txn import put_operation
+from zraft.etcd.store import codec
+from zraft.etcd.store.backend import LINEARIZABLE, STALE, WRITE, Backend
 from zraft.machine.kv.commands import MAX_KEY_BYTES, Set, encode_get, encode_put, encode_set
 from zraft.machine.kv.results import (
     GetResult,

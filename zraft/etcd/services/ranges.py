@@ -11,12 +11,12 @@ from collections.abc import AsyncGenerator, Iterator
 from contextlib import aclosing, contextmanager, suppress
 from functools import partial
 
-from zraft.etcd.backend import Backend
-from zraft.etcd.call import Call
-from zraft.etcd.codec import decode_range_result
-from zraft.etcd.errors import CompactedError, RpcError
-from zraft.etcd.services.keys import memory_bytes
+from zraft.etcd.rpc.call import Call
+from zraft.etcd.rpc.errors import CompactedError, RpcError
+from zraft.etcd.rpc.keys import memory_bytes
 from zraft.etcd.services.selection import Selection
+from zraft.etcd.store.backend import Backend
+from zraft.etcd.store.codec import decode_range_result
 from zraft.machine.kv.commands import Range, RangeFlag, encode_range, key_after
 from zraft.machine.kv.results import RangeResult
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from operator import attrgetter
 
-from zraft.etcd.errors import INVALID_SORT, RpcError
-from zraft.etcd.long_response import Listing, LongResponse
-from zraft.etcd.messages import Message, SortOrder, SortTarget, pb
+from zraft.etcd.rpc.errors import INVALID_SORT, RpcError
+from zraft.etcd.rpc.keys import content_bytes, fill, memory_bytes, range_end, required_key
+from zraft.etcd.rpc.long_response import Listing, LongResponse
+from zraft.etcd.rpc.messages import Message, SortOrder, SortTarget, pb
 from zraft.etcd.services.draft import INLINE_BYTES, Draft
-from zraft.etcd.services.keys import content_bytes, fill, memory_bytes, range_end, required_key
 from zraft.etcd.services.sorting import Sorter
 from zraft.machine.kv.commands import Range, RangeFlag
 from zraft.machine.kv.results import KeyValue, RangeResult

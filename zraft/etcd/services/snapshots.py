@@ -2,7 +2,7 @@
 
 The node freezes its state and writes a snapshot of its own, as it does to compact its log. So keys
 and leases are of one moment, whatever is written or compacted meanwhile. A child process
-(`zraft.etcd.export`) converts that file, and the gateway only passes its output on.
+(`zraft.etcd.store.export`) converts that file, and the gateway only passes its output on.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from contextlib import asynccontextmanager, closing
 from pathlib import Path
 from typing import NamedTuple
 
-from zraft.etcd import export
-from zraft.etcd.backend import Backend
-from zraft.etcd.call import Call, Stream
-from zraft.etcd.errors import TOO_MANY_REQUESTS, Code, RpcError
-from zraft.etcd.messages import pb
+from zraft.etcd.rpc.call import Call, Stream
+from zraft.etcd.rpc.errors import TOO_MANY_REQUESTS, Code, RpcError
+from zraft.etcd.rpc.messages import pb
+from zraft.etcd.store import export
+from zraft.etcd.store.backend import Backend
 from zraft.protocol.node import Accepted, TakeSnapshot
 from zraft.storage.etcd_snapshots.layout import HASH_BYTES
 from zraft.system.processes import open_pidfd

@@ -7,9 +7,9 @@ from heapq import merge
 from itertools import islice
 from operator import attrgetter
 
-from zraft.etcd.list_queue import ListQueue
-from zraft.etcd.long_response import Listing
-from zraft.etcd.messages import Message
+from zraft.etcd.rpc.list_queue import ListQueue
+from zraft.etcd.rpc.long_response import Listing
+from zraft.etcd.rpc.messages import Message
 from zraft.machine.kv.commands import MAX_PAGE_BYTES, MAX_PAGE_ITEMS
 
 FAN_IN = 16  # runs in one merge, each of which has a block decoded

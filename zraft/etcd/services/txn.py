@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from zraft.etcd import errors
-from zraft.etcd.backend import Backend
-from zraft.etcd.call import Call
-from zraft.etcd.errors import Code, RpcError
-from zraft.etcd.long_response import LongResponse
-from zraft.etcd.messages import ONEOF, CompareResult, CompareTarget, Message
+from zraft.etcd.rpc import errors
+from zraft.etcd.rpc.call import Call
+from zraft.etcd.rpc.errors import Code, RpcError
+from zraft.etcd.rpc.keys import range_end, required_key, store_lease
+from zraft.etcd.rpc.long_response import LongResponse
+from zraft.etcd.rpc.messages import ONEOF, CompareResult, CompareTarget, Message
 from zraft.etcd.services.draft import Draft
-from zraft.etcd.services.keys import range_end, required_key, store_lease
 from zraft.etcd.services.ranges import select
 from zraft.etcd.services.selection import Selection
 from zraft.etcd.services.txn_response import Plan, ResponseBuilder, Step
+from zraft.etcd.store.backend import Backend
 from zraft.machine.kv.commands import (
     MAX_OPERATIONS,
     Compare,

@@ -11,14 +11,14 @@ from collections.abc import Iterator
 from contextlib import ExitStack
 from typing import NamedTuple
 
-from zraft.etcd.backend import Backend
-from zraft.etcd.errors import TIMED_OUT, RpcError
-from zraft.etcd.long_response import LongResponse
-from zraft.etcd.messages import Message, pb
+from zraft.etcd.rpc.errors import TIMED_OUT, RpcError
+from zraft.etcd.rpc.keys import fill, memory_bytes
+from zraft.etcd.rpc.long_response import LongResponse
+from zraft.etcd.rpc.messages import Message, pb
 from zraft.etcd.services.draft import Draft
-from zraft.etcd.services.keys import fill, memory_bytes
 from zraft.etcd.services.ranges import pinned, select_part
 from zraft.etcd.services.selection import Deleted, Selection
+from zraft.etcd.store.backend import Backend
 from zraft.machine.kv.commands import Compare, DeleteAll, Range, Set, key_after
 from zraft.machine.kv.results import KeyValue, RangeResult, Response, TxnResult
 

@@ -19,15 +19,15 @@ from collections import deque
 from contextlib import suppress
 from itertools import count
 
-from zraft.etcd.backend import Backend
-from zraft.etcd.call import Call, Stream
-from zraft.etcd.codec import decode_changes_result
-from zraft.etcd.errors import TOO_MANY_REQUESTS, Code, CompactedError, NoMemoryError, RpcError
-from zraft.etcd.intercepted_stream import InterceptedStream
-from zraft.etcd.messages import ONEOF, Message, pb
+from zraft.etcd.rpc.call import Call, Stream
+from zraft.etcd.rpc.errors import TOO_MANY_REQUESTS, Code, CompactedError, NoMemoryError, RpcError
+from zraft.etcd.rpc.keys import range_end
+from zraft.etcd.rpc.messages import ONEOF, Message, pb
 from zraft.etcd.services.feed import Feed, Feeds
-from zraft.etcd.services.keys import range_end
+from zraft.etcd.services.intercepted_stream import InterceptedStream
 from zraft.etcd.services.watcher import Watcher, answer_bytes
+from zraft.etcd.store.backend import Backend
+from zraft.etcd.store.codec import decode_changes_result
 from zraft.machine.kv.commands import MAX_KEY_BYTES, encode_get, encode_watch
 from zraft.machine.kv.results import ChangesResult, decode_get_result
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import groupby, zip_longest
 
-from zraft.etcd.call import Call
-from zraft.etcd.messages import EventType, FilterType, Message, pb
-from zraft.etcd.services.keys import ITEM_BYTES, etcd_lease, fill, range_end
+from zraft.etcd.rpc.call import Call
+from zraft.etcd.rpc.keys import ITEM_BYTES, etcd_lease, fill, range_end
+from zraft.etcd.rpc.messages import EventType, FilterType, Message, pb
 from zraft.machine.kv.commands import Watch
 from zraft.machine.kv.results import ChangesResult, Event, KeyValue
 

@@ -15,10 +15,10 @@ import hpack
 import msgspec
 from google.protobuf import json_format
 
-from zraft.etcd.grpc import PREFIX_BYTES
 from zraft.etcd.http import frames
 from zraft.etcd.http.frames import frame
-from zraft.etcd.messages import pb
+from zraft.etcd.rpc.messages import pb
+from zraft.etcd.wire.grpc import PREFIX_BYTES
 
 Json = dict[str, Any]
 

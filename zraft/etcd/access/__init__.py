@@ -1,0 +1,6 @@
+"""Who may use the port: TLS, credentials, and the budget of clients without one.
+
+auth       credentials and roles
+strangers  the memory budget of clients that have shown no credential
+tls        follows renewed TLS files, and reports failed handshakes
+"""

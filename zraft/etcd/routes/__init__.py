@@ -1,0 +1,6 @@
+"""The plain HTTP routes of the port: health and metrics.
+
+health       /version, /health, /livez and /readyz
+metrics      /metrics
+call_counts  counts calls by method and outcome
+"""

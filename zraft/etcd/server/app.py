@@ -1,0 +1,295 @@
+"""Routes each HTTP exchange: to a method as gRPC or as JSON, or to a plain route like /health."""
+
+from __future__ import annotations
+
+import asyncio
+import ipaddress
+import re
+import traceback
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from contextlib import asynccontextmanager
+from functools import partial
+
+from zraft.errors import ZraftError
+from zraft.etcd.access.auth import Authenticator, Credential, can_write
+from zraft.etcd.access.strangers import Strangers
+from zraft.etcd.http.connection import Exchange
+from zraft.etcd.intercept.intercepting import Interception
+from zraft.etcd.methods import Access, Method, unimplemented
+from zraft.etcd.routes.call_counts import CANCELED, OK, CallCounts, make_counts
+from zraft.etcd.rpc.call import Call, Stream
+from zraft.etcd.rpc.errors import NO_LEADER, TIMED_OUT, TOO_MANY_REQUESTS, Code, RpcError, translate
+from zraft.etcd.rpc.limits import Limits, MemoryBudget
+from zraft.etcd.rpc.long_response import LongResponse
+from zraft.etcd.rpc.messages import pb
+from zraft.etcd.server.running import RunningCalls
+from zraft.etcd.store.backend import Backend
+from zraft.etcd.wire import grpc, json_api
+from zraft.etcd.wire.body import BodyReader
+
+JSON_PREFIXES = (b"/v3/", b"/v3beta/", b"/v3alpha/")
+TEXT = ((b"content-type", b"text/plain; charset=utf-8"),)
+CALL_BYTES = 4 << 10  # what an open call costs in memory besides its headers and messages
+PUBLIC_REQUEST_BYTES = 4 << 10  # at most, for a method that needs no credential
+
+FROM_BROWSER = Code.PERMISSION_DENIED, "zraft: requests from web pages are refused"
+FOREIGN_HOST = (
+    Code.PERMISSION_DENIED,
+    "zraft: without TLS, the Host header must be loopback: send localhost, or use --etcd-insecure",
+)
+WRITES_BY_GET = Code.INVALID_ARGUMENT, "zraft: this call can write, so it needs POST"
+NO_WEBSOCKET = Code.UNIMPLEMENTED, "zraft does not implement WebSocket: use POST, or gRPC"
+
+_HOST = re.compile(rb"(?:\[(.*)\]|([^:]*))(?::\d*)?")
+
+Route = Callable[[Exchange, Call], Awaitable[None]]
+
+
+class Gateway:
+    """The application that the HTTP server runs."""
+
+    def __init__(
+        self,
+        backend: Backend,
+        budget: MemoryBudget,
+        methods: Sequence[Method],
+        routes: Mapping[bytes, Route],
+        authenticator: Authenticator | None = None,
+        *,
+        any_host: bool = False,
+        counts: Mapping[str, CallCounts] | None = None,
+    ) -> None:
+        """Without an `authenticator`, the port is open. `any_host` drops the check of `Host`."""
+        self._any_host = any_host
+        self.auth = authenticator or Authenticator(backend.monitor, Limits(), required=False)
+        methods = [*methods, self.auth.method]
+        self.running = RunningCalls()
+        self.interception = Interception()
+        self.backend = backend
+        self.budget = budget
+        self.strangers = Strangers(budget, self.auth)
+        self._routes = routes
+        self.counts = counts or make_counts(methods)
+        self.by_grpc_path = {f"/{method.name}".encode(): method for method in methods}
+        self._json = {
+            prefix + route.encode(): method
+            for method in methods
+            for route in method.routes.split()
+            for prefix in JSON_PREFIXES
+        }
+
+    async def __call__(self, exchange: Exchange) -> None:
+        """Answer one request."""
+        headers, path = exchange.headers, exchange.path.partition(b"?")[0]
+        is_grpc = headers.get(b"content-type", b"").startswith(grpc.CONTENT_TYPE)
+        call = Call(
+            self.strangers.budget_of(exchange),
+            timeout_ms=grpc.timeout_ms_of(headers),
+            requires_leader=grpc.metadata_of(headers, b"hasleader") == b"true",
+        )
+        try:
+            if is_grpc and exchange.connection.has_trailers:
+                await self._serve_grpc(exchange, call, path)
+            elif b"origin" in headers or is_cross_site(headers):
+                json_api.respond_with_error(exchange, RpcError(*FROM_BROWSER))
+            elif is_grpc:
+                exchange.respond(505, TEXT, b"gRPC needs HTTP/2\n")
+            elif path in self._routes:
+                await self._serve_route(exchange, call, path)
+            elif path.startswith(JSON_PREFIXES):
+                await self._serve_json(exchange, call, path)
+            else:
+                exchange.respond(404, TEXT, b"Not Found\n")
+        finally:
+            call.release()
+
+    async def _serve_route(self, exchange: Exchange, call: Call, path: bytes) -> None:
+        try:
+            call.reserve(_memory_bytes(exchange))
+        except RpcError as error:
+            json_api.respond_with_error(exchange, error)
+        else:
+            await self._routes[path](exchange, call)
+
+    async def _serve_grpc(self, exchange: Exchange, call: Call, path: bytes) -> None:
+        method = self.by_grpc_path.get(path)
+        # `origin` is ordinary metadata here. No page can send this content type to another origin
+        # without a preflight request, which is refused.
+        if is_cross_site(exchange.headers):
+            grpc.respond_with_status(exchange, RpcError(*FROM_BROWSER))
+        elif method is None:
+            grpc.respond_with_status(exchange, unimplemented(path.decode(errors="replace")))
+        elif exchange.method != b"POST" and not _may_read(method):
+            grpc.respond_with_status(exchange, RpcError(*WRITES_BY_GET))
+        else:
+            body = BodyReader(exchange, call, is_streaming=method.streaming is not None)
+            max_bytes = _max_bytes(method, exchange.connection.limits.message_bytes)
+            stream = grpc.GrpcStream(exchange, body, method.request_type, max_bytes)
+            stream.close(await self._run_counted(exchange, method, call, stream))
+
+    async def _serve_json(self, exchange: Exchange, call: Call, path: bytes) -> None:
+        method = self._json.get(path)
+        checks_host = not (self._any_host or exchange.connection.is_encrypted)
+        if checks_host and not _is_loopback(exchange.headers.get(b"host")):
+            json_api.respond_with_error(exchange, RpcError(*FOREIGN_HOST))  # DNS rebinding
+        elif method is None:
+            json_api.respond_with_error(exchange, unimplemented(path.decode(errors="replace")))
+        elif exchange.headers.get(b"upgrade", b"").lower() == b"websocket":
+            json_api.respond_with_error(exchange, RpcError(*NO_WEBSOCKET))
+        elif exchange.method != b"POST" and not (exchange.method == b"GET" and _may_read(method)):
+            _refuse_method(exchange, b"GET, POST" if _may_read(method) else b"POST")
+        else:
+            is_streaming = method.streaming is not None
+            body = BodyReader(exchange, call, is_streaming=is_streaming)
+            max_bytes = _max_bytes(method, exchange.connection.limits.json_bytes)
+            stream = json_api.JsonStream(
+                exchange, body, method.request_type, max_bytes, is_streaming=is_streaming
+            )
+            error = await self._run_counted(exchange, method, call, stream)
+            if error is not None and error.status == WRITES_BY_GET:
+                _refuse_method(exchange, b"POST")
+            else:
+                stream.close(error)
+
+    async def _run_counted(
+        self, exchange: Exchange, method: Method, call: Call, stream: Stream
+    ) -> RpcError | None:
+        counts = self.counts[method.name]
+        began_ns, code = counts.begin(), CANCELED  # unless it returns, its client has left
+        try:
+            error = await self._run(exchange, method, call, stream)
+            code = OK if error is None else error.code
+            return error
+        finally:
+            counts.end(began_ns, code)
+
+    async def _run(
+        self, exchange: Exchange, method: Method, call: Call, stream: Stream
+    ) -> RpcError | None:
+        """Run a method; return the error with which the call ends."""
+        task = exchange.task
+        assert isinstance(task, asyncio.Task), "this is that task"
+        try:
+            self.running.add(call, task, is_long=method.waits or method.unary is None)
+            call.reserve(_memory_bytes(exchange))
+            if method.waits:
+                exchange.tie_to_client()
+            credential = await self._admit(exchange, method, call)
+            if call.requires_leader and self.backend.monitor.leader_lost.is_set():
+                return RpcError(*NO_LEADER)
+            if method.uses_store:
+                await self.backend.require_level(call)
+            if method.streaming is not None:
+                call.take_deadline_s()
+                async with self._guarded(method, credential, requires_leader=call.requires_leader):
+                    with self.strangers.expendable(exchange, call):
+                        await self.interception.stream(exchange, method, call, stream)
+                return None
+            assert method.unary is not None
+            if (request := await stream.receive()) is None:
+                return RpcError(Code.INTERNAL, "grpc: the call has no request")
+            if (
+                exchange.method != b"POST"
+                and isinstance(request, pb.TxnRequest)
+                and can_write(request)
+            ):
+                return RpcError(*WRITES_BY_GET)
+            await self.auth.check_request(exchange, method, credential, request)
+            unary = method.unary
+            if self.interception.is_on:
+                unary = self.interception.unary(exchange, method)
+            if method.waits:
+                async with self._guarded(method, credential):
+                    stream.send(await unary(call, request))
+                    self.running.remove(call)  # it has won, and ending the guards takes a turn
+            elif isinstance(response := await unary(call, request), LongResponse):
+                await stream.send_long(response, call.lists)
+            else:
+                stream.send(response)
+        except asyncio.CancelledError:
+            if (status := self.running.reason(call)) is None or task.uncancel():
+                raise  # its client has gone
+            return RpcError(*status)
+        except Exception as error:  # noqa: BLE001  # the client must get a status
+            return as_rpc_error(error)
+        finally:
+            self.running.remove(call)
+        return None
+
+    async def _admit(self, exchange: Exchange, method: Method, call: Call) -> Credential | None:
+        """Return a call's credential if it needs one; RpcError if it is refused."""
+        if not self.auth.is_required:
+            return None
+        end = partial(self.running.end, call, TOO_MANY_REQUESTS)
+        with self.strangers.unverified(exchange, call, end):
+            credential = await self.auth.admit(exchange, method, call)
+        if credential is not None:
+            self.strangers.admit(exchange, call)
+        return credential
+
+    @asynccontextmanager
+    async def _guarded(
+        self, method: Method, credential: Credential | None, *, requires_leader: bool = False
+    ) -> AsyncIterator[None]:
+        """End a long call with RpcError if it loses its credential, or a leader that it needs."""
+        async with asyncio.TaskGroup() as tasks:
+            guards: list[asyncio.Task[None]] = []
+            if requires_leader:
+                guards.append(tasks.create_task(self._fail_without_leader()))
+            if credential is not None:
+                revoked = self.auth.fail_when_revoked(credential, method.access)
+                guards.append(tasks.create_task(revoked))
+            yield
+            for guard in guards:
+                guard.cancel()
+
+    async def _fail_without_leader(self) -> None:
+        await self.backend.monitor.leader_lost.wait()
+        raise RpcError(*NO_LEADER)
+
+
+def _may_read(method: Method) -> bool:
+    """Return whether GET may call a method. It must change nothing, because proxies repeat it."""
+    return method.access <= Access.READ or method.request_type is pb.TxnRequest
+
+
+def _refuse_method(exchange: Exchange, allowed: bytes) -> None:
+    exchange.respond(405, (*TEXT, (b"allow", allowed)), b"Method Not Allowed: use POST\n")
+
+
+def is_cross_site(headers: Mapping[bytes, bytes]) -> bool:
+    """Return whether a page made a browser send this. For an image, it sends no `Origin`."""
+    return headers.get(b"sec-fetch-site", b"none") != b"none"
+
+
+def _is_loopback(host: bytes | None) -> bool:
+    """Return whether a `Host` header names this machine. Only browsers are sure to send one."""
+    if not host:
+        return True
+    found = _HOST.fullmatch(host)
+    name = (found[1] or found[2] or b"").decode(errors="replace").lower() if found else ""
+    try:
+        return ipaddress.ip_address(name).is_loopback
+    except ValueError:
+        return name in {"localhost", "localhost."}
+
+
+def _memory_bytes(exchange: Exchange) -> int:
+    headers = exchange.headers
+    return CALL_BYTES + sum(map(len, headers)) + sum(map(len, headers.values()))
+
+
+def _max_bytes(method: Method, limit_bytes: int) -> int:
+    return min(limit_bytes, PUBLIC_REQUEST_BYTES) if method.access is Access.PUBLIC else limit_bytes
+
+
+def as_rpc_error(error: Exception) -> RpcError:
+    """Return the error with which a call ends after any exception."""
+    while isinstance(error, ExceptionGroup):
+        error = error.exceptions[0]
+    if isinstance(error, RpcError):
+        return RpcError(*error.status)  # without the traceback, which holds the call's memory
+    if isinstance(error, ZraftError):
+        return translate(error)
+    traceback.print_exception(error)
+    return RpcError(*TIMED_OUT)  # after a bug, the outcome is unknown

@@ -1,0 +1,181 @@
+"""Short calls go from their frames to the client's core and back, without task, future or stream.
+
+They are the gRPC calls that have a plan (`zraft.etcd.services.one_key`). This module refuses none:
+a call that may not begin at once, for whatever reason, is left to `zraft.etcd.server.app`. So are
+all calls while a fault of calls is armed or calls are recorded. See docs/adr/0031.
+"""
+
+from __future__ import annotations
+
+import asyncio
+
+from google.protobuf.message import DecodeError
+
+from zraft.errors import ZraftError
+from zraft.etcd.http.shortcut import ShortcutConnection
+from zraft.etcd.methods import Method
+from zraft.etcd.routes.call_counts import CANCELED, OK
+from zraft.etcd.rpc.call import REQUEST_TIMEOUT_MS, Call
+from zraft.etcd.rpc.errors import RpcError
+from zraft.etcd.rpc.messages import Message
+from zraft.etcd.server.app import CALL_BYTES, Gateway, as_rpc_error, is_cross_site
+from zraft.etcd.services.one_key import KeyPlan
+from zraft.etcd.store.backend import LEVEL, STALE, WRITE
+from zraft.etcd.store.client import GatewayClient
+from zraft.etcd.wire import grpc
+from zraft.etcd.wire.grpc import CONTENT_TYPE, PREFIX_BYTES, SUCCESS
+from zraft.protocol.client import Reply
+
+COPIES = 3  # of a request, as for other writes: its bytes, its message and its command
+
+
+class ShortCalls:
+    """Decides which calls are short. Implements `Shortcut`."""
+
+    def __init__(self, gateway: Gateway, client: GatewayClient) -> None:
+        """`client` is that of the gateway's backend."""
+        self.paths: dict[bytes | None, Method] = {
+            path: method for path, method in gateway.by_grpc_path.items() if method.plan
+        }
+        self.end_offers = client.send
+        self._gateway = gateway
+        self._client = client
+        self._monitor = gateway.backend.monitor
+
+    def offer(
+        self,
+        connection: ShortcutConnection,
+        stream_id: int,
+        headers: dict[bytes, bytes],
+        body: bytes,
+    ) -> _ShortCall | None:
+        """Begin a call; return None if it is no short one."""
+        gateway, size_bytes = self._gateway, len(body) - PREFIX_BYTES
+        if (
+            gateway.interception.is_on
+            or self._monitor.level < LEVEL
+            or self._monitor.leader_lost.is_set()
+            or headers[b":method"] != b"POST"
+            or not headers.get(b"content-type", b"").startswith(CONTENT_TYPE)
+            or is_cross_site(headers)
+            or int.from_bytes(body[:PREFIX_BYTES]) != size_bytes  # one message, not compressed
+            or size_bytes > connection.limits.message_bytes
+        ):
+            return None
+        method = self.paths[headers[b":path"]]
+        assert method.plan is not None
+        try:
+            if gateway.auth.is_required:
+                gateway.auth.admit_at_once(connection, headers, method.access)
+                connection.charge_to(gateway.budget)
+            request = method.request_type.FromString(body[PREFIX_BYTES:])
+            plan = method.plan(request)
+        except (RpcError, DecodeError, ZraftError):
+            return None
+        call = Call(gateway.budget, timeout_ms=grpc.timeout_ms_of(headers))
+        if plan is None or not call.reserve_if_ample(CALL_BYTES + COPIES * size_bytes):
+            return None
+        return _ShortCall(gateway, self._client, connection, stream_id, method, request, plan, call)
+
+
+class _ShortCall:
+    """A call from its request to the node until its end. Implements `Cancellable`."""
+
+    _least_revision: float = 0
+    _task: asyncio.Future[Message] | None = None
+
+    def __init__(
+        self,
+        gateway: Gateway,
+        client: GatewayClient,
+        connection: ShortcutConnection,
+        stream_id: int,
+        method: Method,
+        request: Message,
+        plan: KeyPlan,
+        call: Call,
+    ) -> None:
+        self._gateway, self._client = gateway, client
+        self._connection, self._stream_id = connection, stream_id
+        self._method, self._request = method, request
+        self._plan, self._call = plan, call
+        self._has_ended = False
+        self._counts = gateway.counts[method.name]
+        self._began_ns = self._counts.begin()
+        gateway.running.add(call, self, is_long=False)
+        consistency, timeout_ms = plan.consistency, REQUEST_TIMEOUT_MS
+        if consistency is WRITE:
+            timeout_ms = gateway.backend.write_ms(plan.body)
+        elif consistency is STALE:
+            self._least_revision = gateway.backend.least_revision
+        timeout_ms = call.within_deadline_ms(timeout_ms)
+        self._request_id = client.begin(
+            plan.body, consistency, plan.flags, timeout_ms, self._on_outcome
+        )
+
+    def cancel(self) -> None:
+        """End the call, because its client has gone or its deadline has passed."""
+        if self._has_ended:
+            return
+        self._client.drop(self._request_id)
+        if self._task is not None:
+            self._task.cancel()
+        if (status := self._gateway.running.reason(self._call)) is None:
+            self._end(CANCELED)
+        else:
+            self._fail(RpcError(*status))
+
+    def _on_outcome(self, outcome: Reply | ZraftError) -> None:
+        if isinstance(outcome, ZraftError):
+            self._fail(outcome)
+            return
+        backend, plan = self._gateway.backend, self._plan
+        try:
+            result = backend.take(outcome, plan.decode, plan.consistency)
+            is_recent = result.revision >= self._least_revision
+            if is_recent and (response := plan.respond(self._call, result)) is not None:
+                self._succeed(backend.stamp(response, result.revision))
+            else:
+                self._repeat_in_task()
+        except Exception as error:  # noqa: BLE001  # the client must get a status
+            self._fail(error)
+
+    def _repeat_in_task(self) -> None:
+        """Give a call that has changed nothing to its handler, which can wait."""
+        assert self._method.unary is not None
+        if not self._has_ended:
+            self._task = asyncio.ensure_future(self._method.unary(self._call, self._request))
+            self._task.add_done_callback(self._on_task_done)
+
+    def _on_task_done(self, task: asyncio.Future[Message]) -> None:
+        self._task = None
+        if task.cancelled():
+            self._end(CANCELED)
+        elif isinstance(error := task.exception(), Exception):
+            self._fail(error)
+        else:
+            self._succeed(task.result())  # one item never makes a long response
+
+    def _succeed(self, response: Message) -> None:
+        data = response.SerializeToString()
+        if self._end(OK):
+            body = len(data).to_bytes(PREFIX_BYTES) + data
+            self._connection.answer(self._stream_id, SUCCESS, body)
+
+    def _fail(self, cause: Exception) -> None:
+        error = as_rpc_error(cause)
+        if self._end(error.code):
+            grpc.respond_with_status(self._connection.hand_back(self._stream_id), error)
+
+    def _end(self, code: int) -> bool:
+        """Release the call's memory, and count it; return False if it had ended before.
+
+        That happens when it reserves memory, and its own connection is evicted to make room.
+        """
+        self._call.release()
+        if self._has_ended:
+            return False
+        self._has_ended = True
+        self._gateway.running.remove(self._call)
+        self._counts.end(self._began_ns, code)
+        return True

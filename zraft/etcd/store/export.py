@@ -1,0 +1,140 @@
+"""`python -m zraft.etcd.store.export`: writes a node's newest snapshot in etcd's format to stdout.
+
+A gateway runs it for each Snapshot call. It reads and checks the node's whole file before it writes
+anything, so a slow client needs nothing more of the node. Meanwhile the state waits in a file
+without a name, which the kernel frees however this process ends.
+"""
+
+from __future__ import annotations
+
+import argparse
+import shutil
+import struct
+import sys
+import tempfile
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import BinaryIO
+
+from zraft.errors import DecodeError, StorageError, ZraftError, say_last_words
+from zraft.machine.kv.snapshot import WITHOUT_HISTORY, SnapshotDecoder
+from zraft.machine.replica import ACCESS, MACHINE, MOVED, OBJECTS, SESSIONS
+from zraft.storage.etcd_snapshots.writer import EtcdSnapshotWriter
+from zraft.storage.files import OS_FILES, DiskStep
+from zraft.storage.snapshots.files import SnapshotDirectory
+from zraft.storage.snapshots.format import Chunk
+from zraft.storage.snapshots.reader import read_chunks, read_snapshot_meta
+from zraft.system.signals import end_with_parent
+
+PROGRAM = "zraft.etcd.store.export"
+PREAMBLE = struct.Struct(">QQ")
+"""What precedes the file on stdout: the store's revision, and the size without the hash."""
+
+EXIT_MORE_THAN_STORE = 3
+READ_ATTEMPTS = 5  # the node may replace its snapshot while it is read
+ROOM_FACTOR = 3  # in sizes of the node's snapshot: the scratch file, the node's next one, its log
+
+BOOKKEEPING = frozenset({SESSIONS, ACCESS, MOVED})
+"""The sections that hold no data of users. Any other one that is not the store is refused."""
+
+
+class MoreThanStoreError(ZraftError):
+    """The state has a part that etcd's format cannot hold."""
+
+    exit_code = EXIT_MORE_THAN_STORE
+
+    def __init__(self, why: str) -> None:
+        super().__init__(
+            "this cluster holds more than keys and leases, which a snapshot for etcd would lose",
+            why=why,
+            try_="zraft backup save",
+        )
+
+
+def export(snapshots: Path, scratch: Path, out: BinaryIO) -> None:
+    """Write the preamble and the file, from the newest snapshot in the directory `snapshots`.
+
+    Raises:
+        MoreThanStoreError: the state is not only the store.
+        StorageError: the snapshot cannot be read, or the directory `scratch` has no room.
+    """
+    for _ in range(READ_ATTEMPTS):
+        found = SnapshotDirectory(snapshots, OS_FILES).snapshots()
+        if not found:
+            raise StorageError(f"{snapshots} holds no snapshot", try_="the same call again")
+        with DiskStep("write", scratch), tempfile.TemporaryFile(dir=scratch) as file:
+            try:
+                meta = read_snapshot_meta(found[-1])
+                _require_room(scratch, ROOM_FACTOR * meta.size_bytes)
+                writer = collect(read_chunks(found[-1], meta), file)
+            except StorageError:
+                if found[-1].exists():
+                    raise
+                continue
+            size_bytes, pieces = writer.finish()
+            out.write(PREAMBLE.pack(writer.revision, size_bytes))
+            out.writelines(pieces)
+            out.flush()
+            return
+    raise StorageError(
+        "the node's snapshots came faster than they could be read", try_="the same call again"
+    )
+
+
+def collect(sections: Iterable[Chunk], scratch: BinaryIO) -> EtcdSnapshotWriter:
+    """Read a replica's state to its end, and return a writer that has its keys and leases."""
+    decoder = SnapshotDecoder(_store_chunks(sections))
+    writer = EtcdSnapshotWriter(scratch, decoder.header.revision)
+    for row in decoder.items():
+        writer.add_key(*row)
+    if decoder.header.format > WITHOUT_HISTORY:
+        decoder.skip_history()
+        for lease, ttl_ms, _, _ in decoder.lease_rows():
+            writer.add_lease(lease, ttl_ms)
+    try:
+        decoder.end()
+    except DecodeError:
+        raise MoreThanStoreError("its state goes on after the leases") from None
+    return writer
+
+
+def _store_chunks(sections: Iterable[Chunk]) -> Iterator[bytes]:
+    for section, chunk in sections:
+        if section == MACHINE:
+            yield chunk
+        elif section == OBJECTS:
+            raise MoreThanStoreError("it has replicated objects")
+        elif section not in BOOKKEEPING:
+            raise MoreThanStoreError(f'its state has a section "{section}"')
+
+
+def _require_room(directory: Path, needed_bytes: int) -> None:
+    """Refuse to fill the disk, because a node stops when it cannot write its log."""
+    free_bytes = shutil.disk_usage(directory).free
+    if free_bytes < needed_bytes:
+        raise StorageError(
+            f"the disk of {directory} is too full to prepare a snapshot",
+            why=f"it needs {needed_bytes:,} free bytes, and has {free_bytes:,}",
+            try_="free some space, or ask another node",
+        )
+
+
+def main() -> int:
+    """Export once; return the exit code."""
+    parser = argparse.ArgumentParser(prog=f"python -m {PROGRAM}", description=__doc__)
+    parser.add_argument("--snapshots", type=Path, required=True, help="STATE/CLUSTER/n1/snap")
+    parser.add_argument("--scratch", type=Path, required=True, help="a directory on a disk")
+    parser.add_argument("--parent", type=int, required=True, help="the pid of the gateway")
+    arguments = parser.parse_args()
+    if not end_with_parent(arguments.parent):
+        return 1
+    try:
+        export(arguments.snapshots, arguments.scratch, sys.stdout.buffer)
+    except ZraftError as error:
+        say_last_words(f"{error}\n")
+        return error.exit_code
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
