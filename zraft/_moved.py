@@ -264,11 +264,11 @@ MODULES = {
     "zraft.testing.bench.latency": "zraft.bench.latency",
     "zraft.testing.bench.load": "zraft.bench.cluster_load",
     "zraft.testing.checkrun": "zraft.testing.live",
-    "zraft.testing.checkrun.drivers": "zraft.testing.live.drivers",
-    "zraft.testing.checkrun.field": "zraft.testing.live.target",
-    "zraft.testing.checkrun.load": "zraft.testing.live.load",
-    "zraft.testing.checkrun.nemesis": "zraft.testing.live.nemesis",
-    "zraft.testing.checkrun.operations": "zraft.testing.live.operations",
+    "zraft.testing.checkrun.drivers": "zraft.testing.live.loads.drivers",
+    "zraft.testing.checkrun.field": "zraft.testing.live.faults.target",
+    "zraft.testing.checkrun.load": "zraft.testing.live.loads.load",
+    "zraft.testing.checkrun.nemesis": "zraft.testing.live.faults.nemesis",
+    "zraft.testing.checkrun.operations": "zraft.testing.live.faults.operations",
     "zraft.testing.checkrun.resources": "zraft.testing.live.resources",
     "zraft.testing.checkrun.runner": "zraft.testing.live.runner",
     "zraft.testing.compact": "zraft.testing.bare.notation",
@@ -296,6 +296,27 @@ MODULES = {
     "zraft.testing.key_problem": "zraft.testing.checker.problem",
     "zraft.testing.key_values": "zraft.testing.checker.values",
     "zraft.testing.linearizability": "zraft.testing.checker.linearizability",
+    "zraft.testing.live.calls": "zraft.testing.live.run.calls",
+    "zraft.testing.live.drivers": "zraft.testing.live.loads.drivers",
+    "zraft.testing.live.etcd_client": "zraft.testing.live.loads.etcd_client",
+    "zraft.testing.live.etcd_connections": "zraft.testing.live.loads.etcd_connections",
+    "zraft.testing.live.etcd_load": "zraft.testing.live.loads.etcd_load",
+    "zraft.testing.live.etcd_store": "zraft.testing.live.loads.etcd_store",
+    "zraft.testing.live.hardware": "zraft.testing.live.faults.hardware",
+    "zraft.testing.live.load": "zraft.testing.live.loads.load",
+    "zraft.testing.live.nemesis": "zraft.testing.live.faults.nemesis",
+    "zraft.testing.live.operations": "zraft.testing.live.faults.operations",
+    "zraft.testing.live.pauses": "zraft.testing.live.run.pauses",
+    "zraft.testing.live.plan": "zraft.testing.live.run.plan",
+    "zraft.testing.live.program": "zraft.testing.live.run.program",
+    "zraft.testing.live.recipe_load": "zraft.testing.live.loads.recipe_load",
+    "zraft.testing.live.replay": "zraft.testing.live.run.replay",
+    "zraft.testing.live.schedule": "zraft.testing.live.faults.schedule",
+    "zraft.testing.live.store": "zraft.testing.live.loads.store",
+    "zraft.testing.live.store_load": "zraft.testing.live.loads.store_load",
+    "zraft.testing.live.target": "zraft.testing.live.faults.target",
+    "zraft.testing.live.thread_load": "zraft.testing.live.loads.thread_load",
+    "zraft.testing.live.workloads": "zraft.testing.live.loads.workloads",
     "zraft.testing.load": "zraft.bench",
     "zraft.testing.load.cluster_load": "zraft.bench.cluster_load",
     "zraft.testing.load.generator": "zraft.bench.generator",
@@ -897,21 +918,21 @@ NAMES: dict[str, dict[str, str]] = {
     "zraft.testing.kv_workload": {
         "StoreUser": "TxnGenerator",
     },
-    "zraft.testing.live.load": {
+    "zraft.testing.live.loads.load": {
         "Call": "PendingOperation",
         "Caller": "LoadClient",
         "Load": "RegisterLoad",
         "TELL_EVERY_MS": "REPORT_EVERY_MS",
     },
-    "zraft.testing.live.nemesis": {
+    "zraft.testing.live.faults.nemesis": {
         "PILING": "OVERLAPPING",
     },
-    "zraft.testing.live.operations": {
+    "zraft.testing.live.faults.operations": {
         "Membership": "MembershipNemesis",
         "Snapshot": "SnapshotNemesis",
         "Transfer": "TransferNemesis",
     },
-    "zraft.testing.live.recipe_load": {
+    "zraft.testing.live.loads.recipe_load": {
         "Holder": "LockUser",
         "Worker": "QueueUser",
     },
@@ -920,22 +941,22 @@ NAMES: dict[str, dict[str, str]] = {
     },
     "zraft.testing.live.runner": {
         "Progress": "RunProgress",
-        "STEP_MS": "zraft.testing.live.schedule:STEP_MS",
+        "STEP_MS": "zraft.testing.live.faults.schedule:STEP_MS",
         "TELL_EVERY_MS": "REPORT_EVERY_MS",
         "WHOLE_MS": "RECOVERY_MS",
         "make_directory": "zraft.testing.live.directory:make_directory",
     },
-    "zraft.testing.live.store_load": {
-        "PATIENCE_S": "zraft.testing.live.store:SINGLE_NODE_TIMEOUT_S",
+    "zraft.testing.live.loads.store_load": {
+        "PATIENCE_S": "zraft.testing.live.loads.store:SINGLE_NODE_TIMEOUT_S",
         "Recorder": "StoreHistoryWriter",
         "Watcher": "WatchClient",
         "Writer": "TxnClient",
     },
-    "zraft.testing.live.target": {
+    "zraft.testing.live.faults.target": {
         "Field": "TargetCluster",
         "Strike": "InjectedFault",
     },
-    "zraft.testing.live.workloads": {
+    "zraft.testing.live.loads.workloads": {
         "JUDGE_MS": "CHECK_TIMEOUT_MS",
     },
     "zraft.testing.rng": {

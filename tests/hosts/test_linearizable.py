@@ -22,7 +22,7 @@ from tests.hosts.network import Host, hosts
 from zraft import clock
 from zraft.testing.checker.history import Operation, read_history
 from zraft.testing.checker.linearizability import check_history
-from zraft.testing.live.load import LoadSpec
+from zraft.testing.live.loads.load import LoadSpec
 
 pytestmark = [
     pytest.mark.cluster,
@@ -138,7 +138,12 @@ def loaded(machine: Host) -> Iterator[list[Operation]]:
         timeout_ms=800,
         path=str(path),
     )
-    words = [sys.executable, "-m", "zraft.testing.live.load", msgspec.json.encode(spec).decode()]
+    words = [
+        sys.executable,
+        "-m",
+        "zraft.testing.live.loads.load",
+        msgspec.json.encode(spec).decode(),
+    ]
     options = {"stdin": subprocess.PIPE, "stdout": subprocess.DEVNULL}
     with machine.running(shlex.join(words), **options) as process:
         yield history

@@ -22,9 +22,9 @@ from zraft.client.net.discovery import find_nodes
 from zraft.client.net.threads import Process
 from zraft.machine.kv.commands import encode_incr
 from zraft.protocol.client import Consistency
-from zraft.testing.live.drivers import Drivers
-from zraft.testing.live.load import LoadSpec
-from zraft.testing.live.workloads import WORKLOADS
+from zraft.testing.live.loads.drivers import Drivers
+from zraft.testing.live.loads.load import LoadSpec
+from zraft.testing.live.loads.workloads import WORKLOADS
 from zraft.topology.paths import cluster_dir
 
 pytestmark = [

@@ -31,7 +31,7 @@ from zraft.testing.checker.store_history import (
     WatchResponse,
     read_store_history,
 )
-from zraft.testing.live.nemesis import NEMESES, parse_nemeses
+from zraft.testing.live.faults.nemesis import NEMESES, parse_nemeses
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

@@ -9,7 +9,7 @@ from zraft.cli.commands.cluster.etcd_flags import EtcdFlags
 from zraft.cli.main import load_command, main
 from zraft.cli.render.node_faults import parse_clock_rate
 from zraft.errors import ControlError
-from zraft.testing.live.nemesis import parse_nemeses
+from zraft.testing.live.faults.nemesis import parse_nemeses
 
 
 def parsed(line):

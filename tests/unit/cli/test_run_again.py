@@ -12,9 +12,9 @@ from zraft.cli.commands import run
 from zraft.cli.commands.lock.runner import ExitStatus
 from zraft.cli.main import main
 from zraft.cli.render.runs import Result
-from zraft.testing.live.calls import select_calls
 from zraft.testing.live.directory import make_directory
-from zraft.testing.live.replay import Replay
+from zraft.testing.live.run.calls import select_calls
+from zraft.testing.live.run.replay import Replay
 
 FAILS, INTERRUPTED = 12, 20  # seeds
 

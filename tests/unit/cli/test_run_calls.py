@@ -12,8 +12,8 @@ from zraft.calls.records import CallRecord
 from zraft.cli.commands.lock.runner import ExitStatus
 from zraft.cli.output import Output
 from zraft.cli.render.runs import Result, write_summary
-from zraft.testing.live.calls import FIRST_CALLS, MAX_CALLS, select_calls
-from zraft.testing.live.nemesis import CLIENT_KINDS, NEMESES, parse_nemeses
+from zraft.testing.live.faults.nemesis import CLIENT_KINDS, NEMESES, parse_nemeses
+from zraft.testing.live.run.calls import FIRST_CALLS, MAX_CALLS, select_calls
 
 LOST = {
     "outcome": "error",

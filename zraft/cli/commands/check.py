@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from zraft.testing.checker.formats import ParsedHistory
     from zraft.testing.checker.linearizability import CheckResult
     from zraft.testing.checker.store import StoreResult
-    from zraft.testing.live.load import Counts
+    from zraft.testing.live.loads.load import Counts
     from zraft.testing.live.runner import RunProgress, RunResult, RunSpec
 
 app = noun(
@@ -320,9 +320,9 @@ def run(
     import secrets
 
     from zraft.testing.live.directory import run_directory
-    from zraft.testing.live.nemesis import parse_nemeses
+    from zraft.testing.live.faults.nemesis import parse_nemeses
+    from zraft.testing.live.loads.workloads import WORKLOADS
     from zraft.testing.live.runner import RunSpec, run_check
-    from zraft.testing.live.workloads import WORKLOADS
 
     if bug is not None:
         from zraft.cli.commands.check_broken import check_broken

@@ -6,7 +6,7 @@ from typing import Any
 
 import msgspec
 
-from zraft.testing.live.calls import MAX_TOUCHED, KeptCalls
+from zraft.testing.live.run.calls import MAX_TOUCHED, KeptCalls
 from zraft.web.feed import Event
 
 Row = dict[str, Any]

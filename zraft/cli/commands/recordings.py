@@ -26,8 +26,8 @@ from zraft.cluster.logs.streams import STDERR, Stream
 from zraft.errors import EXIT_IO, ControlError
 from zraft.inputs.text import printable
 from zraft.machine.kv.describe import entry_text, operation_text
-from zraft.testing.live.calls import read_kept_calls, without_keys
 from zraft.testing.live.directory import read_document
+from zraft.testing.live.run.calls import read_kept_calls, without_keys
 from zraft.web.feed import OMITTED_EVENTS, Event, Feed, is_beat
 from zraft.web.texts import EntryTexts, Text
 

@@ -20,7 +20,7 @@ from zraft.system.interrupts import exit_on_signals, interrupt_later
 if TYPE_CHECKING:
     from zraft.cli.render.runs import Result
     from zraft.local import LocalCluster
-    from zraft.testing.live.replay import Replay
+    from zraft.testing.live.run.replay import Replay
 
 _Settings = dict[str, dict[str, int | bool | str]]
 
@@ -113,7 +113,7 @@ def run(
     from zraft.cli.commands.config import temporary_settings
     from zraft.cli.commands.lock.child import find_program
     from zraft.cli.render.runs import write_summary
-    from zraft.testing.live.replay import Replay
+    from zraft.testing.live.run.replay import Replay
 
     if not program:
         raise ControlError('"zraft run" needs a command', try_="zraft run -- make test")
@@ -156,7 +156,7 @@ def _plan_of(
     from msgspec.structs import replace
 
     from zraft._version import __version__
-    from zraft.testing.live.replay import read_replay
+    from zraft.testing.live.run.replay import read_replay
 
     plan = read_replay(directory)
     recorded = ",".join(plan.kinds) or "none"
@@ -190,7 +190,7 @@ def _run_once(
     from zraft.local import LocalCluster, up_spec
     from zraft.system.reaper import reaping
     from zraft.testing.live.directory import run_directory
-    from zraft.testing.live.program import ProgramFaults
+    from zraft.testing.live.run.program import ProgramFaults
 
     etcd, etcd_insecure = bool(settings["etcd"]["listen"]), bool(settings["etcd"]["insecure"])
     cluster = LocalCluster(replace(up_spec(nodes=plan.nodes), settings=settings), run.environ)
@@ -228,7 +228,7 @@ def _overrides(machine: str | None, etcd: bool, etcd_insecure: bool) -> dict[str
 
 
 def _parse_kinds(nemesis: str, nodes: int) -> list[str]:
-    from zraft.testing.live.nemesis import CLIENT_KINDS, parse_nemeses
+    from zraft.testing.live.faults.nemesis import CLIENT_KINDS, parse_nemeses
 
     kinds = parse_nemeses(nemesis, has_program=True)
     for kind in kinds:

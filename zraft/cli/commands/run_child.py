@@ -13,7 +13,7 @@ from zraft.cli.output import Output
 from zraft.errors import ZraftError
 from zraft.inputs.text import printable
 from zraft.system.commands import Received, receive_signal
-from zraft.testing.live.program import ProgramFaults
+from zraft.testing.live.run.program import ProgramFaults
 
 
 def run_under_faults(

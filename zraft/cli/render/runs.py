@@ -12,7 +12,7 @@ from zraft.inputs.text import printable, quoted
 
 if TYPE_CHECKING:
     from zraft.cli.commands.lock.runner import ExitStatus
-    from zraft.testing.live.calls import KeptCalls, Touched
+    from zraft.testing.live.run.calls import KeptCalls, Touched
 
 SHOWN_OF_A_KIND = 3
 

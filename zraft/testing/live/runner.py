@@ -35,12 +35,12 @@ from zraft.faults.node_faults import stopping_fault
 from zraft.protocol.supervisor import NodeRow
 from zraft.testing.checker.linearizability import CheckResult
 from zraft.testing.live.directory import gateway_bugs, keep_logs
-from zraft.testing.live.drivers import Drivers
-from zraft.testing.live.load import Counts, LoadSpec
+from zraft.testing.live.faults.schedule import FaultSchedule
+from zraft.testing.live.faults.target import TargetCluster, is_up
+from zraft.testing.live.loads.drivers import Drivers
+from zraft.testing.live.loads.load import Counts, LoadSpec
+from zraft.testing.live.loads.workloads import WORKLOADS, Verdict
 from zraft.testing.live.resources import Resources, grown
-from zraft.testing.live.schedule import FaultSchedule
-from zraft.testing.live.target import TargetCluster, is_up
-from zraft.testing.live.workloads import WORKLOADS, Verdict
 
 NAME = "check"
 HISTORY = "history.jsonl"

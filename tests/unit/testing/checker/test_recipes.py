@@ -15,7 +15,7 @@ from zraft.testing.checker.store_history import (
     decode_line,
     encode_line,
 )
-from zraft.testing.live.workloads import WORKLOADS
+from zraft.testing.live.loads.workloads import WORKLOADS
 
 
 def lock(token: int, during: tuple[int, int], *, wrote: int = 0, name: str = "a") -> Locked:

@@ -15,9 +15,15 @@ from zraft.cluster.injection.views import FaultView
 from zraft.errors import ControlError
 from zraft.protocol.node import CALL_FAULTS, FaultKind
 from zraft.protocol.supervisor import Action
-from zraft.testing.live.hardware import NodeNemesis, PowerNemesis, break_clock, break_disk
-from zraft.testing.live.operations import MembershipNemesis, SnapshotNemesis, TransferNemesis
-from zraft.testing.live.target import GRACE_MS, OWNER, HeldFaults, InjectedFault, TargetCluster
+from zraft.testing.live.faults.hardware import NodeNemesis, PowerNemesis, break_clock, break_disk
+from zraft.testing.live.faults.operations import MembershipNemesis, SnapshotNemesis, TransferNemesis
+from zraft.testing.live.faults.target import (
+    GRACE_MS,
+    OWNER,
+    HeldFaults,
+    InjectedFault,
+    TargetCluster,
+)
 
 MAX_LINKS = 4
 

@@ -23,9 +23,9 @@ from zraft.testing.checker.store_history import (
     Txn,
 )
 from zraft.testing.kv_workload import is_query
-from zraft.testing.live.etcd_client import EtcdClient, from_base64, to_base64
-from zraft.testing.live.etcd_connections import Json
-from zraft.testing.live.store import Changes
+from zraft.testing.live.loads.etcd_client import EtcdClient, from_base64, to_base64
+from zraft.testing.live.loads.etcd_connections import Json
+from zraft.testing.live.loads.store import Changes
 
 NOT_TOLD = 0
 """As the newest revision of a watch response: etcd's never claim that there is no later one."""

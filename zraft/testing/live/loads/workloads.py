@@ -23,13 +23,13 @@ from zraft.testing.checker.store_history import (
     read_store_history,
 )
 from zraft.testing.kv_workload import PREFIX, encode, item_of, with_answer
-from zraft.testing.live import load, store_load, thread_load
-from zraft.testing.live.load import recorded_value
-from zraft.testing.live.recipe_load import QUEUE
+from zraft.testing.live.loads import load, store_load, thread_load
+from zraft.testing.live.loads.load import recorded_value
+from zraft.testing.live.loads.recipe_load import QUEUE
 
 CHECK_TIMEOUT_MS = 300_000
 CLAIMS_END_S = 10.0
-ETCD_LOAD = "zraft.testing.live.etcd_load"  # not imported here: it needs the extra `etcd`
+ETCD_LOAD = "zraft.testing.live.loads.etcd_load"  # not imported here: it needs the extra `etcd`
 
 Verdict = CheckResult | StoreResult
 

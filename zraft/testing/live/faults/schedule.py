@@ -8,8 +8,8 @@ from pathlib import Path
 
 import msgspec
 
-from zraft.testing.live.nemesis import NEMESES, OVERLAPPING
-from zraft.testing.live.target import InjectedFault, TargetCluster
+from zraft.testing.live.faults.nemesis import NEMESES, OVERLAPPING
+from zraft.testing.live.faults.target import InjectedFault, TargetCluster
 
 FAULTS = "faults.jsonl"
 STEP_MS = (100, 900)  # between two faults

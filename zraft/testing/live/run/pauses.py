@@ -14,8 +14,8 @@ import psutil
 
 from zraft import clock
 from zraft.system.processes import has_socket
-from zraft.testing.live.nemesis import PAUSE_PROGRAM
-from zraft.testing.live.target import InjectedFault
+from zraft.testing.live.faults.nemesis import PAUSE_PROGRAM
+from zraft.testing.live.faults.target import InjectedFault
 from zraft.testing.rng import RandomStream
 
 FIRST_CALLS = 100

@@ -11,9 +11,9 @@ import random
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from zraft.testing.live.nemesis import OVERLAPPING
-from zraft.testing.live.schedule import STEP_MS, FaultSchedule
-from zraft.testing.live.target import InjectedFault, TargetCluster
+from zraft.testing.live.faults.nemesis import OVERLAPPING
+from zraft.testing.live.faults.schedule import STEP_MS, FaultSchedule
+from zraft.testing.live.faults.target import InjectedFault, TargetCluster
 from zraft.testing.rng import RandomStream
 
 OPTIONAL = frozenset({"membership", "transfer", "snapshot"})

@@ -1,6 +1,6 @@
 """The load process for store workloads: clients that run transactions, and watchers.
 
-    python -m zraft.testing.live.store_load SPEC          SPEC: a LoadSpec as JSON
+    python -m zraft.testing.live.loads.store_load SPEC          SPEC: a LoadSpec as JSON
 
 Each client has an `AsyncClient`, or a client of the etcd gateways, in one event loop. Writers run
 multi-key transactions, read current and historical values, hold leases, and occasionally compact
@@ -11,7 +11,7 @@ unacknowledged write. The lock and queue clients are in `recipe_load`.
 When the load is stopped, the writers finish first. The watchers continue until they have received
 everything that this process wrote.
 
-Input and output are those of `zraft.testing.live.load`.
+Input and output are those of `zraft.testing.live.loads.load`.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from zraft import clock
 from zraft.errors import Compacted, InvalidCommand, RequestError
 from zraft.testing.checker.store_history import Lease, Line, Txn, WatchResponse, encode_line
 from zraft.testing.kv_workload import PREFIX, TxnGenerator
-from zraft.testing.live.load import (
+from zraft.testing.live.loads.load import (
     CHANCE_OWN_NODE,
     REPORT_EVERY_MS,
     STDIN,
@@ -40,8 +40,8 @@ from zraft.testing.live.load import (
     Counts,
     LoadSpec,
 )
-from zraft.testing.live.recipe_load import LockUser, PausingClient, QueueUser, outcome_of
-from zraft.testing.live.store import Changes, NativeStore, Store
+from zraft.testing.live.loads.recipe_load import LockUser, PausingClient, QueueUser, outcome_of
+from zraft.testing.live.loads.store import Changes, NativeStore, Store
 from zraft.testing.rng import RandomStream
 
 TTL_MS = (300, 1500)
@@ -276,8 +276,8 @@ async def run(spec: LoadSpec, recorder: StoreHistoryWriter) -> None:
 
 
 def _etcd_store(spec: LoadSpec, number: int, clients: AsyncExitStack) -> Store:
-    from zraft.testing.live.etcd_client import EtcdClient  # needs the extra `etcd`
-    from zraft.testing.live.etcd_store import EtcdStore
+    from zraft.testing.live.loads.etcd_client import EtcdClient  # needs the extra `etcd`
+    from zraft.testing.live.loads.etcd_store import EtcdStore
 
     client = EtcdClient(spec.etcd_urls, number, spec.timeout_ms)
     clients.callback(client.close)

@@ -14,13 +14,13 @@ from zraft.cluster.control import Cluster
 from zraft.errors import ZraftError
 from zraft.protocol.node import CALL_FAULTS
 from zraft.system.reaper import Reaper
-from zraft.testing.live.calls import KeptCalls, Touched, select_calls
-from zraft.testing.live.nemesis import NEMESES, PAUSE_PROGRAM
-from zraft.testing.live.pauses import ProgramPauses
-from zraft.testing.live.plan import PlannedSchedule
-from zraft.testing.live.replay import Replay
-from zraft.testing.live.schedule import list_faults
-from zraft.testing.live.target import InjectedFault, TargetCluster
+from zraft.testing.live.faults.nemesis import NEMESES, PAUSE_PROGRAM
+from zraft.testing.live.faults.schedule import list_faults
+from zraft.testing.live.faults.target import InjectedFault, TargetCluster
+from zraft.testing.live.run.calls import KeptCalls, Touched, select_calls
+from zraft.testing.live.run.pauses import ProgramPauses
+from zraft.testing.live.run.plan import PlannedSchedule
+from zraft.testing.live.run.replay import Replay
 
 OWNER = "run"
 POLL_MS = 20  # for the number of calls, at which a pause begins

@@ -11,7 +11,7 @@ import msgspec
 
 from zraft.calls.records import CallRecord
 from zraft.testing.live.directory import read_document
-from zraft.testing.live.target import InjectedFault
+from zraft.testing.live.faults.target import InjectedFault
 
 CALLS = "calls.json"
 MAX_CALLS = 5_000

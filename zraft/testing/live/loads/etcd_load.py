@@ -1,11 +1,11 @@
 """The load process for single-key operations through the etcd gateways.
 
-    python -m zraft.testing.live.etcd_load SPEC          SPEC: a LoadSpec as JSON
+    python -m zraft.testing.live.loads.etcd_load SPEC          SPEC: a LoadSpec as JSON
 
 etcd has no increment. So the counter's value is the version of its key, and an increment is a put.
 One that is applied twice skips a number, which no order of the operations explains.
 
-Operations, input and output are those of `zraft.testing.live.load`.
+Operations, input and output are those of `zraft.testing.live.loads.load`.
 """
 
 from __future__ import annotations
@@ -20,9 +20,9 @@ import msgspec
 from zraft import clock
 from zraft.errors import RequestError
 from zraft.testing.checker.history import HistoryWriter, Value
-from zraft.testing.live.etcd_client import EtcdClient, from_base64, to_base64
-from zraft.testing.live.etcd_connections import Json
-from zraft.testing.live.load import (
+from zraft.testing.live.loads.etcd_client import EtcdClient, from_base64, to_base64
+from zraft.testing.live.loads.etcd_connections import Json
+from zraft.testing.live.loads.load import (
     COUNTER,
     REPORT_EVERY_MS,
     STDIN,

@@ -17,7 +17,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from zraft.errors import InvalidCommand, OutcomeUnknown, RequestError, Unavailable
-from zraft.testing.live.etcd_connections import (
+from zraft.testing.live.loads.etcd_connections import (
     GRPC_METHODS,
     LOST,
     Connection,

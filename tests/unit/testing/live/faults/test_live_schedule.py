@@ -5,8 +5,8 @@ from __future__ import annotations
 import random
 from types import SimpleNamespace
 
-from zraft.testing.live.nemesis import NEMESES
-from zraft.testing.live.schedule import FaultSchedule
+from zraft.testing.live.faults.nemesis import NEMESES
+from zraft.testing.live.faults.schedule import FaultSchedule
 
 
 def drawn(monkeypatch, directory, kinds, effective=()):

@@ -13,7 +13,7 @@ import msgspec
 
 from zraft import clock
 from zraft.errors import SupervisorError
-from zraft.testing.live.load import Counts, LoadSpec
+from zraft.testing.live.loads.load import Counts, LoadSpec
 
 START_MS = 20_000
 STOP_MS = 20_000

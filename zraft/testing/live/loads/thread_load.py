@@ -1,9 +1,10 @@
 """The load process whose clients are threads that share one `zraft.Client`.
 
-    python -m zraft.testing.live.thread_load SPEC          SPEC: a LoadSpec as JSON
+    python -m zraft.testing.live.loads.thread_load SPEC          SPEC: a LoadSpec as JSON
 
-The operations, the history and the reports are those of `zraft.testing.live.load`. Each operation
-takes one of three ways: a plain call, the session that all threads share, or `submit` and `wait`.
+The operations, the history and the reports are those of `zraft.testing.live.loads.load`. Each
+operation takes one of three ways: a plain call, the session that all threads share, or `submit` and
+`wait`.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from zraft.client.values.results import CallResult, call_result
 from zraft.errors import ControlError, ZraftError
 from zraft.protocol.client import Consistency
 from zraft.testing.checker.history import HistoryWriter
-from zraft.testing.live.load import (
+from zraft.testing.live.loads.load import (
     REPORT_EVERY_MS,
     STDIN,
     LoadClient,

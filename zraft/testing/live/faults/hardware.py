@@ -8,7 +8,7 @@ from zraft import clock
 from zraft.cluster.injection.faults import NodeOptions
 from zraft.cluster.injection.views import FaultView
 from zraft.faults.node_faults import describe
-from zraft.testing.live.target import (
+from zraft.testing.live.faults.target import (
     GRACE_MS,
     OWNER,
     HeldFaults,

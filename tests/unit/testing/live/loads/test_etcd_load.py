@@ -13,10 +13,10 @@ from zraft.errors import InvalidCommand, OutcomeUnknown, RequestError
 from zraft.testing.checker.history import HistoryWriter, read_history
 from zraft.testing.checker.linearizability import check_history
 from zraft.testing.kv_workload import TxnGenerator
-from zraft.testing.live.etcd_client import EtcdClient, to_base64
-from zraft.testing.live.etcd_load import perform
-from zraft.testing.live.etcd_store import EtcdStore
-from zraft.testing.live.load import COUNTER, LoadSpec, RegisterClients
+from zraft.testing.live.loads.etcd_client import EtcdClient, to_base64
+from zraft.testing.live.loads.etcd_load import perform
+from zraft.testing.live.loads.etcd_store import EtcdStore
+from zraft.testing.live.loads.load import COUNTER, LoadSpec, RegisterClients
 from zraft.testing.rng import RandomStream
 
 

@@ -13,8 +13,8 @@ import pytest
 from tests.cluster.harness import wait_until
 from tests.conftest import processes_left
 from zraft.system.processes import read_stat
-from zraft.testing.live import pauses
-from zraft.testing.live.pauses import FIRST_CALLS, IDLE_MS, ProgramPauses
+from zraft.testing.live.run import pauses
+from zraft.testing.live.run.pauses import FIRST_CALLS, IDLE_MS, ProgramPauses
 
 pytestmark = pytest.mark.cluster
 

@@ -1,6 +1,6 @@
 """The load process for single-key operations: several clients, and their history.
 
-    python -m zraft.testing.live.load SPEC          SPEC: a LoadSpec as JSON
+    python -m zraft.testing.live.loads.load SPEC          SPEC: a LoadSpec as JSON
 
 Each client runs one operation at a time, like Jepsen's processes. After an unknown outcome it
 continues under a new process id, because the old operation may still take effect. Values are

@@ -12,7 +12,7 @@ from zraft import clock
 from zraft.cluster.health.conditions import leadership
 from zraft.errors import ZraftError
 from zraft.protocol.node import Accepted, TakeSnapshot
-from zraft.testing.live.target import ASK_MS, InjectedFault, TargetCluster
+from zraft.testing.live.faults.target import ASK_MS, InjectedFault, TargetCluster
 
 CHANGE_MS = 4_000
 LASTS_MS = (500, 2_500)
