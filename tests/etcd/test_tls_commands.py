@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from tests.etcd.certificates import AUTHORITY, issue
 from tests.support.data_directories import make_cluster
 from zraft import clock
-from zraft.cli.commands import key_etcd
 from zraft.cli.commands.cluster.restart import restart_document
+from zraft.cli.commands.key import etcd as key_etcd
 from zraft.cli.main import main
 from zraft.cli.render.up import _etcd_text
 from zraft.cluster.checks.gateway_tls import certificates_in

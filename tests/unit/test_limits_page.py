@@ -62,8 +62,8 @@ CONSTANTS = {
     "zraft.node.server.watched_queries:MAX_HELD_BYTES": 16 * MIB,
     "zraft.testing.checker.jepsen:MAX_OPERATIONS": 1_000_000,
     "zraft.cli.commands.logs:PLAIN_TRACE_BYTES": 32 * MIB,
-    "zraft.cli.commands.recordings:MAX_EVENTS": 30_000,
-    "zraft.cli.commands.recordings:MAX_HEARTBEATS": 30_000,
+    "zraft.cli.shared.recordings:MAX_EVENTS": 30_000,
+    "zraft.cli.shared.recordings:MAX_HEARTBEATS": 30_000,
 }
 DEFAULTS = {
     "limits.max_waiting_requests": 10_000,

@@ -3,6 +3,7 @@
 main        the entry point; imports only the command that runs
 options     global flags, command registration, help layout and usage errors
 commands/   the commands, one module or package per noun
+shared/     what the commands of several nouns use
 render/     text and JSON output that is shared or too long for a command
 output      output formats, tables, colour and progress
 errors      exit codes, error output and crash reports

@@ -69,6 +69,8 @@ MODULES = {
     "lock": ("lock.lock",),
     "elect": ("lock.elect",),
     "doctor": ("doctor.diagnose",),
+    "run": ("run.run",),
+    **{noun: (f"{noun}.verbs",) for noun in ("backup", "check", "key", "lab", "sim")},
 }
 """Where a command is in `zraft.cli.commands`, if not in the module of its name.
 

@@ -364,7 +364,7 @@ def test_get_loads_none_of_the_large_verbs(live):
     shell = Shell(live)
     shell.environ["PYTHONPROFILEIMPORTTIME"] = "1"
     imported = shell.run("kv", "get", "none", expect=4).stderr.decode()
-    assert "zraft.cli.commands.kv.values" in imported
+    assert "zraft.cli.shared.values" in imported
     for module in ("listing", "txn_text", "dumps"):
         assert f"zraft.cli.commands.kv.{module}" not in imported
 

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.faults.test_check_run import command, place, processes_in
-from zraft.cli.commands.recordings import of_check
+from zraft.cli.shared.recordings import of_check
 from zraft.testing.broken import runner
 from zraft.testing.broken.schedules import SCHEDULES, Schedule
 from zraft.testing.checker.history import read_history

@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from zraft.cli.commands.cluster.etcd_flags import EtcdFlags
 from zraft.cli.main import load_command, main
 from zraft.cli.render.node_faults import parse_clock_rate
+from zraft.cli.shared.etcd_flags import EtcdFlags
 from zraft.errors import ControlError
 from zraft.testing.live.faults.nemesis import parse_nemeses
 

@@ -13,12 +13,12 @@ import msgspec
 import typer
 
 from zraft.bench.plot import Chart, bars, figure, svg
-from zraft.cli.commands.kv.connect import DEFAULT_TIMEOUT_MS, check_runs, connected
 from zraft.cli.confirm import confirm
 from zraft.cli.durations import format_ms, parse_duration_ms
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_OK, usage_error
 from zraft.cli.options import GroupWithDefault, Run, command, noun
 from zraft.cli.output import plural, printable
+from zraft.cli.shared.connect import DEFAULT_TIMEOUT_MS, check_runs, connected
 from zraft.errors import ControlError, NotRunning, OutcomeUnknown, Unavailable
 from zraft.system.interrupts import exit_on_signals
 

@@ -16,7 +16,8 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from zraft import clock
-from zraft.cli.commands.sim import COUNTEREXAMPLE, DEFAULT_TIME, Break, Nodes, Time, simulate
+from zraft.cli.commands.sim.options import COUNTEREXAMPLE
+from zraft.cli.commands.sim.verbs import DEFAULT_TIME, Break, Nodes, Time, simulate
 from zraft.cli.durations import parse_duration_ms
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import GroupWithDefault, Run, command, noun
@@ -25,7 +26,7 @@ from zraft.inputs.text import install_hint, printable, quoted
 from zraft.web.tokens import Permission, read_tokens
 
 if TYPE_CHECKING:
-    from zraft.cli.commands.recordings import PageRecording
+    from zraft.cli.shared.recordings import PageRecording
 
 START_TIMEOUT_MS = 15_000
 POLL_MS = 50
@@ -262,7 +263,7 @@ def _notes(recording: PageRecording) -> Iterator[str]:
 def _record_seed(
     run: Run, seed: int, time: str, nodes: int | None, broken: str | None, last_ms: int | None
 ) -> PageRecording:
-    from zraft.cli.commands.recordings import of_seed
+    from zraft.cli.shared.recordings import of_seed
     from zraft.testing.sim.recorder import Recorder
 
     recorder = Recorder()
@@ -276,8 +277,8 @@ def _is_script(from_: str) -> bool:
 
 
 def _record_script(file: str, broken: str | None, since: str | None) -> PageRecording:
-    from zraft.cli.commands.explore import play_command, play_file
-    from zraft.cli.commands.recordings import of_script
+    from zraft.cli.commands.sim.explore import play_command, play_file
+    from zraft.cli.shared.recordings import of_script
     from zraft.testing.bare.recorder import ScriptRecorder
 
     if since is not None:
@@ -290,7 +291,7 @@ def _record_script(file: str, broken: str | None, since: str | None) -> PageReco
 
 
 def _record_logs(run: Run, from_: str | None, last_ms: int | None) -> PageRecording:
-    from zraft.cli.commands.recordings import LOGS, of_check, of_logs
+    from zraft.cli.shared.recordings import LOGS, of_check, of_logs
 
     if from_ is None:
         run.cluster_file()  # raises if there is no such cluster

@@ -27,7 +27,7 @@ from zraft.lab.lesson import load, names
 app = typer.Typer(add_completion=False, rich_markup_mode=None)
 
 ERROR_MODULES = (
-    "zraft.cli.commands.check",
+    "zraft.cli.commands.check.verbs",
     "zraft.cli.commands.logs",
     "zraft.transport.control",
     "zraft.cluster.lifecycle.up",

@@ -102,8 +102,8 @@ def run_(
     if container.is_pid_1():
         container.exit_on_stop_signals()
 
-    from zraft.cli.commands.cluster.hosts import hosts_path
     from zraft.cli.commands.config import warn_of_unused_settings
+    from zraft.cli.shared.hosts import hosts_path
     from zraft.cluster.access.ports import parse_host, parse_http
     from zraft.cluster.provision.bootstrap import JoinWaiter
     from zraft.cluster.provision.hosts_file import read_hosts_file
@@ -250,7 +250,7 @@ def keys(
     Give the whole file to each of them: zraft host run --hosts FILE. Then bootstrap the cluster
     with zraft cluster up on the first one.
     """
-    from zraft.cli.commands.key import make_stdout_private
+    from zraft.cli.commands.key.verbs import make_stdout_private
     from zraft.cluster.access.ports import LAST_FIRST_PORT
     from zraft.cluster.provision.hosts_file import new_entries, read_hosts_file, render_hosts_file
 

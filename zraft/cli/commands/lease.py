@@ -12,15 +12,19 @@ from typing import TYPE_CHECKING, Annotated, Any, ClassVar, NoReturn
 import typer
 
 from zraft import clock
-from zraft.cli.commands.kv.connect import (
+from zraft.cli.commands.kv.options import At, Limit, RequestId, StoreGroup, parse_ttl_ms
+from zraft.cli.durations import format_ms
+from zraft.cli.errors import EXIT_OK
+from zraft.cli.options import Run, command, noun
+from zraft.cli.output import plural
+from zraft.cli.shared.connect import (
     connected,
     needing_lease,
     no_such_lease,
     repeatable,
     writing,
 )
-from zraft.cli.commands.kv.options import At, Limit, RequestId, StoreGroup, parse_ttl_ms
-from zraft.cli.commands.kv.values import (
+from zraft.cli.shared.values import (
     command_line,
     format_lease,
     format_left,
@@ -29,10 +33,6 @@ from zraft.cli.commands.kv.values import (
     served_fields,
     shown,
 )
-from zraft.cli.durations import format_ms
-from zraft.cli.errors import EXIT_OK
-from zraft.cli.options import Run, command, noun
-from zraft.cli.output import plural
 from zraft.errors import Busy, ControlError, NotFound, OutcomeUnknown, Unavailable
 
 if TYPE_CHECKING:

@@ -1,7 +1,6 @@
 """Renewal of a program's faults on other hosts, whose supervisors cannot monitor the program.
 
-    program ──starts──▶ python -m zraft.cluster.injection.renewal ──RenewFaults, twice a second──▶
-    supervisors
+    program ──starts──▶ this module, as a process ──RenewFaults, twice a second──▶ supervisors
 
 The renewer is a separate process, because the program may be busy for longer than a fault's lease.
 It exits with the program, or when no host has any of its faults.

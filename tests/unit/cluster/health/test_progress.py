@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from tests.unit.cli.test_status import NAMES, answer, document, row, shown
+from tests.unit.cli.render.test_status import NAMES, answer, document, row, shown
 from tests.unit.web.test_web import host
 from zraft.cluster.access.contexts import NOT_ASKED
 from zraft.cluster.doctor.checkup import judge_progress

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.unit.cli.test_status import NAMES, answer, document, shown
+from tests.unit.cli.render.test_status import NAMES, answer, document, shown
 from tests.unit.web.test_web import host, samples
 from zraft.cluster.health.conditions import leadership, unmet
 from zraft.protocol.node import FaultRule, FaultStatus, PeerStatus

@@ -7,10 +7,11 @@ from contextlib import closing
 
 import pytest
 
-from tests.unit.cli.test_logs import cluster, record, tail, write
+from tests.unit.cli.commands.test_logs import cluster, record, tail, write
 from tests.unit.cluster.logs.test_remote import Host
-from zraft.cli.commands import logs, recordings
+from zraft.cli.commands import logs
 from zraft.cli.main import main
+from zraft.cli.shared import recordings
 from zraft.cluster.logs import blocks as logblocks
 from zraft.cluster.logs import files as logfiles
 from zraft.cluster.logs import streams as logstreams

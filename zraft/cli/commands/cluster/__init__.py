@@ -2,8 +2,6 @@
 
 group       the command group, and the options that its commands share
 up          `cluster up`
-etcd_flags  the `--etcd…` flags of `cluster up` and `backup restore`
-hosts       the steps of `cluster up` that bootstrap from a hosts file
 lifecycle   `cluster status`, `list`, `wait` and `down`
 restart     `cluster restart`, rolling or all nodes together
 join        `cluster invite`, `join` and `use`: add hosts and remote clients

@@ -13,7 +13,11 @@ from typing import TYPE_CHECKING, Annotated, Literal, NamedTuple
 
 import typer
 
-from zraft.cli.commands.cluster.etcd_flags import (
+from zraft.cli.commands.cluster.group import UP_TIMEOUT_MS, Listen, app, parse_host_flags
+from zraft.cli.errors import EXIT_OK
+from zraft.cli.options import Run, command
+from zraft.cli.render.up import print_changes, print_up, show_progress, up_document
+from zraft.cli.shared.etcd_flags import (
     Etcd,
     EtcdCa,
     EtcdCert,
@@ -21,16 +25,12 @@ from zraft.cli.commands.cluster.etcd_flags import (
     EtcdInsecure,
     EtcdKey,
 )
-from zraft.cli.commands.cluster.group import UP_TIMEOUT_MS, Listen, app, parse_host_flags
-from zraft.cli.commands.cluster.hosts import (
+from zraft.cli.shared.hosts import (
     bootstrap_address,
     hosts_path,
     key_removed_if_refused,
     wait_for_hosts,
 )
-from zraft.cli.errors import EXIT_OK
-from zraft.cli.options import Run, command
-from zraft.cli.render.up import print_changes, print_up, show_progress, up_document
 from zraft.errors import ControlError, NotRunning, Unavailable, ZraftError
 
 if TYPE_CHECKING:

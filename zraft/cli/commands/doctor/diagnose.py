@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from zraft.cli.commands.doctor.rivals import rivals_text
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_OK
 from zraft.cli.options import Run, command
 from zraft.cli.output import Output, join_and, printable
@@ -284,13 +285,6 @@ def _print_finding(finding: SurvivorComparison, out: Output) -> None:
     out.table(["NODE", "TERM", "LAST", "WRITTEN", "NOTE"], rows)
     for mark, text in findings_in_words(finding):
         out.line(f"{out.paint(*MARKS[mark])} {printable(text)}")
-
-
-def rivals_text(finding: SurvivorComparison) -> str:
-    """Return which survivors hold committed entries that the best log lacks."""
-    names = [one.member.name for one in finding.rivals]
-    holds = f"{join_and(names)} {'holds' if len(names) == 1 else 'hold'} committed entries"
-    return f"{holds} that {finding.best.member.name} lacks, although its term is not lower"
 
 
 def findings_in_words(finding: SurvivorComparison) -> list[tuple[str, str]]:

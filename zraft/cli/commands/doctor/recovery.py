@@ -20,10 +20,10 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from zraft.cli.commands.backup import note_of
-from zraft.cli.commands.backup_restore import new_cluster, print_restored
-from zraft.cli.commands.doctor.diagnose import rivals_text
+from zraft.cli.commands.backup.restore import new_cluster, print_restored
+from zraft.cli.commands.backup.verbs import note_of
 from zraft.cli.commands.doctor.replay import find_fatal_entries, report_replay
+from zraft.cli.commands.doctor.rivals import rivals_text
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import Run
 from zraft.cli.output import join_and

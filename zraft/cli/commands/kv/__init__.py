@@ -9,8 +9,6 @@ export       export: write keys as JSON Lines
 importing    import: load an export
 admin        compact and resolve
 options      flags and the group class, shared with `zraft lease`
-connect      opening a client, request ids of writes, and diagnosis of failures
-values       parsing and printing of keys, values and lease ids
 listing      paged reads of a prefix at one revision
 txn_text     the parser of zraft's transaction format
 txn_words    its shell-like quoting

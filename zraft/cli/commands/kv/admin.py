@@ -6,11 +6,11 @@ from typing import Annotated
 
 import typer
 
-from zraft.cli.commands.kv.connect import connected, writing
 from zraft.cli.commands.kv.options import At, RequestId, verb_group
-from zraft.cli.commands.kv.values import served_fields
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import Run, command
+from zraft.cli.shared.connect import connected, writing
+from zraft.cli.shared.values import served_fields
 
 verbs = verb_group()
 

@@ -22,7 +22,6 @@ from typing import TYPE_CHECKING, Annotated, Any, BinaryIO, NamedTuple
 
 import typer
 
-from zraft.cli.commands.kv.connect import call_each, connected
 from zraft.cli.commands.kv.dumps import SCHEMA
 from zraft.cli.commands.kv.listing import Listing
 from zraft.cli.commands.kv.options import (
@@ -35,7 +34,11 @@ from zraft.cli.commands.kv.options import (
     read_options,
     verb_group,
 )
-from zraft.cli.commands.kv.values import (
+from zraft.cli.errors import EXIT_OK, SystemFailure
+from zraft.cli.options import Run, command, for_cluster
+from zraft.cli.output import plural, to_json
+from zraft.cli.shared.connect import call_each, connected
+from zraft.cli.shared.values import (
     command_line,
     encode_text,
     excerpt,
@@ -45,9 +48,6 @@ from zraft.cli.commands.kv.values import (
     to_bytes,
     write_bytes,
 )
-from zraft.cli.errors import EXIT_OK, SystemFailure
-from zraft.cli.options import Run, command, for_cluster
-from zraft.cli.output import plural, to_json
 from zraft.client.values.arguments import read_level
 from zraft.errors import Unsupported
 from zraft.inputs.text import printable

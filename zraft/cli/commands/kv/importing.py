@@ -18,14 +18,14 @@ from typing import IO, TYPE_CHECKING, Annotated, NamedTuple
 import msgpack
 import typer
 
-from zraft.cli.commands.kv.connect import call_each, connected, is_missing_lease, repeatable
 from zraft.cli.commands.kv.dumps import FORMATS, Dump, Record
 from zraft.cli.commands.kv.json_stream import JsonStream
 from zraft.cli.commands.kv.options import parse_ttl_ms, verb_group
-from zraft.cli.commands.kv.values import command_line, excerpt
 from zraft.cli.errors import EXIT_OK, SystemFailure, usage_error
 from zraft.cli.options import Run, command
 from zraft.cli.output import Output, plural
+from zraft.cli.shared.connect import call_each, connected, is_missing_lease, repeatable
+from zraft.cli.shared.values import command_line, excerpt
 from zraft.client.values.arguments import ReadLevel
 from zraft.errors import ControlError, InvalidCommand, Unsupported
 from zraft.inputs.files import STDIN, name_of, read_pieces

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from zraft.cli.commands.kv.connect import connected, repeatable
 from zraft.cli.commands.kv.listing import Listing
 from zraft.cli.commands.kv.options import (
     At,
@@ -19,7 +18,12 @@ from zraft.cli.commands.kv.options import (
     read_options,
     verb_group,
 )
-from zraft.cli.commands.kv.values import (
+from zraft.cli.confirm import confirm
+from zraft.cli.errors import EXIT_OK
+from zraft.cli.options import Run, command
+from zraft.cli.output import Output, plural, to_json
+from zraft.cli.shared.connect import connected, repeatable
+from zraft.cli.shared.values import (
     check_encoding,
     command_line,
     explain_no_match,
@@ -28,10 +32,6 @@ from zraft.cli.commands.kv.values import (
     shown,
     to_bytes,
 )
-from zraft.cli.confirm import confirm
-from zraft.cli.errors import EXIT_OK
-from zraft.cli.options import Run, command
-from zraft.cli.output import Output, plural, to_json
 from zraft.machine.kv.commands import DeleteRange, Txn, prefix_end
 from zraft.machine.kv.results import KeyValue
 

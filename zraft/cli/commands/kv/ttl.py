@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from zraft.cli.commands.kv.connect import connected
 from zraft.cli.commands.kv.options import At, Key, verb_group
-from zraft.cli.commands.kv.values import (
+from zraft.cli.errors import EXIT_OK
+from zraft.cli.options import Run, command
+from zraft.cli.shared.connect import connected
+from zraft.cli.shared.values import (
     excerpt,
     format_lease,
     format_left,
@@ -12,8 +14,6 @@ from zraft.cli.commands.kv.values import (
     served_fields,
     to_bytes,
 )
-from zraft.cli.errors import EXIT_OK
-from zraft.cli.options import Run, command
 from zraft.errors import NotFound
 
 verbs = verb_group()

@@ -7,10 +7,13 @@ from typing import Annotated, Any
 
 import typer
 
-from zraft.cli.commands.kv.connect import is_missing_lease, writing
 from zraft.cli.commands.kv.options import At, Encoding, RequestId, verb_group
 from zraft.cli.commands.kv.txn_text import FORMATS, parse_txn
-from zraft.cli.commands.kv.values import (
+from zraft.cli.errors import EXIT_OK, CasConflict, usage_error
+from zraft.cli.options import Run, command
+from zraft.cli.output import plural
+from zraft.cli.shared.connect import is_missing_lease, writing
+from zraft.cli.shared.values import (
     check_encoding,
     command_line,
     excerpt,
@@ -18,9 +21,6 @@ from zraft.cli.commands.kv.values import (
     served_fields,
     shown,
 )
-from zraft.cli.errors import EXIT_OK, CasConflict, usage_error
-from zraft.cli.options import Run, command
-from zraft.cli.output import plural
 from zraft.errors import InvalidCommand
 from zraft.inputs.files import STDIN, name_of, read_text
 from zraft.machine.kv.commands import MAX_DELETED_KEYS, Operation, Range, RangeFlag, Take, Txn

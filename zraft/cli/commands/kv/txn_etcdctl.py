@@ -24,7 +24,7 @@ from zraft.cli.commands.kv.txn_parts import (
     lease,
     number,
 )
-from zraft.cli.commands.kv.values import excerpt
+from zraft.cli.shared.values import excerpt
 from zraft.machine.kv.commands import (
     Compare,
     Delete,

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from zraft._pickling import PicklableError
-from zraft.cli.commands.kv.values import decode, excerpt, lease_id
+from zraft.cli.shared.values import decode, excerpt, lease_id
 from zraft.machine.kv.commands import (
     MAX_KEY_BYTES,
     MAX_RAISED_OPERATIONS,

@@ -40,7 +40,7 @@ from zraft.cli.commands.kv.txn_parts import (
     lease,
 )
 from zraft.cli.commands.kv.txn_words import Word, split_words
-from zraft.cli.commands.kv.values import excerpt, lease_id
+from zraft.cli.shared.values import excerpt, lease_id
 from zraft.errors import ControlError, did_you_mean
 from zraft.inputs.text import quoted
 from zraft.machine.kv.commands import (

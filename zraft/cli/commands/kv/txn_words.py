@@ -12,7 +12,7 @@ import re
 from typing import NamedTuple
 
 from zraft.cli.commands.kv.txn_parts import MAX_WORDS, BadLine
-from zraft.cli.commands.kv.values import MAX_EXCERPT, excerpt
+from zraft.cli.shared.values import MAX_EXCERPT, excerpt
 from zraft.inputs.text import quoted
 
 QUOTED_PIECE = r"""'(?P<single>[^']*)'|"(?P<double>(?:[^"\\]++|\\.)*+)"|\\(?P<escaped>.)"""

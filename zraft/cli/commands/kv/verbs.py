@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Annotated, Any, ClassVar
 
 import typer
 
-from zraft.cli.commands.kv.connect import connected, needing_lease, writing
 from zraft.cli.commands.kv.options import (
     At,
     Bound,
@@ -29,7 +28,10 @@ from zraft.cli.commands.kv.options import (
     parse_ttl_ms,
     read_options,
 )
-from zraft.cli.commands.kv.values import (
+from zraft.cli.errors import EXIT_OK, CasConflict
+from zraft.cli.options import Run, command, noun
+from zraft.cli.shared.connect import connected, needing_lease, writing
+from zraft.cli.shared.values import (
     check_encoding,
     command_line,
     excerpt,
@@ -41,8 +43,6 @@ from zraft.cli.commands.kv.values import (
     to_bytes,
     write_value,
 )
-from zraft.cli.errors import EXIT_OK, CasConflict
-from zraft.cli.options import Run, command, noun
 from zraft.errors import ControlError, NotFound
 
 if TYPE_CHECKING:

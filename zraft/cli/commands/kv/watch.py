@@ -11,10 +11,14 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from zraft.cli.commands.kv.connect import connected
 from zraft.cli.commands.kv.listing import Listing
 from zraft.cli.commands.kv.options import At, Encoding, Prefix, ReadOptions, verb_group
-from zraft.cli.commands.kv.values import (
+from zraft.cli.durations import format_ms
+from zraft.cli.errors import EXIT_OK
+from zraft.cli.options import Run, command
+from zraft.cli.output import to_json
+from zraft.cli.shared.connect import connected
+from zraft.cli.shared.values import (
     check_encoding,
     command_line,
     encode_text,
@@ -23,10 +27,6 @@ from zraft.cli.commands.kv.values import (
     shown,
     to_bytes,
 )
-from zraft.cli.durations import format_ms
-from zraft.cli.errors import EXIT_OK
-from zraft.cli.options import Run, command
-from zraft.cli.output import to_json
 from zraft.errors import Compacted, ControlError, RequestError, TimedOut
 from zraft.inputs.text import printable, quoted
 from zraft.machine.kv.results import Event

@@ -3,6 +3,5 @@
 lock     `zraft lock`, and the flags of both commands
 elect    `zraft elect`
 runner   supervision of the command: forwards signals, and stops it before the lock expires
-child    the command's process and its descendants
 renewer  the helper process that renews the lock while zraft is suspended (Ctrl-Z)
 """

@@ -43,13 +43,13 @@ def elect(
     renewed, the command is stopped before another leader is elected, and started again after this
     machine's next election. Candidates and --follow wait through outages of the cluster.
     """
-    from zraft.cli.commands.lock.child import find_program
     from zraft.cli.commands.lock.runner import (
         print_holder,
         report_wait,
         run_while_held,
         waiting_client,
     )
+    from zraft.cli.shared.child import find_program
 
     ttl_s = parse_ttl_s(ttl)
     wait_ms = run.timeout_ms(-1)

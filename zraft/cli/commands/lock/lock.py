@@ -67,13 +67,13 @@ def lock(
     renewed, the command and its process group are stopped before another client gets it (exit code
     7). $ZRAFT_LOCK_TOKEN holds the fencing token, which is larger than all earlier ones.
     """
-    from zraft.cli.commands.lock.child import find_program
     from zraft.cli.commands.lock.runner import (
         print_holder,
         report_wait,
         run_while_held,
         waiting_client,
     )
+    from zraft.cli.shared.child import find_program
 
     ttl_s = parse_ttl_s(ttl)
     wait_ms = 0 if no_wait else run.timeout_ms(-1)

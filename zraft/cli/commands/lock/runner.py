@@ -22,9 +22,9 @@ from types import FrameType
 from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn
 
 from zraft import clock
-from zraft.cli.commands.kv.connect import DEFAULT_TIMEOUT_MS, connected
-from zraft.cli.commands.lock.child import Child
 from zraft.cli.errors import EXIT_OK
+from zraft.cli.shared.child import Child
+from zraft.cli.shared.connect import DEFAULT_TIMEOUT_MS, connected
 from zraft.errors import LockBusy, LockLost, ZraftError
 from zraft.inputs.text import printable
 from zraft.system.commands import Received, receive_signal

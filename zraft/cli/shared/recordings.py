@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
-from zraft.cli.commands.recorded_calls import page_calls
+from zraft.cli.shared.recorded_calls import page_calls
 from zraft.cluster.logs.blocks import BackwardScan, Selection
 from zraft.cluster.logs.files import BOOT_SLACK_NS, SUPERVISOR, LogFiles, stamp
 from zraft.cluster.logs.merge import Line

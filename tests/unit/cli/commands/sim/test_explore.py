@@ -15,7 +15,7 @@ from zraft.testing.explore.search import Search
 from zraft.web.export import packed_in
 
 BUG = "commit-old-term-by-counting"
-GOLDEN = Path(__file__).parents[2] / "interaction"
+GOLDEN = Path(__file__).parents[4] / "interaction"
 
 
 @pytest.fixture(autouse=True)

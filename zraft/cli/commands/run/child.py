@@ -7,9 +7,9 @@ import signal
 from collections.abc import Callable, Mapping, Sequence
 
 from zraft import clock
-from zraft.cli.commands.lock.child import Child
 from zraft.cli.commands.lock.runner import ExitStatus
 from zraft.cli.output import Output
+from zraft.cli.shared.child import Child
 from zraft.errors import ZraftError
 from zraft.inputs.text import printable
 from zraft.system.commands import Received, receive_signal

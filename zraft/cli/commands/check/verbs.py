@@ -325,7 +325,7 @@ def run(
     from zraft.testing.live.runner import RunSpec, run_check
 
     if bug is not None:
-        from zraft.cli.commands.check_broken import check_broken
+        from zraft.cli.commands.check.broken import check_broken
 
         return check_broken(run, bug, out, is_control=control)
     if control:

@@ -8,7 +8,7 @@ from typing import Any
 
 import psutil
 
-from zraft.cli.commands.sim import COUNTEREXAMPLE, with_bug
+from zraft.cli.commands.sim.options import COUNTEREXAMPLE, with_bug
 from zraft.cli.durations import format_ms
 from zraft.cli.errors import (
     EXIT_CHECK_FAILED,

@@ -11,7 +11,7 @@ from zraft.cli.commands.config import READY_MADE
 from zraft.cli.main import main
 from zraft.config import KEYS, Config, load_config
 
-CONFIGS = Path(__file__).parents[3] / "configs"
+CONFIGS = Path(__file__).parents[4] / "configs"
 
 
 @pytest.fixture(autouse=True)

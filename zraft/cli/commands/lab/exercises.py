@@ -126,7 +126,7 @@ def _write_page(
     """Write the run of a wrong answer as a page, and return its name."""
     if judgement.trace is None:
         return None
-    from zraft.cli.commands.recordings import of_script
+    from zraft.cli.shared.recordings import of_script
     from zraft.web.export import one_file
 
     recording = of_script(exercise.name, judgement.trace, judgement.reason.pick(language))

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from zraft.cli.commands.check import OutDirectory
+from zraft.cli.commands.check.verbs import OutDirectory
 from zraft.cli.commands.cluster.up import ConfigFile, Machine, Objects
 from zraft.cli.options import Run, command
 from zraft.cli.output import plural
@@ -111,8 +111,8 @@ def run(
     from msgspec.structs import replace
 
     from zraft.cli.commands.config import temporary_settings
-    from zraft.cli.commands.lock.child import find_program
     from zraft.cli.render.runs import write_summary
+    from zraft.cli.shared.child import find_program
     from zraft.testing.live.run.replay import Replay
 
     if not program:
@@ -184,7 +184,7 @@ def _run_once(
     """Run the command against a new cluster, and keep its recording in a new directory."""
     from msgspec.structs import replace
 
-    from zraft.cli.commands.run_child import run_under_faults
+    from zraft.cli.commands.run.child import run_under_faults
     from zraft.cli.render.runs import Result
     from zraft.cluster.checks.gateways import INSECURE
     from zraft.local import LocalCluster, up_spec
@@ -244,7 +244,7 @@ def _parse_kinds(nemesis: str, nodes: int) -> list[str]:
 @contextmanager
 def _recorded(cluster: LocalCluster, directory: Path, *, values: bool) -> Iterator[None]:
     """Start a cluster; on exit, keep its logs and remove everything else."""
-    from zraft.cli.commands.recordings import keep_entries
+    from zraft.cli.shared.recordings import keep_entries
     from zraft.testing.live.directory import keep_logs
 
     try:

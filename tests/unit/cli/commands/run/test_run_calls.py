@@ -7,7 +7,7 @@ import json
 
 import pytest
 
-from tests.unit.cli.test_recordings import export, line, write_logs
+from tests.unit.cli.shared.test_recordings import export, line, write_logs
 from zraft.calls.records import CallRecord
 from zraft.cli.commands.lock.runner import ExitStatus
 from zraft.cli.output import Output

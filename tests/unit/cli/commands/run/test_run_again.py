@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from zraft.cli.commands import run
 from zraft.cli.commands.lock.runner import ExitStatus
+from zraft.cli.commands.run import run
 from zraft.cli.main import main
 from zraft.cli.render.runs import Result
 from zraft.testing.live.directory import make_directory

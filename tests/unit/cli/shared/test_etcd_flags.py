@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from tests.etcd.certificates import issue
-from tests.unit.cli.test_backup import save  # noqa: F401
+from tests.unit.cli.commands.backup.test_backup import save  # noqa: F401
 from zraft.cli.main import main
 from zraft.cluster.checks.gateway_tls import load_tls
 from zraft.cluster.checks.gateways import INSECURE, gateway_failure

@@ -17,7 +17,7 @@ from zraft.inputs.text import printable
 from zraft.topology.keys import Role
 
 if TYPE_CHECKING:
-    from zraft.cli.commands.key_etcd import EtcdCredential
+    from zraft.cli.commands.key.etcd import EtcdCredential
     from zraft.topology.addresses import Known
 
 app = noun(
@@ -121,7 +121,7 @@ def etcd_credential(
     run: Run, label: str, certificate: Path | None, common_name: str | None
 ) -> EtcdCredential:
     """Return the credential that the flags ask for; without either, a new password."""
-    from zraft.cli.commands.key_etcd import listed_certificate, listed_name, new_password
+    from zraft.cli.commands.key.etcd import listed_certificate, listed_name, new_password
 
     if certificate is not None:
         return listed_certificate(run, certificate)

@@ -9,9 +9,9 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from zraft.cli.commands.kv.values import format_lease
 from zraft.cli.options import Run
 from zraft.cli.output import plural
+from zraft.cli.shared.values import format_lease
 from zraft.errors import (
     ControlError,
     InvalidCommand,

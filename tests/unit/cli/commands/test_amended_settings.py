@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from tests.support.ports import own_address, reserved_ports
-from tests.unit.cli.test_status import NAMES, answer, document, shown
+from tests.unit.cli.render.test_status import NAMES, answer, document, shown
 from zraft.cli.main import main
 from zraft.cluster.checks.settings import differences
 from zraft.cluster.control import Cluster
@@ -184,4 +184,4 @@ def test_classes_stay_whatever_a_later_up_leaves_out(dirs):
     ]:
         assert main(["cluster", "up", *words]) == Unavailable.exit_code
         assert changed(dirs)["machine.objects"] == kept
-        assert changed(dirs)["machine.directory"] == str(Path(__file__).resolve().parents[3])
+        assert changed(dirs)["machine.directory"] == str(Path(__file__).resolve().parents[4])

@@ -12,9 +12,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
-from zraft.cli.commands.cluster.etcd_flags import EtcdFlags
 from zraft.cli.commands.cluster.group import UP_TIMEOUT_MS, parse_host_flags
-from zraft.cli.commands.cluster.hosts import bootstrap_address, wait_for_hosts
 from zraft.cli.commands.cluster.up import first_invitation
 from zraft.cli.confirm import confirm
 from zraft.cli.options import Run
@@ -27,6 +25,8 @@ from zraft.cli.render.backups import (
 )
 from zraft.cli.render.etcd_snapshots import contents, etcd_document, etcd_warnings, left_out
 from zraft.cli.render.up import print_etcd_api, show_progress
+from zraft.cli.shared.etcd_flags import EtcdFlags
+from zraft.cli.shared.hosts import bootstrap_address, wait_for_hosts
 from zraft.errors import Conflict, ControlError, ZraftError
 from zraft.inputs.text import quoted
 

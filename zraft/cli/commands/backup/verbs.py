@@ -8,8 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from zraft import clock
-from zraft.cli.commands.backup_restore import RestoreFlags, read_backup, restore_backup
-from zraft.cli.commands.cluster.etcd_flags import Etcd, EtcdCa, EtcdCert, EtcdInsecure, EtcdKey
+from zraft.cli.commands.backup.restore import RestoreFlags, read_backup, restore_backup
 from zraft.cli.commands.cluster.group import UP_TIMEOUT_MS, Listen
 from zraft.cli.commands.cluster.up import Absent, Directory, Host, Http, Nodes
 from zraft.cli.errors import EXIT_OK
@@ -17,6 +16,7 @@ from zraft.cli.options import Run, command, noun
 from zraft.cli.output import join_and
 from zraft.cli.render.backups import backup_document, key_documents, print_backup, print_rows
 from zraft.cli.render.etcd_snapshots import etcd_document, etcd_rows, etcd_warnings
+from zraft.cli.shared.etcd_flags import Etcd, EtcdCa, EtcdCert, EtcdInsecure, EtcdKey
 from zraft.inputs.text import quoted
 
 if TYPE_CHECKING:

@@ -10,10 +10,10 @@ import msgspec
 import pytest
 
 from tests.support.data_directories import append, make_cluster, noop, payload
-from zraft.cli.commands.backup import note_of
-from zraft.cli.commands.backup_restore import print_restored
-from zraft.cli.commands.cluster.hosts import bootstrap_address
+from zraft.cli.commands.backup.restore import print_restored
+from zraft.cli.commands.backup.verbs import note_of
 from zraft.cli.main import main
+from zraft.cli.shared.hosts import bootstrap_address
 from zraft.cluster.backup.backups import keys_in, save_backup
 from zraft.cluster.backup.restoring import changed_settings, settings_of
 from zraft.cluster.checks.gateways import INSECURE

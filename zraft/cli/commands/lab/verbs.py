@@ -151,7 +151,7 @@ def exercise(
 
     The file is EXERCISE.py, in the current directory. One that exists is never overwritten.
     """
-    from zraft.cli.commands.exercises import hand_out, list_exercises
+    from zraft.cli.commands.lab.exercises import hand_out, list_exercises
 
     language = _language(lang, run.environ)
     return hand_out(run, name, language) if name else list_exercises(run, language)
@@ -174,7 +174,7 @@ def check(
 
     Exit 8: an answer does harm, keeps the cluster from working, or has an error.
     """
-    from zraft.cli.commands.exercises import check_answers
+    from zraft.cli.commands.lab.exercises import check_answers
 
     return check_answers(run, files or [], _language(lang, run.environ))
 

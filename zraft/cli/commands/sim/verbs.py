@@ -7,15 +7,15 @@ run, so you can look at a failure as often as you like.
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from zraft.cli.commands.sim.options import with_bug
 from zraft.cli.durations import parse_duration_ms
-from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_OK, usage_error
+from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_OK
 from zraft.cli.options import Run, command, noun
 
 if TYPE_CHECKING:
@@ -31,7 +31,6 @@ app = noun(
 DEFAULT_TIME = "15s"
 RUN_STEPS = 40
 REPLAY_STEPS = 2000
-COUNTEREXAMPLE = "counterexample.txt"  # in the directory of a search
 
 Seed = Annotated[
     int,
@@ -212,7 +211,7 @@ def explore(
     Exit 0: no violation within the bounds. Exit 8: a violation; the shortest counterexample is
     printed and saved. Exit 9: undecided, because time or memory ran out.
     """
-    from zraft.cli.commands.explore import choose_profiles, list_profiles, search
+    from zraft.cli.commands.sim.explore import choose_profiles, list_profiles, search
     from zraft.testing.explore.runner import Limits
 
     profiles = choose_profiles(profile, nodes, is_long=is_long)
@@ -241,20 +240,9 @@ def play(
 
     Exit 0: no violation. Exit 8: the last step shown is a violation.
     """
-    from zraft.cli.commands.explore import show_play
+    from zraft.cli.commands.sim.explore import show_play
 
     return show_play(run, file, broken)
-
-
-def with_bug(broken: str | None) -> contextlib.AbstractContextManager[object]:
-    """Return the context in which the bug of `--break`, if any, is planted."""
-    if broken is None:
-        return contextlib.nullcontext()
-    from zraft.testing.zoo.catalog import ZOO, planted
-
-    if broken not in ZOO:
-        raise usage_error(f'--break: no bug "{broken}"', ZOO, broken)
-    return planted(broken)
 
 
 def simulate(

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from tests.support.data_directories import append, make_cluster, noop, put
 from tests.support.snapshot_files import take
-from zraft.cli.commands import backup_restore
+from zraft.cli.commands.backup import restore as backup_restore
 from zraft.cli.commands.doctor import recovery
 from zraft.cli.main import main
 from zraft.cluster.backup.backups import replay

@@ -1,0 +1,5 @@
+"""`zraft backup`: save, verify and restore backups.
+
+verbs    the commands
+restore  the steps of `backup restore`
+"""

@@ -1,0 +1,5 @@
+"""`zraft lab`: interactive Raft lessons, and exercises.
+
+verbs      the commands
+exercises  hand out an exercise, and check an answer
+"""

@@ -1,0 +1,20 @@
+"""What the simulator's commands and the explorer's share."""
+
+from __future__ import annotations
+
+import contextlib
+
+from zraft.cli.errors import usage_error
+
+COUNTEREXAMPLE = "counterexample.txt"  # in the directory of a search
+
+
+def with_bug(broken: str | None) -> contextlib.AbstractContextManager[object]:
+    """Return the context in which the bug of `--break`, if any, is planted."""
+    if broken is None:
+        return contextlib.nullcontext()
+    from zraft.testing.zoo.catalog import ZOO, planted
+
+    if broken not in ZOO:
+        raise usage_error(f'--break: no bug "{broken}"', ZOO, broken)
+    return planted(broken)

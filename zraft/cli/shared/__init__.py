@@ -1,0 +1,10 @@
+"""What the commands of several nouns use. No module here defines a command.
+
+connect         opening a client, request ids of writes, and diagnosis of failures
+values          parsing and printing of keys, values and lease ids
+child           the process of a user's command, and its descendants
+etcd_flags      the `--etcd…` flags of `cluster up` and `backup restore`
+hosts           the steps of `cluster up` that bootstrap from a hosts file
+recordings      building the recordings that the dashboard plays
+recorded_calls  their part about the calls of a `zraft run`
+"""
