@@ -17,6 +17,7 @@ them, so a failing run can be replayed step by step.
     recorder   a listener that produces log lines for the dashboard
     report     an outcome as JSON or text
     campaign   runs many seeds in parallel, resumably
+    campaign_results  its totals, and the file from which it resumes
     worker     the worker process of a campaign
     on_dask    runs a campaign on a Dask cluster
 

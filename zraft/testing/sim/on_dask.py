@@ -16,7 +16,7 @@ import msgspec.json
 from distributed import Client, as_completed
 
 from zraft.errors import ConfigError
-from zraft.testing.sim.campaign import SEED_TIMEOUT_MS, CampaignProgress, Totals
+from zraft.testing.sim.campaign_results import SEED_TIMEOUT_MS, CampaignProgress, Totals
 from zraft.testing.sim.worker import program
 
 CONNECT_TIMEOUT_S = 5
