@@ -10,6 +10,7 @@ import ast
 import gc
 import re
 import tomllib
+from collections import Counter
 from collections.abc import Iterable, Iterator
 from functools import cache
 from pathlib import Path
@@ -350,11 +351,18 @@ def project() -> dict[str, object]:
 
 
 def test_development_extra_and_group_are_the_same(project: dict[str, dict[str, object]]) -> None:
-    """pip knows extras, newer tools know groups; nobody gets different tools."""
+    """pip knows extras, newer tools know groups; both give the same tools, and every extra."""
     extras = project["project"]["optional-dependencies"]
     assert isinstance(extras, dict)
-    assert extras["dev"] == project["dependency-groups"]["dev"]
-    assert {*extras["web"], *extras["dask"], *extras["etcd"]} < set(extras["dev"])
+    assert project["dependency-groups"]["dev"] == ["zraft[dev]"]
+    assert f"zraft[{','.join(name for name in extras if name != 'dev')}]" in extras["dev"]
+
+
+def test_no_folder_of_a_split_package_is_a_long_list() -> None:
+    """Past 25 modules, make a package of those that share a job."""
+    split = ("client", "cluster", "etcd", "cli/commands", "testing/live")
+    modules = Counter(path.parent for path in sources(*(f"zraft/{name}" for name in split)))
+    assert [folder for folder, count in modules.items() if count > 25] == []
 
 
 def test_every_module_has_its_layer(project: dict[str, dict[str, object]]) -> None:

@@ -503,6 +503,9 @@ NAMES: dict[str, dict[str, str]] = {
     "zraft.client.aio": {
         "AsyncClient": "zraft.client.aio.client:AsyncClient",
     },
+    "zraft.client.aio.requests": {
+        "AsyncRequests": "zraft.client.aio.factories:AsyncFactories",
+    },
     "zraft.client.aio.waiter": {
         "AsyncInLine": "AsyncWaitQueueEntry",
     },
@@ -527,6 +530,9 @@ NAMES: dict[str, dict[str, str]] = {
     "zraft.client.sync": {
         "Client": "zraft.client.sync.client:Client",
         "Info": "zraft.client.values.deprecated:Info",
+    },
+    "zraft.client.sync.requests": {
+        "Requests": "zraft.client.sync.factories:Factories",
     },
     "zraft.client.sync.waiter": {
         "InLine": "WaitQueueEntry",
@@ -976,6 +982,8 @@ NAMES: dict[str, dict[str, str]] = {
         "Draws": "RandomStream",
     },
     "zraft.testing.sim.campaign": {
+        "FORMAT": "zraft.testing.sim.campaign_results:FORMAT",
+        "REPORT_MS": "zraft.testing.sim.campaign_results:REPORT_MS",
         "Progress": "CampaignProgress",
         "Worker": "CampaignWorker",
     },

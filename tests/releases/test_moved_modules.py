@@ -121,6 +121,48 @@ def test_even_the_internals_of_the_releases_before_0_5_can_be_imported(version, 
     assert set(missing) == set(WITHOUT_SUCCESSOR[version].split())
 
 
+@pytest.mark.slow
+@pytest.mark.needs("history")
+def test_every_module_of_0_6_can_be_imported(tmp_path):
+    modules = public_names(unpack(release("0.6.0"), tmp_path))
+    paths = {path: [] for path in modules if path != "zraft.events.__main__"}  # it would print
+    assert "zraft.etcd.services.keys" in paths
+    words = [*python(ROOT), "-W", "ignore", "-c", FIND_MISSING]
+    assert json.loads(subprocess.check_output(words, input=json.dumps(paths).encode())) == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("module", ["zraft.etcd.export", "zraft.testing.sim.campaign"])
+def test_a_program_of_0_6_starts_under_its_name(module):
+    printed = subprocess.check_output([sys.executable, "-m", module, "--help"], text=True)
+    assert printed.startswith("usage: ")
+
+
+PICKLE = """
+import pickle, sys, zraft
+classes = [one for name in sys.argv[1:] if isinstance(one := getattr(zraft, name, 0), type)]
+fault = zraft.FaultView(kind="drop", links=[], id="f1", age_ms=1, left_ms=None, hits=2)
+values = [fault, zraft.Participant(b"k", "a", 7), zraft.Busy("full", why="load")]
+print(pickle.dumps([classes, values, repr(values)]).hex())
+"""
+UNPICKLE = """
+import pickle, zraft
+classes, values, shown = pickle.loads(bytes.fromhex(input()))
+assert repr(values) == shown, values
+assert all(one is getattr(zraft, one.__name__) for one in classes)
+assert {zraft.UpFailed, zraft.CallResult, zraft.FinishedRequest} <= set(classes)
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.needs("history")
+def test_results_and_errors_that_0_6_has_pickled_load(tmp_path):
+    """A pickle names the module that defines a class, and waits in a task queue or a cache."""
+    old = python(unpack(release("0.6.0"), tmp_path))
+    pickled = subprocess.check_output([*old, "-c", PICKLE, *zraft.__all__])
+    subprocess.run([*python(ROOT), "-c", UNPICKLE], input=pickled, check=True)
+
+
 BESIDE_OTHERS = """
 import gc, importlib, os, pkgutil, signal, sys, warnings
 

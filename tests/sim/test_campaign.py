@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from zraft.testing.sim.campaign import CampaignProgress, Totals, run_campaign
+from zraft.testing.sim.campaign import run_campaign
+from zraft.testing.sim.campaign_results import CampaignProgress, Totals
 from zraft.testing.sim.marks import missing
 
 TIME_S = 15.0

@@ -13,7 +13,8 @@ from zraft.core.model import Configuration, Entries, HardState, Recovered
 from zraft.errors import ConfigError
 from zraft.protocol.client import Request
 from zraft.testing.rng import RandomStream
-from zraft.testing.sim.campaign import CampaignProgress, parse_seeds, run_campaign
+from zraft.testing.sim.campaign import parse_seeds, run_campaign
+from zraft.testing.sim.campaign_results import CampaignProgress
 from zraft.testing.sim.env.clock import NodeClock
 from zraft.testing.sim.env.scheduler import Scheduler
 from zraft.testing.sim.env.storage import Shadow

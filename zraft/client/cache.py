@@ -22,11 +22,11 @@ from zraft.machine.kv.results import ChangesResult, KeyValue
 
 if TYPE_CHECKING:
     from zraft.client.aio.kv import AsyncKvClient
-    from zraft.client.aio.requests import AsyncRequests
+    from zraft.client.aio.requests import AsyncBaseClient
     from zraft.client.holding.keepalive import Job
-    from zraft.client.sync.requests import Requests
+    from zraft.client.sync.requests import BaseClient
 
-    AnyClient = AsyncRequests | Requests
+    AnyClient = AsyncBaseClient | BaseClient
 
 RETRY_S = 0.25  # some errors are returned immediately, such as that for a revoked access key
 LATE_MS = WATCH_MS + 1000  # after a longer silence, a reply may have waited in a buffer
@@ -160,9 +160,9 @@ class LazyCache(Cache):
     Until then it has no content, not even an empty one, and a read raises what the request raises.
     """
 
-    _client: Requests
+    _client: BaseClient
 
-    def __init__(self, prefix: bytes, client: Requests) -> None:
+    def __init__(self, prefix: bytes, client: BaseClient) -> None:
         self._prefix = prefix
         self._client = client
         self._closed = False
@@ -206,7 +206,7 @@ class _Follower:
         """Return whether the copy is kept up to date in this process."""
         return self._process is Process.current and not (self._loop and self._loop.is_closed())
 
-    async def run(self, client: AsyncRequests) -> None:
+    async def run(self, client: AsyncBaseClient) -> None:
         self._loop = asyncio.get_running_loop()
         try:
             while self._is_needed():

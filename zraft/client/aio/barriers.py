@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from zraft.client.aio.leases import WHY_LOST
 from zraft.client.aio.prefixes import AsyncWait, Blocked
-from zraft.client.aio.requests import AsyncRequests
+from zraft.client.aio.requests import AsyncBaseClient
 from zraft.client.aio.waiter import AsyncWaitQueueEntry
 from zraft.client.holding.wait_queue import Participant, recipe_prefix, this_process
 from zraft.errors import ControlError, LockLost, TimedOut
@@ -18,7 +18,7 @@ class AsyncBarrier:
     cut off, does not depend on any clock, and any client can release it.
     """
 
-    def __init__(self, client: AsyncRequests, name: str) -> None:
+    def __init__(self, client: AsyncBaseClient, name: str) -> None:
         self.name = name
         self._key = recipe_prefix("barrier", name) + b"held"
         self._client = client
@@ -71,7 +71,7 @@ class AsyncDoubleBarrier(AsyncWaitQueueEntry):
 
     def __init__(
         self,
-        client: AsyncRequests,
+        client: AsyncBaseClient,
         name: str,
         size: int,
         *,

@@ -164,7 +164,7 @@ class AsyncClient(AsyncFactories):
     ) -> CallResult:
         """Send a request, wait until it ends, and return the state machine's answer.
 
-        Arguments and errors are those of `AsyncRequests.call`.
+        Arguments and errors are those of `AsyncBaseClient.call`.
         """
         if timeout_s is not None:
             timeout = old_timeout(timeout_s)
@@ -212,7 +212,7 @@ class AsyncClient(AsyncFactories):
         at: str | None = None,
         progress: bool = True,
     ) -> AsyncIterator[CallResult]:
-        """Yield the replies to a watch request; see `AsyncRequests.subscribe`."""
+        """Yield the replies to a watch request; see `AsyncBaseClient.subscribe`."""
         self._running_loop()
         if self._process is not Process.current:
             self._open(self._found)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from zraft.client.aio.requests import AsyncRequests
+from zraft.client.aio.requests import AsyncBaseClient
 from zraft.client.holding.wait_queue import recipe_prefix
 
 
@@ -13,7 +13,7 @@ class AsyncCounter:
     not matter. A client that is cut off gets OutcomeUnknown; `client.resolve` tells what happened.
     """
 
-    def __init__(self, client: AsyncRequests, name: str) -> None:
+    def __init__(self, client: AsyncBaseClient, name: str) -> None:
         self.key = recipe_prefix("counter", name) + b"value"
         self._client = client
 

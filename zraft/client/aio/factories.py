@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Awaitable
 from typing import TYPE_CHECKING, Unpack, cast, overload
 
 from zraft import clock
-from zraft.client.aio.requests import AsyncRequests
+from zraft.client.aio.requests import AsyncBaseClient
 from zraft.client.values.arguments import ProxyOptions, Text, WatchOptions, as_bytes
 from zraft.client.values.deprecated import AnswerOrigin, info_of, warn
 from zraft.protocol.client import Consistency, Flag
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from zraft.machine.objects.classes import AsyncProxy, Object
 
 
-class AsyncFactories(AsyncRequests):
+class AsyncFactories(AsyncBaseClient):
     """The base class of a client: its requests, and everything that is built on them."""
 
     def lease(self, ttl: float) -> AsyncLease:

@@ -8,7 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Self
 
 from zraft.client.aio.prefixes import AsyncWait, Blocked
-from zraft.client.aio.requests import AsyncRequests
+from zraft.client.aio.requests import AsyncBaseClient
 from zraft.client.holding.job_log import JobLog
 from zraft.client.net.threads import Process
 
@@ -66,14 +66,14 @@ class AsyncLeaderJob:
     async def __aexit__(self, *_: object) -> None:
         await self.stop()
 
-    async def _run(self, client: AsyncRequests) -> None:
+    async def _run(self, client: AsyncBaseClient) -> None:
         while True:
             error, is_lost = await self._serve_term(client)
             if self._task.cancelling() or client.is_closed:
                 return
             await asyncio.sleep(self._log.term_ended(error, is_lost=is_lost))
 
-    async def _serve_term(self, client: AsyncRequests) -> tuple[BaseException | None, bool]:
+    async def _serve_term(self, client: AsyncBaseClient) -> tuple[BaseException | None, bool]:
         """Campaign, work and resign; return any exception, and whether the leadership was lost."""
         election, is_lost = self._election, False
         try:

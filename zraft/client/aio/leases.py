@@ -8,7 +8,7 @@ from functools import partial
 from types import TracebackType
 
 from zraft import clock
-from zraft.client.aio.requests import AsyncRequests
+from zraft.client.aio.requests import AsyncBaseClient
 from zraft.client.holding.keepalive import OUTAGES, POLL_S, HeldLease, Job
 from zraft.client.values.arguments import to_ttl_ms
 from zraft.errors import ControlError, LockLost, NotHeld, RequestError
@@ -31,7 +31,7 @@ class AsyncLease:
     lost, and `lost` is set. If another client revokes it, `lost` is set within about a second.
     """
 
-    def __init__(self, client: AsyncRequests, ttl: float) -> None:
+    def __init__(self, client: AsyncBaseClient, ttl: float) -> None:
         """`ttl` is in seconds. A longer one survives longer outages, but delays failover.
 
         It should be several times as long as an election and any pause of this process.

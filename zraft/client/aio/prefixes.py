@@ -12,7 +12,7 @@ from typing import NamedTuple, TypeVar
 
 from zraft import clock
 from zraft.client.aio.kv import AsyncKvClient
-from zraft.client.aio.requests import AsyncRequests
+from zraft.client.aio.requests import AsyncBaseClient
 from zraft.client.holding.keepalive import OUTAGES, RETRY_S, Event
 from zraft.client.values.arguments import MAX_TIMEOUT_S, to_timeout_ms
 from zraft.errors import Compacted, ZraftError
@@ -54,7 +54,7 @@ class AsyncWait:
 
     def __init__(
         self,
-        client: AsyncRequests,
+        client: AsyncBaseClient,
         timeout: float | None,
         *,
         keep_waiting: bool,

@@ -24,7 +24,7 @@ import msgspec
 
 from zraft.client.aio.leases import WHY_LOST, AsyncKeyLease
 from zraft.client.aio.prefixes import AsyncWait, Blocked, read_all
-from zraft.client.aio.requests import AsyncRequests
+from zraft.client.aio.requests import AsyncBaseClient
 from zraft.client.holding.keepalive import OUTAGES
 from zraft.client.holding.wait_queue import encoded, recipe_prefix, this_process
 from zraft.client.values.transactions import Branch
@@ -101,7 +101,7 @@ class AsyncQueue:
     `job.token`, or write its result by `job.on_ack`.
     """
 
-    def __init__(self, client: AsyncRequests, name: str) -> None:
+    def __init__(self, client: AsyncBaseClient, name: str) -> None:
         self.name = name
         self._client = client
         self._prefix = recipe_prefix("queue", name)

@@ -37,7 +37,7 @@ _INSTEAD_OF_INFO = "the attributes of a result, such as kv.entry(key).node"
 Result = TypeVar("Result")
 
 
-class AsyncRequests(ABC):
+class AsyncBaseClient(ABC):
     """The requests of a client, implemented on top of `call`."""
 
     timeout: float
@@ -299,7 +299,7 @@ class AsyncRepeat:
 
     def __init__(
         self,
-        client: AsyncRequests,
+        client: AsyncBaseClient,
         *,
         session: ClientSession | None = None,
         name: WriteId = NO_WRITE_ID,
@@ -417,7 +417,7 @@ class AsyncSession(AsyncRepeat):
     repeat the write or resolve it.
     """
 
-    def __init__(self, client: AsyncRequests, *, is_managed: bool = False) -> None:
+    def __init__(self, client: AsyncBaseClient, *, is_managed: bool = False) -> None:
         """`is_managed`: the client's own session, replaced when it expires; see `ClientSession`."""
         self._state = ClientSession(is_managed=is_managed)
         super().__init__(client, session=self._state)

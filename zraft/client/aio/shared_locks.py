@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 from zraft.client.aio.locks import AsyncLock
 from zraft.client.aio.prefixes import AsyncWait
-from zraft.client.aio.requests import AsyncRequests
+from zraft.client.aio.requests import AsyncBaseClient
 from zraft.client.holding.wait_queue import Participant
 from zraft.errors import ControlError
+
+if TYPE_CHECKING:
+    from zraft.client.aio.factories import AsyncFactories
 
 
 class AsyncSemaphore(AsyncLock):
@@ -24,7 +28,7 @@ class AsyncSemaphore(AsyncLock):
 
     def __init__(
         self,
-        client: AsyncRequests,
+        client: AsyncBaseClient,
         name: str,
         limit: int,
         *,
@@ -80,7 +84,7 @@ class AsyncReadWriteLock:
     newest writer. A reader cannot become a writer: it would wait for itself.
     """
 
-    client: AsyncRequests
+    client: AsyncFactories
     name: str
     ttl: float
     owner: str | None

@@ -16,7 +16,7 @@ from typing import ClassVar, Self
 
 from zraft.client.aio.leases import WHY_LOST, AsyncKeyLease
 from zraft.client.aio.prefixes import AsyncWait, Blocked, read_all
-from zraft.client.aio.requests import AsyncRequests
+from zraft.client.aio.requests import AsyncBaseClient
 from zraft.client.holding.turnstile import Turnstile
 from zraft.client.holding.wait_queue import (
     Participant,
@@ -40,7 +40,7 @@ class AsyncWaitQueueEntry(ABC):
 
     def __init__(
         self,
-        client: AsyncRequests,
+        client: AsyncBaseClient,
         name: str,
         *,
         ttl: float,

@@ -28,13 +28,13 @@ from zraft.protocol.entries import pack
 from zraft.protocol.watched_queries import TOO_SLOW, WatchedQuery, decode_query_news
 
 if TYPE_CHECKING:
-    from zraft.client.aio.requests import AsyncRequests
+    from zraft.client.aio.requests import AsyncBaseClient
 
 
 class AsyncWatcher:
     """The queries of a replicated class. Calling one returns an iterator over its values."""
 
-    def __init__(self, client: AsyncRequests, kind: object, options: WatchOptions) -> None:
+    def __init__(self, client: AsyncBaseClient, kind: object, options: WatchOptions) -> None:
         if not (isinstance(kind, type) and issubclass(kind, Replicated)):
             raise TypeError(
                 f"client.watch needs a subclass of zraft.Replicated, not {kind!r}; "
@@ -64,7 +64,7 @@ def check_options(options: WatchOptions) -> None:
 
 
 def _watching(
-    client: AsyncRequests, kind: type, method: AnyMethod, options: WatchOptions
+    client: AsyncBaseClient, kind: type, method: AnyMethod, options: WatchOptions
 ) -> Callable[..., AsyncIterator[Any]]:
     async def values(query: bytes) -> AsyncIterator[Any]:
         async for result in follow_query(client, query, kind, **options):
@@ -79,7 +79,7 @@ def _watching(
 
 
 async def follow_query(
-    client: AsyncRequests,
+    client: AsyncBaseClient,
     query: bytes,
     kind: type | None = None,
     *,
@@ -88,7 +88,7 @@ async def follow_query(
     at: str | None = None,
     keep_waiting: bool = False,
 ) -> AsyncIterator[bytes]:
-    """Yield a query's result, and each later one that differs; see `AsyncRequests.watch`.
+    """Yield a query's result, and each later one that differs; see `AsyncBaseClient.watch`.
 
     With a `kind`, the query is a call to that class.
     """

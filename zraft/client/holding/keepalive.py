@@ -34,7 +34,7 @@ from zraft.errors import (
 )
 
 if TYPE_CHECKING:
-    from zraft.client.aio.requests import AsyncRequests
+    from zraft.client.aio.requests import AsyncBaseClient
 
 OUTAGES = (Unavailable, OutcomeUnknown, Busy, SessionExpired)
 """The errors that indicate a temporary outage of the cluster."""
@@ -42,7 +42,7 @@ RETRY_S = 0.25  # backoff after such an error, since some are returned immediate
 POLL_S = 1.0  # how often a lease without a watched key is checked for revocation
 WATCH_AFTER_S = 0.02  # a lock that is held only for a moment needs no watch
 
-Work = Callable[["AsyncRequests"], Coroutine[Any, Any, None]]
+Work = Callable[["AsyncBaseClient"], Coroutine[Any, Any, None]]
 """A background coroutine that runs between a client's calls, for both kinds of client."""
 
 
@@ -111,7 +111,7 @@ class HeldLease:
                 if not event.is_set():
                     event.set()
 
-    async def renew(self, client: AsyncRequests) -> None:
+    async def renew(self, client: AsyncBaseClient) -> None:
         """Renew the lease until it is released or lost."""
         kv = client.idempotent().kv
         try:
@@ -130,7 +130,7 @@ class HeldLease:
         finally:
             self.end()
 
-    async def poll(self, client: AsyncRequests) -> None:
+    async def poll(self, client: AsyncBaseClient) -> None:
         """Poll for revocation of the lease, which a renewal would detect only much later."""
         while self.left_ms():
             await asyncio.sleep(POLL_S)
@@ -138,7 +138,7 @@ class HeldLease:
                 if (await client.kv.lease(self._lease, limit=0)).facts is None:
                     self.end()
 
-    async def watch(self, key: bytes, token: int, revision: int, client: AsyncRequests) -> None:
+    async def watch(self, key: bytes, token: int, revision: int, client: AsyncBaseClient) -> None:
         """Mark the lease as lost when the key created at `token` is deleted or detached from it.
 
         `revision` is one at which the key still existed.
@@ -157,7 +157,7 @@ class HeldLease:
             if item is None or (item.create_revision, item.lease) != (token, self._lease):
                 self.end()
 
-    async def revoke(self, client: AsyncRequests) -> None:
+    async def revoke(self, client: AsyncBaseClient) -> None:
         """Revoke the lease as soon as the cluster is back.
 
         Time without a leader does not count against a lease. So after an outage its keys would keep

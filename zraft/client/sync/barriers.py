@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from zraft.client.sync.leases import WHY_LOST
 from zraft.client.sync.prefixes import Wait, Blocked
-from zraft.client.sync.requests import Requests
+from zraft.client.sync.requests import BaseClient
 from zraft.client.sync.waiter import WaitQueueEntry
 from zraft.client.holding.wait_queue import Participant, recipe_prefix, this_process
 from zraft.errors import ControlError, LockLost, TimedOut
@@ -19,7 +19,7 @@ class Barrier:
     cut off, does not depend on any clock, and any client can release it.
     """
 
-    def __init__(self, client: Requests, name: str) -> None:
+    def __init__(self, client: BaseClient, name: str) -> None:
         self.name = name
         self._key = recipe_prefix("barrier", name) + b"held"
         self._client = client
@@ -72,7 +72,7 @@ class DoubleBarrier(WaitQueueEntry):
 
     def __init__(
         self,
-        client: Requests,
+        client: BaseClient,
         name: str,
         size: int,
         *,

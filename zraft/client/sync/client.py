@@ -198,7 +198,7 @@ class Client(Factories):
     ) -> CallResult:
         """Send a request, wait until it ends, and return the state machine's answer.
 
-        Arguments and errors are those of `Requests.call`.
+        Arguments and errors are those of `BaseClient.call`.
         """
         if timeout_s is not None:
             timeout = old_timeout(timeout_s)
@@ -236,7 +236,7 @@ class Client(Factories):
         at: str | None = None,
         progress: bool = True,
     ) -> Iterator[CallResult]:
-        """Yield the replies to a watch request; see `Requests.subscribe`."""
+        """Yield the replies to a watch request; see `BaseClient.subscribe`."""
         driver, caller = self._enter()
         timeout_ms = to_timeout_ms(self.timeout if timeout is None else timeout)
         inbox: Inbox[None] = Inbox()

@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from zraft.client.sync.requests import Requests
+from zraft.client.sync.requests import BaseClient
 from zraft.client.holding.wait_queue import recipe_prefix
 
 
@@ -14,7 +14,7 @@ class Counter:
     not matter. A client that is cut off gets OutcomeUnknown; `client.resolve` tells what happened.
     """
 
-    def __init__(self, client: Requests, name: str) -> None:
+    def __init__(self, client: BaseClient, name: str) -> None:
         self.key = recipe_prefix("counter", name) + b"value"
         self._client = client
 

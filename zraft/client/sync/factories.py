@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Unpack, cast, overload
 
 from zraft import clock
-from zraft.client.sync.requests import Requests
+from zraft.client.sync.requests import BaseClient
 from zraft.client.values.arguments import ProxyOptions, Text, WatchOptions, as_bytes
 from zraft.client.values.deprecated import AnswerOrigin, info_of, warn
 from zraft.protocol.client import Consistency, Flag
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from zraft.machine.objects.classes import Proxy, Object
 
 
-class Factories(Requests):
+class Factories(BaseClient):
     """The base class of a client: its requests, and everything that is built on them."""
 
     def lease(self, ttl: float) -> Lease:

@@ -13,7 +13,7 @@ from typing import NamedTuple, TypeVar
 
 from zraft import clock
 from zraft.client.sync.kv import KvClient
-from zraft.client.sync.requests import Requests
+from zraft.client.sync.requests import BaseClient
 from zraft.client.holding.keepalive import OUTAGES, RETRY_S, Event
 from zraft.client.values.arguments import MAX_TIMEOUT_S, to_timeout_ms
 from zraft.errors import Compacted, ZraftError
@@ -55,7 +55,7 @@ class Wait:
 
     def __init__(
         self,
-        client: Requests,
+        client: BaseClient,
         timeout: float | None,
         *,
         keep_waiting: bool,

@@ -25,7 +25,7 @@ import msgspec
 
 from zraft.client.sync.leases import WHY_LOST, KeyLease
 from zraft.client.sync.prefixes import Wait, Blocked, read_all
-from zraft.client.sync.requests import Requests
+from zraft.client.sync.requests import BaseClient
 from zraft.client.holding.keepalive import OUTAGES
 from zraft.client.holding.wait_queue import encoded, recipe_prefix, this_process
 from zraft.client.values.transactions import Branch
@@ -102,7 +102,7 @@ class Queue:
     `job.token`, or write its result by `job.on_ack`.
     """
 
-    def __init__(self, client: Requests, name: str) -> None:
+    def __init__(self, client: BaseClient, name: str) -> None:
         self.name = name
         self._client = client
         self._prefix = recipe_prefix("queue", name)

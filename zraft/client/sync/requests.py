@@ -38,7 +38,7 @@ _INSTEAD_OF_INFO = "the attributes of a result, such as kv.entry(key).node"
 Result = TypeVar("Result")
 
 
-class Requests(ABC):
+class BaseClient(ABC):
     """The requests of a client, implemented on top of `call`."""
 
     timeout: float
@@ -300,7 +300,7 @@ class Repeat:
 
     def __init__(
         self,
-        client: Requests,
+        client: BaseClient,
         *,
         session: ClientSession | None = None,
         name: WriteId = NO_WRITE_ID,
@@ -418,7 +418,7 @@ class Session(Repeat):
     repeat the write or resolve it.
     """
 
-    def __init__(self, client: Requests, *, is_managed: bool = False) -> None:
+    def __init__(self, client: BaseClient, *, is_managed: bool = False) -> None:
         """`is_managed`: the client's own session, replaced when it expires; see `ClientSession`."""
         self._state = ClientSession(is_managed=is_managed)
         super().__init__(client, session=self._state)

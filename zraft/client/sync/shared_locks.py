@@ -4,12 +4,16 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 from zraft.client.sync.locks import Lock
 from zraft.client.sync.prefixes import Wait
-from zraft.client.sync.requests import Requests
+from zraft.client.sync.requests import BaseClient
 from zraft.client.holding.wait_queue import Participant
 from zraft.errors import ControlError
+
+if TYPE_CHECKING:
+    from zraft.client.sync.factories import Factories
 
 
 class Semaphore(Lock):
@@ -25,7 +29,7 @@ class Semaphore(Lock):
 
     def __init__(
         self,
-        client: Requests,
+        client: BaseClient,
         name: str,
         limit: int,
         *,
@@ -81,7 +85,7 @@ class ReadWriteLock:
     newest writer. A reader cannot become a writer: it would wait for itself.
     """
 
-    client: Requests
+    client: Factories
     name: str
     ttl: float
     owner: str | None

@@ -17,7 +17,7 @@ from typing import ClassVar, Self
 
 from zraft.client.sync.leases import WHY_LOST, KeyLease
 from zraft.client.sync.prefixes import Wait, Blocked, read_all
-from zraft.client.sync.requests import Requests
+from zraft.client.sync.requests import BaseClient
 from zraft.client.holding.turnstile import Turnstile
 from zraft.client.holding.wait_queue import (
     Participant,
@@ -41,7 +41,7 @@ class WaitQueueEntry(ABC):
 
     def __init__(
         self,
-        client: Requests,
+        client: BaseClient,
         name: str,
         *,
         ttl: float,

@@ -29,13 +29,13 @@ from zraft.protocol.entries import pack
 from zraft.protocol.watched_queries import TOO_SLOW, WatchedQuery, decode_query_news
 
 if TYPE_CHECKING:
-    from zraft.client.sync.requests import Requests
+    from zraft.client.sync.requests import BaseClient
 
 
 class Watcher:
     """The queries of a replicated class. Calling one returns an iterator over its values."""
 
-    def __init__(self, client: Requests, kind: object, options: WatchOptions) -> None:
+    def __init__(self, client: BaseClient, kind: object, options: WatchOptions) -> None:
         if not (isinstance(kind, type) and issubclass(kind, Replicated)):
             raise TypeError(
                 f"client.watch needs a subclass of zraft.Replicated, not {kind!r}; "
@@ -65,7 +65,7 @@ def check_options(options: WatchOptions) -> None:
 
 
 def _watching(
-    client: Requests, kind: type, method: AnyMethod, options: WatchOptions
+    client: BaseClient, kind: type, method: AnyMethod, options: WatchOptions
 ) -> Callable[..., Iterator[Any]]:
     def values(query: bytes) -> Iterator[Any]:
         for result in follow_query(client, query, kind, **options):
@@ -80,7 +80,7 @@ def _watching(
 
 
 def follow_query(
-    client: Requests,
+    client: BaseClient,
     query: bytes,
     kind: type | None = None,
     *,
@@ -89,7 +89,7 @@ def follow_query(
     at: str | None = None,
     keep_waiting: bool = False,
 ) -> Iterator[bytes]:
-    """Yield a query's result, and each later one that differs; see `Requests.watch`.
+    """Yield a query's result, and each later one that differs; see `BaseClient.watch`.
 
     With a `kind`, the query is a call to that class.
     """
