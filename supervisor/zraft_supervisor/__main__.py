@@ -7,9 +7,13 @@ cannot start. Once it holds the lock, it writes stdout and stderr to `supervisor
 
 from __future__ import annotations
 
+import gc
+
+if __name__ == "__main__":
+    gc.disable()  # the imports create no garbage worth collecting
+
 import argparse
 import contextlib
-import gc
 import os
 import sys
 import traceback
@@ -208,4 +212,5 @@ def _write_ready_line(ready_fd: int | None, line: dict[str, object]) -> None:
 if __name__ == "__main__":
     preload_structlog()
     gc.freeze()  # imports live forever: exclude them from all collections, including the last
+    gc.enable()
     sys.exit(main())

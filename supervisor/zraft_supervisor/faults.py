@@ -40,7 +40,6 @@ from zraft.calls.counters import Counters, remove_counters
 from zraft.calls.records import remove_records
 from zraft.cluster.supervisors.record import supervisor_dir
 from zraft.errors import ControlError, NotFound, StorageError
-from zraft.faults.kinds import check
 from zraft.faults.node_faults import AT_START, LEASE_MS, RECORD, check_node_fault, describe
 from zraft.protocol.node import (
     CALL_FAULTS,
@@ -209,8 +208,12 @@ class FaultRegistry:
             raise ControlError(f'there is a fault "{request.id}" already', try_="zraft fault list")
         if request.kind in CALL_FAULTS:
             self._prepare_call_fault(request)
+        elif request.kind in NODE_FAULTS:
+            check_node_fault(request)
         else:
-            (check_node_fault if request.kind in NODE_FAULTS else check)(request)
+            from zraft.faults.kinds import check  # slow: it knows all messages of the nodes
+
+            check(request)
         if request.owner_pid:
             self._watch(request.owner_pid)
         now_ms = clock.now_ms()

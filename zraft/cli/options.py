@@ -23,7 +23,7 @@ from zraft.cli.durations import parse_duration_ms
 from zraft.cli.errors import usage_error
 from zraft.cli.etcdctl import equivalent
 from zraft.cli.output import MODES, Output
-from zraft.cli.parameters import add_parsers
+from zraft.cli.parameters import add_parsers, convert_directly
 from zraft.cli.words import flags_behind_program, switch_before, with_lists_joined
 from zraft.errors import ControlError, Unavailable, ZraftError, did_you_mean
 from zraft.inputs.text import printable
@@ -81,10 +81,18 @@ def _parameters(function: Callable[..., None]) -> list[Any]:
     app = typer.Typer(add_completion=False)
     add_parsers(function)
     app.command()(function)
-    return list(get_command(app).params)
+    parameters = list(get_command(app).params)
+    convert_directly(parameters, function)
+    return parameters
 
 
 GLOBAL_FLAGS = _parameters(_global_flags)
+
+
+def _with_global_flags(own: list[Any]) -> list[Any]:
+    """Return the parameters of a command, of which typer makes `--help` the last, and all flags."""
+    own[-1].default = False  # typer would import pydantic to convert None
+    return [*own, *GLOBAL_FLAGS]
 
 
 class Run(typer.Context):
@@ -155,7 +163,7 @@ class ZraftCommand(typer.core.TyperCommand):
 
     def get_params(self, ctx: Any) -> list[Any]:
         """Return its own parameters, `--help` and the global flags."""
-        return [*super().get_params(ctx), *GLOBAL_FLAGS]
+        return _with_global_flags(super().get_params(ctx))
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Parse, and convert parser errors into `ControlError`.
@@ -163,6 +171,8 @@ class ZraftCommand(typer.core.TyperCommand):
         A command with the argument `program` runs what follows `--`, whatever comes before. The
         parser would drop the `--`, and take the first word for another argument that is missing.
         """
+        assert self.callback is not None, "a verb is a function"
+        convert_directly(self.params, self.callback)
         args = self.with_empty_values(args)
         parameters = self.get_params(ctx)
         dashes = args.index("--") if "--" in args else len(args)
@@ -243,7 +253,7 @@ class ZraftGroup(typer.core.TyperGroup):
 
     def get_params(self, ctx: Any) -> list[Any]:
         """Return `--help` and the global flags."""
-        return [*super().get_params(ctx), *GLOBAL_FLAGS]
+        return _with_global_flags(super().get_params(ctx))
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Parse like a verb. A noun on its own, or with `help`, prints its help."""

@@ -5,12 +5,17 @@ Verbs declare plain `int` and `str` parameters, and the metavar chooses the rest
 number has to fit into the 64 bits that the protocol has for it.
 
 This works through typer's `parser=`, so values and errors are the same with each of its versions.
+
+From 0.29 on, typer imports pydantic to convert even a text or an absent value, which takes half as
+long as the rest of a command. `convert_directly` leaves it only the other types, and all errors.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from contextlib import suppress
 from copy import copy
+from functools import partial
 from typing import Annotated, Any, get_args, get_origin, get_type_hints
 
 import typer
@@ -23,6 +28,7 @@ CHOICES = frozenset(
 """The metavars of words from a fixed list, all in lower case."""
 
 _PARSERS = {"BYTES": parse_size, "PERCENT": parse_percentage}
+_TEXTS = (str, str | None, list[str], list[str] | None)
 _LOWEST, _HIGHEST = -(2**63), 2**63 - 1
 _HIGHEST_SEED = 2**64 - 1
 
@@ -31,6 +37,26 @@ def add_parsers(function: Callable[..., object]) -> None:
     """Give the parameters of a verb their parsers, before typer reads its annotations."""
     hints = get_type_hints(function, include_extras=True)
     function.__annotations__ = {name: _with_parser(name, hint) for name, hint in hints.items()}
+
+
+def convert_directly(parameters: Iterable[Any], function: Callable[..., object]) -> None:
+    """Let the parameters that typer has made of a verb convert plain values on their own."""
+    for parameter in parameters:
+        kind, info = get_args(function.__annotations__[parameter.name])
+        assert parameter.callback is None, "it would not be called"
+        parse = info.parser or (str if kind in _TEXTS else None)
+        parameter.process_value = partial(_process_value, parameter, parse)
+
+
+def _process_value(parameter: Any, parse: Callable[[Any], Any] | None, ctx: Any, value: Any) -> Any:
+    is_list = parameter.multiple or parameter.nargs == -1
+    if value is None or (is_list and not value):
+        if not parameter.required:
+            return () if is_list else None
+    elif parse is not None:
+        with suppress(typer.BadParameter, ValueError):  # typer repeats it, and words the error
+            return [*map(parse, value)] if is_list else parse(value)
+    return type(parameter).process_value(parameter, ctx, value)
 
 
 def _with_parser(name: str, hint: Any) -> Any:

@@ -1,8 +1,9 @@
 """A quicker import of structlog, for the processes that run nothing but zraft's own code.
 
-structlog imports `rich` for its development renderer and `asyncio` for its async methods, which
-cost each start 40 and 27 ms. Hiding them changes structlog for the whole process. So only entry
-points do it, and not that of a node with a user's class.
+structlog imports `rich` and `colorama` for its development renderer, `asyncio` for its async
+methods and `greenlet` for its old contexts, which take longer than structlog itself. Hiding them
+changes structlog for the whole process. So only entry points do it, and not that of a node with a
+user's class.
 """
 
 from __future__ import annotations
@@ -23,9 +24,10 @@ class _ImportedOnUse(ModuleType):
 
 
 def preload_structlog() -> None:
-    """Import structlog without `rich` and `asyncio`, unless the process has them already."""
+    """Import structlog without those packages, unless the process has them already."""
     # None means "cannot be imported".
-    stand_ins: dict[str, Any] = {"rich": None, "asyncio": _ImportedOnUse("asyncio")}
+    stand_ins: dict[str, Any] = dict.fromkeys(("rich", "colorama", "greenlet"))
+    stand_ins["asyncio"] = _ImportedOnUse("asyncio")
     for name, stand_in in stand_ins.items():
         sys.modules.setdefault(name, stand_in)
     try:

@@ -68,12 +68,15 @@ def _run(directory: Path, ready_fd: int | None, parent: ParentWatch | None) -> i
     from zraft.node.setup import read_plan
 
     gc.freeze()
-    gc.enable()
+    gc.enable()  # a user's module may well make garbage
     ready_pipe = ReadyPipe(ready_fd)
     with nullcontext() if parent is None else parent.polled_by_timer():
         plan = read_plan(directory)  # this imports the user's classes
     if plan.config.machine == Machine():
+        gc.disable()
         preload_structlog()
+        gc.freeze()
+        gc.enable()
     node = NodeProcess(plan, directory, ready_pipe, parent)
     try:
         node.run()

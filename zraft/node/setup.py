@@ -15,14 +15,13 @@ from pathlib import Path
 
 import msgspec
 
-from zraft.config import EXPLAIN, Config, to_jsonable
+from zraft.config import EXPLAIN, Config, Machine, to_jsonable
 from zraft.core.model import MemberId, Settings
 from zraft.errors import ConfigError, NotRunning, StorageError
 from zraft.machine.base import StateMachine
 from zraft.machine.kv.history import Bounds
+from zraft.machine.kv.store import KV
 from zraft.machine.levels import NEWEST
-from zraft.machine.load import load_machine
-from zraft.machine.object_settings import load_objects
 from zraft.machine.session_ops import SessionLimits
 from zraft.node.server.ports import Limits, SnapshotLimits
 from zraft.storage.base import Identity
@@ -108,9 +107,18 @@ def read_plan(directory: Path) -> NodePlan:
     prepare_socket_directory(Path(cluster.socket_dir))
     names = {cluster.member_id(name): name for name in cluster.names}
     keys = read_keys(directory.parent, cluster)
-    machine = load_machine(config.machine.name, config.machine.directory)
-    objects = load_objects(config.machine)
+    machine, objects = _load_classes(config.machine)
     return NodePlan(directory.name, cluster, config, names, machine, keys, objects)
+
+
+def _load_classes(settings: Machine) -> tuple[StateMachine, list[type]]:
+    """Return the state machine, and the classes beside the store."""
+    if settings == Machine():  # the store alone starts faster without the code for users' classes
+        return KV(), []
+    from zraft.machine.load import load_machine
+    from zraft.machine.object_settings import load_objects
+
+    return load_machine(settings.name, settings.directory), load_objects(settings)
 
 
 def prepare_socket_directory(path: Path) -> None:

@@ -20,6 +20,7 @@ The header of a peer frame is followed by the fields of its message (`zraft.core
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import cache
 from typing import Annotated, Any, NamedTuple, TypedDict, Unpack, cast
 
 import msgspec
@@ -293,6 +294,7 @@ _WIRE_TYPES: dict[Any, Any] = {
 """The types that fields of messages have on the wire, where they differ from those in the core."""
 
 
+@cache  # built at the first use: clients and supervisors need none of them
 def _frame_decoder(message: type[tuple[Any, ...]], common: int) -> Callable[[bytes], Any]:
     """Return a decoder of frames with `message`, whose first `common` fields are in the header."""
     fields = fields_of(PeerHeader)
@@ -303,11 +305,7 @@ def _frame_decoder(message: type[tuple[Any, ...]], common: int) -> Callable[[byt
 
 
 _decode_header = msgspec.msgpack.Decoder(open_ended(PeerHeader)).decode
-_decode_rejected = _frame_decoder(Rejected, common=2)
-_decode_heard = _frame_decoder(Heard, common=2)
-_decode_here = _frame_decoder(Here, common=2)
-_decode_clock = _frame_decoder(Clock, common=2)
-_DECODERS = {kind: (message, _frame_decoder(message, 3)) for message, kind in KINDS.items()}
+_MESSAGES = {kind: message for message, kind in KINDS.items()}
 
 
 def decode_header(frame: bytes) -> tuple[PeerHeader, bytes]:
@@ -325,24 +323,24 @@ def decode_header(frame: bytes) -> tuple[PeerHeader, bytes]:
 
 def decode_rejected(header: PeerHeader, frame: bytes) -> Rejected:
     """Return the Rejected in a frame of that kind; DecodeError when it is malformed."""
-    found = read(_decode_rejected, frame, "Rejected")
+    found = read(_frame_decoder(Rejected, 2), frame, "Rejected")
     return Rejected(header.src, header.dst, found.reason, found.number)
 
 
 def decode_heard(header: PeerHeader, frame: bytes) -> Heard:
     """Return the Heard in a frame of that kind; DecodeError when it is malformed."""
-    return Heard(header.src, header.dst, read(_decode_heard, frame, "Heard").arriving)
+    return Heard(header.src, header.dst, read(_frame_decoder(Heard, 2), frame, "Heard").arriving)
 
 
 def decode_here(header: PeerHeader, frame: bytes) -> Here:
     """Return the Here in a frame of that kind; DecodeError when it is malformed."""
-    found = read(_decode_here, frame, "Here")
+    found = read(_frame_decoder(Here, 2), frame, "Here")
     return Here(header.src, header.dst, found.address, found.index, found.members)
 
 
 def decode_clock(header: PeerHeader, frame: bytes) -> Clock:
     """Return the Clock in a frame of that kind; DecodeError when it is malformed."""
-    found = read(_decode_clock, frame, "Clock")
+    found = read(_frame_decoder(Clock, 2), frame, "Clock")
     return Clock(header.src, header.dst, found.asked_us, found.wall_us)
 
 
@@ -355,10 +353,10 @@ def decode_message(header: PeerHeader, frame: bytes) -> Message:
     """
     if header.term > MAX_COUNT:
         raise DecodeError("the term is out of range")
-    if header.kind not in _DECODERS:
+    if header.kind not in _MESSAGES:
         raise UnknownKind(f"kind {header.kind} is unknown")
-    message_type, decode = _DECODERS[header.kind]
-    fields = astuple(read(decode, frame, message_type.__name__))
+    message_type = _MESSAGES[header.kind]
+    fields = astuple(read(_frame_decoder(message_type, 3), frame, message_type.__name__))
     message: Message = new_record(
         message_type, fields[4:6] + fields[10:]
     )  # src, dst; term, the rest

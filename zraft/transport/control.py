@@ -14,6 +14,7 @@ import os
 import socket
 import weakref
 from collections.abc import Callable, Mapping
+from functools import cache
 from pathlib import Path
 from typing import Generic, NamedTuple, Self, TypeVar
 
@@ -31,14 +32,22 @@ from zraft.transport.deadlines import Deadline
 from zraft.transport.probe import Probe
 from zraft.transport.tcp import connect, is_tcp, is_unresolved
 
-_node_replies: msgspec.json.Decoder[NodeReply] = msgspec.json.Decoder(NodeReply)
-_supervisor_replies: msgspec.json.Decoder[SupervisorReply] = msgspec.json.Decoder(SupervisorReply)
 _encoder = msgspec.json.Encoder()
 
 LAST_ANSWER_MS = 500  # a process's exit may be seen before libzmq has read its last reply
 PROBE_AFTER_MS = 50  # over tcp: well above a normal reply time, well below a timeout
 
 R = TypeVar("R")
+
+
+@cache  # building a decoder takes milliseconds, and many processes never need it
+def _node_replies() -> msgspec.json.Decoder[NodeReply]:
+    return msgspec.json.Decoder(NodeReply)
+
+
+@cache
+def _supervisor_replies() -> msgspec.json.Decoder[SupervisorReply]:
+    return msgspec.json.Decoder(SupervisorReply)
 
 
 class RunningSupervisor(NamedTuple):
@@ -113,7 +122,7 @@ class ControlSockets:
                 self._disconnect(endpoint)
             else:
                 reachable[name] = endpoint
-        pending = self._ask(dict.fromkeys(reachable.values(), request), _node_replies)
+        pending = self._ask(dict.fromkeys(reachable.values(), request), _node_replies())
         answers = pending.finish(timeout_ms)
         for endpoint, answer in answers.items():
             if isinstance(answer, NodeStatus) and is_tcp(endpoint):
@@ -124,7 +133,7 @@ class ControlSockets:
         self, requests: Mapping[str, SupervisorRequest]
     ) -> PendingRequests[SupervisorReply]:
         """Send requests to supervisors on other hosts, without waiting for the replies."""
-        return self._ask(requests, _supervisor_replies)
+        return self._ask(requests, _supervisor_replies())
 
     def _ask(
         self,
@@ -336,7 +345,7 @@ def _end(
 def _final(frame: bytes, on_progress: Callable[[Progress], None] | None) -> SupervisorReply | None:
     """Decode a reply. A progress report is passed to `on_progress`, and yields None."""
     try:
-        reply = _supervisor_replies.decode(frame)
+        reply = _supervisor_replies().decode(frame)
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
         raise SupervisorError(
             "the supervisor's answer is not understood",

@@ -4,8 +4,11 @@ import re
 from pathlib import Path
 
 import pytest
+import typer
 
-from zraft.cli.main import load_command, main
+from zraft.cli.main import NOUNS, VERBS, load_command, main
+from zraft.cli.options import GLOBAL_FLAGS
+from zraft.cli.parameters import convert_directly
 from zraft.cli.render.node_faults import parse_clock_rate
 from zraft.cli.shared.etcd_flags import EtcdFlags
 from zraft.errors import ControlError
@@ -102,6 +105,34 @@ def test_the_etcd_address_may_be_a_url_whose_scheme_is_true():
     for text, cert in (("https://127.0.0.1:2379", None), ("http://[::1]:2379", Path("cert.pem"))):
         with pytest.raises(ControlError, match="does not fit"):
             listen(text, cert)
+
+
+def verbs(command):
+    if not hasattr(command, "list_commands"):
+        return [command]
+    return [command.get_command(None, name) for name in command.list_commands(None)]
+
+
+def outcome(process_value, *arguments):
+    try:
+        value = process_value(*arguments)
+    except typer.TyperException as error:
+        return type(error), error.message
+    return list(value) if isinstance(value, tuple) else value
+
+
+@pytest.mark.parametrize("name", [*NOUNS, *VERBS])
+def test_direct_conversion_gives_the_values_and_errors_of_typer(name):
+    for verb in verbs(load_command(name)):
+        context = verb.context_class(verb)
+        convert_directly(verb.params, verb.callback)
+        for one in [*verb.params, *GLOBAL_FLAGS]:
+            values = ["Größe", " 3", "10k", "-1", ""]
+            if one.multiple or one.nargs == -1:
+                values = [(), *((value, "1") for value in values)]
+            for value in [None, one.default, *values]:
+                of_typer = outcome(type(one).process_value, one, context, value)
+                assert outcome(one.process_value, context, value) == of_typer, (one.name, value)
 
 
 def test_nothing_private_of_typer_is_imported():

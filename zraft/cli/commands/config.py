@@ -156,10 +156,11 @@ def _given_keys(origins: Origins) -> set[str]:
 def _found_machine(machine: Machine) -> Machine:
     """Load the state machine, and return it with the directory that nodes must import it from."""
     from zraft.config import BUILT_IN_MACHINE, Machine
-    from zraft.machine.load import directory_of, load_machine
 
     if machine.name == BUILT_IN_MACHINE:
         return machine
+    from zraft.machine.load import directory_of, load_machine
+
     made = load_machine(machine.name, machine.directory or str(Path.cwd()))
     return Machine(machine.name, directory_of(made))
 

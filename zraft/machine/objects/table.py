@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from hashlib import blake2b
 from itertools import groupby
 from operator import attrgetter
+from typing import TYPE_CHECKING
 from zlib import crc32
 
 import msgspec
@@ -28,8 +29,10 @@ from zraft.machine.apply import (
 from zraft.machine.base import CommandError, Ctx, Steps
 from zraft.machine.levels import WITH_OBJECTS, ClassVersion
 from zraft.machine.objects.addressed import FENCED, decode_addressed, no_class
-from zraft.machine.objects.machine import ObjectMachine
 from zraft.protocol.entries import pack, read
+
+if TYPE_CHECKING:
+    from zraft.machine.objects.machine import ObjectMachine
 
 FORMAT = 1
 
@@ -50,7 +53,7 @@ class ObjectTable:
 
     def __init__(self, kinds: Iterable[type], on_error: OnError | None = None) -> None:
         """Start with no class in force. The classes must have different names."""
-        self.loaded = {kind.__name__: ObjectMachine(kind) for kind in kinds}
+        self.loaded = {kind.__name__: _machine_of(kind) for kind in kinds}
         self.digest = 0
         """The hash of the classes in force; 0 if there are none."""
         self._on_error = on_error
@@ -169,6 +172,12 @@ class ObjectTable:
     def pieces(self) -> list[object]:
         """Return the containers of the state, so that a node can free them one by one."""
         return [piece for machine in self.loaded.values() for piece in machine.pieces()]
+
+
+def _machine_of(kind: type) -> ObjectMachine:
+    from zraft.machine.objects.machine import ObjectMachine  # a node without classes starts faster
+
+    return ObjectMachine(kind)
 
 
 def _decoded(data: bytes) -> _Chunk:

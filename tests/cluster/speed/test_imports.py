@@ -1,0 +1,58 @@
+"""Imports are most of the time of a start. These modules must stay out of it.
+
+scripts/newest-typer runs this file too: only that typer would import pydantic.
+"""
+
+import re
+import subprocess
+import sys
+
+import pytest
+
+from tests.cluster.cli.test_cli import Shell
+from tests.cluster.harness import live_cluster
+
+pytestmark = pytest.mark.cluster
+
+NEVER = (
+    "asyncio colorama pydantic rich ssl zraft.bench zraft.etcd zraft.lab zraft.testing zraft.web"
+)
+CLASSES = "zoneinfo zraft.machine.load zraft.machine.objects.classes zraft.machine.objects.machine"
+
+
+@pytest.fixture(scope="module")
+def live():
+    with live_cluster(1, environ={"PYTHONPROFILEIMPORTTIME": "1"}) as live:
+        yield live
+
+
+def check_imports(report, needed, unwanted):
+    """Python's report also lists an import that was refused, but no module below it."""
+    imported = set(re.findall(r"(?m)^import time:.*\| +(\S+)$", report))
+    assert needed in imported
+    hidden = {"rich", "colorama"}  # from structlog, which tries them
+    found = {name for name in imported - hidden for one in unwanted.split() if within(name, one)}
+    assert found == set()
+
+
+def within(name, package):
+    return f"{name}.".startswith(f"{package}.")
+
+
+def test_a_plain_command(live):
+    report = Shell(live).run("kv", "get", "none", expect=4).stderr.decode()
+    others = "psutil structlog zraft.cluster.control zraft.core.raft zraft.node zraft.storage"
+    check_imports(report, "zraft.client.sync.kv", f"{NEVER} {CLASSES} {others}")
+
+
+def test_a_supervisor():
+    words = [sys.executable, "-X", "importtime", "-c", "import zraft_supervisor.__main__"]
+    report = subprocess.run(words, capture_output=True, text=True, check=True).stderr
+    others = "psutil typer zraft.cli zraft.client zraft.machine zraft.node zraft.protocol.wire"
+    check_imports(report, "zraft_supervisor.supervisor", f"{NEVER} {others}")
+
+
+def test_a_node_of_the_store(live):
+    report = (live.directory / "n1" / "err").read_text()
+    others = "psutil typer zraft.cli zraft.client zraft.cluster"
+    check_imports(report, "zraft.core.raft", f"{NEVER} {CLASSES} {others}")
