@@ -10,7 +10,8 @@ gateway      the etcd gateway against etcd: rates and memory
 kubernetes   kube-apiserver on both
 restore      a snapshot of etcd, restored by both
 threads      threads that share a client
-outages      starts, failovers, handovers and snapshots
+startup      the start of a command, a node and a cluster, against a release
+outages      restarts, failovers, handovers and snapshots
 tools        commands on large inputs, and the simulator
 
 What they run:

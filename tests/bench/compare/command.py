@@ -15,7 +15,17 @@ import psutil
 import zmq
 
 from tests.bench.command import positive, write
-from tests.bench.compare import gateway, kubernetes, outages, page, rates, restore, threads, tools
+from tests.bench.compare import (
+    gateway,
+    kubernetes,
+    outages,
+    page,
+    rates,
+    restore,
+    startup,
+    threads,
+    tools,
+)
 from tests.bench.compare.contenders import ROOT, git
 from tests.bench.compare.rounds import Plan, Result
 from tests.bench.machine import round_trip_ms, sync_ms
@@ -47,7 +57,7 @@ PARTS = {
     "sizes": Part(rates.sizes),
     "keys": Part(rates.keys),
     "failover": Part(outages.failover),
-    "startup": Part(tools.startup),
+    "startup": Part(startup.startup, rounds=15),
     "threads": Part(threads.threads),
     "bulk": Part(tools.bulk, rounds=1),
     "logs": Part(tools.logs, rounds=1),
@@ -84,7 +94,12 @@ def parser(arguments: argparse.ArgumentParser) -> None:
     add("--scale", type=positive, default=1, help="a factor for the size of large stores and files")
     add("--seconds", type=positive, default=SECONDS, help=f"of each load ({SECONDS})")
     add("--before", default=BEFORE, metavar="COMMIT", help=f"to compare with ({BEFORE})")
-    add("--release", default=release, metavar="COMMIT", help=f"for the part cost ({release})")
+    add(
+        "--release",
+        default=release,
+        metavar="COMMIT",
+        help=f"for the parts cost and startup ({release})",
+    )
     add("--out", type=Path, default=ROOT / "docs", help=f"where {PAGE} is written (docs/)")
     add("--print-only", action="store_true", help="write no page")
     add("--json", action="store_true", help="print all rounds as one JSON document, by part")

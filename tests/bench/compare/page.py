@@ -147,10 +147,10 @@ def _figures(figures: Mapping[str, Mapping[str, Sequence[float]]]) -> str:
         [name, *(figure(median(cells[column])) for column in columns)]
         for name, cells in figures.items()
     ]
-    if "etcd" in columns:
-        columns.append("zraft ÷ etcd")
+    for other in {"etcd", "release"} & {*columns}:
+        columns.append(f"zraft ÷ {other}")
         for row, cells in zip(rows, figures.values(), strict=True):
-            row.append(_ratio(cells["zraft"], cells["etcd"]))
+            row.append(_ratio(cells["zraft"], cells[other]))
     return _table(["", *columns], rows)
 
 

@@ -5,47 +5,24 @@ from __future__ import annotations
 import json
 import random
 import shlex
-import subprocess
-import sys
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from functools import partial
 from typing import Any
 
 from tests.bench import cpu
-from tests.bench.compare.contenders import NODES
 from tests.bench.compare.rounds import Plan, Result
-from tests.bench.compare.shell import type_command, usage
-from tests.bench.cpu import children_cpu_s
+from tests.bench.compare.shell import usage
 from tests.bench.place import NAME, open_cluster
 from tests.cluster.harness import STEADY
 from zraft import Client
 from zraft.bench.cluster_load import ClusterLoad
 
-STARTS = 5  # of each command in a round
 COUNTS = (20_000, 200_000)  # of keys, or of operations
 TRACE_MB = (10, 100)
 CLIENTS = 10
 OPERATIONS_PER_KEY = 200
 EDN_LINE = "{:process %s, :type :%s, :f :%s, :value [%s %s]}\n"
 LOG_LINE = "INFO jepsen.util - %s :%s :%s [%s %s]\n"
-
-
-def startup(plan: Plan) -> Result:
-    """Processor time of `zraft kv get`, and of a Python that only imports what it builds on."""
-    commands: dict[str, Callable[[], object]] = {
-        "zraft kv get": partial(type_command, plan.place, ["kv", "get", "key"]),
-        "imports": partial(subprocess.check_call, [sys.executable, "-c", "import zmq, typer"]),
-    }
-    result = Result()
-    with open_cluster(plan.place, NODES):
-        type_command(plan.place, ["kv", "put", "key", "value"])
-        for _ in range(plan.rounds * STARTS):
-            for name, command in commands.items():
-                before_s = children_cpu_s()
-                command()
-                took_ms = round(1000 * (children_cpu_s() - before_s), 1)
-                result.times_ms.setdefault(name, []).append(took_ms)
-    return result
 
 
 def bulk(plan: Plan) -> Result:
