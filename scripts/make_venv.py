@@ -11,6 +11,7 @@ from __future__ import annotations
 import fcntl
 import hashlib
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -22,7 +23,8 @@ ROOT = Path(__file__).resolve().parent.parent
 VENV = ROOT / ".venv"
 PYTHON = VENV / "bin" / "python3"
 EXIT_CONFIG = 78
-TYPER = "typer<0.29"  # later ones import pydantic for every command; see docs/adr/0005
+TYPER = "typer<0.29"  # later ones need pydantic; see docs/adr/0005
+PIP = [str(PYTHON), "-m", "pip", "--disable-pip-version-check", "--no-input"]
 
 
 def say(text: str) -> None:
@@ -55,6 +57,7 @@ def is_current(wanted: str) -> bool:
 def run(command: list[str]) -> str | None:
     """Run a command; return None if it worked, else the last lines that it wrote."""
     environment = {**os.environ, "PIP_USER": "0", "PIP_REQUIRE_VIRTUALENV": "0"}
+    environment.pop("PYTHONDONTWRITEBYTECODE", None)
     done = subprocess.run(
         command,
         stdin=subprocess.DEVNULL,
@@ -75,6 +78,21 @@ def usable() -> bool:
     return PYTHON.exists() and run([str(PYTHON), "-c", probe]) is None
 
 
+def install_with_uv(packages: list[str]) -> bool:
+    """Install in a fraction of pip's time, if that is possible; return whether it worked."""
+    settings = subprocess.run([*PIP, "config", "list"], capture_output=True, text=True, check=False)
+    if re.search(r"\.(index-url|no-index)=", settings.stdout):
+        return False  # uv does not read pip's settings, and would go past the user's own index
+    uv = [str(PYTHON), "-m", "uv", "pip", "install", "--python", str(PYTHON)]
+    # It compiles nothing. The import does that for the libraries that every node and command needs.
+    compiling = [
+        str(PYTHON),
+        "-c",
+        "import psutil, structlog, zraft.cli.options, zraft.node.process",
+    ]
+    return not any(map(run, ([*PIP, "install", "uv"], [*uv, *packages], compiling)))
+
+
 def build(wanted: str) -> None:
     """Make `.venv` if it is missing or broken, and install the checkout into it, editable."""
     if not usable():
@@ -89,8 +107,9 @@ def build(wanted: str) -> None:
                 f"{ROOT} is writable, and repeat the command",
             )
     target = f"{ROOT}[dev]" if wanted == "dev" else f"{ROOT}[web,etcd]"
-    pip = [str(PYTHON), "-m", "pip", "install", "--disable-pip-version-check", "--no-input"]
-    trouble = run([*pip, "--quiet", "--editable", target, TYPER])
+    packages = ["--quiet", "--editable", target, TYPER]
+    is_installed = wanted == "dev" and install_with_uv(packages)
+    trouble = None if is_installed else run([*PIP, "install", *packages])
     if trouble is not None:
         fail(
             "the Python packages that zraft needs could not be installed",
