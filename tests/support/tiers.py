@@ -1,0 +1,57 @@
+"""The three tiers of tests, and which of them a run takes (`--tier`); see docs/TESTING.md."""
+
+from __future__ import annotations
+
+import subprocess
+import zlib
+from pathlib import Path
+
+import pytest
+
+TIERS = ("quick", "slow", "thorough")
+PARTS = 6  # CI runs one such part of the thorough tests
+ROOT = Path(__file__).parents[2]
+
+
+def tier_of(item: pytest.Item) -> str:
+    """Return the highest tier that a test is marked with; one without a mark is quick."""
+    return next((tier for tier in TIERS[:0:-1] if item.get_closest_marker(tier)), TIERS[0])
+
+
+def part_of(text: str) -> int:
+    """Return the part, from 1, that a test's id or a commit's hash stands for."""
+    return zlib.crc32(text.encode()) % PARTS + 1
+
+
+def part_of_commit() -> int:
+    """Return the part that this commit runs, so that successive commits cover all of them."""
+    words = ["git", "rev-parse", "HEAD"]
+    return part_of(
+        subprocess.run(words, cwd=ROOT, capture_output=True, text=True, check=False).stdout
+    )
+
+
+class Tiers:
+    """A plugin that deselects what lies above a tier, except for one part of the thorough tests."""
+
+    def __init__(self, tier: str, part: int | None) -> None:
+        self._tiers = TIERS[: TIERS.index(tier) + 1]
+        self._part = part
+
+    def takes(self, item: pytest.Item) -> bool:
+        """Return whether a test belongs to this run."""
+        tier = tier_of(item)
+        return tier in self._tiers or (tier == TIERS[-1] and part_of(item.nodeid) == self._part)
+
+    def pytest_collection_modifyitems(
+        self, config: pytest.Config, items: list[pytest.Item]
+    ) -> None:
+        config.hook.pytest_deselected(items=[item for item in items if not self.takes(item)])
+        items[:] = filter(self.takes, items)
+
+    def pytest_terminal_summary(self, terminalreporter) -> None:
+        if self._part is not None:
+            terminalreporter.write_line(
+                f"This run had part {self._part} of the {PARTS} parts of the thorough tests."
+                f" To repeat it: scripts/test --ci --part {self._part}"
+            )
