@@ -14,7 +14,7 @@ level N: a command of level N+1 is refused exactly as an older version would ref
                             atomic deletes of any size and larger requests in the key-value store
     6       0.6.0           replicated objects take values whose stored form equals them;
                             the store's revision and its limit on transactions can be raised;
-                            replicated objects beside the store
+                            replicated objects beside the store; another base of zraft's exceptions
     7       0.7.0           nothing: its results are those of level 6
 
 Each node announces the highest level that it can run. Once every member has, the leader appends a
@@ -76,6 +76,9 @@ WITH_BULK = 5
 
 WITH_EQUAL_VALUES = 6
 """The level at which a replicated object stores an equal value for one that it cannot keep."""
+
+WITH_PICKLABLE_ERRORS = 6
+"""The level at which a result names `PicklableError` among the bases of zraft's exceptions."""
 
 WITH_BACKUP_SETTINGS = 6
 """The level from which a backup records the settings, in a format that 0.5.0 cannot read."""

@@ -18,7 +18,8 @@ it gets that list, from level 6 on.
 
 Results are replicated, so they must not depend on a node's Python. An exception that the user's
 code raises keeps its arguments. Any other one is *unintended*: its text may hold an address or
-change with Python's version, so only its class is replicated.
+change with Python's version, so only its class is replicated. Nor may they depend on the version of
+zraft: see `error_names`.
 """
 
 from __future__ import annotations
@@ -37,9 +38,11 @@ from msgspec import Raw
 from zraft.errors import DecodeError, Unsupported
 from zraft.machine.apply import is_users
 from zraft.machine.base import CommandError
+from zraft.machine.levels import WITH_STRICT_OBJECTS
 from zraft.machine.objects.addressed import decode_addressed, is_addressed
 from zraft.machine.objects.classes import AnyMethod, newest_version
 from zraft.machine.objects.equal import EqualCodec
+from zraft.machine.objects.error_names import error_names
 from zraft.machine.objects.sameness import attributes_of, is_slot
 from zraft.machine.objects.tags import has_tags, tag, untag
 from zraft.machine.objects.values import MISFITS, Codec, to_bytes
@@ -179,25 +182,24 @@ def is_unintended(error: Exception) -> bool:
     )
 
 
-def encode_error(error: Exception, *, is_replicated: bool, is_exact: bool) -> bytes:
+def encode_error(error: Exception, *, is_replicated: bool, level: int) -> bytes:
     """Return the result of a method that raised. Details that are not data become None."""
-    return pack((RAISED, _describe(error, is_replicated, is_exact, _MAX_GROUP_DEPTH)))
+    return pack((RAISED, _describe(error, is_replicated, level, _MAX_GROUP_DEPTH)))
 
 
-def _describe(error: Exception, is_replicated: bool, is_exact: bool, depth: int) -> _Error:
+def _describe(error: Exception, is_replicated: bool, level: int, depth: int) -> _Error:
     """From level 5 on, the arguments of a group are its message and its described members."""
-    classes = type(error).__mro__
-    names = [kind.__name__ for kind in classes[: classes.index(Exception)]]
+    names = error_names(type(error), level)
     if is_replicated and is_unintended(error) and type(error) is not KeyError:  # it holds the key
         return names, [], {}
     arguments: list[Any] = [*map(_data, error.args)]
     attributes = {name: value for name, value in vars(error).items() if name[:1] != "_"}
-    if is_exact:
+    if level >= WITH_STRICT_OBJECTS:
         attributes = {key: one for key, one in attributes_of(error).items() if key[:2] != "__"}
         if isinstance(error, OSError) and error.filename is not None:
             attributes |= {"filename": error.filename, "filename2": error.filename2}
         if isinstance(error, ExceptionGroup) and depth:
-            members = [_describe(one, is_replicated, True, depth - 1) for one in error.exceptions]
+            members = [_describe(one, is_replicated, level, depth - 1) for one in error.exceptions]
             arguments = [_data(error.message) or "", members]
     return names, arguments, {name: _data(value) for name, value in attributes.items()}
 

@@ -244,7 +244,7 @@ class ObjectMachine:
     def _raised(self, ctx: Ctx, method: AnyMethod, error: Exception) -> bytes:
         if calls.is_unintended(error):
             self._report(ctx, error)
-        result = calls.encode_error(error, is_replicated=method.writes, is_exact=self._is_exact)
+        result = calls.encode_error(error, is_replicated=method.writes, level=self._level)
         if self._is_exact and len(result) > MAX_RESULT_BYTES:
             raise CallAborted(
                 f"raised {type(error).__name__} with more than {MAX_RESULT_BYTES} bytes"

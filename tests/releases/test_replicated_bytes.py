@@ -1,0 +1,124 @@
+"""The second promise: at a release's level, the same entries give that release's bytes."""
+
+import random
+import subprocess
+
+import msgspec
+import pytest
+
+import zraft
+from tests.releases import replay
+from tests.releases.programs import RELEASES, python, unpack
+from tests.support.kv_commands import draw
+from zraft.core.model import EntryType
+from zraft.machine.objects.addressed import encode_addressed
+from zraft.machine.objects.calls import encode_call
+from zraft.machine.objects.values import MISFITS, Codec
+from zraft.machine.session_ops import SessionLimits, encode_open
+from zraft.protocol.client import Code
+from zraft.protocol.entries import pack
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("history")]
+
+EXPORTED = {name: getattr(zraft, name) for name in zraft.__all__}
+TYPES = {name: one for name, one in EXPORTED.items() if isinstance(one, type)}
+ERRORS = [name for name, one in TYPES.items() if issubclass(one, Exception)]
+
+RAISED = (
+    "new(E)",
+    "new(derived(E))",
+    "new(derived(E, KeyError))",
+    "ExceptionGroup('both', [new(E), ValueError(1)])",
+    "zraft.CommandError(f'{new(E)} {new(E)!r}')",
+    "(_ for _ in ()).throw(new(E))",  # not by a `raise`, so its arguments are left out
+)
+"""Expressions for what a command raises, for each exception `E` of zraft."""
+
+FIELDS = ("self.stock", "self.tags", "self.queue", "self.order.tags", "self.order.sizes")
+SEEN = (
+    "ValueError(repr(ctx), ctx.random.random(), ctx.uuid(), ctx.now)",
+    "ValueError(type(self).__name__)",
+    *(f"ValueError(type({field}).__name__, repr({field}))" for field in FIELDS),
+    *(f"{field}.missing" for field in FIELDS),
+    "self.stock['a']",
+    "self.queue[0]",
+    "self.tags.pop()",
+    "self.stock.update(a='b') or ValueError()",
+    "self.tags.add(1) or ValueError()",
+)
+"""The same, for what a command sees of the objects that zraft hands to it."""
+
+
+def entry(body, kind=EntryType.COMMAND, session=0, sequence=0, log_time_ms=0):
+    return pack([kind, 1, log_time_ms, session, sequence, 0, body])
+
+
+def calls(name, **arguments):
+    """Return a call as the clients of 0.4 send it, and as today's do."""
+    shop = replay.shop("ZraftError")
+    return [pack([name, 1, arguments]), encode_call(shop, getattr(shop, name), **arguments)]
+
+
+def failing(codes):
+    return [body for code in codes for body in calls("fail", code=code)]
+
+
+def crowded():
+    """Return a log in which the length of the kept results decides when a session is evicted."""
+    opening = entry(encode_open(SessionLimits(max_bytes=4000)), EntryType.SESSION)
+    sell, fail = calls("sell")[1], calls("fail", code="new(E)")[1]
+    log = [opening, opening]  # the sessions 2 and 3
+    for number in range(1, 40):
+        log += [entry(sell, session=2, sequence=number), entry(fail, session=3, sequence=number)]
+    return log
+
+
+def is_data(kind):
+    try:
+        Codec(kind)
+    except (*MISFITS, NameError):
+        return False
+    return True
+
+
+def logs_at(level):
+    rng = random.Random(level)
+    commands = [(draw(rng, index, index // 2), 10 * index) for index in range(2, 1000)]
+    logs = {"store": [entry(body, log_time_ms=time_ms) for body, time_ms in commands]}
+    for name in ERRORS:
+        logs[f"raising {name}"] = [entry(code.encode()) for code in RAISED]
+    if level >= replay.WITH_CLASSES:
+        logs |= {f"shop {name}": [*map(entry, failing(RAISED))] for name in ERRORS}
+        logs["shop ZraftError"] += map(entry, failing(SEEN))
+        logs["crowded NotFound"] = crowded()
+    if level >= replay.WITH_SCHEMA:
+        logs |= {f"holder {name}": [] for name, kind in TYPES.items() if is_data(kind)}
+        del logs["holder FaultView"]  # it grows with each kind of fault, as UPGRADING.md says
+    if level >= replay.WITH_OBJECTS:
+        logs["beside NotFound"] = [entry(encode_addressed("Shop", one)) for one in failing(RAISED)]
+    return logs
+
+
+@pytest.mark.parametrize("release", RELEASES, ids=str)
+def test_the_same_entries_give_the_same_results_digests_and_snapshots(release, tmp_path):
+    logs, words = logs_at(release.level), [*python(unpack(release, tmp_path)), replay.__file__]
+    output = subprocess.check_output(words, input=pack([release.level, logs]))
+    version, reports = msgspec.msgpack.decode(output)
+    assert version == release.version
+    assert {name.split()[0] for name in reports} == {name.split()[0] for name in logs}
+    for machine, old in reports.items():
+        assert replay.replay(machine, release.level, logs[machine]) == old, machine
+
+
+def test_the_logs_raise_each_exception_and_evict_a_session():
+    level = RELEASES[-1].level
+    logs = logs_at(level)
+
+    def applied(machine):
+        return replay.replay(machine, level, logs[machine])["applied"][1:]
+
+    for name in ERRORS:
+        assert applied(f"raising {name}")[0][1].endswith((name.encode(), b"no"))
+        assert name.encode() in applied(f"shop {name}")[0][1]
+    assert b"NotFound" in applied("beside NotFound")[0][1]
+    assert Code.SESSION_EXPIRED in [code for code, _, _ in applied("crowded NotFound")]

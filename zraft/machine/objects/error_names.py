@@ -1,0 +1,69 @@
+"""The class names in the result of a method that raised: the exception's own, then its bases.
+
+They are replicated. Their length even decides when the session table evicts a client, and so
+whether that client's next command runs. For zraft's own exceptions, the bases therefore come from
+the table below, and not from the program that happens to apply the entry.
+
+Enter each new exception of zraft under its bases. A base that an exception gains after its release
+stays out of the table, or comes with a new level, as `PicklableError` did. Never rename one that a
+user's code can raise: a state machine's result names it too (`zraft.machine.apply`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from zraft.machine.levels import FIRST, WITH_PICKLABLE_ERRORS
+
+SUBCLASSES = {
+    "AssertionError": "EndlessLoop ImpossibleCall Violation",
+    "AttributeError": "NotCopyableError",
+    "CommandError": "NoHistory",
+    "Conflict": "CasConflict LockBusy",
+    "ControlError": "NotHeld NotLeader",
+    "DecodeError": "HistoryError UnknownKind",
+    "Exception": "CommandError FellBehind Lost PicklableError _Elapsed",
+    "ForeignDataError": "OutdatedDataError",
+    "Http2Error": "StreamError",
+    "LockLost": "NotHeld",
+    "OSError": "InjectedError",
+    "OutdatedDataError": "CopiedDataError",
+    "PicklableError": "AnswerFailed BadLine EdnError Http2Error LineError ModelError NewerFormat"
+    " RpcError SnapshotDamage Violation ZraftError",
+    "PicklingError": "NotCopyableError",
+    "ProtocolError": "DecodeError TooLargeError VersionError",
+    "RequestError": "Busy Compacted Conflict Full InvalidCommand MembershipRefused NotFound"
+    " OutcomeUnknown SessionExpired Unavailable Unsupported Withdrawn",
+    "RpcError": "CompactedError NoMemoryError",
+    "StorageError": "CorruptLogError ForeignDataError LockedError",
+    "StreamError": "FieldsTooLargeError",
+    "SupervisorError": "NotRunning SupervisorGone UpFailed",
+    "TypeError": "ModelError NotCopyableError",
+    "ValueError": "EdnError",
+    "ZraftError": "ConfigError ControlError DivergedError LevelError LockLost MachineError"
+    " MoreThanStoreError NotSeen OutOfMemory ProtocolError RequestError ScriptError StorageError"
+    " SupervisorError SystemFailure TimedOut",
+}
+"""For each base, the exceptions of zraft that derive directly from it, as results name them."""
+
+_FIRST_LEVEL = {"PicklableError": WITH_PICKLABLE_ERRORS}
+"""The bases that results name only from some level on."""
+
+_PAIRS = frozenset((name, base) for base, names in SUBCLASSES.items() for name in names.split())
+
+
+def error_names(kind: type[Exception], level: int) -> list[str]:
+    """Return the names of an exception's class and of its bases below `Exception`, at a level."""
+    named, classes = set(_named(kind, level)), kind.__mro__
+    return [one.__name__ for one in classes[: classes.index(Exception)] if one in named]
+
+
+def _named(kind: type, level: int) -> Iterator[type]:
+    name, bases, first_level = kind.__name__, kind.__bases__, FIRST.number
+    if kind.__module__.partition(".")[0] == "zraft":
+        bases = tuple(one for one in kind.__mro__ if (name, one.__name__) in _PAIRS)
+        first_level = _FIRST_LEVEL.get(name, first_level)
+    if level >= first_level:
+        yield kind
+    for base in bases:
+        yield from _named(base, level)
