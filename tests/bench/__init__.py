@@ -1,12 +1,14 @@
 """Benchmarks of real clusters: throughput, latency and failover.
 
-__main__    the entry point of scripts/bench, scripts/bounded and scripts/compare
+__main__    the entry point of scripts/bench, scripts/bars, scripts/bounded and scripts/compare
 command     argument types, output and error handling of these commands
 place       temporary directories and clusters
 helper      helper processes
 machine     the machine's baseline figures
 yardstick   the bare loop: Raft's messages and syncs, without Raft
-former      forwards scripts/bars and `bench put`
+wakeups     how much other load disturbs a measurement
+bars        thresholds for parts of `compare`
+put         its part `bare`, with any load
 bytecodes   the bytecodes that a request costs
 counted     its nodes and client, which count on a shared clock
 gateway_cpu the etcd gateway's own processor time for a put

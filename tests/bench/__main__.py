@@ -1,4 +1,4 @@
-"""`python -m tests.bench VERB`: see scripts/bench and scripts/compare."""
+"""`python -m tests.bench VERB`: see scripts/bench, scripts/bars and scripts/compare."""
 
 from __future__ import annotations
 
@@ -6,12 +6,13 @@ import argparse
 import sys
 
 from tests.bench import (
+    bars,
     bounded,
     bytecodes,
     etcd_watches,
-    former,
     lists,
     memory,
+    put,
     viewer,
     watch,
 )
@@ -24,6 +25,8 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="bench", description="Measure zraft on this machine.")
     verbs = parser.add_subparsers(required=True, metavar="VERB")
     for name, verb, text in (
+        ("put", put, "durable writes per second beside the bare loop"),
+        ("bars", bars, "start, failover and throughput against thresholds; exit 8 on a miss"),
         ("bytecodes", bytecodes, "the bytecodes that a request costs, by process and function"),
         ("watch", watch, "delay of events, and what watchers cost the nodes"),
         ("list", lists, "time, memory and delays of one large list, on zraft and on etcd"),
@@ -36,7 +39,7 @@ def main() -> int:
         words = verbs.add_parser(name, description=text, help=text)
         verb.parser(words)
         words.set_defaults(main=verb.main)
-    options = parser.parse_args(former.translated(sys.argv[1:]))
+    options = parser.parse_args()
     return run(lambda: int(options.main(options)))
 
 

@@ -19,6 +19,13 @@ def positive(text: str) -> float:
     return float(text)
 
 
+def natural(text: str) -> int:
+    """Return a whole number above zero."""
+    if int(text) < 1:
+        raise argparse.ArgumentTypeError(f"{text} is not a positive number")
+    return int(text)
+
+
 def tell(line: str) -> None:
     """Write a line of progress."""
     sys.stderr.write(line + "\n")

@@ -15,8 +15,9 @@ from pathlib import Path
 import zmq
 
 from tests.bench.helper import Helper, say_ready
+from tests.bench.place import describe_host, open_place
 from zraft import clock
-from zraft.bench.latency import median
+from zraft.bench.latency import median, percentile
 
 MODULE = "tests.bench.machine"
 MESSAGE = b"m" * 128
@@ -27,8 +28,8 @@ FILE_BYTES = 1 << 20
 STDIN = 0
 
 
-def round_trip_ms(sockets: Path) -> float:
-    """Return the median round trip, over a socket in this directory."""
+def round_trips_ms(sockets: Path) -> list[float]:
+    """Return the sorted times of round trips, over a socket in this directory."""
     endpoint, times_ns = f"ipc://{sockets}/echo", []
     with (
         Helper(MODULE, [endpoint]) as helper,
@@ -43,11 +44,11 @@ def round_trip_ms(sockets: Path) -> float:
             socket.send(MESSAGE)
             socket.recv()
             times_ns.append(clock.monotonic_ns() - start_ns)
-    return median(times_ns) / 1e6
+    return sorted(time_ns / 1e6 for time_ns in times_ns)
 
 
-def sync_ms(data: Path) -> float:
-    """Return the median sync, of a file in this directory."""
+def syncs_ms(data: Path) -> list[float]:
+    """Return the sorted times of syncs, of a file in this directory."""
     times_ns = []
     with (data / "sync").open("wb", buffering=0) as file:
         file.write(bytes(FILE_BYTES))
@@ -57,7 +58,21 @@ def sync_ms(data: Path) -> float:
             os.pwrite(file.fileno(), block, number * SYNC_BYTES)
             os.fdatasync(file)
             times_ns.append(clock.monotonic_ns() - start_ns)
-    return median(times_ns) / 1e6
+    return sorted(time_ns / 1e6 for time_ns in times_ns)
+
+
+def describe_run(directory: str | None, wakeup_delay_ms: float) -> dict[str, object]:
+    """Return `host` and `machine` for the JSON of a run whose data was in this directory."""
+    with open_place(directory) as place:
+        round_trips, syncs = round_trips_ms(place.sockets), syncs_ms(place.data)
+        machine = {
+            "round_trip_ms": median(round_trips),
+            "round_trip_p99_ms": percentile(round_trips, 0.99),
+            "fdatasync_ms": median(syncs),
+            "fdatasync_p99_ms": percentile(syncs, 0.99),
+            "wakeup_delay_ms": wakeup_delay_ms,
+        }
+        return {"host": describe_host(place), "machine": machine}
 
 
 def echo(endpoint: str) -> None:

@@ -14,7 +14,7 @@ import msgspec
 import psutil
 import zmq
 
-from tests.bench.command import positive, write
+from tests.bench.command import EXIT_CHECK_FAILED, natural, positive, write
 from tests.bench.compare import (
     gateway,
     kubernetes,
@@ -27,10 +27,11 @@ from tests.bench.compare import (
     tools,
 )
 from tests.bench.compare.contenders import ROOT, git
-from tests.bench.compare.rounds import Plan, Result
-from tests.bench.machine import round_trip_ms, sync_ms
+from tests.bench.compare.rounds import Plan, Result, Timed, untimed
+from tests.bench.machine import round_trips_ms, syncs_ms
 from tests.bench.place import Place, describe_host, open_place
 from tests.releases.programs import RELEASES
+from zraft.bench.latency import median
 
 BEFORE = "HEAD"
 PAGE = "PERFORMANCE.md"
@@ -77,7 +78,8 @@ PARTS = {
 PAGE_PARTS = [name for name, part in PARTS.items() if part.is_on_page]
 
 
-def _part(name: str) -> str:
+def part_name(name: str) -> str:
+    """Check the name of a part on the command line."""
     if name not in PARTS:
         raise argparse.ArgumentTypeError(f"no part {name}; there are {', '.join(PARTS)}")
     return name
@@ -85,14 +87,20 @@ def _part(name: str) -> str:
 
 def parser(arguments: argparse.ArgumentParser) -> None:
     """Add the arguments of `compare`."""
-    add, release = arguments.add_argument, RELEASES[-1].commit
     printed = ", ".join(name for name in PARTS if name not in PAGE_PARTS)
     names = f"those of the page, and the default: {', '.join(PAGE_PARTS)}. Only printed: {printed}"
-    add("parts", nargs="*", type=_part, metavar="PART", help=names)
-    rounds = f"({ROUNDS}; fewer for the long parts)"
-    add("--rounds", type=int, choices=range(1, 100), metavar="N", help=rounds)
+    arguments.add_argument("parts", nargs="*", type=part_name, metavar="PART", help=names)
+    add_flags(arguments, rounds=f"({ROUNDS}; fewer for the long parts)")
+
+
+def add_flags(
+    arguments: argparse.ArgumentParser, *, rounds: str, seconds: float | None = SECONDS
+) -> None:
+    """Add the flags that `measure` reads, and those of the output. `rounds` is a help text."""
+    add, release = arguments.add_argument, RELEASES[-1].commit
+    add("--rounds", type=natural, metavar="N", help=rounds)
     add("--scale", type=positive, default=1, help="a factor for the size of large stores and files")
-    add("--seconds", type=positive, default=SECONDS, help=f"of each load ({SECONDS})")
+    add("--seconds", type=positive, default=seconds, help=f"of each load ({seconds or 'no limit'})")
     add("--before", default=BEFORE, metavar="COMMIT", help=f"to compare with ({BEFORE})")
     add(
         "--release",
@@ -110,7 +118,7 @@ def main(options: argparse.Namespace) -> int:
     """Measure, print, and write the pages."""
     results = {}
     for part in options.parts or PAGE_PARTS:
-        results[part] = result = _measure(part, options)
+        results[part] = result = measure(part, PARTS[part], options)
         is_measured = result.samples or result.times_ms or result.figures
         if is_measured and part in PAGE_PARTS and not options.print_only:
             (options.out / DATA).mkdir(parents=True, exist_ok=True)
@@ -120,23 +128,29 @@ def main(options: argparse.Namespace) -> int:
             write(page.section(part, result) + "\n")
     if options.json:
         write(msgspec.json.encode(results).decode())
-    return 0
+    return EXIT_CHECK_FAILED if any(one.failures for one in results.values()) else 0
 
 
-def _measure(part: str, options: argparse.Namespace) -> Result:
+def measure(
+    name: str, part: Part, options: argparse.Namespace, timed: Timed = untimed, command: str = ""
+) -> Result:
     """Run a part, and note how and where."""
-    rounds, duration_ms = options.rounds or PARTS[part].rounds, round(1000 * options.seconds)
-    command = f"scripts/compare {part} --rounds {rounds}"
-    command += f" --seconds {options.seconds:g}" if options.seconds != SECONDS else ""
+    rounds, seconds = options.rounds or part.rounds, options.seconds
+    duration_ms = seconds and round(1000 * seconds)
+    command = f"{command or f'scripts/compare {name}'} --rounds {rounds}"
+    command += f" --seconds {seconds:g}" if seconds not in {None, SECONDS} else ""
     command += f" --scale {options.scale:g}" if options.scale != 1 else ""
     with open_place(options.dir) as place:
-        plan = Plan(place, rounds, duration_ms, options.before, options.release, options.scale)
+        plan = Plan(
+            place, rounds, duration_ms, options.before, options.release, options.scale, timed
+        )
         notes = [f"`{command}`, {datetime.now(UTC):%Y-%m-%d}.", _describe(place)]
         began_s, stolen_s = time.monotonic(), psutil.cpu_times().steal
-        result = PARTS[part].measure(plan)
+        result = part.measure(plan)
         cores_s = psutil.cpu_count() * (time.monotonic() - began_s)
         notes.append(f"Steal time: {100 * (psutil.cpu_times().steal - stolen_s) / cores_s:.0f} %.")
     result.notes[:0] = notes
+    result.notes += result.failures
     return result
 
 
@@ -177,6 +191,6 @@ def _describe(place: Place) -> str:
     return (
         f"zraft at {commit}{changed}, Python {host.python}, libzmq {zmq.zmq_version()}, "
         f"Linux {host.kernel.split('-')[0]}, {host.cpus} cores{f' ({model[1]})' if model else ''}, "
-        f"{host.file_system}; a sync takes {sync_ms(place.data):.2f} ms, and a round trip "
-        f"{round_trip_ms(place.sockets):.2f} ms."
+        f"{host.file_system}; a sync takes {median(syncs_ms(place.data)):.2f} ms, and a round trip "
+        f"{median(round_trips_ms(place.sockets)):.2f} ms."
     )

@@ -43,6 +43,7 @@ class Sample(msgspec.Struct, frozen=True, array_like=True):
     generator_us: float
     gateway_us: float = 0  # of all etcd gateways together
     event_p99_ms: float = 0  # from a write's start to its event, if the load has watchers
+    max_ms: float = 0  # the longest request; h2load's loads do not have it
 
 
 Measure = Callable[[Load], Sample]
@@ -65,6 +66,7 @@ def sample(
         nodes_us=1e6 * nodes_s / count,
         generator_us=1e6 * generator_s / count,
         gateway_us=1e6 * gateways_s / count,
+        max_ms=latencies.percentile_ms(100),
     )
 
 
@@ -155,20 +157,20 @@ def zraft(
 
 
 @contextlib.contextmanager
-def bare_loop(place: Place) -> Iterator[Measure]:
-    """Run the yardstick. It takes a number of writes, so a short trial finds how many fit."""
-    with BareLoop(NODES, place.sockets, place.make("bare")) as bare:
+def bare_loop(place: Place, *, nodes: int = NODES) -> Iterator[Measure]:
+    """Run the yardstick. It takes a number of writes, so a warm-up finds how many fit."""
+    with BareLoop(nodes, place.sockets, place.make("bare")) as bare:
 
         def measure(load: Load) -> Sample:
-            assert load.duration_ms is not None
             shape = {"outstanding": load.outstanding, "size_bytes": load.size_bytes}
             trial = bare.load(count=min(5 * WARM_UP, 100 * load.outstanding), **shape).rates()
-            count = 1 + int(trial.writes_per_s * load.duration_ms / 1000)
+            count = load.count or 1 + int(trial.writes_per_s * load.duration_ms / 1000)
             nodes_s, generator_s = cpu_seconds(bare.pids), cpu_s()
             latencies = bare.load(count=count, **shape)
             nodes_us = 1e6 * (cpu_seconds(bare.pids) - nodes_s) / count
             generator_us = 1e6 * (cpu_s() - generator_s) / count
             rates = latencies.rates()
-            return Sample(rates.writes_per_s, rates.p50_ms, rates.p99_ms, nodes_us, generator_us)
+            figures = rates.writes_per_s, rates.p50_ms, rates.p99_ms, nodes_us, generator_us
+            return Sample(*figures, max_ms=rates.max_ms)
 
         yield measure

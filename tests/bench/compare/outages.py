@@ -8,7 +8,7 @@ import msgspec
 from msgspec.structs import replace
 
 from tests.bench import snapshots
-from tests.bench.command import EXIT_CHECK_FAILED, tell
+from tests.bench.command import tell
 from tests.bench.compare.contenders import NODES, STEP_MS
 from tests.bench.compare.rounds import Plan, Result, writes
 from tests.bench.compare.shell import command_line, type_command
@@ -18,7 +18,6 @@ from tests.bench.place import NAME, Place, open_cluster
 from zraft import Client, clock
 from zraft.bench import generator
 from zraft.bench.cluster_load import ClusterLoad
-from zraft.errors import ZraftError
 
 KILLS = 20  # in each round
 DEFAULT_NODES = 5  # of `cluster up`
@@ -37,7 +36,8 @@ def failover(plan: Plan) -> Result:
                 stack.enter_context(writer).wait_ready()
                 endless = replace(load, duration_ms=rounds * STEP_MS, interval_ms=rounds * STEP_MS)
                 writer.tell(msgspec.json.encode(endless).decode())
-            document = type_command(plan.place, words, timeout_ms=rounds * STEP_MS)
+            with plan.timed(title):
+                document = type_command(plan.place, words, timeout_ms=rounds * STEP_MS)
             if load is not None:
                 revision = type_command(plan.place, ["kv", "put", "key", "value"])["rev"]
                 result.notes.append(f"{title}: {revision:,} writes were applied meanwhile.")
@@ -47,56 +47,55 @@ def failover(plan: Plan) -> Result:
 
 def up(plan: Plan) -> Result:
     """From typing `cluster up` for a stopped cluster until it has a leader."""
-    times_ms = []
-    with open_cluster(plan.place, DEFAULT_NODES) as cluster:
+    title, times_ms = "cluster up", []
+    with open_cluster(plan.place, DEFAULT_NODES) as cluster, plan.timed(title):
         for _ in range(plan.rounds):
             cluster.down()
             began_ms = clock.now_ms()
             document = type_command(plan.place, ["cluster", "up"])
             times_ms.append(clock.now_ms() - began_ms)
             assert document["leader"], document
-    return Result(times_ms={"cluster up": times_ms})
+    return Result(times_ms={title: times_ms})
 
 
 def handover(plan: Plan) -> Result:
     """The longest wait of a writer while the leader stops gracefully."""
-    times_ms, place = [], plan.place
-    with open_cluster(place, DEFAULT_NODES) as cluster:
+    title, result, place = "the leader stops", Result(), plan.place
+    with open_cluster(place, DEFAULT_NODES) as cluster, plan.timed(title):
         for _ in range(plan.rounds):
             leader = cluster.wait_for(SETTLED, timeout_ms=STEP_MS).leader
             with Client(NAME, environ=place.environ(), timeout=TIMEOUT_S) as client:
-                times_ms.append(_wait_ms(place, PlainWriter(client), f"node stop {leader}"))
+                _add_wait(result, title, place, PlainWriter(client), f"node stop {leader}")
             (started,) = cluster.act("start", [leader])
             assert started.failure is None, started.failure
-    return Result(times_ms={"the leader stops": times_ms})
+    return result
 
 
 def rolling(plan: Plan) -> Result:
     """The longest wait of a writer with a session while every node restarts in turn."""
-    times_ms, place = [], plan.place
-    with open_cluster(place, DEFAULT_NODES) as cluster:
+    title, result, place = "a rolling restart", Result(), plan.place
+    with open_cluster(place, DEFAULT_NODES) as cluster, plan.timed(title):
         for _ in range(plan.rounds):
             cluster.wait_for(SETTLED, timeout_ms=STEP_MS)
             client = Client(NAME, environ=place.environ(), timeout=TIMEOUT_S)
             with client, client.session() as session:
-                writer = SessionWriter(session)
-                times_ms.append(_wait_ms(place, writer, "cluster restart --rolling"))
-    return Result(times_ms={"a rolling restart": times_ms})
+                _add_wait(result, title, place, SessionWriter(session), "cluster restart --rolling")
+    return result
 
 
-def _wait_ms(place: Place, writer: Writer, line: str) -> float:
+def _add_wait(result: Result, title: str, place: Place, writer: Writer, line: str) -> None:
     """Run a command under load. However slow the machine is, no write may fail."""
     found = measure_hand_over(writer, command_line(line.split()), place.environ())
     if found.failures:
         what = f"{len(found.failures)} writes failed during zraft {line}"
-        raise ZraftError(what, why=found.failures[0], exit_code=EXIT_CHECK_FAILED)
+        result.failures.append(f"{what}: {found.failures[0]}")
     tell(f"{line}: {found.unavailable_ms:.0f} ms; before it, {found.usual_ms:.0f} ms")
-    return round(found.unavailable_ms, 1)
+    result.times_ms.setdefault(title, []).append(round(found.unavailable_ms, 1))
 
 
 def snapshot(plan: Plan) -> Result:
     """The stalls of nodes that write a snapshot of a million keys."""
-    keys, slices_ms, notes = plan.scaled(snapshots.KEYS), [], []
+    title, keys, result = "a node's longest slice", plan.scaled(snapshots.KEYS), Result()
     for _ in range(plan.rounds):
         with (
             open_cluster(plan.place, snapshots.NODES, settings=snapshots.SETTINGS) as cluster,
@@ -104,7 +103,10 @@ def snapshot(plan: Plan) -> Result:
         ):
             tell(f"writing {keys:,} keys first")
             snapshots.fill(load, keys)
-            found = snapshots.measure(cluster, load, keys)
-        slices_ms += found.slices_ms
-        notes.append(f"{found.line()}.")
-    return Result(times_ms={"a node's longest slice": slices_ms}, notes=notes)
+            with plan.timed(title):
+                found = snapshots.measure(cluster, load, keys)
+        result.times_ms.setdefault(title, []).extend(found.slices_ms)
+        result.notes.append(f"{found.line()}.")
+        for name in ("turns", "long_turns", "longer_turns", "long_silences"):
+            result.counts[name] = result.counts.get(name, 0) + getattr(found, name)
+    return result

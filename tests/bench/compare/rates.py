@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from tests.bench.command import tell
 from tests.bench.compare import gateway, h2load, syncobj
 from tests.bench.compare.contenders import (
+    NODES,
     ROOT,
     Contender,
     Measure,
@@ -96,10 +97,11 @@ def peers(plan: Plan) -> Result:
     return _with_peers(plan, entrants, loads, small)
 
 
-def bare(plan: Plan) -> Result:
+def bare(plan: Plan, *, nodes: int = NODES, loads: Mapping[str, Load] | None = None) -> Result:
     """zraft and the bare loop alone. Long election timeouts let it run on a busy machine too."""
-    loads, steady = writes(1, 64, 1000), partial(zraft, settings=STEADY)
-    return alternate(plan, [("bare loop", bare_loop, loads), ("zraft", steady, loads)])
+    loads = loads or writes(1, 64, 1000)
+    theirs, ours = partial(bare_loop, nodes=nodes), partial(zraft, nodes=nodes, settings=STEADY)
+    return alternate(plan, [("bare loop", theirs, loads), ("zraft", ours, loads)])
 
 
 def long(plan: Plan) -> Result:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from typing import Any, NamedTuple, TypeVar
 
 import msgspec
@@ -25,6 +26,12 @@ from zraft.bench.plot import figure
 T = TypeVar("T")
 Samples = dict[str, dict[str, list[Sample]]]
 """By load and contender, one for each round."""
+Timed = Callable[[str], AbstractContextManager[None]]
+
+
+def untimed(_title: str) -> AbstractContextManager[None]:
+    """The default of `Plan.timed`."""
+    return nullcontext()
 
 
 class Plan(NamedTuple):
@@ -32,10 +39,12 @@ class Plan(NamedTuple):
 
     place: Place
     rounds: int
-    duration_ms: int
+    duration_ms: int | None  # None if the loads have a count
     before: str
     release: str
     scale: float = 1
+    timed: Timed = untimed
+    """Encloses the measurement of a title without its set-up, for those who watch the machine."""
 
     def scaled(self, count: int) -> int:
         """Return how many keys, objects or bytes to use instead of `count`."""
@@ -49,6 +58,8 @@ class Result(msgspec.Struct, kw_only=True, omit_defaults=True):
     times_ms: dict[str, list[float]] = msgspec.field(default_factory=dict)
     figures: dict[str, dict[str, list[float]]] = msgspec.field(default_factory=dict)
     idle_mb: list[float] = msgspec.field(default_factory=list)  # of each etcd gateway
+    counts: dict[str, int] = msgspec.field(default_factory=dict)  # of all rounds together
+    failures: list[str] = msgspec.field(default_factory=list)  # however slow the machine is
     notes: list[str] = msgspec.field(default_factory=list)  # command, machine, versions
 
     def add(self, row: str, column: str, value: float) -> None:
@@ -90,7 +101,8 @@ def alternate(plan: Plan, entrants: Sequence[Entrant]) -> Result:
     for number, (name, contender, loads) in in_turns(plan, entrants):
         with open_place(str(plan.place.data)) as place, contender(place) as measure:
             for title, load in loads.items():
-                found = measure(replace(load, duration_ms=plan.duration_ms))
+                with plan.timed(title):
+                    found = measure(replace(load, duration_ms=plan.duration_ms))
                 rounded = Sample(*(round(value, 3) for value in astuple(found)))
                 samples.setdefault(title, {}).setdefault(name, []).append(rounded)
                 tell(f"round {number}, {name}, {title}: {figure(found.per_s)}/s")

@@ -76,7 +76,8 @@ def simulator(plan: Plan) -> Result:
     result, column = Result(), "per second of one core"
     cpu.measure_round()
     for _ in range(plan.rounds):
-        found = cpu.measure_round()
+        with plan.timed("simulated events"):
+            found = cpu.measure_round()
         result.add("simulated events", column, found.events_per_s)
         result.add("additions of a plain loop", column, found.additions_per_s)
     return result

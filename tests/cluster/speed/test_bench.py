@@ -131,11 +131,27 @@ def test_no_process_outlives_a_killed_run(tmp_path: Path) -> None:
 
 
 @pytest.mark.thorough
-def test_a_former_bar_still_runs(tmp_path: Path) -> None:
+def test_a_bar_judges_what_its_part_measured(tmp_path: Path) -> None:
     with bench(["bars", "--only", "1", "--rounds", "2", "--json"], tmp_path) as process:
         out, err = process.communicate(timeout=RUN_S)
+    assert out, err.decode()
+    document = json.loads(out)
+    (bar,) = document["bars"]
+    assert process.returncode == (8 if bar["verdict"] == "missed" else 0)
+    assert bar["rounds"] == document["up"]["times_ms"]["cluster up"]
+    assert len(bar["rounds"]) == 2
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_put_measures_the_load_that_its_flags_name(tmp_path: Path) -> None:
+    words = "put --nodes 1 --outstanding 2,16 --size 8 --count 50 --rounds 1 --json".split()
+    with bench(words, tmp_path) as process:
+        out, err = process.communicate(timeout=RUN_S)
     assert process.returncode == 0, err.decode()
-    assert len(json.loads(out)["up"]["times_ms"]["cluster up"]) == 2
+    cells = json.loads(out)["cells"]
+    assert [(cell["nodes"], cell["outstanding"]) for cell in cells] == [(1, 2), (1, 16)]
+    for rates in (cell[name] for cell in cells for name in ("bare", "zraft")):
+        assert 0 < rates["p50_ms"] <= rates["max_ms"]
     assert list(tmp_path.iterdir()) == []
 
 

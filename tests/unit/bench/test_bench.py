@@ -6,9 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.bench import bounded, former, snapshots
+from tests.bench import bounded, snapshots
 from tests.bench.command import run
-from tests.bench.compare.command import PARTS
 from tests.bench.place import find_disk
 from zraft.bench.latency import Latencies, median, percentile
 from zraft.errors import ConfigError
@@ -38,22 +37,6 @@ def test_rates_are_operations_by_the_time_of_the_whole_load() -> None:
     rates = latencies.finish().rates()
     assert (rates.p50_ms, rates.p99_ms, rates.max_ms) == (2, 3, 3)
     assert rates.writes_per_s > 0
-
-
-@pytest.mark.parametrize(
-    ("line", "today"),
-    [
-        ("bars --only 4,5 --dir d", "compare handover rolling --print-only --dir d"),
-        ("put --nodes 3 --rounds 2", "compare bare --print-only --rounds 2"),
-        ("watch --only 4", "watch --only 4"),
-    ],
-)
-def test_former_commands_are_forwarded(line: str, today: str) -> None:
-    assert former.translated(line.split()) == today.split()
-
-
-def test_each_former_bar_is_a_part() -> None:
-    assert {*former.BARS.values()} <= PARTS.keys()
 
 
 @pytest.mark.needs("linux")
