@@ -38,12 +38,17 @@ def items(words: Sequence[str], parameters: Sequence[Any]) -> Iterator[Item]:
 
 
 def with_lists_joined(words: Sequence[str], parameters: Sequence[Any]) -> list[str]:
-    """Give each repetition of a list flag the earlier values too; the parser keeps the last."""
+    """Give each repetition of a list flag the earlier values too; the parser keeps the last.
+
+    `--nemesis none`, or an empty list of kinds, cancels the earlier values instead.
+    """
     joined: list[str] = []
     values: dict[str, list[str]] = {}
     for item in items(words, parameters):
         given = item.words[1:] or item.words[0].split("=", 1)[1:]
         if given and item.parameter is not None and item.parameter.metavar in LISTS:
+            if item.parameter.metavar == "KINDS" and given[0].strip(", ").lower() in {"", "none"}:
+                values.pop(item.flag, None)
             values.setdefault(item.flag, []).extend(given)
             joined += [item.flag, ",".join(values[item.flag])]
         else:

@@ -30,6 +30,9 @@ def parsed(line):
     [
         ("run --nemesis pause -qn3 --nemesis=Clock,kill -- true", "nemesis", "pause,clock,kill"),
         ("run --nemesis kill -- x --nemesis pause", "program", ["x", "--nemesis", "pause"]),
+        ("run --nemesis clock --nemesis None -- true", "nemesis", "none"),
+        ("run --nemesis clock --nemesis= -- true", "nemesis", ""),
+        ("check run --nemesis clock --nemesis none --nemesis kill", "nemesis", "none,kill"),
         ("check run --out --nemesis --nemesis kill", "nemesis", "kill"),
         ("fault disk-slow n1 --on read --ms 1 --on WRITE", "on", "read,write"),
         ("fault one-way --from n1 --to n3 --from n2", "from_", "n1,n2"),

@@ -88,7 +88,10 @@ def _with_classes(machine: Machine, given: Machine, flags: Sequence[str]) -> Mac
 
 
 def temporary_settings(
-    run: Run, file: Path | None, overrides: Mapping[str, object], objects: Sequence[str] = ()
+    file: Path | None,
+    variables: Mapping[str, str],
+    overrides: Mapping[str, object],
+    objects: Sequence[str] = (),
 ) -> dict[str, dict[str, int | bool | str]]:
     """Return all settings for a cluster that tests run against, with those of its flags.
 
@@ -102,7 +105,7 @@ def temporary_settings(
     from zraft.config import load_config, to_jsonable
 
     overrides = {**overrides, "testing.faults": "allowed"}
-    config, _ = load_config(file or Path(os.devnull), run.environ, overrides)
+    config, _ = load_config(file or Path(os.devnull), variables, overrides)
     machine = _found_machine(config.machine)
     if machine.objects or objects:
         machine = _with_classes(replace(machine, objects=""), machine, objects)

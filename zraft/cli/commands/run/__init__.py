@@ -1,5 +1,6 @@
 """`zraft run`: run a command against a temporary cluster under faults.
 
-run    the command
-child  the wait for the user's command, with signals and faults
+run        the command
+variables  which variables of the environment are settings of the cluster
+child      the wait for the user's command, with signals and faults
 """

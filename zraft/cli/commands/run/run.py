@@ -13,7 +13,7 @@ from zraft.cli.commands.check.verbs import OutDirectory
 from zraft.cli.commands.cluster.up import ConfigFile, Machine, Objects
 from zraft.cli.options import Run, command
 from zraft.cli.output import plural
-from zraft.errors import ControlError, NotRunning
+from zraft.errors import ConfigError, ControlError, NotRunning
 from zraft.inputs.text import printable
 from zraft.system.interrupts import exit_on_signals, interrupt_later
 
@@ -110,7 +110,6 @@ def run(
 
     from msgspec.structs import replace
 
-    from zraft.cli.commands.config import temporary_settings
     from zraft.cli.render.runs import write_summary
     from zraft.cli.shared.child import find_program
     from zraft.testing.live.run.replay import Replay
@@ -127,7 +126,7 @@ def run(
         plan = replace(plan, etcd=plan.etcd or etcd)
     find_program(program[0])  # fail before anything starts
     overrides = _overrides(machine, plan.etcd, etcd_insecure)
-    settings = temporary_settings(run, file, overrides, objects or ())
+    settings = _settings(run, file, overrides, objects or ())
     again = [  # a recording neither opens ports to others nor names code to run
         *(["--etcd-insecure"] if etcd_insecure else []),
         *(["--config", str(file)] if file else []),
@@ -147,6 +146,24 @@ def run(
     with suppress(OSError):  # the exit code has to arrive, even if the text cannot
         write_summary(run.out, result, program, again, runs=number)
     return result.ended.repeat()
+
+
+def _settings(
+    run: Run, file: Path | None, overrides: dict[str, object], objects: Sequence[str]
+) -> _Settings:
+    """Return the cluster's settings. No variable keeps the command from running."""
+    from zraft.cli.commands.config import temporary_settings
+    from zraft.cli.commands.run.variables import usable_variables
+
+    variables = usable_variables(run.environ, run.out.warning)
+    try:
+        return temporary_settings(file, variables, overrides, objects)
+    except ConfigError as error:
+        if not variables:
+            raise
+        settings = temporary_settings(file, {}, overrides, objects)
+        run.out.warning(f"the temporary cluster ignores {', '.join(variables)}: {error.what}")
+        return settings
 
 
 def _plan_of(
