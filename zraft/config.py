@@ -29,7 +29,7 @@ from msgspec import Meta, Struct, field
 from zraft.errors import ConfigError
 from zraft.inputs import units
 from zraft.inputs.files import name_of, parse_toml, read_text
-from zraft.inputs.settings import NEWEST, split_by_format
+from zraft.inputs.settings import NEWEST, joined_if_list, split_by_format
 
 KIB = 1024
 MIB = 1024 * KIB
@@ -408,7 +408,7 @@ def _read_file(path: Path) -> Iterator[tuple[str, object]]:
                 try_=("write each key below its section, such as [timing]", EXPLAIN),
             )
         for name, value in content.items():
-            yield f"{section}.{name}", value
+            yield f"{section}.{name}", joined_if_list(f"{section}.{name}", value)
 
 
 def _from_environment(environ: Mapping[str, str]) -> Iterator[tuple[str, str, str]]:

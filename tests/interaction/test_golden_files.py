@@ -73,6 +73,7 @@ def test_a_message_is_shown_whole(message: Message) -> None:
         "inject 1->2 Hello term=1",
         "cut 1",
         "peer-down 1",
+        "run 99999999999ms",
         "propose",
         "crash 1 after-persist",
     ],

@@ -238,3 +238,11 @@ def test_classroom_is_forty_times_slower() -> None:
     normal = Config().timing
     for name in ("election_min_ms", "election_max_ms", "heartbeat_ms"):
         assert getattr(slow.timing, name) == 40 * getattr(normal, name)
+
+
+def test_only_the_classes_may_be_an_array_of_texts(tmp_path: Path) -> None:
+    config, _ = load_config(write(tmp_path, '[machine]\nobjects = ["a:A", "b:B"]'), {}, {})
+    assert config.machine.objects == "a:A b:B"
+    for line in ("objects = [1]", 'name = ["a:A"]'):
+        with pytest.raises(ConfigError, match="is not possible"):
+            load_config(write(tmp_path, f"[machine]\n{line}"), {}, {})

@@ -1,10 +1,10 @@
-"""Which settings are paths, and which ones 0.4.3 knows. It rejects a message with any other."""
+"""Which settings are paths or lists, and which ones 0.4.3 knows; it rejects any other."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TypeVar
+from typing import TypeVar, cast
 
 T = TypeVar("T")
 
@@ -25,6 +25,12 @@ def with_absolute_paths(
         if path := result.get("etcd", {}).get(name):
             result["etcd"][name] = str(Path(str(path)).absolute())
     return result
+
+
+def joined_if_list(key: str, value: T) -> T | str:
+    """Return the value of a dotted key. `machine.objects` is a text, but TOML suggests an array."""
+    is_names = isinstance(value, list) and all(isinstance(one, str) for one in value)
+    return " ".join(cast("list[str]", value)) if key == "machine.objects" and is_names else value
 
 
 def format_of(settings: Mapping[str, Mapping[str, object]]) -> int:

@@ -222,5 +222,6 @@ def check_level(level: Level, where: str) -> None:
         raise LevelError(
             f"this cluster runs at level {level.number}, which zraft {NEWEST.version} cannot",
             why=f"{where} raised it; this program knows the levels up to {NEWEST.number}",
-            try_=f"install zraft {level.version} or newer on this host, then start the node again",
+            try_=f"install zraft {level.version} or newer on this host, then start the node or the"
+            " command again",
         )

@@ -34,7 +34,8 @@ from typing import Annotated, Literal
 import msgspec
 
 from zraft.errors import ConfigError, ControlError, ForeignDataError, NotRunning, StorageError
-from zraft.inputs.settings import format_of
+from zraft.inputs.files import read_text
+from zraft.inputs.settings import format_of, joined_if_list
 from zraft.system import IS_LINUX
 from zraft.topology.addresses import (
     WEB_PORT,
@@ -56,6 +57,7 @@ this number, so that older programs on the same machine can read it and a host c
 until the level rises.
 """
 NEWEST_FORMAT = 3
+MAX_FILE_BYTES = 64 << 20  # of `cluster.toml`, which lists all former members
 """The format of a file with settings that 0.5.0 does not know (`zraft.inputs.settings`)."""
 JOINING_FILE = "joining.json"
 STAGING_DIRECTORY = "rekey"
@@ -405,15 +407,17 @@ def read_cluster_file(directory: Path) -> ClusterFile:
     """
     path = directory / "cluster.toml"
     try:
-        text = path.read_text(encoding="utf-8")
-    except (FileNotFoundError, NotADirectoryError):
+        text = read_text(
+            path, what="the cluster file", limit_bytes=MAX_FILE_BYTES, error=StorageError
+        )
+    except StorageError as error:
+        if not isinstance(error.__cause__, FileNotFoundError | NotADirectoryError):
+            raise
         raise NotRunning(
             f'no cluster "{directory.name}"',
             why=f"{path} does not exist",
             try_=(f"zraft cluster up -n 5 -C {directory.name}", "zraft cluster list"),
         ) from None
-    except (OSError, UnicodeDecodeError) as error:
-        raise StorageError(f"{path} cannot be read", why=str(error)) from error
     try:
         fields = tomllib.loads(text)
         if isinstance(fields.get("format"), int) and fields["format"] > NEWEST_FORMAT:
@@ -422,7 +426,7 @@ def read_cluster_file(directory: Path) -> ClusterFile:
                 why=f"this zraft reads formats up to {NEWEST_FORMAT}",
                 try_="use the newer version of zraft that wrote it",
             )
-        return msgspec.convert(fields, ClusterFile)
+        cluster = msgspec.convert(fields, ClusterFile)
     except (tomllib.TOMLDecodeError, msgspec.ValidationError) as error:
         raise ForeignDataError(
             f"{path} is not a cluster file",
@@ -432,6 +436,9 @@ def read_cluster_file(directory: Path) -> ClusterFile:
                 "otherwise restore it from a copy, or use another cluster name",
             ),
         ) from error
+    for section, values in cluster.settings.items():
+        values.update({key: joined_if_list(f"{section}.{key}", values[key]) for key in values})
+    return cluster
 
 
 def render_cluster_file(cluster: ClusterFile) -> str:

@@ -12,7 +12,7 @@ from zraft.config import (
     to_recorded,
     without_newest_defaults,
 )
-from zraft.errors import ConfigError, ForeignDataError
+from zraft.errors import ConfigError, ForeignDataError, StorageError
 from zraft.node.setup import raft_settings
 from zraft.topology.paths import (
     FORMAT,
@@ -108,3 +108,25 @@ def test_an_unknown_setting_points_to_a_newer_version():
     cluster = msgspec.structs.replace(CLUSTER, settings={"timing": {"jitter_ms": 3}})
     with pytest.raises(ConfigError, match=r"(?s)jitter_ms.*newer version"):
         recorded_config(cluster)
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be"])
+def test_an_editor_may_add_a_byte_order_mark(tmp_path, encoding):
+    path = tmp_path / "cluster.toml"
+    path.write_text(render_cluster_file(CLUSTER))
+    before = read_cluster_file(tmp_path)
+    path.write_text("\ufeff" + path.read_text(), encoding, newline="\r\n")
+    assert read_cluster_file(tmp_path) == before
+
+
+def test_another_encoding_gets_the_line_and_advice(tmp_path):
+    (tmp_path / "cluster.toml").write_text("\n# größer\n" + render_cluster_file(CLUSTER), "latin-1")
+    with pytest.raises(StorageError, match=r"(?s)line 2.*save it as UTF-8"):
+        read_cluster_file(tmp_path)
+
+
+def test_the_classes_may_be_edited_into_an_array(tmp_path):
+    cluster = msgspec.structs.replace(CLUSTER, settings={"machine": {"objects": "?"}})
+    text = render_cluster_file(cluster).replace('"?"', '["shop:Shop", "jobs:Jobs"]')
+    (tmp_path / "cluster.toml").write_text(text)
+    assert recorded_config(read_cluster_file(tmp_path)).machine.objects == "shop:Shop jobs:Jobs"

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import re
+import stat
 from pathlib import Path
 
 import msgspec
@@ -17,7 +18,7 @@ from zraft.cluster.provision.hosts_file import HostsFile
 from zraft.cluster.supervisors.record import recorded_config
 from zraft.config import KEYS, Config, to_jsonable
 from zraft.errors import ConfigError, Conflict, CorruptLogError, NotRunning, StorageError
-from zraft.inputs.files import packing_of
+from zraft.inputs.files import STDIN, packing_of
 from zraft.inputs.text import printable, quoted
 from zraft.protocol.supervisor import Up
 from zraft.storage.backups import Backup, Settings
@@ -32,7 +33,7 @@ def check_kind(path: Path) -> None:
     """Refuse what is easily mistaken for a backup, and name the command that fits it.
 
     Raises:
-        StorageError: a directory (exit 74).
+        StorageError: a directory, a pipe or standard input (exit 74).
         CorruptLogError: a compressed file, or the output of etcdctl (exit 65).
     """
     if os.path.isdir(path):  # noqa: PTH112  # Path's raises on EACCES
@@ -42,11 +43,17 @@ def check_kind(path: Path) -> None:
             try_=(
                 "etcdctl snapshot save snapshot.db    makes one from a running etcd",
                 (
-                    f"zraft backup restore {quoted(path / 'member/snap/db')} --skip-hash-check"
+                    f"zraft backup restore {quoted(_etcd_database(path))} --skip-hash-check"
                     "    reads the data of a stopped etcd, perhaps without its last writes"
                 ),
                 "zraft backup save FILE    makes one from a cluster of zraft",
             ),
+        )
+    if _is_stream(path):
+        raise StorageError(
+            "a backup cannot be read from standard input or a pipe",
+            why="it is read more than once",
+            try_="cat > FILE    stores it; then give that file",
         )
     if (packing := packing_of(path)) is not None:
         why, unpacker = packing
@@ -57,6 +64,20 @@ def check_kind(path: Path) -> None:
     else:
         return
     raise CorruptLogError("not a backup", path=str(path), offset=0, why=why, try_=try_)
+
+
+def _etcd_database(directory: Path) -> Path:
+    """Return where etcd has its database, given its data directory or one inside that."""
+    places = [directory / one for one in ("member/snap/db", "snap/db", "db", "../snap/db")]
+    return next(filter(os.path.isfile, places), places[0])
+
+
+def _is_stream(path: Path) -> bool:
+    try:
+        mode = path.stat().st_mode
+    except OSError:
+        return path.name == STDIN  # unless a file has that name
+    return stat.S_ISFIFO(mode)
 
 
 def _is_etcdctl_json(path: Path) -> bool:

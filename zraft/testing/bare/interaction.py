@@ -56,6 +56,7 @@ from zraft.testing.bare.strict_cluster import StrictCluster
 from zraft.testing.bare.timers import Timer
 
 SEPARATOR = "----"
+MAX_RUN_MS = 86_400_000  # a day, whose heartbeats take minutes to play
 
 _KEYS = {  # of the `key=value` pairs that commands take
     "disk": ("term", "vote", "log"),
@@ -239,7 +240,14 @@ class Interaction:
         return self._now()
 
     def _run(self, words: Words) -> list[str]:
-        self.cluster.run(parse_ms(" ".join(words.plain)))
+        duration_ms = parse_ms(" ".join(words.plain))
+        if duration_ms > MAX_RUN_MS and self.cluster.up():
+            raise ScriptError(
+                f"a run is too long: the limit is {MAX_RUN_MS}ms, a day",
+                why="it plays every heartbeat",
+                try_=f"advance {duration_ms}ms    only moves the clock",
+            )
+        self.cluster.run(duration_ms)
         return [*self._now(), *self._status(Words([], {}))]
 
     def _timer(self, words: Words) -> list[str]:

@@ -31,18 +31,19 @@ class Replay(msgspec.Struct, frozen=True, kw_only=True, tag_field="schema", tag=
         (directory / REPLAY).write_bytes(msgspec.json.encode(self) + b"\n")
 
 
-def read_replay(directory: Path) -> Replay:
-    """Return the parameters of an earlier run.
+def read_replay(given: Path) -> Replay:
+    """Return the parameters of an earlier run, given its directory or their file.
 
     Raises:
         ControlError: the directory has none, or they cannot be read.
     """
-    if not (directory / REPLAY).is_file():
+    path = given if given.is_file() else given / REPLAY
+    if not path.is_file():
         raise ControlError(
-            f"--replay: {printable(str(directory))} is not a run that can be replayed",
+            f"--replay: {printable(str(given))} is not a run that can be replayed",
             why=f'it has no {REPLAY}, which "zraft run" writes since 0.6.0'
-            if directory.is_dir()
-            else "there is no such directory",
+            if given.is_dir()
+            else "there is no such directory or file",
             try_="zraft run --replay runs/NAME -- COMMAND",
         )
-    return read_document(directory / REPLAY, Replay, "the plan")
+    return read_document(path, Replay, "the plan")

@@ -179,3 +179,25 @@ def test_a_cluster_without_tcp_takes_its_key_and_port_from_a_hosts_file(tmp_path
     run = SimpleNamespace(directory=cluster.place.directory, cluster_file=lambda: cluster.file)
     assert bootstrap_address(run, hosts, "127.0.0.1", ()) == ("127.0.0.1", 22100)
     assert read_key_pair(run.directory) == hosts.hosts[0].key_pair
+
+
+@pytest.mark.parametrize("verb", ["verify", "restore"])
+@pytest.mark.parametrize("name", ["-", "pipe"])
+def test_a_stream_is_refused_with_its_reason(save, capsys, verb, name):
+    os.mkfifo("pipe")
+    assert main(["backup", verb, name]) == 74
+    assert "cannot be read from standard input or a pipe" in capsys.readouterr().err
+
+
+def test_a_file_may_be_called_like_standard_input(save):
+    save().path.rename("-")
+    assert main(["backup", "verify", "-"]) == 0
+
+
+@pytest.mark.parametrize("given", ["", "member", "member/snap", "member/wal"])
+def test_each_directory_of_etcd_gets_the_path_of_its_database(save, tmp_path, capsys, given):
+    for name in ("snap", "wal"):
+        (tmp_path / "etcd/member" / name).mkdir(parents=True)
+    (database := tmp_path / "etcd/member/snap/db").touch()
+    assert main(["backup", "verify", f"etcd/{given}"]) == 74
+    assert database.samefile(capsys.readouterr().err.split("zraft backup restore ")[1].split()[0])

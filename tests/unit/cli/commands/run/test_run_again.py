@@ -81,3 +81,10 @@ def test_a_plan_that_cannot_be_read_is_refused(plans, tmp_path, capsys, text):
     assert main("run --replay . -- true".split()) == 2
     assert "replay.json is not the plan of a run" in capsys.readouterr().err
     assert plans == []
+
+
+def test_a_replay_takes_the_file_of_the_plan_too(plans, tmp_path):
+    plan = Replay(seed=1, kinds=["kill"], nodes=5, etcd=False)
+    plan.save(tmp_path)
+    assert main("run --replay replay.json -- true".split()) == 0
+    assert plans == [plan]
