@@ -86,6 +86,7 @@ KIND_STATE_DIGEST = 12
 KIND_HERE = 13
 KIND_CLOCK = 14
 KIND_WATERMARKS = 15
+KIND_WITHDRAWN = 16
 KIND_CLIENT_REQUESTS = 32
 KIND_CLIENT_REPLIES = 33
 
@@ -108,6 +109,7 @@ KIND_NAMES = {kind: message.__name__ for message, kind in KINDS.items()} | {
     KIND_HEARD: "Heard",
     KIND_HERE: "Here",
     KIND_CLOCK: "Clock",
+    KIND_WITHDRAWN: "Withdrawn",
 }
 
 REJECTED_ROLLED_BACK = 1
@@ -254,6 +256,11 @@ class Heard(NamedTuple):
 def encode_heard(*, src: int, dst: int, arriving: int = 0, **head: Unpack[FrameHead]) -> bytes:
     """Return the frame of a `Heard`; the term is 0, because Raft has no part in it."""
     return _encode_transport(KIND_HEARD, src, dst, head, [arriving] if arriving else [])
+
+
+def encode_withdrawn(*, src: int, dst: int, **head: Unpack[FrameHead]) -> bytes:
+    """Return the last frame of a process that ends without having taken part in Raft."""
+    return _encode_transport(KIND_WITHDRAWN, src, dst, head, [])
 
 
 class Here(NamedTuple):

@@ -13,7 +13,8 @@ incarnation seen: only in the second case is it higher than the sender's own.
 
 Two processes of a member never have the same incarnation, unless one of them runs on a copied or
 restored data directory. The random id in `epoch` distinguishes them, and the one that was seen
-first is accepted.
+first is accepted. A process that ends before it has taken part in Raft withdraws, and then counts
+as never seen: it may have been a copy, and the member's real directory lacks nothing.
 """
 
 from __future__ import annotations
@@ -96,6 +97,7 @@ class HeaderFilter:
         self._newest = dict.fromkeys(peers, (0, 0))
         self._heard = dict.fromkeys(peers, 0)
         self._removed: dict[MemberId, tuple[int, int]] = {}
+        self._previous: dict[MemberId, tuple[int, int]] = {}  # the process before the newest
 
     def add(self, peer: MemberId) -> None:
         """Accept frames from a member; an incarnation seen before its removal still counts."""
@@ -106,6 +108,14 @@ class HeaderFilter:
         """Refuse the frames of a member from now on."""
         self._removed[peer] = self._newest.pop(peer)
         del self._heard[peer]
+
+    def forget(self, header: PeerHeader) -> bool:
+        """Go back to the process before this frame's sender; False unless that is the newest."""
+        if self._newest.get(header.src) != (header.incarnation, header.epoch):
+            return False
+        previous = self._previous.get(header.src, (0, 0))
+        self._newest[header.src], self._heard[header.src] = previous, 0
+        return True
 
     def heard(self, peer: MemberId) -> int:
         """Return the highest seq received from `peer`, 0 for none: our header's `heard`."""
@@ -158,7 +168,7 @@ class HeaderFilter:
                 return DroppedFrame(DROPPED_STALE, src, old_incarnation)
             self._newest[src] = generation
             if header.incarnation > newest[0]:
-                self._heard[src] = 0
+                self._previous[src], self._heard[src] = newest, 0
         self._heard[src] = max(self._heard[src], header.seq)
         return header, frame
 

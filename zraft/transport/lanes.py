@@ -267,9 +267,9 @@ class OutgoingLane:
         self._open(now_ms)
         return reason
 
-    def close(self) -> None:
-        """Close socket and monitor; what was not sent is lost."""
+    def close(self, linger_ms: int = 0) -> None:
+        """Close socket and monitor; what is not sent within `linger_ms` is lost."""
         if not self.socket.closed:
             self.socket.monitor(None, 0)
         self.monitor.close(0)
-        self.socket.close(0)
+        self.socket.close(linger_ms)

@@ -18,7 +18,7 @@ from typing import Unpack
 import zmq
 
 from zraft import clock
-from zraft.core.messages import Message
+from zraft.core.messages import Message, RequestVote, Watermarks
 from zraft.core.model import MemberId
 from zraft.errors import DecodeError, VersionError
 from zraft.protocol.entries import MAX_FRAME_BYTES
@@ -28,6 +28,7 @@ from zraft.protocol.wire import (
     KIND_HERE,
     KIND_REJECTED,
     KIND_REQUEST_VOTE,
+    KIND_WITHDRAWN,
     Clock,
     Here,
     PeerHeader,
@@ -42,6 +43,7 @@ from zraft.protocol.wire import (
     encode_heard,
     encode_here,
     encode_rejected,
+    encode_withdrawn,
 )
 from zraft.topology.addresses import split_endpoint
 from zraft.transport import filter as rules
@@ -64,12 +66,18 @@ from zraft.transport.reports import (
 )
 from zraft.transport.traffic import FLOW_BYTES
 
-_OBSERVED_KINDS = frozenset({KIND_REJECTED, KIND_CLOCK, KIND_HERE, KIND_REQUEST_VOTE})
-"""The kinds of frames with a body that the transport itself acts on."""
+_OBSERVED_KINDS = frozenset({KIND_REJECTED, KIND_CLOCK, KIND_HERE, KIND_WITHDRAWN, KIND_REQUEST_VOTE})
+"""The kinds of frames, besides `Heard`, that the transport itself acts on."""
 
 
 def _hex(member: MemberId) -> str:
     return f"{member:016x}"
+
+
+def _takes_part(message: Message) -> bool:
+    """Return whether a peer may rely on a message. These two only ask, and promise nothing."""
+    is_pre_vote = type(message) is RequestVote and message.pre_vote
+    return not is_pre_vote and type(message) is not Watermarks
 
 
 class PeerSockets(FrameSocket[Message]):
@@ -106,6 +114,7 @@ class PeerSockets(FrameSocket[Message]):
             label=label,
         )
         self._label = label
+        self._has_taken_part = False
         self.distances = PeerLatencies(self._now_ms())
         self._downs: list[PeerDown] = []
         self._bind = owner["bind"]
@@ -179,9 +188,23 @@ class PeerSockets(FrameSocket[Message]):
 
     def send(self, messages: Sequence[Message]) -> None:
         """Send each message on the lane of its `dst`; drop and count those that would block."""
+        if not self._has_taken_part:
+            self._has_taken_part = any(map(_takes_part, messages))
         now_ms = self._now_ms()
         for message in messages:
             self._send(message, now_ms)
+
+    def withdraw(self, linger_ms: int) -> None:
+        """If this process has taken no part in Raft, ask the peers to forget it. Then `close`.
+
+        It may run on a copy, and have used the incarnation that the real directory uses next.
+        """
+        if self._has_taken_part:
+            return
+        for lane in self._lanes.values():
+            frame = encode_withdrawn(src=self._me, dst=lane.peer, **self._next_head(lane))
+            self._send_frame(lane, KIND_WITHDRAWN, frame, self._now_ms())
+            lane.close(linger_ms)
 
     def tell(self, here: Here, now_ms: int) -> bool:
         """Send a `Here`; return False if the connection is not ready yet and it must be retried."""
@@ -303,10 +326,19 @@ class PeerSockets(FrameSocket[Message]):
             if self.strangers is not None:
                 self.strangers.on_here(decode_here(header, frame), self._now_ms())
             return None
+        if header.kind == KIND_WITHDRAWN:
+            self._on_withdrawn(header)
+            return None
         message = decode_message(header, frame)
         if self.strangers is not None:
             self.strangers.on_candidate(header.src, self._now_ms())
         return message
+
+    def _on_withdrawn(self, header: PeerHeader) -> None:
+        if self._filter.forget(header):
+            self._lanes[header.src].on_peer_started(self._filter.incarnation(header.src))
+            self._stop_probing(header.src)  # or its end would pass for that of the next process
+            self.pollables_version += 1
 
     def _on_clock(self, sample: Clock) -> None:
         wall_us = clock.wall_time_ns() // 1000
