@@ -16,6 +16,7 @@ SYNCED = {
     *("cluster.toml", "host.key", "known.json", "names.json", "web.json"),
     *("state.json", "faults.json", "backup.json", "moved"),
     *("member.json", "boot.json", "promise.json", "mark", "watermarks", "rot.json"),
+    "tokens.json",
 }
 
 

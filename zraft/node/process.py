@@ -58,6 +58,7 @@ from zraft.node.discovery.access import NodeAccess
 from zraft.node.discovery.address_book import AddressBook
 from zraft.node.discovery.gossip import Gossip
 from zraft.node.discovery.known_file import KnownFile
+from zraft.node.discovery.tokens import TokenExchange, TokenLedger
 from zraft.node.gc import Collector
 from zraft.node.housekeeping import Housekeeping
 from zraft.node.intercepting import InterceptedClients
@@ -188,6 +189,10 @@ class NodeProcess:
             self._node_faults.inherit(os.environ)
         self._files = self._node_faults.files
         self.incarnation = next_incarnation(directory, files=self._files)
+        self._tokens: TokenLedger | None = None
+        if plan.keys is not None:
+            cluster_id = plan.cluster.cluster_id
+            self._tokens = TokenLedger(directory, plan.keys, cluster_id, files=self._files)
         # Distinguishes this process from one that runs on a copy of the directory.
         self._process = secrets.randbits(31) | 1
         logging = plan.config.logging
@@ -430,6 +435,10 @@ class NodeProcess:
         housekeeping.chores += [end_progress, self._node_faults.expire, durable.marker.on_turn]
         housekeeping.chores.append(lambda: stuck.maybe_sample(clock.now_ms()))
         housekeeping.chores += [lower_promise, follow_level]
+        if self._tokens is not None:
+            exchange = TokenExchange(self._tokens, raft, self._book.where, peers)
+            peers.on_token = exchange.on_token
+            housekeeping.chores.append(lambda: exchange.on_turn(clock.now_ms()))
         if self._parent is not None:
             housekeeping.chores.append(self._parent.poll)
         loop = Loop(
@@ -452,6 +461,7 @@ class NodeProcess:
             server=server,
             store=machine if isinstance(machine, KV) else None,
             peers=peers,
+            gate=gate,
             stuck=stuck,
             faults=links.faults,
             rule_of=faults.rule_of,
@@ -514,9 +524,10 @@ class NodeProcess:
         self, context: zmq.Context[zmq.Socket[bytes]], poller: Poller, garbage: InvalidFrameCounter
     ) -> ZapHandler | None:
         """Start authorizing tcp connections; return None with ipc."""
-        if self._trust is None:
+        if self._trust is None or self._tokens is None:
             return None
-        gate = ZapHandler(context, self._trust.access, lambda reason: garbage.count("gate", reason))
+        refused = partial(garbage.count, "gate")
+        gate = ZapHandler(context, self._trust.access, refused, self._tokens.is_token)
         self._stack.callback(gate.close)
         poller.register(gate.socket, zmq.POLLIN)
         return gate

@@ -495,6 +495,7 @@ class NodeStatus(msgspec.Struct, tag="status-reply", frozen=True):
     loaded_objects: dict[str, int] = {}  # the newest version of each class that this node has
     objects_fingerprint: str = ""  # of their names, versions and types
     call_faults: list[FaultStatus] | None = None  # with the host's hits; None before 0.6.0
+    strangers: list[str] = []  # IP addresses from which an unknown key keeps trying to connect
 
     @property
     def all_faults(self) -> list[FaultStatus]:

@@ -63,6 +63,7 @@ from zraft.protocol.entries import (
     pack,
     read,
 )
+from zraft.topology.keys import KEY_BYTES
 
 MAX_CLIENT_FRAME_BYTES = 1 << 20  # what nodes of every version accept
 MAX_REQUEST_BYTES = (1 << 20) - 4096
@@ -87,6 +88,7 @@ KIND_HERE = 13
 KIND_CLOCK = 14
 KIND_WATERMARKS = 15
 KIND_WITHDRAWN = 16
+KIND_TOKEN = 17
 KIND_CLIENT_REQUESTS = 32
 KIND_CLIENT_REPLIES = 33
 
@@ -110,6 +112,7 @@ KIND_NAMES = {kind: message.__name__ for message, kind in KINDS.items()} | {
     KIND_HERE: "Here",
     KIND_CLOCK: "Clock",
     KIND_WITHDRAWN: "Withdrawn",
+    KIND_TOKEN: "Token",
 }
 
 REJECTED_ROLLED_BACK = 1
@@ -283,6 +286,19 @@ def encode_here(here: Here, **head: Unpack[FrameHead]) -> bytes:
     return _encode_transport(KIND_HERE, here.src, here.dst, head, here[2:])
 
 
+class Token(NamedTuple):
+    """A transport message: the secret key of a token for the receiver; without one, a request."""
+
+    src: int
+    dst: int
+    secret: bytes = b""
+
+
+def encode_token(token: Token, **head: Unpack[FrameHead]) -> bytes:
+    """Return the frame of `token`; the term is 0, because Raft has no part in it."""
+    return _encode_transport(KIND_TOKEN, token.src, token.dst, head, [token.secret])
+
+
 def _encode_transport(
     kind: int, src: int, dst: int, head: FrameHead, rest: Sequence[object]
 ) -> bytes:
@@ -343,6 +359,14 @@ def decode_here(header: PeerHeader, frame: bytes) -> Here:
     """Return the Here in a frame of that kind; DecodeError when it is malformed."""
     found = read(_frame_decoder(Here, 2), frame, "Here")
     return Here(header.src, header.dst, found.address, found.index, found.members)
+
+
+def decode_token(header: PeerHeader, frame: bytes) -> Token:
+    """Return the Token in a frame of that kind; DecodeError when it is malformed."""
+    secret = read(_frame_decoder(Token, 2), frame, "Token").secret
+    if len(secret) not in {0, KEY_BYTES}:
+        raise DecodeError("a token is not a key")
+    return Token(header.src, header.dst, secret)
 
 
 def decode_clock(header: PeerHeader, frame: bytes) -> Clock:

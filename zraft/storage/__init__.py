@@ -15,6 +15,7 @@ log_files   the log's file operations, which fail permanently after one error
 snapshots/  snapshot files
 etcd_snapshots/  snapshot files of etcd
 watermarks  how far the other members have got, in a file that survives a power cut
+tokens      for whom a member has made tokens, and those that it holds
 recovery    combining the newest snapshot with the log at startup
 backups     backup files, and seeding a new member from one
 inspection  read-only inspection of a log

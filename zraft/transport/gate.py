@@ -10,6 +10,9 @@ For each connection that completes the CURVE handshake, libzmq sends a request t
 
 The permissions of a connected key are checked per message: see `Access`. So a revocation takes
 effect immediately, although the key's connections stay open.
+
+A token (`zraft.node.discovery.tokens`) gets 300 like any unknown key. libzmq asks only after the
+other side has proved that it has the secret key, so the request alone delivers that proof.
 """
 
 from __future__ import annotations
@@ -19,6 +22,7 @@ from typing import NamedTuple, Protocol
 
 import zmq
 
+from zraft import clock
 from zraft.core.model import MemberId
 from zraft.topology.keys import KeyPair, Role
 
@@ -26,6 +30,9 @@ ENDPOINT = "inproc://zeromq.zap.01"  # fixed by the ZAP specification
 MAX_ANSWERS = 16  # per turn: a flood of connections must not starve the loop
 UNKNOWN_KEY = "unknown_key"
 REVOKED_KEY = "revoked_key"
+INSISTS_MS = 2000  # a member that has just joined may be unknown for a moment
+GONE_MS = 10_000  # a node that is refused tries again every few seconds
+MAX_STRANGERS = 16
 _CURVE_REQUEST_PARTS = 7  # version, id, domain, address, routing id, mechanism, key
 
 
@@ -52,6 +59,14 @@ class Credentials(NamedTuple):
     access: Access
 
 
+class _Stranger(NamedTuple):
+    """Where an unknown key came from, and when its attempts began and last came."""
+
+    address: str
+    first_ms: int
+    last_ms: int
+
+
 class ZapHandler:
     """The ZAP handler of one context. Create it before binding any tcp endpoint there."""
 
@@ -60,16 +75,19 @@ class ZapHandler:
         context: zmq.Context[zmq.Socket[bytes]],
         access: Access,
         refused: Callable[[str], None],
+        is_token: Callable[[bytes], bool] = lambda _key: False,
     ) -> None:
         """Bind the ZAP socket. `refused` is called with the reason for each rejection."""
         self._access = access
         self._refused = refused
+        self._is_token = is_token
+        self._strangers: dict[bytes, _Stranger] = {}  # the latest attempt last
         self.socket = context.socket(zmq.REP)
         self.socket.set(zmq.LINGER, 0)
         self.socket.bind(ENDPOINT)
 
     def answer(self) -> None:
-        """Answer up to `MAX_ANSWERS` pending ZAP requests."""
+        """Answer up to `MAX_ANSWERS` pending ZAP requests. Raises what `is_token` raises."""
         for _ in range(MAX_ANSWERS):
             try:
                 parts = self.socket.recv_multipart(zmq.NOBLOCK)
@@ -78,16 +96,34 @@ class ZapHandler:
             version, request_id = parts[:2]
             status, text, user = b"400", b"only CURVE", b""
             if len(parts) == _CURVE_REQUEST_PARTS:
-                status, text, user = self._decide(parts[-1])
+                status, text, user = self._decide(parts[-1], parts[3].decode(errors="replace"))
             self.socket.send_multipart((version, request_id, status, text, user, b""))
 
-    def _decide(self, key: bytes) -> tuple[bytes, bytes, bytes]:
+    def _decide(self, key: bytes, address: str) -> tuple[bytes, bytes, bytes]:
         """Return the status, its text, and the User-Id that `tcp.receive` reads."""
         if self._access.role_of(key) is not None:
+            self._strangers.pop(key, None)
             return b"200", b"", key.hex().encode()
-        is_revoked = self._access.is_revoked(key)
-        self._refused(REVOKED_KEY if is_revoked else UNKNOWN_KEY)
-        return (b"400", b"revoked", b"") if is_revoked else (b"300", b"unknown", b"")
+        if self._access.is_revoked(key):
+            self._refused(REVOKED_KEY)
+            return b"400", b"revoked", b""
+        if not self._is_token(key):
+            self._refused(UNKNOWN_KEY)
+            self._note_stranger(key, address, clock.now_ms())
+        return b"300", b"unknown", b""
+
+    def _note_stranger(self, key: bytes, address: str, now_ms: int) -> None:
+        first_ms, earlier = now_ms, self._strangers.pop(key, None)
+        if earlier is not None and now_ms - earlier.last_ms < GONE_MS:
+            first_ms = earlier.first_ms
+        self._strangers[key] = _Stranger(address, first_ms, now_ms)
+        if len(self._strangers) > MAX_STRANGERS:
+            del self._strangers[next(iter(self._strangers))]
+
+    def strangers(self, now_ms: int) -> list[str]:
+        """Return the IP addresses from which an unknown key keeps trying to connect."""
+        recent = [one for one in self._strangers.values() if now_ms - one.last_ms < GONE_MS]
+        return sorted({one.address for one in recent if one.last_ms - one.first_ms >= INSISTS_MS})
 
     def close(self) -> None:
         """Close the ZAP socket; no new connection is accepted afterwards."""

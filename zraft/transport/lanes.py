@@ -27,14 +27,14 @@ the process.
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
 import zmq
 
 from zraft.core.model import MemberId
 from zraft.faults import crashpoints
-from zraft.topology.keys import KeyPair
+from zraft.topology.keys import KeyPair, pair_of
 from zraft.transport.bind import HANDSHAKE_MS
 from zraft.transport.poller import send_part
 from zraft.transport.tcp import connect
@@ -112,6 +112,7 @@ class OutgoingLane:
         self._context = context
         self._options = options
         self._keys = keys
+        self._presenting: list[zmq.Socket[bytes]] = []
         self._monitor_name = f"inproc://{options.name}.{me:x}.{peer:x}.{incarnation}"
         self._sent_seq = 0  # the last sent frame that needs an acknowledgement
         self._unacked_seq = 0  # the frame whose acknowledgement is awaited, or 0
@@ -147,6 +148,20 @@ class OutgoingLane:
         dealer.set(zmq.HANDSHAKE_IVL, HANDSHAKE_MS)
         dealer.set(zmq.MAXMSGSIZE, MAX_INBOUND_FRAME_BYTES)
         return dealer
+
+    def present(self, tokens: Iterable[bytes]) -> None:
+        """Also connect with each of these secret keys, until this socket connects or is closed.
+
+        Nothing is ever sent there: the handshake alone shows the key to the peer's gate.
+        """
+        if not self._presenting:
+            for secret in tokens:
+                self._presenting.append(self._make_dealer())
+                connect(self._presenting[-1], self.endpoint, pair_of(secret))
+
+    def _stop_presenting(self) -> None:
+        while self._presenting:
+            self._presenting.pop().close(0)
 
     def send(self, frame: bytes, now_ms: int, awaited_seq: int) -> bool:
         """Hand a frame to the socket; False if it cannot take it now. Never blocks or raises.
@@ -226,6 +241,7 @@ class OutgoingLane:
             if connected == self.connected:
                 continue  # a foreign program closed the connection before the handshake
             self.connected = connected
+            self._stop_presenting()
             self._unacked_seq = 0  # frames in flight are lost with their connection
             self._changed_ms = now_ms
             changes.append(connected)
@@ -271,5 +287,6 @@ class OutgoingLane:
         """Close socket and monitor; what is not sent within `linger_ms` is lost."""
         if not self.socket.closed:
             self.socket.monitor(None, 0)
+        self._stop_presenting()
         self.monitor.close(0)
         self.socket.close(linger_ms)

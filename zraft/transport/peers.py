@@ -28,21 +28,25 @@ from zraft.protocol.wire import (
     KIND_HERE,
     KIND_REJECTED,
     KIND_REQUEST_VOTE,
+    KIND_TOKEN,
     KIND_WITHDRAWN,
     Clock,
     Here,
     PeerHeader,
     Rejected,
+    Token,
     decode_clock,
     decode_header,
     decode_heard,
     decode_here,
     decode_message,
     decode_rejected,
+    decode_token,
     encode_clock,
     encode_heard,
     encode_here,
     encode_rejected,
+    encode_token,
     encode_withdrawn,
 )
 from zraft.topology.addresses import split_endpoint
@@ -66,7 +70,7 @@ from zraft.transport.reports import (
 )
 from zraft.transport.traffic import FLOW_BYTES
 
-_OBSERVED_KINDS = frozenset({KIND_REJECTED, KIND_CLOCK, KIND_HERE, KIND_WITHDRAWN, KIND_REQUEST_VOTE})
+_OBSERVED_KINDS = frozenset({KIND_REJECTED, KIND_CLOCK, KIND_HERE, KIND_TOKEN, KIND_WITHDRAWN, KIND_REQUEST_VOTE})
 """The kinds of frames, besides `Heard`, that the transport itself acts on."""
 
 
@@ -105,6 +109,7 @@ class PeerSockets(FrameSocket[Message]):
         """
         super().__init__(context, (), **owner)
         self.strangers: PeerObserver | None = None
+        self.on_token: Callable[[Token, int], None] = lambda _token, _now_ms: None
         self.rejections = Rejections(
             me=self._me,
             incarnation=self._incarnation,
@@ -213,6 +218,17 @@ class PeerSockets(FrameSocket[Message]):
             return True
         frame = encode_here(here, **self._next_head(lane))
         return self._send_frame(lane, KIND_HERE, frame, now_ms) != SENT_DROPPED
+
+    def send_token(self, token: Token, now_ms: int) -> None:
+        """Send a `Token`, which may be lost."""
+        lane = self._lanes.get(token.dst)
+        if lane is not None:
+            frame = encode_token(token, **self._next_head(lane))
+            self._send_frame(lane, KIND_TOKEN, frame, now_ms, awaited=False)
+
+    def present(self, peer: MemberId, tokens: Sequence[bytes]) -> None:
+        """Show tokens to a peer whose lane has no connection; see `OutgoingLane.present`."""
+        self._lanes[peer].present(tokens)
 
     def _send_rejected(self, rejected: Rejected, now_ms: int) -> bool:
         lane = self._lanes[rejected.dst]
@@ -325,6 +341,9 @@ class PeerSockets(FrameSocket[Message]):
         if header.kind == KIND_HERE:
             if self.strangers is not None:
                 self.strangers.on_here(decode_here(header, frame), self._now_ms())
+            return None
+        if header.kind == KIND_TOKEN:
+            self.on_token(decode_token(header, frame), self._now_ms())
             return None
         if header.kind == KIND_WITHDRAWN:
             self._on_withdrawn(header)

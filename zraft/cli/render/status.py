@@ -23,6 +23,7 @@ from zraft.cli.render.voters import spare_text, weak_spot
 from zraft.cluster.access.contexts import NOT_ASKED
 from zraft.cluster.checks.gateways import INSECURE
 from zraft.cluster.health.conditions import backlog
+from zraft.cluster.health.failures import strangers_text
 from zraft.cluster.health.objects import ObjectState, object_states
 from zraft.cluster.health.quorum import Quorum, Statuses, assess_quorum
 from zraft.cluster.health.stuck import stuck_ms, stuck_text
@@ -176,6 +177,7 @@ def status_document(
     if silent and len({*hosts.values()} - silent) <= 1:
         document["weak_spot"] = ALONE
     document["unchecked"] = _unchecked(nodes, rows)
+    document["key_warnings"] = [strangers_text(one) for one in answers if one.strangers]
     document["cut_off"] = cut_off(list(statuses), document["faults"])
     if leader is not None and leader.leader_since_mono_ns is not None:
         document["leader_since_s"] = _seconds((mono_ns - leader.leader_since_mono_ns) / 1e6)
@@ -542,6 +544,8 @@ def print_status(document: Mapping[str, Any], out: Output) -> None:
         out.line(out.paint(f"etcd    {join_and(insecure)} {INSECURE}", "yellow"))
     for warning in document.get("tls_warnings", ()):
         out.line(out.paint(f"tls     {warning}", "yellow"))
+    for warning in document["key_warnings"]:
+        out.line(out.paint(f"keys    {printable(warning)}", "yellow"))
     if document["weak_spot"]:
         out.line(f"hosts   {document['weak_spot']}")
     if (text := state_text(document["state"])) is not None:

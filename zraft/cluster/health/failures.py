@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from zraft.errors import EXIT_DATA
+from zraft.protocol.node import NodeStatus
 from zraft.protocol.supervisor import NodeRow
 
 
@@ -41,6 +42,14 @@ def revival_advice(
     if len(startable) < len(exits):
         advice.append("zraft doctor DIR...    with the directories of all nodes: what is left")
     return tuple(advice)
+
+
+def strangers_text(status: NodeStatus) -> str:
+    """Return the warning about a node that unknown keys keep trying to reach."""
+    return (
+        f"{status.name} keeps refusing an unknown key from {', '.join(status.strangers)}; "
+        "if its host was put back to an image, the cluster may have gone on without it"
+    )
 
 
 def with_reason(why: str, rows: Iterable[NodeRow]) -> str:

@@ -25,6 +25,7 @@ from zraft.node.server.server import Server
 from zraft.protocol.client import STALENESS_UNKNOWN_MS
 from zraft.protocol.node import FaultRule, FaultStatus, NodeStatus, PeerStatus, WhoamiReply
 from zraft.storage.base import StorageStats
+from zraft.transport.gate import ZapHandler
 from zraft.transport.peers import PeerSockets
 
 
@@ -42,6 +43,7 @@ class StatusSources:
     server: Server
     store: KV | None  # None for another machine
     peers: PeerSockets
+    gate: ZapHandler | None  # None with ipc
     stuck: StuckTimers
     faults: Callable[[], list[LinkFault]]
     rule_of: Callable[[LinkFault], FaultRule | None]
@@ -137,6 +139,7 @@ def node_status(sources: StatusSources, now_ms: int) -> NodeStatus:
         snapshot_failure=server.snapshots.failure,
         stuck_ms=sources.stuck.own_ms,
         lost_file=str(sources.lost_file() or ""),
+        strangers=[] if sources.gate is None else sources.gate.strangers(now_ms),
         has_digest=server.replica.has_digest,
         settings=sources.settings,
     )

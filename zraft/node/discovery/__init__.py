@@ -6,5 +6,6 @@ Nothing here affects who votes: only the Raft log decides membership.
     member_table   each member's address and host key, merged from all sources
     gossip         exchanges addresses and member lists with peers
     access         the role of each CURVE key
+    tokens         proof for a restored host that members have joined since
     known_file     `known.json`, the host's cache of members and keys
 """
