@@ -71,6 +71,18 @@ groups:
             `zraft logs tail -e 'snapshot.*,progress.*' -C {{ $labels.cluster }}`.
             Then run `zraft node restart {{ $labels.node }} -C {{ $labels.cluster }}`.
 
+      - alert: ZraftNodeLostFile
+        # A damaged snapshot is usually replaced before this fires.
+        expr: max by (cluster, node) (zraft_server_has_lost_file) == 1
+        for: 30s
+        labels:
+          severity: warning
+        annotations:
+          summary: Node {{ $labels.node }} of cluster {{ $labels.cluster }} runs, but will not start again.
+          description: >-
+            A segment of its log, or its snapshot, is deleted or damaged. Restart no node:
+            `zraft doctor` names the file, and says what to do.
+
       - alert: ZraftSlowDisk
         expr: |
           histogram_quantile(0.99, sum by (cluster, node, le) (rate(zraft_disk_wal_fsync_duration_seconds_bucket[5m])))

@@ -87,6 +87,22 @@ tests:
           - labels: ALERTS{alertname="ZraftNodeStuck", alertstate="firing", cluster="c", node="n3", severity="warning"}
             value: 1
 
+  - name: n3 has lost a file from 10 s on; n2 replaces its own
+    interval: 5s
+    input_series:
+      - series: zraft_server_has_lost_file{cluster="c", node="n2"}
+        values: 0 1x3 0x20
+      - series: zraft_server_has_lost_file{cluster="c", node="n3"}
+        values: 0 0 1x20
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 35s
+      - expr: ALERTS
+        eval_time: 40s
+        exp_samples:
+          - labels: ALERTS{alertname="ZraftNodeLostFile", alertstate="firing", cluster="c", node="n3", severity="warning"}
+            value: 1
+
   - name: 2 of 100 syncs of n1 take longer than a heartbeat of 50 ms, 1 of 200 of n2
     interval: 15s
     input_series:

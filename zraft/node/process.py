@@ -468,7 +468,10 @@ class NodeProcess:
             node_faults=self._node_faults.statuses,
             call_faults=self._intercept(clients, loop, control).statuses,
             storage_stats=durable.storage.stats,
-            lost_file=lambda: durable.storage.lost_segment() or durable.store.lost_snapshot(),
+            deleted_file=lambda: durable.storage.lost_segment() or durable.store.lost_snapshot(),
+            damaged_file=lambda: (
+                durable.storage.damaged_segment() or durable.store.damaged_snapshot()
+            ),
             counters=(clients, garbage, loop, bulk, server.snapshots, server.routing, listeners),
             dropped_lines=lambda: telemetry.dropped_lines,
             name_of=plan.name_of,

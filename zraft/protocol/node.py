@@ -488,13 +488,14 @@ class NodeStatus(msgspec.Struct, tag="status-reply", frozen=True):
     store_reclaimable_bytes: int = 0  # the part of store_bytes that writes can reclaim (level 5)
     node_faults: list[FaultStatus] | None = None  # None before 0.5.0, which cannot have any
     stuck_ms: int | None = None  # how long it has lacked entries and taken none; None before 0.6.0
-    lost_file: str = ""  # one that its next start needs, and that was deleted while it runs
+    lost_file: str = ""  # one that its next start needs, and that is deleted or known to be damaged
     has_digest: bool | None = None  # `state_hash` covers the machine's state; None before 0.6.0
     settings: dict[str, dict[str, int | bool | str]] | None = None  # None before 0.6.0
     objects: dict[str, int] = {}  # the version in force of each class beside the store
     loaded_objects: dict[str, int] = {}  # the newest version of each class that this node has
     objects_fingerprint: str = ""  # of their names, versions and types
     call_faults: list[FaultStatus] | None = None  # with the host's hits; None before 0.6.0
+    lost_file_is_damaged: bool = False
     strangers: list[str] = []  # IP addresses from which an unknown key keeps trying to connect
 
     @property

@@ -13,6 +13,7 @@ file, but are never returned. Every batch that is read is checked as it is at a 
 
 from __future__ import annotations
 
+import errno
 import os
 from bisect import bisect_left, bisect_right
 from dataclasses import dataclass
@@ -20,6 +21,8 @@ from operator import attrgetter
 from pathlib import Path
 
 from zraft.core.model import Entries
+from zraft.errors import CorruptLogError, StorageError
+from zraft.faults.files import InjectedError
 from zraft.storage.base import Identity
 from zraft.storage.batch import make_seed, read_batch
 from zraft.storage.files import DiskStep, Files, read_exactly
@@ -99,6 +102,8 @@ class SpanReader:
         self._files = files
         # What readers have left of their spans, by first index. A large batch is read only once.
         self._rests: dict[int, Entries] = {}
+        self.damaged: set[int] = set()
+        """The segments in which a read has found what a start would refuse."""
 
     def forget(self) -> None:
         """Drop what was read ahead, because the log changes."""
@@ -113,17 +118,27 @@ class SpanReader:
         """
         entries = self._rests.pop(wanted.start, None)
         if entries is None:
-            path = self._directory / segment_name(span.segment)
-            entries = self._decode(path, span, self._load(path, span, tail_offset))
-            if not entries.first_index <= wanted.start <= valid_index <= entries.last_index:
-                why = f"it does not hold entries {wanted.start} to {valid_index}"
-                raise corrupt("a batch with other entries", path, span.offset, why)
-            entries = _part(entries, wanted.start, valid_index + 1)
+            try:
+                entries = self._read_span(span, wanted.start, valid_index, tail_offset)
+            except StorageError as error:
+                if _is_damage(error):
+                    self.damaged.add(span.segment)
+                raise
         if wanted.stop <= entries.last_index:
             self._rests[wanted.stop] = _part(entries, wanted.stop, entries.last_index + 1)
             if len(self._rests) > MAX_RESTS:
                 del self._rests[next(iter(self._rests))]
         return _part(entries, wanted.start, wanted.stop)
+
+    def _read_span(
+        self, span: Span, first_index: int, last_index: int, tail_offset: int
+    ) -> Entries:
+        path = self._directory / segment_name(span.segment)
+        entries = self._decode(path, span, self._load(path, span, tail_offset))
+        if not entries.first_index <= first_index <= last_index <= entries.last_index:
+            why = f"it does not hold entries {first_index} to {last_index}"
+            raise corrupt("a batch with other entries", path, span.offset, why)
+        return _part(entries, first_index, last_index + 1)
 
     def _load(self, path: Path, span: Span, tail_offset: int) -> bytes:
         count = (span.end_offset or tail_offset) - span.offset
@@ -151,6 +166,14 @@ class SpanReader:
                     run = _overwritten(run, record.entries)
             offset, number = batch.end_offset, number + 1
         return run
+
+
+def _is_damage(error: StorageError) -> bool:
+    """Return whether the file is at fault. An injected fault, or a lack of descriptors, passes."""
+    cause = error.__cause__
+    if isinstance(cause, OSError):
+        return cause.errno == errno.EIO and not isinstance(cause, InjectedError)
+    return isinstance(error, CorruptLogError)
 
 
 def _overwritten(run: Entries, new: Entries) -> Entries:

@@ -561,6 +561,11 @@ class Wal:
         paths = (self._steps.directory / segment_name(number) for number, _ in self._segments)
         return next(filter(is_gone, paths), None)
 
+    def damaged_segment(self) -> Path | None:
+        """Return a segment in which a read has found damage. Compaction may yet delete it."""
+        numbers = (number for number, _ in self._segments if number in self._reader.damaged)
+        return next((self._steps.directory / segment_name(number) for number in numbers), None)
+
     def stats(self) -> StorageStats:
         """Return the counters."""
         return StorageStats(

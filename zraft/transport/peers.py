@@ -70,7 +70,9 @@ from zraft.transport.reports import (
 )
 from zraft.transport.traffic import FLOW_BYTES
 
-_OBSERVED_KINDS = frozenset({KIND_REJECTED, KIND_CLOCK, KIND_HERE, KIND_TOKEN, KIND_WITHDRAWN, KIND_REQUEST_VOTE})
+_OBSERVED_KINDS = frozenset(
+    {KIND_REJECTED, KIND_CLOCK, KIND_HERE, KIND_TOKEN, KIND_WITHDRAWN, KIND_REQUEST_VOTE}
+)
 """The kinds of frames, besides `Heard`, that the transport itself acts on."""
 
 

@@ -238,12 +238,17 @@ class HostCollector(Collector):
         return family
 
     def _progress(self) -> Iterator[Metric]:
-        """Yield who is stuck, and how many may fail. A node that cannot tell has no sample."""
+        """Yield who is in trouble, and how many may fail. A node that cannot tell has no sample."""
         stuck = {status.name: stuck_ms(status, self._host.leader) for status in self._statuses}
         yield self._gauge(
             "zraft_server_is_stuck",
             "Whether the node lacks entries, and has taken none for ten election timeouts or 10 s.",
             ((name, elapsed > 0) for name, elapsed in stuck.items() if elapsed is not None),
+        )
+        yield self._gauge(
+            "zraft_server_has_lost_file",
+            "Whether a file that the node's next start needs is deleted, or known to be damaged.",
+            ((status.name, bool(status.lost_file)) for status in self._statuses),
         )
         spare = {status.name: failure_tolerance(status) for status in self._statuses}
         yield self._gauge(

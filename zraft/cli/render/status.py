@@ -23,7 +23,7 @@ from zraft.cli.render.voters import spare_text, weak_spot
 from zraft.cluster.access.contexts import NOT_ASKED
 from zraft.cluster.checks.gateways import INSECURE
 from zraft.cluster.health.conditions import backlog
-from zraft.cluster.health.failures import strangers_text
+from zraft.cluster.health.failures import lost_file_text, strangers_text
 from zraft.cluster.health.objects import ObjectState, object_states
 from zraft.cluster.health.quorum import Quorum, Statuses, assess_quorum
 from zraft.cluster.health.stuck import stuck_ms, stuck_text
@@ -307,7 +307,7 @@ def _progress_note(status: NodeStatus, leader: NodeStatus | None) -> str:
     if any(named) and status.member_id not in named and status.name in status.voters:
         return f"an earlier {status.name}, since replaced; see zraft node replace there"
     if status.lost_file:
-        return f"will not start again: {status.lost_file} was deleted; see zraft doctor"
+        return f"{lost_file_text(status)}; see zraft doctor"
     if elapsed_ms := stuck_ms(status, leader):
         return stuck_text(elapsed_ms)
     return f"catching up: {behind} entries to apply" if (behind := backlog(status)) else ""

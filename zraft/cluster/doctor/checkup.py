@@ -11,7 +11,7 @@ import msgspec
 
 from zraft.cluster.access.view import ClusterView
 from zraft.cluster.health.conditions import leader_status
-from zraft.cluster.health.failures import strangers_text
+from zraft.cluster.health.failures import lost_file_text, strangers_text
 from zraft.cluster.health.quorum import Statuses, assess_quorum
 from zraft.cluster.health.stuck import stuck_ms, stuck_text
 from zraft.errors import ZraftError
@@ -51,7 +51,7 @@ def judge_progress(cluster: str, statuses: Statuses) -> Iterator[Check]:
     quorum = assess_quorum(statuses, leader)
     for name, status in answers.items():
         if status.lost_file:
-            says = f"{name} runs, but will not start again: {status.lost_file} was deleted"
+            says = f"{name} runs, but {lost_file_text(status)}"
             yield _check(cluster, "error", says, _rescue(cluster, name, answers, quorum.need))
         if status.strangers:
             try_ = "on that machine: zraft cluster status"

@@ -44,6 +44,12 @@ def revival_advice(
     return tuple(advice)
 
 
+def lost_file_text(status: NodeStatus) -> str:
+    """Return why a node that runs will not start again."""
+    how = "is damaged" if status.lost_file_is_damaged else "was deleted"
+    return f"will not start again: {status.lost_file} {how}"
+
+
 def strangers_text(status: NodeStatus) -> str:
     """Return the warning about a node that unknown keys keep trying to reach."""
     return (

@@ -50,7 +50,8 @@ class StatusSources:
     node_faults: Callable[[], list[FaultStatus]]
     call_faults: Callable[[], list[FaultStatus]]
     storage_stats: Callable[[], StorageStats]
-    lost_file: Callable[[], Path | None]
+    deleted_file: Callable[[], Path | None]
+    damaged_file: Callable[[], Path | None]
     counters: Sequence[CounterSource]
     dropped_lines: Callable[[], int]
     name_of: Callable[[MemberId], str]
@@ -72,6 +73,7 @@ def node_status(sources: StatusSources, now_ms: int) -> NodeStatus:
     def mono_ns(loop_ms: int) -> int:
         return began_ns + sources.host_ms(loop_ms) * 1_000_000
 
+    damaged = sources.damaged_file()
     loaded = server.replica.objects.loaded
     return NodeStatus(
         name=whoami.name,
@@ -138,7 +140,8 @@ def node_status(sources: StatusSources, now_ms: int) -> NodeStatus:
         snapshot_taking=server.snapshots.is_taking,
         snapshot_failure=server.snapshots.failure,
         stuck_ms=sources.stuck.own_ms,
-        lost_file=str(sources.lost_file() or ""),
+        lost_file=str(damaged or sources.deleted_file() or ""),
+        lost_file_is_damaged=damaged is not None,
         strangers=[] if sources.gate is None else sources.gate.strangers(now_ms),
         has_digest=server.replica.has_digest,
         settings=sources.settings,

@@ -219,6 +219,11 @@ class SnapshotStore:
         path = None if self.newest is None else self._path(self.newest)
         return path if path is not None and is_gone(path) else None
 
+    def damaged_snapshot(self) -> Path | None:
+        """Return the newest snapshot's path, if a read has found damage in it."""
+        newest = self.newest
+        return self._path(newest) if newest is not None and newest is self._unusable else None
+
     def drop_incoming(self) -> None:
         """Drop what a peer has sent so far, if it is not complete."""
         if self._incoming is not None:
