@@ -13,7 +13,7 @@ from typing import Protocol
 
 from zraft import clock
 from zraft.cluster.checks.gateways import gateway_failure
-from zraft.errors import EXIT_DATA, EXIT_LOCKED, ControlError
+from zraft.errors import EXIT_LOCKED, ControlError
 from zraft.protocol.node import ControlFailure, PowerLoss
 from zraft.protocol.supervisor import (
     ALIVE,
@@ -237,12 +237,11 @@ class PendingAct:
     def _start_failure(self, node: SupervisedNode) -> ControlFailure:
         last = node.process.last_exit
         code = last.code if last is not None and last.code else 1
-        replace = [f"zraft node replace {node.name}"] if code == EXIT_DATA else []
         return ControlFailure(
             "supervisor",
             f"{node.name} did not start: {self._fleet.why_failed(node)}",
             why=last.stderr_tail if last is not None else "",
-            try_=[*replace, *self._heal_disk(node), f"zraft logs tail {node.name}"],
+            try_=[*self._heal_disk(node), f"zraft logs tail {node.name}"],
             exit_code=code,
         )
 

@@ -411,7 +411,7 @@ def test_the_error_names_the_peer_the_loss_and_the_remedy():
         with pytest.raises(OutdatedDataError) as raised:
             follower.server.on_message(told._replace(marks=[own._replace(**more)]), now_ms=0)
         assert f"peer {leader.member_id} knows" in raised.value.why
-        assert raised.value.try_ == (f"zraft node replace {me}",)
+        assert raised.value.try_[0].startswith("zraft doctor")
 
 
 def test_writes_cost_no_syncs_and_a_failing_file_stops_nothing():

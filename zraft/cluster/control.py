@@ -25,6 +25,7 @@ from zraft._version import __version__
 from zraft.cluster.access.view import DEFAULT_TIMEOUT_MS, ClusterView, WaitResult
 from zraft.cluster.checks.refusals import DEFAULT_NODES, check_platform, check_restartable
 from zraft.cluster.health.conditions import Leadership, check_conditions, leadership
+from zraft.cluster.health.failures import lost_data_advice
 from zraft.cluster.injection.faults import TRACK_MS, Faults
 from zraft.cluster.injection.renewal import stop_renewing
 from zraft.cluster.lifecycle import aliases
@@ -51,6 +52,7 @@ from zraft.cluster.supervisors.ownership import find_owner
 from zraft.cluster.supervisors.record import find_supervisor
 from zraft.cluster.supervisors.remote import Host, ask_hosts, host_of, other_hosts
 from zraft.errors import (
+    EXIT_DATA,
     EXIT_LOCKED,
     ControlError,
     NotFound,
@@ -217,7 +219,16 @@ class Cluster(ClusterView):
         for host, reply in replies.items():
             for one in _results(action, owners[host], reply):
                 results[one.name] = one
-        return [results[name] for name in names]
+        return [self._with_advice(results[name]) for name in names]
+
+    def _with_advice(self, result: ActionResult) -> ActionResult:
+        """Add the advice for unusable data. It depends on the quorum, which no supervisor knows."""
+        failure = result.failure
+        if failure is None or failure.exit_code != EXIT_DATA:
+            return result
+        rest = [line for line in failure.try_ if "node replace" not in line]  # from 0.6.0
+        try_ = [*lost_data_advice(result.name, self.statuses()), *rest]
+        return msgspec.structs.replace(result, failure=msgspec.structs.replace(failure, try_=try_))
 
     def power_cut(
         self,

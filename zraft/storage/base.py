@@ -26,6 +26,9 @@ from zraft.core.model import (
     SnapshotMeta,
 )
 
+ASK_DOCTOR = "zraft doctor    says whether the other nodes can replace this member"
+"""The advice for lost data. A replacement needs a quorum, of which a node's files know nothing."""
+
 
 class Identity(NamedTuple):
     """The owner of stored data. Checked at every open; a mismatch is a ForeignDataError."""

@@ -44,7 +44,7 @@ from zraft.errors import (
     StorageError,
 )
 from zraft.faults.files import InjectedError
-from zraft.storage.base import Identity
+from zraft.storage.base import ASK_DOCTOR, Identity
 from zraft.storage.files import (
     OS_FILES,
     PRIVATE_FILE,
@@ -66,10 +66,7 @@ BOOT_FILE = "boot.json"
 LOCK_FILE = "lock"
 WAL_DIRECTORY = "wal"
 SNAPSHOT_DIRECTORY = "snap"
-_REMEDIES = (
-    "put this member's own data directory back",
-    "or replace the member by a new one: the other nodes have its data",
-)
+_REMEDIES = ("put this member's own data directory back", ASK_DOCTOR)
 
 
 class NamedMember(NamedTuple):

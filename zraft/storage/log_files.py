@@ -13,6 +13,7 @@ from pathlib import Path
 
 from zraft.errors import ForeignDataError, StorageError
 from zraft.faults.files import InjectedError
+from zraft.storage.base import ASK_DOCTOR
 from zraft.storage.files import (
     PRIVATE_FILE,
     DiskStep,
@@ -85,7 +86,7 @@ class WalFiles:
         return ForeignDataError(
             f"{self.directory} {what}",
             why="a member without its log has lost its votes, and must not vote again",
-            try_="put its data directory back, or replace this member by a new one",
+            try_=("put its data directory back", ASK_DOCTOR),
         )
 
     def read(self, path: Path) -> bytes:

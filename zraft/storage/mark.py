@@ -26,7 +26,7 @@ import msgspec
 from zraft.core.model import EntryId
 from zraft.errors import CorruptLogError, ForeignDataError
 from zraft.inputs.text import quoted
-from zraft.storage.base import Identity
+from zraft.storage.base import ASK_DOCTOR, Identity
 from zraft.storage.files import OS_FILES, DiskStep, Files, replace_file, write_all
 from zraft.storage.sectors import SECTOR_BYTES
 from zraft.storage.segment import Segment, segment_name
@@ -67,7 +67,7 @@ def lost_data(what: str, directory: Path, path: Path, why: str, offset: int = 0)
     rescue = f"zraft doctor {quoted(directory.parent)} --new-cluster NAME --accept-loss"
     try_ = (
         "if the directory was copied, copy all of it again while the node is stopped",
-        f"or replace the member, whose data the others have: zraft node replace {directory.name}",
+        ASK_DOCTOR,
         f"if no majority is left: {rescue}",
     )
     return CorruptLogError(what, path=str(path), offset=offset, why=why, try_=try_)

@@ -21,15 +21,12 @@ from pathlib import Path
 
 from zraft.core.model import Entries, EntryId, Recovered, SnapshotMeta
 from zraft.errors import CorruptLogError
-from zraft.storage.base import Storage
+from zraft.storage.base import ASK_DOCTOR, Storage
 from zraft.storage.mark import MarkFile, lost_data
 from zraft.storage.snapshots.format import snapshot_name
 from zraft.storage.snapshots.store import SnapshotStore
 
-_REPLACE_IT = (
-    "keep a copy of the directory for a diagnosis",
-    "replace this member by a new, empty one: the other nodes hold its data",
-)
+_REMEDIES = ("keep a copy of the directory for a diagnosis", ASK_DOCTOR)
 
 
 def recover(storage: Storage, store: SnapshotStore, mark: MarkFile | None = None) -> Recovered:
@@ -103,4 +100,4 @@ def _holds(log: Recovered, meta: SnapshotMeta) -> bool:
 
 
 def _refuse(what: str, directory: Path, why: str) -> CorruptLogError:
-    return CorruptLogError(what, path=str(directory), offset=0, why=why, try_=_REPLACE_IT)
+    return CorruptLogError(what, path=str(directory), offset=0, why=why, try_=_REMEDIES)

@@ -22,7 +22,7 @@ from pathlib import Path
 
 from zraft.core.model import NOBODY, Configuration, Entries, EntryId, HardState, Recovered, Released
 from zraft.errors import ForeignDataError
-from zraft.storage.base import Identity, LoadWindow
+from zraft.storage.base import ASK_DOCTOR, Identity, LoadWindow
 from zraft.storage.segment import Segment, corrupt, segment_name, unpack_records
 from zraft.storage.spans import SpanIndex
 
@@ -121,7 +121,7 @@ class Replay:
             f"{segment.path} belongs to member {found.member_id:016x} of cluster"
             f" {found.cluster_id:016x}",
             why=f"this is member {own.member_id:016x} of cluster {own.cluster_id:016x}",
-            try_="put the right data directory back, or replace this member by a new one",
+            try_=("put the right data directory back", ASK_DOCTOR),
         )
 
     def _check_continues(self, segment: Segment) -> None:

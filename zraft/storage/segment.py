@@ -35,7 +35,7 @@ import msgspec
 from zraft.core.model import Configuration, Entries, EntryId, HardState
 from zraft.core.records import new_record
 from zraft.errors import CorruptLogError, ForeignDataError
-from zraft.storage.base import Identity
+from zraft.storage.base import ASK_DOCTOR, Identity
 from zraft.storage.batch import (
     HEADER_BYTES,
     Batch,
@@ -53,10 +53,7 @@ FORMAT = 1
 SEAL_BODY = msgpack.packb([])
 SEAL_BYTES = batch_bytes(len(SEAL_BODY))
 _NAME = re.compile(r"(\d{8,})\.wal")
-_REPLACE_IT = (
-    "keep a copy of the directory for a diagnosis",
-    "replace this member by a new, empty one: the other nodes hold its data",
-)
+_REMEDIES = ("keep a copy of the directory for a diagnosis", ASK_DOCTOR)
 
 PackedRecord: TypeAlias = Sequence[Any]
 """A record as MessagePack takes it; made by `pack_record`, read by `unpack_records`."""
@@ -318,4 +315,4 @@ def check_follows(path: Path, last: Batch, batch: Batch) -> None:
 
 def corrupt(what: str, path: Path, offset: int, why: str) -> CorruptLogError:
     """Return the error for damaged bytes."""
-    return CorruptLogError(what, path=str(path), offset=offset, why=why, try_=_REPLACE_IT)
+    return CorruptLogError(what, path=str(path), offset=offset, why=why, try_=_REMEDIES)

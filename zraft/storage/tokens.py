@@ -13,7 +13,7 @@ import msgspec
 
 from zraft.storage.files import OS_FILES, DiskStep, Files, replace_file
 
-TOKEN_FILE = "tokens.json"  # noqa: S105  # a name
+TOKEN_FILE = "tokens.json"  # a name
 
 Hex32 = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{64}$")]
 

@@ -18,7 +18,7 @@ from zraft.protocol.wire import REJECTED_COPY, REJECTED_REMOVED, REJECTED_ROLLED
 from zraft.transport.reports import REPORT_MS, RollbackRecord
 
 MAX_KEPT = 16
-REPLACE = "zraft node replace NAME    an empty directory joins as a new member"
+_ADVICE = "zraft doctor    says whether the other nodes can replace this member"
 
 
 class Rejections:
@@ -112,13 +112,13 @@ class Rejections:
                 why=f"peer {self._label(rejected.src)} has seen incarnation {rejected.number} "
                 f"of this member, and this is incarnation {self._incarnation}: votes and entries "
                 "that it acknowledged since are not in this directory",
-                try_=REPLACE,
+                try_=_ADVICE,
             )
         if rejected.reason == REJECTED_COPY and rejected.number == self._process:
             raise CopiedDataError(
                 "another process has run as this member, with the same incarnation",
                 why=f"peer {self._label(rejected.src)} has seen it: this data directory is a copy"
                 " or was restored from one, and lacks what that process has acknowledged since",
-                try_=REPLACE,
+                try_=_ADVICE,
             )
         return None

@@ -89,7 +89,7 @@ def assert_refused(disk, path):
     before = {name: disk.read(WAL / name) for name in disk.listdir(WAL) if name != "next.tmp"}
     assert audit(disk).damage.path == str(path)
     for _ in range(3):
-        with pytest.raises(CorruptLogError, match="zraft node replace n1") as caught:
+        with pytest.raises(CorruptLogError, match="zraft doctor") as caught:
             Node(disk)
         assert (caught.value.path, caught.value.exit_code) == (str(path), 65)
     assert {name: disk.read(WAL / name) for name in before} == before

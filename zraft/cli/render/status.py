@@ -536,7 +536,8 @@ def print_status(document: Mapping[str, Any], out: Output) -> None:
     for node in document["nodes"]:
         if node["up"] and node["member"] == "none" and not node["removed"]:
             command = f"zraft node add {node['name']} -C {document['cluster']}"
-            out.line(f"joining {node['name']} is not a member yet; to finish adding it: {command}")
+            how = f"; to finish adding it: {command}" if document["quorum"]["ok"] else ""
+            out.line(f"joining {node['name']} is not a member yet{how}")
     for node in document["nodes"]:
         if node["etcd"]:
             out.line(gateway_text(node["name"], node["etcd"]))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 from typing import Literal
 
@@ -11,10 +11,11 @@ import msgspec
 
 from zraft.cluster.access.view import ClusterView
 from zraft.cluster.health.conditions import leader_status
-from zraft.cluster.health.failures import lost_file_text, strangers_text
-from zraft.cluster.health.quorum import Statuses, assess_quorum
+from zraft.cluster.health.failures import can_replace, lost_file_text, strangers_text
+from zraft.cluster.health.quorum import Statuses, assess_quorum, majority
 from zraft.cluster.health.stuck import stuck_ms, stuck_text
 from zraft.errors import ZraftError
+from zraft.inputs.text import quoted
 from zraft.protocol.node import NodeStatus
 from zraft.topology.paths import read_cluster
 
@@ -33,12 +34,31 @@ class Check(msgspec.Struct, frozen=True, kw_only=True):
 def check_progress(link: Path, environ: Mapping[str, str]) -> list[Check]:
     """Ask the nodes of the cluster in the directory `link`, on all its hosts."""
     try:
-        file = read_cluster(link, look_up=True)
-        with contextlib.closing(ClusterView(link, file, environ)) as view:
-            statuses = view.statuses()
+        statuses = _ask(link, environ)
     except ZraftError as error:
         return [_check(link.name, "warn", f"progress not checked: {error.what}")]
     return [*judge_progress(link.name, statuses)]
+
+
+def refusal_advice(
+    link: Path, environ: Mapping[str, str], node: str, whole: Collection[str]
+) -> str:
+    """Return what to do about a node that will not start. This host's nodes in `whole` would."""
+    statuses: Statuses = {}
+    with contextlib.suppress(ZraftError):  # then no quorum is known
+        statuses = _ask(link, environ)
+    replace = f"zraft node replace {node} -C {link.name}"
+    if can_replace(node, statuses):
+        return replace
+    if statuses and len(whole) >= majority(statuses):
+        return f"zraft cluster up -C {link.name}, then {replace}"
+    return f"start the other nodes; if no majority is left: zraft doctor {quoted(link)}"
+
+
+def _ask(link: Path, environ: Mapping[str, str]) -> Statuses:
+    file = read_cluster(link, look_up=True)
+    with contextlib.closing(ClusterView(link, file, environ)) as view:
+        return view.statuses()
 
 
 def judge_progress(cluster: str, statuses: Statuses) -> Iterator[Check]:

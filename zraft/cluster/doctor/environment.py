@@ -22,7 +22,7 @@ import msgspec
 from zraft import clock
 from zraft.cluster.checks.gateways import gateway_warnings
 from zraft.cluster.checks.refusals import check_platform
-from zraft.cluster.doctor.checkup import Check, Verdict, check_progress
+from zraft.cluster.doctor.checkup import Check, Verdict, check_progress, refusal_advice
 from zraft.cluster.supervisors.ownership import find_owner
 from zraft.cluster.supervisors.record import (
     find_supervisor,
@@ -264,7 +264,7 @@ def check_clusters(environ: Mapping[str, str]) -> list[Check]:
             checks.append(Check(name=f"cluster {name}", verdict="error", says=says))
             continue
         directory = Path(os.path.realpath(link))
-        checks += _leftovers(directory, cluster, name)
+        checks += _leftovers(link, cluster, environ)
         for says in gateway_warnings(cluster):
             checks.append(Check(name=f"cluster {name}", verdict="warn", says=says))
         if cluster.members and directory.stat().st_dev != root.stat().st_dev:  # with --dir
@@ -280,25 +280,27 @@ def _is_alive(directory: Path, cluster: ClusterFile) -> bool:
     return runs or find_supervisor(directory) is not None
 
 
-def _leftovers(directory: Path, cluster: ClusterFile, name: str) -> Iterator[Check]:
+def _leftovers(link: Path, cluster: ClusterFile, environ: Mapping[str, str]) -> Iterator[Check]:
+    directory, name = Path(os.path.realpath(link)), link.name
     title = f"cluster {name}"
     owners = {node: find_owner(directory / node) for node in cluster.names}
     running = {node: owner for node, owner in owners.items() if owner.kind == "ours"}
     alive = _is_alive(directory, cluster)
+    losses = {
+        node: _loss(directory / node, is_unused=owner.kind == "nobody")
+        for node, owner in owners.items()
+    }
+    whole = [node for node, loss in losses.items() if not loss]
     reported = False
     for node, owner in owners.items():
         if owner.kind == "foreign":
             reported = True
             says = f"process {owner.pid}, which is not a node, holds the lock of {node}"
             yield Check(name=title, verdict="error", says=says, try_=f"look at {owner.pid}")
-        if not (directory / node).is_dir():
+        if losses[node]:
             reported = True
-            says = f"the data of {node} is gone"
-            yield Check(name=title, verdict="error", says=says, try_="replace that member")
-        elif owner.kind == "nobody" and (refusal := _refusal(directory / node)):
-            reported = True
-            says, try_ = f"{node} will not start: {refusal}", f"zraft node replace {node} -C {name}"
-            yield Check(name=title, verdict="error", says=says, try_=try_)
+            try_ = refusal_advice(link, environ, node, whole)
+            yield Check(name=title, verdict="error", says=losses[node], try_=try_)
     if running and find_supervisor(directory) is None:
         reported = True
         pids = ", ".join(f"{node} (pid {owner.pid})" for node, owner in running.items())
@@ -342,6 +344,14 @@ def _given_up(directory: Path, cluster: ClusterFile, title: str) -> Iterator[Che
         if record.fatal and node in cluster.names:
             says = f"{node} was given up: {record.fatal}"
             yield Check(name=title, verdict="error", says=says, try_=f"node inspect {node}")
+
+
+def _loss(directory: Path, *, is_unused: bool) -> str:
+    """Return what a node's directory has lost, or nothing. One that is in use is not read."""
+    if not directory.is_dir():
+        return f"the data of {directory.name} is gone"
+    refusal = _refusal(directory) if is_unused else ""
+    return refusal and f"{directory.name} will not start: {refusal}"
 
 
 def _refusal(directory: Path) -> str:

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
+from zraft.cluster.health.quorum import Statuses, assess_quorum
 from zraft.errors import EXIT_DATA
 from zraft.protocol.node import NodeStatus
 from zraft.protocol.supervisor import NodeRow
+
+_WHAT_IS_LEFT = "zraft doctor DIR...    with the directories of all nodes: what is left"
 
 
 def has_failed(row: NodeRow) -> bool:
@@ -40,8 +43,23 @@ def revival_advice(
     startable = [name for name, last in exits.items() if last is None or last.code != EXIT_DATA]
     advice = [f"zraft node start {','.join(startable)} -C {cluster}"] if startable else []
     if len(startable) < len(exits):
-        advice.append("zraft doctor DIR...    with the directories of all nodes: what is left")
+        advice.append(_WHAT_IS_LEFT)
     return tuple(advice)
+
+
+def can_replace(name: str, statuses: Statuses) -> bool:
+    """Return whether the other voters can form the quorum that `node replace` needs."""
+    return assess_quorum({**statuses, name: None}, None).verdict != "lost"
+
+
+def lost_data_advice(name: str, statuses: Statuses) -> list[str]:
+    """Return what to do about a node whose data is unusable."""
+    if can_replace(name, statuses):
+        return [f"zraft node replace {name}"]
+    return [
+        "the others have no quorum: start those that are down, each with its own directory",
+        _WHAT_IS_LEFT,
+    ]
 
 
 def lost_file_text(status: NodeStatus) -> str:

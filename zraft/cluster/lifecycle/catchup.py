@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
-from zraft.cluster.health.failures import why_not_serving
+from zraft.cluster.health.failures import lost_data_advice, why_not_serving
 from zraft.errors import EXIT_DATA, EXIT_LOCKED, Unavailable
 from zraft.protocol.node import ControlFailure, NodeStatus
 
@@ -120,23 +120,28 @@ def with_late_failures(
     """
     silent = {one.name for one in caught if not one.done and one.role is None}
     rows = cluster.table() if silent else {}
-    failures = {name: _failure(row) for name, row in rows.items() if row.state == "fatal"}
+    failures = {
+        name: _failure(cluster, rows[name])
+        for name in silent & rows.keys()
+        if rows[name].state == "fatal"
+    }
     return [
         msgspec.structs.replace(result, failure=failures[result.name])
-        if result.name in silent and result.name in failures
+        if result.name in failures
         else result
         for result in results
     ]
 
 
-def _failure(row: NodeRow) -> ControlFailure:
+def _failure(cluster: Cluster, row: NodeRow) -> ControlFailure:
     code = (row.last_exit and row.last_exit.code) or 1
-    replace = [f"zraft node replace {row.name}"] if code in {EXIT_DATA, EXIT_LOCKED} else []
+    is_refused = code in {EXIT_DATA, EXIT_LOCKED}
+    advice = lost_data_advice(row.name, cluster.statuses()) if is_refused else []
     return ControlFailure(
         "supervisor",
         f"{row.name} started, and then ended",
         why=why_not_serving(row),
-        try_=[*replace, f"zraft logs tail {row.name}"],
+        try_=[*advice, f"zraft logs tail {row.name}"],
         exit_code=code,
     )
 

@@ -83,8 +83,8 @@ class TokenLedger:
                 "record of that: the cluster has gone on, on hosts that this one does not know",
                 try_=(
                     "on another host: zraft cluster status",
-                    "only if the cluster has a quorum there: zraft cluster down --here --purge, "
-                    f"then zraft cluster join CODE --replace {name}",
+                    "only if it has a quorum there: zraft cluster down --here --purge",
+                    f"then: zraft cluster join CODE --replace {name}",
                 ),
             )
         return False

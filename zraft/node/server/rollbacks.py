@@ -35,6 +35,7 @@ from zraft.core.state import FAR_MS, RaftState
 from zraft.errors import OutdatedDataError
 from zraft.events.spec import EventReporter
 from zraft.node.server.watermarks import WatermarkTable
+from zraft.storage.base import ASK_DOCTOR
 from zraft.storage.watermarks import WatermarkFile
 from zraft.transport.base import Peers
 
@@ -196,7 +197,7 @@ class RollbackGuard:
             why=f"peer {self._name_of(peer)} knows that this member has reached term {mark.term} "
             f"and committed entry {mark.index}; the directory has term {st.term}, and its log ends "
             f"at {st.log.last_index} (term {st.log.last_term})",
-            try_=f"zraft node replace {self._name_of(st.me)}",
+            try_=ASK_DOCTOR,
         )
 
     def _tell(self, peer: MemberId, *, nonce: int = 0, echo: int = 0) -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from zraft.core.model import SnapshotMeta
 from zraft.errors import ForeignDataError
-from zraft.storage.base import Identity
+from zraft.storage.base import ASK_DOCTOR, Identity
 from zraft.storage.files import OS_FILES, DiskStep, Files, read_exactly
 from zraft.storage.segment import corrupt
 from zraft.storage.snapshots.format import (
@@ -151,7 +151,7 @@ def _check_header(path: Path, header: Header, identity: Identity | None) -> None
         raise ForeignDataError(
             f"{path} belongs to cluster {header.cluster_id:016x}",
             why=f"this is a member of cluster {identity.cluster_id:016x}",
-            try_="put the right data directory back, or replace this member by a new one",
+            try_=("put the right data directory back", ASK_DOCTOR),
         )
     name = snapshot_name(header.meta.index, header.meta.term)
     if path.name != name:

@@ -22,6 +22,7 @@ from zraft.cli.render.faults import parse_ms, parse_rate
 from zraft.cli.render.node_faults import parse_choice, parse_clock_rate, parse_jump_ms
 from zraft.cli.targets import ExpectTerm, ResolvedTargets, Seed, Targets, resolve_targets
 from zraft.cluster.health.conditions import may_hold_data
+from zraft.cluster.health.failures import can_replace
 from zraft.cluster.injection.faults import CLI, NodeOptions
 from zraft.cluster.injection.views import FaultView, check_allowed
 from zraft.errors import Conflict, ControlError
@@ -183,10 +184,13 @@ def disk_rot(
             else f"--file {chosen}"
         )
         confirm(run, what, flag="--yes", again=f"zraft fault disk-rot {name} {how}")
+    heal = f"zraft node replace {name}{run.suffix}"
+    if not can_replace(name, goal.cluster.statuses()):
+        heal = "the other nodes can replace it only once they have a quorum"
     if entries:
         is_whole = roll_back is not None
         cut = goal.cluster.faults.shorten_log(name, entries, roll_back=is_whole, confirmed=True)
-        return _report_loss(run, target, cut, is_rolled_back=is_whole)
+        return _report_loss(run, target, cut, heal, is_rolled_back=is_whole)
     rot = goal.cluster.faults.disk_rot(name, chosen, confirmed=True, seed=seed or 0, owner="cli")
     document = {
         "schema": "zraft.fault.rot/1",
@@ -208,7 +212,7 @@ def disk_rot(
         )
         unless = "" if chosen == "wal" else ", unless its log still has all entries"
         run.out.line(f"  note: {name} will refuse to start{unless}")
-        run.out.line(f"  heal: zraft node replace {name}{run.suffix}")
+        run.out.line(f"  heal: {heal}")
         run.out.line(f"  or flip the bit back: zraft fault heal {name}-{chosen}{run.suffix}")
 
     run.out.result(document, human)
@@ -226,7 +230,9 @@ def _entries_to_lose(file: RottingFile, shorten: int | None, roll_back: int | No
     return sum(given)
 
 
-def _report_loss(run: Run, target: str, cut: ShortenedLog, *, is_rolled_back: bool) -> int:
+def _report_loss(
+    run: Run, target: str, cut: ShortenedLog, heal: str, *, is_rolled_back: bool
+) -> int:
     document = {
         "schema": "zraft.fault.shorten/1",
         "ok": True,
@@ -244,7 +250,7 @@ def _report_loss(run: Run, target: str, cut: ShortenedLog, *, is_rolled_back: bo
         run.out.line(f"{done} of {cut.name} from index {cut.index_before} to {cut.last_index}")
         note = "only the other nodes can tell" if is_rolled_back else "it will refuse to start"
         run.out.line(f"  note: {note}")
-        run.out.line(f"  heal: zraft node replace {cut.name}{run.suffix}")
+        run.out.line(f"  heal: {heal}")
 
     run.out.result(document, human)
     return EXIT_OK
