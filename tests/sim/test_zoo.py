@@ -97,6 +97,19 @@ HINTS = {"outdated-hint-ends-promise"}
 DROPPED = {"progress-hides-a-dropped-reply"}
 """Found by `test_subscriptions.py`: simulated nodes drop no replies to a connected client."""
 
+RESTORED = {
+    "later-member-is-a-stranger",
+    "token-remembered-in-memory",
+    "lost-record-disowns-its-tokens",
+    "refused-copy-makes-a-token",
+    "refused-start-keeps-its-count",
+    "copy-withdraws-after-voting",
+    "found-damage-only-logged",
+    "replace-advised-without-quorum",
+}
+"""Found by `test_restored_hosts.py`, `test_found_damage.py` and `test_progress.py`: the simulator
+has no gate, no sockets and no status."""
+
 STORE = {
     "watch-resumes-at-now": "missed",
     "watch-repeats-a-revision": "order",
@@ -201,7 +214,7 @@ def first_violation(bug: str) -> str | None:
     [
         pytest.param(bug, marks=[] if bug in QUICK else pytest.mark.thorough)
         for bug in ZOO
-        if bug not in {*RARE, *FRAMES, *WITNESSED, *HINTS, *DROPPED, *STORE, *RECOVERY}
+        if bug not in {*RARE, *FRAMES, *WITNESSED, *HINTS, *DROPPED, *STORE, *RECOVERY} | RESTORED
     ],
 )
 def test_random_search_finds_the_planted_bug(bug: str) -> None:
@@ -465,5 +478,6 @@ def test_zoo_names_a_real_system_for_each_bug() -> None:
     assert [name for name, bug in ZOO.items() if not (bug.what and bug.known_from)] == []
     found = [*DIRECTED, *SCENES, *COMPARED, *SKIPPED, *WORLDS, *DROPPED, *STORE, *RECOVERY]
     found += [*WITNESSED, *FRAMES, *HINTS, *STALLS, *OVERWRITTEN]
+    found += RESTORED
     assert sorted(found) == sorted(ZOO)
     assert {*DIRECTED} >= RARE

@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 from zraft.client.engine import subscriptions
 from zraft.client.engine.witnesses import Witnesses
 from zraft.client.holding import wait_queue
+from zraft.cluster.health import failures
 from zraft.core import (
     election,
     leases,
@@ -52,6 +53,7 @@ from zraft.machine.kv.store import KV
 from zraft.machine.replica import Replica
 from zraft.machine.sessions import SessionTable
 from zraft.node.discovery.gossip import Gossip
+from zraft.node.discovery.tokens import TokenExchange, TokenLedger
 from zraft.node.server import witnessed
 from zraft.node.server.digests import DigestChecker
 from zraft.node.server.lessor import Lessor
@@ -60,9 +62,10 @@ from zraft.node.server.server import Server
 from zraft.node.server.turn import Turn
 from zraft.protocol.wire import Here
 from zraft.storage.spans import SpanIndex
+from zraft.storage.wal import Wal
 from zraft.testing.bare.core_disk import Disk
 from zraft.testing.sim.env import node as sim_node
-from zraft.testing.zoo import store_bugs, turn_bugs, window_bugs, witness_bugs
+from zraft.testing.zoo import restore_bugs, store_bugs, turn_bugs, window_bugs, witness_bugs
 from zraft.testing.zoo.node_bugs import (
     apply_by_the_clock,
     begin_by_the_clock,
@@ -75,6 +78,7 @@ from zraft.testing.zoo.node_bugs import (
     trust_the_rest_of_a_run,
 )
 from zraft.testing.zoo.patches import Patch, patched
+from zraft.transport import peers as peer_sockets
 
 
 class Bug(NamedTuple):
@@ -589,6 +593,46 @@ ZOO = {
         "a vote that arrives twice counts twice",
         "PySyncObj",
         (Patch(election, "on_request_vote_response", _count_votes_twice),),
+    ),
+    "later-member-is-a-stranger": Bug(
+        "a host that is put back to a time before others joined runs as a second cluster",
+        "zraft 0.6.0",
+        (Patch(TokenLedger, "is_token", restore_bugs.never),),
+    ),
+    "token-remembered-in-memory": Bug(
+        "after a restart, a sound node takes a token that it has made for proof of a rollback",
+        "a promise that is sent before it is durable",
+        (Patch(TokenLedger, "_save", restore_bugs.save_series_only),),
+    ),
+    "lost-record-disowns-its-tokens": Bug(
+        "a sound node stops because its record of tokens is gone",
+        "a missing file taken for an empty one",
+        (Patch(TokenLedger, "_derive", restore_bugs.derive_without_series),),
+    ),
+    "refused-copy-makes-a-token": Bug(
+        "a copy makes a token before it is refused, and that token stops the real directory",
+        "zraft 0.6.0 did the same with the boot count",
+        (Patch(TokenExchange, "_takes_part", restore_bugs.always),),
+    ),
+    "refused-start-keeps-its-count": Bug(
+        "after a copy was refused, the member's real directory is retired as a copy",
+        "zraft 0.6.0",
+        (Patch(peer_sockets.PeerSockets, "withdraw", restore_bugs.do_nothing),),
+    ),
+    "copy-withdraws-after-voting": Bug(
+        "a copy that has voted is forgotten, so the real directory may vote again",
+        "a member that comes back without its vote",
+        (Patch(peer_sockets, "_takes_part", restore_bugs.never),),
+    ),
+    "found-damage-only-logged": Bug(
+        "a node that has read a damaged segment looks sound, and will not start again",
+        "zraft 0.6.0",
+        (Patch(Wal, "damaged_segment", restore_bugs.do_nothing),),
+    ),
+    "replace-advised-without-quorum": Bug(
+        "an error advises `node replace` although no quorum is left",
+        "zraft 0.6.0",
+        (Patch(failures, "can_replace", restore_bugs.always),),
     ),
     "watch-resumes-at-now": Bug(
         "a watcher that resumes, on any node, misses the events in between",

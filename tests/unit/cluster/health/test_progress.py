@@ -10,9 +10,11 @@ from tests.unit.web.test_web import host
 from zraft.cluster.access.contexts import NOT_ASKED
 from zraft.cluster.doctor.checkup import judge_progress
 from zraft.cluster.health.conditions import unmet
+from zraft.cluster.health.failures import lost_data_advice
 from zraft.cluster.health.quorum import failure_tolerance
 from zraft.cluster.health.stuck import stuck_ms
 from zraft.protocol.node import PeerStatus
+from zraft.testing.zoo.catalog import planted
 from zraft.web import health
 from zraft.web.metrics import HostCollector
 
@@ -177,6 +179,35 @@ def test_a_running_node_with_a_deleted_file_is_reported(count, advice):
     first = next(judge_progress("c", statuses))
     assert first.verdict == "error"
     assert first.try_.endswith(f"{advice} -C c")
+
+
+def test_damage_that_a_read_has_found_is_reported_like_a_deleted_file():
+    statuses = cluster()
+    statuses["n1"] = replace(statuses["n1"], lost_file="/w/1.wal", lost_file_is_damaged=True)
+    doc, first = document(statuses), next(judge_progress("c", statuses))
+    assert (doc["status"], first.verdict) == ("degraded", "error")
+    assert "/w/1.wal is damaged" in doc["nodes"][0]["note"]
+    assert "/w/1.wal is damaged" in first.says
+
+
+def test_a_stranger_causes_a_warning_and_no_other_verdict():
+    statuses = cluster()
+    statuses["n1"] = replace(statuses["n1"], strangers=["10.0.0.7"])
+    doc, checks = document(statuses), [*judge_progress("c", statuses)]
+    assert doc["status"] == "ok"
+    assert "n1 keeps refusing an unknown key from 10.0.0.7" in shown(doc)
+    assert [check.verdict for check in checks] == ["warn", "ok"]
+
+
+def test_a_replacement_is_advised_only_if_the_others_have_a_quorum():
+    def is_advised(down):
+        return "node replace" in " ".join(lost_data_advice("n5", cluster(down=down)))
+
+    assert is_advised(["n4", "n5"])
+    assert not is_advised(["n3", "n4", "n5"])
+    assert not is_advised(["n3", "n4"]), "its own answer does not count"
+    with planted("replace-advised-without-quorum"):
+        assert is_advised(["n3", "n4", "n5"])
 
 
 def test_without_a_leader_an_unconfirmed_configuration_is_no_change():

@@ -1,0 +1,167 @@
+"""Tokens and withdrawals on real sockets: who stops, and above all who does not."""
+
+from __future__ import annotations
+
+import shutil
+from types import SimpleNamespace
+
+import pytest
+
+from zraft import clock
+from zraft.core.messages import RequestVote, Watermarks
+from zraft.core.model import NOBODY, MemberInfo
+from zraft.errors import CopiedDataError, OutdatedDataError
+from zraft.node.discovery.tokens import TokenExchange, TokenLedger
+from zraft.protocol.wire import Token
+from zraft.testing.zoo.catalog import planted
+from zraft.topology.keys import new_key_pair
+from zraft.transport import gate
+
+
+def start(net, me, incarnation=1, *, leader=1):
+    """Start a node that exchanges tokens, from its directory."""
+    directory = net.directory / f"n{me}"
+    directory.mkdir(exist_ok=True)
+    node = net.node(me, incarnation)
+    node.ledger = TokenLedger(directory, net.keys.hosts[me], "00" * 8)
+    node.gate._is_token = node.ledger.is_token
+    raft = SimpleNamespace(leader_id=leader, state=SimpleNamespace(me=me))
+    where = SimpleNamespace(members={member: info(net, member) for member in (1, 2)})
+    exchange = TokenExchange(node.ledger, raft, where, node.sockets)
+    node.sockets.on_token = exchange.on_token
+    net.turns.append(lambda: node in net.nodes and exchange.on_turn(clock.now_ms()))
+    return node
+
+
+def info(net, member):
+    return MemberInfo(member, f"n{member}", "", net.keys.key_of(member))
+
+
+def grow(net):
+    """Take an image of host 1, let 2 join, and end 1. Its gate never admits 2 again."""
+    net.use_tcp()
+    first = start(net, 1)
+    shutil.copytree(net.directory / "n1", net.directory / "image")
+    second = start(net, 2)
+    net.run(lambda: bool(second.ledger.held(info(net, 1))))
+    net.kill(first)
+    del net.keys.roles[net.keys.key_of(2)]
+
+
+def stops_at_the_token(net):
+    """Start node 1 again; return whether it stops when 2 presents its token."""
+    first, seen = start(net, 1, 2), set()
+
+    def is_token(key):
+        seen.add(key)
+        return first.ledger.is_token(key)
+
+    first.gate._is_token = is_token
+    try:
+        net.run(lambda: bool(seen - {net.keys.key_of(2)}))
+    except OutdatedDataError:
+        return True
+    return False
+
+
+def restored_host_stops(net):
+    grow(net)
+    shutil.rmtree(net.directory / "n1")
+    (net.directory / "image").rename(net.directory / "n1")
+    return stops_at_the_token(net)
+
+
+def removed_member_stops_nobody(net):
+    grow(net)
+    return not stops_at_the_token(net)
+
+
+def lost_record_stops_nobody(net):
+    grow(net)
+    (net.directory / "n1" / "tokens.json").unlink()
+    return not stops_at_the_token(net)
+
+
+def node_without_a_leader_makes_no_token(net):
+    net.use_tcp()
+    first, second = start(net, 1, leader=NOBODY), start(net, 2, leader=NOBODY)
+    net.run(lambda: first.sockets.connected(2) and second.sockets.connected(1))
+    second.sockets.send_token(Token(2, 1), clock.now_ms())
+    second.vote(1, 1)
+    net.run(lambda: first.numbers(2) == [1])
+    return "0000000000000002" not in (net.directory / "n1" / "tokens.json").read_text()
+
+
+def is_next_process_heard(net, messages):
+    """Let a copy of member 2 send these and end; then the real one starts with the same count."""
+    first, copy = net.pair()
+    copy.sockets.send(messages)
+    net.run(lambda: len(first.inbox) == len(messages))
+    copy.sockets.withdraw(1000)
+    net.kill(copy)
+    net.run(lambda: bool(first.downs))
+    real = net.node(2, process=99)
+    net.run(lambda: real.sockets.connected(1) and first.sockets.connected(2))
+    real.vote(1, 7)
+    try:
+        net.run(lambda: 7 in first.numbers(2))
+    except CopiedDataError:
+        return False
+    return True
+
+
+def refused_copy_costs_nothing(net):
+    asks = [Watermarks(2, 1, 1, 5, 0, []), RequestVote(2, 1, 1, True, 2, 0, 0)]
+    return is_next_process_heard(net, asks)
+
+
+def copy_that_voted_retires_the_other(net):
+    return not is_next_process_heard(net, [RequestVote(2, 1, 1, False, 1, 0, 0)])
+
+
+RULES = {
+    "later-member-is-a-stranger": restored_host_stops,
+    "token-remembered-in-memory": removed_member_stops_nobody,
+    "lost-record-disowns-its-tokens": lost_record_stops_nobody,
+    "refused-copy-makes-a-token": node_without_a_leader_makes_no_token,
+    "refused-start-keeps-its-count": refused_copy_costs_nothing,
+    "copy-withdraws-after-voting": copy_that_voted_retires_the_other,
+}
+
+
+@pytest.mark.parametrize("holds", RULES.values())
+def test_the_rule_holds(net, holds):
+    assert holds(net)
+
+
+@pytest.mark.parametrize("bug", RULES)
+def test_the_planted_bug_breaks_it(net, bug):
+    with planted(bug):
+        assert not RULES[bug](net)
+
+
+def test_a_withdrawal_leaves_the_earlier_process_on_record(net):
+    first, earlier = net.node(1), net.node(2, 5)
+    net.run(lambda: earlier.sockets.connected(1))
+    earlier.vote(1, 1)
+    net.run(lambda: first.numbers(2) == [1])
+    net.kill(earlier)
+    copy = net.node(2, 6)
+    net.run(lambda: copy.sockets.connected(1))
+    copy.sockets.send([Watermarks(2, 1, 1, 5, 0, [])])
+    net.run(lambda: first.sockets.incarnation(2) == 6)
+    copy.sockets.withdraw(1000)
+    net.kill(copy)
+    net.run(lambda: first.sockets.incarnation(2) == 5)
+
+
+def test_only_a_stranger_that_insists_is_reported_and_only_for_a_while(net, monkeypatch):
+    monkeypatch.setattr(gate, "INSISTS_MS", 1)
+    net.use_tcp()
+    first, stranger = start(net, 1), new_key_pair()
+    net.dealer(1, stranger)
+    net.run(lambda: bool(first.refused))
+    assert first.gate.strangers(clock.now_ms()) == []
+    net.dealer(1, stranger)
+    net.run(lambda: first.gate.strangers(clock.now_ms()) == ["127.0.0.1"])
+    assert first.gate.strangers(clock.now_ms() + gate.GONE_MS) == []

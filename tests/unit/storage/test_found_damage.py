@@ -1,0 +1,62 @@
+"""The log remembers a segment in which a read has found damage, until it deletes that segment."""
+
+from __future__ import annotations
+
+import errno
+
+import pytest
+
+from tests.support.wal_logs import DIRECTORY, PAYLOAD, new_disk, open_log, put
+from zraft.core.model import HardState
+from zraft.errors import CorruptLogError, StorageError
+from zraft.testing.zoo.catalog import planted
+
+FIRST = DIRECTORY / "00000001.wal"
+
+
+def long_log():
+    disk = new_disk()
+    wal, _ = open_log(disk)
+    wal.save(HardState(1, 0), None)
+    for index in range(1, 13):
+        put(wal, index, PAYLOAD)
+    return disk, wal
+
+
+def read_a_flipped_bit():
+    disk, wal = long_log()
+    data = bytearray(disk.read(FIRST))
+    data[data.index(PAYLOAD[:64])] ^= 4
+    disk.put(FIRST, bytes(data))
+    assert wal.damaged_segment() is None
+    with pytest.raises(CorruptLogError):
+        wal.read_entries(1, 1)
+    return wal
+
+
+def test_damage_is_reported_for_as_long_as_a_start_would_read_it():
+    wal = read_a_flipped_bit()
+    wal.compact(2)
+    assert not wal.free_piece()
+    assert wal.damaged_segment() == FIRST
+    wal.compact(13)
+    assert wal.free_piece()
+    assert wal.damaged_segment() is None
+
+
+def test_the_planted_bug_hides_it():
+    with planted("found-damage-only-logged"):
+        assert read_a_flipped_bit().damaged_segment() is None
+
+
+@pytest.mark.parametrize(("number", "damaged"), [(errno.EIO, FIRST), (errno.EMFILE, None)])
+def test_only_an_error_of_the_disk_counts_as_damage(monkeypatch, number, damaged):
+    disk, wal = long_log()
+
+    def fail(*_arguments):
+        raise OSError(number, "failed")
+
+    monkeypatch.setattr(disk, "pread", fail)
+    with pytest.raises(StorageError):
+        wal.read_entries(1, 1)
+    assert wal.damaged_segment() == damaged
