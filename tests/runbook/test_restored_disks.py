@@ -8,8 +8,9 @@ import shutil
 import pytest
 
 from tests.cluster.harness import wait_until
-from tests.runbook.harness import recipe, three_hosts
-from zraft.storage.directory import open_member
+from tests.runbook.harness import PATIENT, empty_hosts, recipe, three_hosts
+from zraft.storage.directory import open_member, read_retirement
+from zraft.storage.tokens import read_tokens
 from zraft.storage.watermarks import WatermarkFile
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.thorough]
@@ -87,3 +88,30 @@ def test_images_from_before_a_replacement_or_a_rekey_are_told_the_way_back() -> 
             c.sh("zraft cluster up --timeout 2s || true")
             assert "cluster join CODE --replace n3" in c.sh(attempt, expect=exit_code)
             c.sh(f"zraft cluster down --here --purge --yes && {join}")
+
+
+def test_an_image_from_before_the_joins_stops_and_takes_its_own_place() -> None:
+    with empty_hosts() as site:
+        a, home = site.a, site.a.home / "default"
+        code = re.search(r"zr1:\S+", a.sh(f"{PATIENT} zraft cluster up --host {a.address}"))[0]
+        a.sh("zraft cluster down")
+        shutil.copytree(home, a.files / "image")
+        a.sh("zraft cluster up")
+        for host in (site.b, site.c):
+            host.sh(f"zraft cluster join {code} --host {host.address}")
+        held = site.b.home / "default" / "n2"
+        wait_until("n2 has a token", lambda: read_tokens(held).held or None, timeout_ms=30_000)
+        site.b.sh("zraft kv put hello world")
+        a.sh("zraft cluster down --here")
+        shutil.rmtree(home)
+        shutil.move(a.files / "image", home)
+        a.sh("zraft cluster up || true")
+        why = wait_until(
+            "n1 stops", lambda: read_retirement(home / "n1") or None, timeout_ms=30_000
+        )
+        assert "before another one joined" in why
+        assert "node replace" not in a.sh("zraft node start n1", expect=65)
+        a.sh("zraft cluster down --here --purge --yes")
+        code = re.search(r"zr1:\S+", site.b.sh("zraft cluster invite"))[0]
+        a.sh(f"zraft cluster join {code} --host {a.address} --replace n1")
+        assert a.sh("zraft kv get hello") == "world\n"

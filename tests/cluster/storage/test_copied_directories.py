@@ -11,6 +11,7 @@ from tests.cluster.bare_nodes import BareNodes, bare_nodes
 from tests.cluster.cli.test_cli import Shell
 from tests.cluster.harness import live_cluster, wait_until
 from zraft.protocol.client import Code
+from zraft.storage.watermarks import WatermarkFile
 
 pytestmark = [pytest.mark.cluster]
 
@@ -66,3 +67,36 @@ def test_node_start_fails_if_the_node_ends_before_it_has_caught_up(tmp_path):
         error = zraft.error("node", "start", "n1", expect=75)
         assert "another process" in error["why"]
         assert "node replace n1" in error["try"][0]
+
+
+@pytest.mark.slow
+@pytest.mark.local_paths
+def test_refused_images_of_a_majority_cost_the_real_directories_nothing(tmp_path):
+    with live_cluster(3) as live:
+        zraft, names = Shell(live), ("n2", "n3")
+        for name in names:
+            zraft.run("node", "pause", name)
+            shutil.copytree(live.directory / name, tmp_path / name)
+            zraft.run("node", "resume", name)
+        zraft.run("kv", "put", "stock", "3")
+        status = zraft.json("cluster", "status")
+
+        def knows():
+            marks = WatermarkFile(live.directory / "n1").load()
+            return sum(mark.index >= status["commit"] for mark in marks) == 2 or None
+
+        wait_until("n1 knows how far they have got", knows, timeout_ms=10_000)
+        zraft.run("node", "stop", *names)
+        for name in names:
+            shutil.move(live.directory / name, tmp_path / f"real-{name}")
+            shutil.move(tmp_path / name, live.directory / name)
+        for name in (*names, *names):  # refused by n1, and then by its own files
+            assert "node replace" not in str(zraft.error("node", "start", name, expect=65))
+        for command in (("cluster", "status"), ("doctor",)):
+            assert b"node replace" not in zraft.run(*command, expect=None).stdout
+        for name in names:
+            shutil.rmtree(live.directory / name)
+            shutil.move(tmp_path / f"real-{name}", live.directory / name)
+        zraft.run("node", "start", *names)
+        zraft.run("cluster", "wait", "--for", "converged", "--for", "up=3")
+        zraft.run("kv", "put", "stock", "2")

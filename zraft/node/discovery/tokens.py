@@ -82,7 +82,7 @@ class TokenLedger:
                 why=f"a member has presented a token that {name} made for it, and {name} has no "
                 "record of that: the cluster has gone on, on hosts that this one does not know",
                 try_=(
-                    "on another host: zraft cluster status",
+                    "on another host: zraft cluster status, and zraft cluster invite",
                     "only if it has a quorum there: zraft cluster down --here --purge",
                     f"then: zraft cluster join CODE --replace {name}",
                 ),
