@@ -70,6 +70,7 @@ def test_node_start_fails_if_the_node_ends_before_it_has_caught_up(tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.thorough
 @pytest.mark.local_paths
 def test_refused_images_of_a_majority_cost_the_real_directories_nothing(tmp_path):
     with live_cluster(3) as live:

@@ -187,6 +187,16 @@ def test_foreign_locks_lost_data_and_unreadable_clusters(cluster: DiskCluster) -
     assert "the data of n3 is gone" in checks[2].says
 
 
+def test_a_replacement_is_advised_only_while_a_majority_is_whole(cluster):
+    shutil.rmtree(cluster.place.directory / "n3")
+    (found,) = check_clusters(os.environ)
+    assert found.try_ == "zraft cluster up -C t, then zraft node replace n3 -C t"
+    shutil.rmtree(cluster.place.directory / "n2")
+    first, second = check_clusters(os.environ)
+    assert first.try_ == second.try_
+    assert "no majority is left: zraft doctor" in first.try_
+
+
 def test_one_survivor_of_three(cluster: DiskCluster, capsys: pytest.CaptureFixture[str]) -> None:
     """Exit 8: what the other two acknowledged alone is lost, and nobody can say how much."""
     directory = str(cluster.place.directory / "n2")
