@@ -7,12 +7,14 @@ from types import SimpleNamespace
 
 import pytest
 
+from tests.transport.conftest import CLUSTER
 from zraft import clock
 from zraft.core.messages import RequestVote, Watermarks
 from zraft.core.model import NOBODY, MemberInfo
 from zraft.errors import CopiedDataError, OutdatedDataError
+from zraft.faults.links import Cut
 from zraft.node.discovery.tokens import TokenExchange, TokenLedger
-from zraft.protocol.wire import Token
+from zraft.protocol.wire import Token, encode_withdrawn, first_epoch
 from zraft.testing.zoo.catalog import planted
 from zraft.topology.keys import new_key_pair
 from zraft.transport import gate
@@ -153,6 +155,27 @@ def test_a_withdrawal_leaves_the_earlier_process_on_record(net):
     copy.sockets.withdraw(1000)
     net.kill(copy)
     net.run(lambda: first.sockets.incarnation(2) == 5)
+
+
+def test_a_late_frame_does_not_bring_a_withdrawn_process_back(net, encode):
+    """It may have waited on an earlier connection of the lane."""
+    first, dealer = net.node(1), net.dealer(1)
+    head = {"lane": 0, "cluster": CLUSTER, "incarnation": 1, "seq": 1, "heard": 0}
+    dealer.send(encode_withdrawn(src=2, dst=1, epoch=first_epoch(7) + 1, **head))
+    dealer.send(encode(Watermarks(2, 1, 1, 5, 0, []), epoch=first_epoch(7)))
+    dealer.send(encode(RequestVote(2, 1, 1, False, 1, 7, 1), epoch=first_epoch(99)))
+    net.run(lambda: bool(first.numbers(2) or first.told("peer.copied")))
+    assert first.numbers(2) == [7]
+
+
+def test_a_fault_rule_hides_the_end_of_a_process_no_more_than_its_start(net):
+    first, copy = net.pair()
+    first.links.add(Cut("f1", to=[], from_=[2]))
+    copy.sockets.send([Watermarks(2, 1, 1, 5, 0, [])])
+    net.run(lambda: first.sockets.incarnation(2) == 1)
+    copy.sockets.withdraw(1000)
+    net.kill(copy)
+    net.run(lambda: first.sockets.incarnation(2) == 0, deadline_ms=5000)
 
 
 def test_only_a_stranger_that_insists_is_reported_and_only_for_a_while(net, monkeypatch):

@@ -98,6 +98,7 @@ class HeaderFilter:
         self._heard = dict.fromkeys(peers, 0)
         self._removed: dict[MemberId, tuple[int, int]] = {}
         self._previous: dict[MemberId, tuple[int, int]] = {}  # the process before the newest
+        self._withdrawn: dict[MemberId, tuple[int, int]] = {}  # its incarnation and random id
 
     def add(self, peer: MemberId) -> None:
         """Accept frames from a member; an incarnation seen before its removal still counts."""
@@ -109,13 +110,12 @@ class HeaderFilter:
         self._removed[peer] = self._newest.pop(peer)
         del self._heard[peer]
 
-    def forget(self, header: PeerHeader) -> bool:
-        """Go back to the process before this frame's sender; False unless that is the newest."""
-        if self._newest.get(header.src) != (header.incarnation, header.epoch):
-            return False
+    def forget(self, header: PeerHeader) -> None:
+        """Go back to the process before the sender of the frame that has just passed."""
+        assert self._newest[header.src] == (header.incarnation, header.epoch)
+        self._withdrawn[header.src] = header.incarnation, process_of(header.epoch)
         previous = self._previous.get(header.src, (0, 0))
         self._newest[header.src], self._heard[header.src] = previous, 0
-        return True
 
     def heard(self, peer: MemberId) -> int:
         """Return the highest seq received from `peer`, 0 for none: our header's `heard`."""
@@ -161,6 +161,8 @@ class HeaderFilter:
         generation = (header.incarnation, header.epoch)
         if generation != newest:
             process = process_of(header.epoch)
+            if self._withdrawn.get(src) == (header.incarnation, process):
+                return DroppedFrame(DROPPED_STALE, src)
             if header.incarnation == newest[0] and process != process_of(newest[1]):
                 return DroppedFrame(DROPPED_COPY, src, process=process)
             if generation < newest:

@@ -70,10 +70,8 @@ from zraft.transport.reports import (
 )
 from zraft.transport.traffic import FLOW_BYTES
 
-_OBSERVED_KINDS = frozenset(
-    {KIND_REJECTED, KIND_CLOCK, KIND_HERE, KIND_TOKEN, KIND_WITHDRAWN, KIND_REQUEST_VOTE}
-)
-"""The kinds of frames, besides `Heard`, that the transport itself acts on."""
+_OBSERVED_KINDS = frozenset({KIND_REJECTED, KIND_CLOCK, KIND_HERE, KIND_TOKEN, KIND_REQUEST_VOTE})
+"""The kinds of frames with a body that the transport itself acts on."""
 
 
 def _hex(member: MemberId) -> str:
@@ -295,6 +293,9 @@ class PeerSockets(FrameSocket[Message]):
             self._on_flow(lane.peer)
 
     def _on_accepted(self, header: PeerHeader, now_ms: int) -> bool:
+        if header.kind == KIND_WITHDRAWN:  # before the fault rules, like the filter that it undoes
+            self._on_withdrawn(header)
+            return False
         lane = self._lanes[header.src]
         if header.incarnation > lane.peer_incarnation:
             lane.on_peer_started(header.incarnation)
@@ -347,19 +348,16 @@ class PeerSockets(FrameSocket[Message]):
         if header.kind == KIND_TOKEN:
             self.on_token(decode_token(header, frame), self._now_ms())
             return None
-        if header.kind == KIND_WITHDRAWN:
-            self._on_withdrawn(header)
-            return None
         message = decode_message(header, frame)
         if self.strangers is not None:
             self.strangers.on_candidate(header.src, self._now_ms())
         return message
 
     def _on_withdrawn(self, header: PeerHeader) -> None:
-        if self._filter.forget(header):
-            self._lanes[header.src].on_peer_started(self._filter.incarnation(header.src))
-            self._stop_probing(header.src)  # or its end would pass for that of the next process
-            self.pollables_version += 1
+        self._filter.forget(header)
+        self._lanes[header.src].on_peer_started(self._filter.incarnation(header.src))
+        self._stop_probing(header.src)  # or its end would pass for that of the next process
+        self.pollables_version += 1
 
     def _on_clock(self, sample: Clock) -> None:
         wall_us = clock.wall_time_ns() // 1000
