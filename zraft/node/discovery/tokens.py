@@ -129,6 +129,7 @@ class TokenExchange:
         self._where = where
         self._peers = peers
         self._answered: dict[MemberId, int] = {}  # by which incarnation; the next may be rekeyed
+        self._unconnected: set[MemberId] = set()  # at the last look
         self._due_ms = 0
 
     def on_turn(self, now_ms: int) -> None:
@@ -136,12 +137,16 @@ class TokenExchange:
         if now_ms < self._due_ms:
             return
         self._due_ms = now_ms + EVERY_MS
-        peers = self._peers
+        peers, was_unconnected = self._peers, self._unconnected
+        self._unconnected = set()
         for member, info in self._where.members.items():
             if info.key == self._ledger.host_key or not peers.has_peer(member):
                 continue
             if not peers.connected(member):
-                peers.present(member, self._ledger.held(info))
+                self._unconnected.add(member)
+                # Not at every start: a replaced member's token makes its successor warn.
+                if member in was_unconnected:
+                    peers.present(member, self._ledger.held(info))
             elif self._takes_part() and self._answered.get(member) != peers.incarnation(member):
                 peers.send_token(Token(self._raft.state.me, member), now_ms)
 

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from tests.support.wal_logs import LOSE_ALL
-from zraft.core.model import MemberInfo
+from zraft.core.model import NOBODY, MemberInfo
 from zraft.errors import OutdatedDataError
-from zraft.node.discovery.tokens import AHEAD, TokenLedger
+from zraft.node.discovery.tokens import AHEAD, EVERY_MS, TokenExchange, TokenLedger
 from zraft.testing.sim.env.disk import SimulatedDisk
 from zraft.topology.keys import new_key_pair, pair_of
 
@@ -77,3 +78,18 @@ def test_a_holder_keeps_the_token_of_a_replaced_member_but_shows_none_to_another
         assert ledger(disk).keep(maker, secret)
     assert ledger(disk).held(maker._replace(member_id=9)) == secrets[1:]
     assert ledger(disk).held(maker._replace(key=b"r" * 32)) == []
+
+
+def test_a_lane_that_is_just_connecting_presents_nothing(disk):
+    """The token of a replaced member is a stranger to its successor, which would warn of it."""
+    shown, connections = [], iter([False, True, False, False])
+    peers = SimpleNamespace(
+        has_peer=lambda _member: True,
+        connected=lambda _member: next(connections),
+        present=lambda _member, _tokens: shown.append(turn),
+    )
+    where = SimpleNamespace(members={2: MemberInfo(2, "n2", "", b"k" * 32)})
+    exchange = TokenExchange(ledger(disk), SimpleNamespace(leader_id=NOBODY), where, peers)
+    for turn in range(4):
+        exchange.on_turn(turn * EVERY_MS)
+    assert shown == [3]
