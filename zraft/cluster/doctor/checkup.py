@@ -12,7 +12,7 @@ import msgspec
 from zraft.cluster.access.view import ClusterView
 from zraft.cluster.health.conditions import leader_status
 from zraft.cluster.health.failures import can_replace, lost_file_text, strangers_text
-from zraft.cluster.health.quorum import Statuses, assess_quorum, majority
+from zraft.cluster.health.quorum import Statuses, assess_quorum, electorates, majority
 from zraft.cluster.health.stuck import stuck_ms, stuck_text
 from zraft.errors import ZraftError
 from zraft.inputs.text import quoted
@@ -50,7 +50,10 @@ def refusal_advice(
     replace = f"zraft node replace {node} -C {link.name}"
     if can_replace(node, statuses):
         return replace
-    if statuses and len(whole) >= majority(statuses):
+    answers = [status for status in statuses.values() if status is not None]
+    newest = max(answers, key=lambda status: status.config_index, default=None)
+    sets = [[*statuses]] if newest is None else electorates(newest, statuses)
+    if all(len({*whole} & {*voters}) >= majority(voters) for voters in sets):
         return f"zraft cluster up -C {link.name}, then {replace}"
     return f"start the other nodes; if no majority is left: zraft doctor {quoted(link)}"
 

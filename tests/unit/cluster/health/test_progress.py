@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from tests.unit.cli.render.test_status import NAMES, answer, document, row, shown
 from tests.unit.web.test_web import host
 from zraft.cluster.access.contexts import NOT_ASKED
+from zraft.cluster.doctor import checkup
 from zraft.cluster.doctor.checkup import judge_progress
 from zraft.cluster.health.conditions import unmet
 from zraft.cluster.health.failures import lost_data_advice
@@ -208,6 +209,13 @@ def test_a_replacement_is_advised_only_if_the_others_have_a_quorum():
     assert not is_advised(["n3", "n4"]), "its own answer does not count"
     with planted("replace-advised-without-quorum"):
         assert is_advised(["n3", "n4", "n5"])
+
+
+def test_whole_learners_make_no_quorum_for_a_replacement(monkeypatch, tmp_path):
+    statuses = cluster(down=["n1", "n2"], voters=["n1", "n2", "n5"])
+    monkeypatch.setattr(checkup, "_ask", lambda *_arguments: statuses)
+    assert "node replace" not in checkup.refusal_advice(tmp_path, {}, "n1", ["n3", "n4", "n5"])
+    assert "node replace" in checkup.refusal_advice(tmp_path, {}, "n1", ["n2", "n5"])
 
 
 def test_without_a_leader_an_unconfirmed_configuration_is_no_change():
