@@ -64,6 +64,46 @@ def test_a_read_sees_what_was_committed_before_it_began(views):
         history_of(*begun, (follower, Reads((), (ReadState(7, 1),), ())))
 
 
+def read_in_a_change(change, heard):
+    """Return the steps of a read at 1, which has begun to change the voters {1, 2, 3}."""
+    interaction = Interaction()
+    for command in ("nodes 3", "campaign 1", "stabilise", *change):
+        interaction.run(command)
+    views = {number: view_of(member) for number, member in interaction.cluster.members.items()}
+    answer = Reads((), (ReadState(7, views[1].commit_index),), ())
+    return [views[1], (views[1], Reads((7,), (), ())), *map(views.get, heard), (views[1], answer)]
+
+
+@pytest.mark.parametrize(
+    ("change", "enough", "too_few"),
+    [
+        (["change 1 demote=3", "stabilise"], [2], [3]),  # a quorum of the former voters
+        (["change 1 remove=3"], [2], [3]),  # of the old half
+        (["change 1 remove=2,3"], [3], []),  # of the new half
+    ],
+)
+def test_a_read_needs_a_quorum_of_the_configuration_in_force(change, enough, too_few):
+    assert history_of(*read_in_a_change(change, enough)).reads == set()
+    with pytest.raises(AssertionError, match="a read that can be stale"):
+        history_of(*read_in_a_change(change, too_few))
+
+
+@pytest.mark.parametrize("has_crashed", [False, True])
+def test_a_leader_may_confirm_a_read_in_the_step_that_ends_a_change(has_crashed):
+    """The learner's read needs only 1 then, even if a crash hides that the change had ended."""
+    interaction = Interaction()
+    for command in ("nodes 4 learners=4", "campaign 1", "stabilise", "change 1 remove=2,3"):
+        interaction.run(command)
+    members = interaction.cluster.members
+    joint, learner = view_of(members[1]), view_of(members[4])
+    interaction.run("stabilise")
+    ended = joint._replace(incarnation=2, leading=None) if has_crashed else view_of(members[1])
+    begun, answer = Reads((7,), (), ()), Reads((), (ReadState(7, 3),), ())
+    assert history_of(joint, (learner, begun), ended, (learner, answer)).reads == set()
+    with pytest.raises(AssertionError, match="a read that can be stale"):
+        history_of(joint, (learner, begun), joint, (learner, answer))
+
+
 def test_a_leader_only_appends(views):
     leader = views[0]
     with pytest.raises(AssertionError, match="Leader Append-Only"):

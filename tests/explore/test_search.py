@@ -15,7 +15,15 @@ from zraft.testing.explore import runner
 from zraft.testing.explore.budget import Kind
 from zraft.testing.explore.counterexample import counterexample
 from zraft.testing.explore.moves import Options, steps_of
-from zraft.testing.explore.profiles import LONG, PRODUCTION, STANDARD, Profile, budget, named
+from zraft.testing.explore.profiles import (
+    LEASES,
+    LONG,
+    PRODUCTION,
+    STANDARD,
+    Profile,
+    budget,
+    named,
+)
 from zraft.testing.explore.runner import Limits, Verdict, explore
 from zraft.testing.explore.search import Finding, Search
 from zraft.testing.zoo.catalog import planted
@@ -109,12 +117,16 @@ def test_swapping_followers_drops_only_mirror_images():
     assert len(reduced.worlds) < 0.7 * len(whole.worlds)
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", range(16))
 def test_a_long_run_gives_the_same_members_in_a_cluster_of_cores(seed):
     """Its script passes all checks there too, and is a golden file as it stands."""
     chance = random.Random(seed)
     profile = Profile("walk", 1, budget(1), nodes=4, spares=seed % 2)
-    search = Search(profile._replace(settings=PRODUCTION) if seed % 3 else profile)
+    if seed >= 12:
+        profile = profile._replace(spares=1 + seed % 2, settings=LEASES, has_learners=True)
+    elif seed % 3:
+        profile = profile._replace(settings=PRODUCTION)
+    search = Search(profile)
     (world,) = search.worlds
     trails, sent = [search._election], sent_in(search._election)
     for _ in range(20):

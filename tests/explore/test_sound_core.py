@@ -2,10 +2,11 @@
 
 import pytest
 
-from zraft.testing.explore.profiles import STANDARD
+from zraft.testing.explore.profiles import STANDARD, named
 from zraft.testing.explore.runner import Verdict, explore
 
-QUICK = {"reads-crashes", "snapshots-crashes"}
+QUICK = {"reads-crashes", "snapshots-crashes", "window-delays", "window-crashes"}
+QUICK |= {one.name for word in ("withheld", "quorums") for one in named(STANDARD, word)}
 
 
 @pytest.mark.slow

@@ -140,18 +140,21 @@ class CoreCluster:
         members: int,
         *,
         voters: Iterable[int] | None = None,
+        learners: Iterable[int] = (),
         settings: Settings | None = None,
         seed: int = 1,
         watcher: Watcher | None = None,
     ) -> None:
-        """Start `members` empty members; `voters` of them vote (default: all).
+        """Start `members` empty members; `voters` of them vote (default: all but the `learners`).
 
         The others can be added later: the base configuration, which is the same for all, does not
         include them.
         """
         ids = range(1, members + 1)
         self.settings = Settings() if settings is None else settings
-        self.configuration = Configuration(tuple(sorted(ids if voters is None else voters)))
+        learners = tuple(sorted(learners))
+        voters = tuple(sorted({*ids} - {*learners} if voters is None else voters))
+        self.configuration = Configuration(voters, learners=learners)
         self.now_ms = 0
         self.in_flight: list[Message] = []
         self.cut_links: set[tuple[MemberId, MemberId]] = set()

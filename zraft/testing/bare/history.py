@@ -35,14 +35,24 @@ class OpenRead(NamedTuple):
     member: MemberId
     incarnation: int
     read_id: int
+    term: int  # only the leader of this term may confirm it
     floor: int  # the last index that was committed anywhere when it began
     heard: frozenset[MemberId] | None  # members that took a step since; None once a quorum has
+
+
+class Leader(NamedTuple):
+    """The process that has led a term."""
+
+    term: int
+    member: MemberId
+    incarnation: int
+    configuration: Configuration  # in force there after its last step as the leader
 
 
 class History(NamedTuple):
     """What an observer of the whole cluster remembers."""
 
-    leaders: frozenset[tuple[int, MemberId, int]] = frozenset()  # term, member, incarnation
+    leaders: frozenset[Leader] = frozenset()
     committed: Log = ()
     committed_in: tuple[int, ...] = ()  # for each entry, the term in which that happened
     reads: frozenset[OpenRead] = frozenset()
@@ -57,13 +67,15 @@ def after_step(history: History, view: View, reads: Reads, base: Configuration) 
     committed_in = history.committed_in + (view.term,) * (len(committed) - len(history.committed))
     leaders = history.leaders
     if view.leading is not None:
-        leaders |= {(view.term, view.member, view.incarnation)}
         _check_leader(history, view)
+        leader = Leader(view.term, view.member, view.incarnation, view.configuration)
+        if leader not in leaders:
+            leaders = frozenset({leader, *(one for one in leaders if one.term != view.term)})
     return History(leaders, committed, committed_in, still_open)
 
 
 def _check_leader(history: History, view: View) -> None:
-    for term, member, incarnation in history.leaders:
+    for term, member, incarnation, _ in history.leaders:
         assert term != view.term or (member, incarnation) == (view.member, view.incarnation), (
             f"Election Safety: {member} led term {term}, and now {view.member} was elected in it"
         )
@@ -98,8 +110,10 @@ def _open_reads(
         for read in history.reads
         if read.member != me or (read.incarnation == view.incarnation)
     ]
-    reads += [OpenRead(me, view.incarnation, one, floor, frozenset()) for one in step.begun]
-    reads = [_hear(read, view, base) for read in reads]
+    reads += [
+        OpenRead(me, view.incarnation, one, view.term, floor, frozenset()) for one in step.begun
+    ]
+    reads = [_hear(read, history, view, base) for read in reads]
     for read_id, index in step.answered:
         for read in reads:
             if (read.member, read.read_id) == (me, read_id):
@@ -108,12 +122,35 @@ def _open_reads(
     return frozenset(read for read in reads if read.member != me or read.read_id not in ended)
 
 
-def _hear(read: OpenRead, view: View, base: Configuration) -> OpenRead:
+def _hear(read: OpenRead, history: History, view: View, base: Configuration) -> OpenRead:
+    """Count a member's step for an open read.
+
+    A leader confirms a read once a quorum has answered a round that began after it (thesis §6.4),
+    and it counts by the newest configuration in its log (Raft §6). Each of those members took a
+    step to answer. So before the answer, there is a moment at which the members that took a step
+    are a quorum of the configuration in force at that leader. An older configuration proves
+    nothing: its voters may all have left, while the new ones have elected another leader.
+    """
     if read.heard is None:
         return read
     heard = read.heard | {view.member}
-    is_enough = any(is_quorum(heard, one) for one in configurations_in(view.log, base))
+    leader = next((one for one in history.leaders if one.term == read.term), None)
+    in_force = [] if leader is None else _in_force(leader, view, base)
+    is_enough = any(is_quorum(heard, one) for one in in_force)
     return read._replace(heard=None if is_enough else heard)
+
+
+def _in_force(leader: Leader, view: View, base: Configuration) -> list[Configuration]:
+    """Return the configurations that a leader may have had in force during a member's step."""
+    before = leader.configuration
+    if view.member != leader.member:
+        return [before]
+    if view.incarnation != leader.incarnation:
+        # It may have ended a joint configuration, and crashed before that entry was on its disk.
+        return [before._replace(outgoing=())]
+    if view.term != leader.term:
+        return [before]
+    return [one for one in configurations_in(view.log, base) if one.index >= before.index]
 
 
 def _check_answer(read: OpenRead, index: int) -> None:

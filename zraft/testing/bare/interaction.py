@@ -6,10 +6,12 @@ returns it with the current output. A test compares the two, and a person reads 
 
     nodes 3 [voters=1,2] [seed=7] [pre_vote=off …]   start empty members, with any of `Settings`
     nodes 3 strict                                   also check what the explorer checks
+    nodes 5 learners=4,5                             these have no vote at first
     disk 1 term=7 vote=2 log=1x3,4x2                 a log from a figure; restarts the member
     at 150ms · advance 50ms · run 300ms              the clock; only `run` fires timers by itself
     timer 1 [busy] · timeout 1 · heartbeat 1         fire now; at the election deadline; when due
     expire 1 election                                one `Timer` runs out; no clock moves
+    age-answers 1                                    as if its peers had been silent for a timeout
     campaign 1 · step-down 1 · transfer 1 [to=2] · propose 1 x=1 y=2 · read 1 · lease-read 1
     peer-down 2 1 · stall 1 400ms                    a wrong or right hint; 1 did not run
     ready 1 · flush 1                                handle one Ready, or all of them, and show them
@@ -19,6 +21,7 @@ returns it with the current output. A test compares the two, and a person reads 
     crash 2 [after-messages|after-persist]           now, or within its next Ready
     crash 2 before-sync                              within the first Ready that needs the disk
     restart 2 · pause-apply 2 · resume-apply 2
+    withhold-acks 2 · resume-acks 2                  acknowledge no further entries, or all again
     wipe 2                                           destroy its disk and crash it
     snapshot 1                                       snapshot the applied state, compact the log
     fetch 1                                          answer its fetches; see `window_bytes`
@@ -53,7 +56,7 @@ from zraft.testing.bare.notation import (
     status_text,
 )
 from zraft.testing.bare.strict_cluster import StrictCluster
-from zraft.testing.bare.timers import Timer
+from zraft.testing.bare.timers import Timer, age_answers
 
 SEPARATOR = "----"
 MAX_RUN_MS = 86_400_000  # a day, whose heartbeats take minutes to play
@@ -140,6 +143,7 @@ class Interaction:
             "timeout": self._timeout,
             "heartbeat": self._heartbeat,
             "expire": self._expire,
+            "age-answers": self._age_answers,
             "campaign": self._campaign,
             "step-down": self._step_down,
             "transfer": self._transfer,
@@ -158,6 +162,8 @@ class Interaction:
             "wipe": self._wipe,
             "pause-apply": self._pause_apply,
             "resume-apply": self._resume_apply,
+            "withhold-acks": self._withhold_acks,
+            "resume-acks": self._resume_acks,
             "snapshot": self._snapshot,
             "fetch": self._fetch,
             "isolate": self._isolate,
@@ -205,13 +211,14 @@ class Interaction:
 
     def _nodes(self, words: Words) -> list[str]:
         pairs = dict(words.pairs)
-        voters = pairs.pop("voters", "")
+        voters, learners = pairs.pop("voters", ""), pairs.pop("learners", "")
         seed = int(pairs.pop("seed", "1"))
         if not words.members or not 1 <= words.member() <= MAX_MEMBERS:
             raise ScriptError(f"a cluster has 1 to {MAX_MEMBERS} members", try_="nodes 3")
         self._cluster = (StrictCluster if "strict" in words.plain else CoreCluster)(
             words.member(),
             voters=[int(voter) for voter in voters.split(",")] if voters else None,
+            learners=[int(learner) for learner in learners.split(",")] if learners else (),
             settings=parse_settings(pairs),
             seed=seed,
             watcher=self._watcher,
@@ -268,6 +275,13 @@ class Interaction:
         if timer is None:
             raise ScriptError("no such timer", try_=f"expire 1 {'|'.join(timers)}")
         return [] if self.cluster.expire(words.member(), timer) else ["not running"]
+
+    def _age_answers(self, words: Words) -> list[str]:
+        st = self.cluster.raft(words.member()).state
+        if st.leadership is None:
+            return ["not the leader"]
+        age_answers(st, self.cluster.clock_ms(st.me))
+        return []
 
     # Inputs
 
@@ -436,6 +450,14 @@ class Interaction:
         member = self.cluster.members[words.member()]
         member.applies = True
         self.cluster.raft(member.member_id).on_applied(len(member.applied))
+        return []
+
+    def _withhold_acks(self, words: Words) -> list[str]:
+        self.cluster.raft(words.member()).withhold_acks(True)
+        return []
+
+    def _resume_acks(self, words: Words) -> list[str]:
+        self.cluster.raft(words.member()).withhold_acks(False)
         return []
 
     def _snapshot(self, words: Words) -> list[str]:

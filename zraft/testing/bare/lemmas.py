@@ -23,6 +23,7 @@ from zraft.testing.bare.views import (
     configurations_in,
     entry_name,
     is_quorum,
+    members_text,
     starts_with,
 )
 
@@ -102,7 +103,7 @@ def _check_votes(leader: View, views: Sequence[View], base: Configuration) -> No
     electing = configurations_in(leader.log[: leader.leading.noop_index - 1], base)[-1]
     assert is_quorum(voters, electing), (
         f"a leader without a quorum of votes: {leader.member} leads term {vote.term},"
-        f" but only {_members_text(voters)} stored a vote for it ({configuration_text(electing)})"
+        f" but only {members_text(voters)} stored a vote for it ({configuration_text(electing)})"
     )
 
 
@@ -148,7 +149,7 @@ def _check_durable(logs: Mapping[MemberId, Log], committed: Log, base: Configura
         if in_force.index < index:  # the entry that ends a joint configuration may commit it
             in_force = in_force._replace(outgoing=())
         assert is_quorum(holders, in_force), (
-            f"a commit without a quorum of disks: only {_members_text(holders)} stored"
+            f"a commit without a quorum of disks: only {members_text(holders)} stored"
             f" {entry_name(committed, index)} ({configuration_text(in_force)})"
         )
 
@@ -162,7 +163,7 @@ def _check_electable(
         return
     voters = {member for member, other in logs.items() if _end(other) <= _end(log)}
     assert not is_quorum(voters, configurations_in(log, base)[-1]), (
-        f"Leader Completeness: {_members_text(voters)} could elect {candidate}, which lacks"
+        f"Leader Completeness: {members_text(voters)} could elect {candidate}, which lacks"
         f" the committed entry {entry_name(committed, common_length(log, committed) + 1)}"
     )
 
@@ -170,7 +171,3 @@ def _check_electable(
 def _end(log: Log) -> tuple[int, int]:
     """Return what makes a log up to date: its last term, then its length."""
     return (log[-1][0] if log else 0), len(log)
-
-
-def _members_text(members: set[int]) -> str:
-    return "{" + ", ".join(map(str, sorted(members))) + "}"

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Any
 
 from zraft.core.model import MemberId
-from zraft.testing.bare import lemmas
+from zraft.testing.bare import counts, lemmas
 from zraft.testing.bare.core_cluster import CoreCluster, Member
 from zraft.testing.bare.history import History, Reads, after_step
 from zraft.testing.bare.views import View, view_of
@@ -23,7 +23,7 @@ def take_reads(member: Member, begun: tuple[int, ...]) -> Reads:
 
 
 class StrictCluster(CoreCluster):
-    """Checks `zraft.testing.bare.history` and `lemmas` after every call."""
+    """Checks `zraft.testing.bare.history` and `lemmas` after every call, `counts` after a flush."""
 
     def __init__(self, members: int, **options: Any) -> None:
         """Take the arguments of `CoreCluster`."""
@@ -43,6 +43,7 @@ class StrictCluster(CoreCluster):
         """Handle every Ready of one member, after which its memory must equal its disk."""
         handled = super().flush(member_id)
         self._observe(member_id)
+        counts.check(self.raft(member_id), handled)
         return handled
 
     def _check(self, member_id: MemberId) -> None:

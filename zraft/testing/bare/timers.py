@@ -9,7 +9,7 @@ from __future__ import annotations
 from enum import Enum
 from typing import assert_never
 
-from zraft.core import membership, reads
+from zraft.core import leases, membership, reads
 from zraft.core.progress import ProgressState
 from zraft.core.raft import Raft
 from zraft.core.state import RaftState
@@ -20,6 +20,7 @@ class Timer(Enum):
 
     ELECTION = "election"
     CONTACT = "contact"  # it stops sticking to its leader
+    PROMISE = "promise"  # it may vote again, although a lease has rested on it
     HINT = "hint"  # it acts on a peer-down hint
     READ = "read"  # it gives up its oldest ReadIndex request
     HEARTBEAT = "heartbeat"
@@ -36,6 +37,7 @@ def running_timers(st: RaftState) -> list[Timer]:
         running = {
             Timer.ELECTION: may_campaign,
             Timer.CONTACT: st.leader_contact_ms is not None,
+            Timer.PROMISE: leases.is_promised(st),
             Timer.HINT: may_campaign and st.hint is not None,
             Timer.READ: bool(st.asked_reads),
         }
@@ -50,6 +52,14 @@ def running_timers(st: RaftState) -> list[Timer]:
     return [timer for timer, is_running in running.items() if is_running]
 
 
+def age_answers(st: RaftState, now_ms: int) -> None:
+    """Make all answers to a leader too old to count for CheckQuorum or for a lease."""
+    assert st.leadership is not None
+    for progress in st.leadership.progress.values():
+        progress.last_contact_ms = now_ms - st.settings.election_max_ms
+        progress.lease_until_ms = 0
+
+
 def run_out(raft: Raft, timer: Timer, now_ms: int) -> None:
     """Make a running timer due. The caller then calls `Raft.on_timer`."""
     st = raft.state
@@ -59,6 +69,8 @@ def run_out(raft: Raft, timer: Timer, now_ms: int) -> None:
             st.election_deadline_ms = now_ms
         case Timer.CONTACT:
             st.leader_contact_ms = None
+        case Timer.PROMISE:
+            st.promise_until_ms = now_ms
         case Timer.HINT:
             assert st.hint is not None
             st.hint.deadline_ms = now_ms

@@ -108,6 +108,11 @@ def entry_name(log: Log, index: int) -> str:
     return f"{index}/{log[index - 1][0]}"
 
 
+def members_text(members: set[MemberId]) -> str:
+    """Return a set of members as `{1, 2}`."""
+    return "{" + ", ".join(map(str, sorted(members))) + "}"
+
+
 @lru_cache(maxsize=1 << 14)
 def configurations_in(log: Log, base: Configuration) -> tuple[Configuration, ...]:
     """Return the base and the configurations of a log, read from its entries, oldest first."""

@@ -21,10 +21,12 @@ class Kind(IntEnum):
     CHANGES = 8  # a voter is added or removed, or all but one are removed
     LEARNERS = 9  # one is added, promoted or removed, or a voter becomes one
     FETCHES = 10  # the entries that a member has asked its disk for arrive
-    LATE = 11  # a message that was sent earlier arrives, for the first time or again
-    CUTS = 12  # the move's messages are lost after some hops
-    CRASHES = 13  # in the move, a member crashes before a sync, and restarts
-    BUSY = 14  # the member handles the move's input together with its next one
+    WITHHOLDS = 11  # a follower begins to withhold its acknowledgements, or ends that
+    SILENCES = 12  # all answers to a leader grow old, and it sends a heartbeat
+    LATE = 13  # a message that was sent earlier arrives, for the first time or again
+    CUTS = 14  # the move's messages are lost after some hops
+    CRASHES = 15  # in the move, a member crashes before a sync, and restarts
+    BUSY = 16  # the member handles the move's input together with its next one
 
 
 Budget: TypeAlias = tuple[int, ...]

@@ -28,6 +28,9 @@ _PHRASES = {
     "read": "gets a read",
     "snapshot": "takes a snapshot",
     "fetch": "gets the entries that it has fetched",
+    "withhold-acks": "withholds its acknowledgements",
+    "resume-acks": "acknowledges entries again",
+    "age-answers": "has heard nobody for an election timeout",
     "crash": "crashes",
     "restart": "restarts",
     "peer-down": "is told that {} is down",
@@ -60,8 +63,10 @@ class Counterexample(NamedTuple):
 def counterexample(profile: Profile, members: Members, finding: Finding) -> Counterexample:
     """Run the moves of a finding again, and return them as sentences and as a script."""
     player = Player()
-    voters = ",".join(map(str, members.base.voters))
-    start = f"nodes {profile.nodes} strict voters={voters} {settings_text(profile.settings)}"
+    roles = "voters=" + ",".join(map(str, profile.voters))
+    if profile.learners:
+        roles += " learners=" + ",".join(map(str, profile.learners))
+    start = f"nodes {profile.nodes} strict {roles} {settings_text(profile.settings)}"
     player.run(start)
     cluster = player.interaction.cluster
     blocks, moves, states = [Block([], [start], ["ok"])], [], []

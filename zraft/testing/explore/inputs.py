@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from zraft.core.model import NOBODY, Configuration, MemberId
+from zraft.core.model import NOBODY, Configuration, MemberId, Settings
 from zraft.core.state import RaftState
 from zraft.testing.bare.timers import Timer, running_timers
 from zraft.testing.explore.budget import Kind
@@ -19,7 +19,7 @@ def offered(
 ) -> Iterator[tuple[Kind, Commands]]:
     """Yield the inputs that a member could get now. `top_term` is the highest of any member."""
     me, leads, timers = st.me, st.leadership is not None, running_timers(st)
-    for commands in _elections(st, top_term):
+    for commands in elections(me, st.settings, top_term - st.term):
         yield Kind.ELECTIONS, (f"step-down {me}", *commands) if leads else commands
     yield Kind.RESTARTS, (f"crash {me}", f"restart {me}")
     if st.leader_id != NOBODY:
@@ -32,11 +32,15 @@ def offered(
         if timer in _TIMEOUTS:
             yield Kind.TIMEOUTS, (f"expire {me} {timer.value}",)
     if not leads:
+        verb = "withhold-acks" if st.ack_limit is None else "resume-acks"
+        yield Kind.WITHHOLDS, (f"{verb} {me}",)
         if st.leader_id != NOBODY and st.settings.pre_vote:
             yield Kind.TIMEOUTS, (f"peer-down {me} {st.leader_id}", f"expire {me} hint")
         return
     yield Kind.WRITES, (f"propose {me} x",)
     yield Kind.HEARTBEATS, (f"expire {me} heartbeat",)
+    if st.settings.check_quorum:
+        yield Kind.SILENCES, (f"age-answers {me}", f"expire {me} heartbeat")
     yield Kind.TIMEOUTS, (f"step-down {me}",)
     for peer in st.peers:
         yield Kind.TIMEOUTS, (f"peer-down {me} {peer}",)
@@ -45,14 +49,15 @@ def offered(
         yield kind, (f"change {me} {change}",)
 
 
-def _elections(st: RaftState, top_term: int) -> Iterator[Commands]:
+def elections(me: MemberId, settings: Settings, terms_behind: int = 0) -> Iterator[Commands]:
     """Yield an election in the next term, and one after enough attempts to outbid all terms."""
-    if st.settings.pre_vote:
-        yield (f"expire {st.me} election",)
+    unbound = (f"expire {me} promise",) if settings.lease else ()
+    if settings.pre_vote:
+        yield (*unbound, f"expire {me} election")
         return
-    yield (f"campaign {st.me}",)
-    if top_term > st.term:
-        yield (f"campaign {st.me}",) * (top_term + 1 - st.term)
+    yield (*unbound, f"campaign {me}")
+    if terms_behind > 0:
+        yield unbound + (f"campaign {me}",) * (terms_behind + 1)
 
 
 def _changes(

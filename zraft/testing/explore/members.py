@@ -14,8 +14,8 @@ from typing import Generic, NamedTuple, TypeVar
 
 from zraft.core import invariants
 from zraft.core.messages import InstallSnapshot, Message, RequestVote
-from zraft.core.model import Entries, MemberId, Settings
-from zraft.testing.bare import lemmas
+from zraft.core.model import Entries, MemberId
+from zraft.testing.bare import counts, lemmas
 from zraft.testing.bare.core_cluster import CoreCluster, Member
 from zraft.testing.bare.core_disk import StoredSnapshot
 from zraft.testing.bare.history import Reads
@@ -26,6 +26,7 @@ from zraft.testing.bare.views import View, view_of
 from zraft.testing.explore.budget import Kind
 from zraft.testing.explore.frozen import Frozen, freeze, thaw
 from zraft.testing.explore.inputs import Commands, offered
+from zraft.testing.explore.profiles import Profile
 
 T = TypeVar("T", bound=Hashable)
 
@@ -109,9 +110,14 @@ class _Bench(CoreCluster):
 class Members:
     """The states that members have reached, and the steps between them."""
 
-    def __init__(self, count: int, voters: int, settings: Settings) -> None:
-        """Begin with `count` empty members, of which the first `voters` vote."""
-        self._bench = bench = _Bench(count, voters=range(1, voters + 1), settings=settings)
+    def __init__(self, profile: Profile) -> None:
+        """Begin with the empty members of a profile."""
+        self._bench = bench = _Bench(
+            profile.nodes,
+            voters=profile.voters,
+            learners=profile.learners,
+            settings=profile.settings,
+        )
         bench.safety = _Unwatched()
         self._script = Interaction(bench)
         self._random = _NoChance()
@@ -230,6 +236,8 @@ class Members:
         if views not in self._checked:
             lemmas.check_step(self.view_of(state), self.view_of(after), self.base)
             self._checked.add(views)
+        if ending is not Ending.BUSY:
+            counts.check(bench.raft(me), readys)
         if after == state and not bench.in_flight and not any(reads):
             self.ignored[state] |= 1 << number
         self._spare = after, member
@@ -244,12 +252,15 @@ class Members:
         """Return the input that a message is to its receiver.
 
         A follower that sticks to its leader refuses a vote, which has the effect of a lost request.
-        So its contact always expires first.
+        So its contact always expires first, and so does its promise.
         """
         commands: Commands = ()
         snapshot = None
-        if isinstance(message, RequestVote) and self._bench.settings.pre_vote:
-            commands = (f"expire {message.dst} contact",)
+        if isinstance(message, RequestVote):
+            if self._bench.settings.pre_vote:
+                commands += (f"expire {message.dst} contact",)
+            if self._bench.settings.lease:
+                commands += (f"expire {message.dst} promise",)
         elif isinstance(message, InstallSnapshot):
             snapshot = self._bench.snapshots[message.last_included]
         return self.number(Input(message.dst, commands, freeze(message), snapshot))

@@ -2,7 +2,8 @@
 
 The sets follow from the kinds of moves, not from known bugs. *Broad* profiles allow every kind, for
 a few moves. Each *deep* profile combines one feature, which is a part of the core, with one fault
-scenario, and every combination is there. *Mixed* ones combine two features. The numbers of moves
+scenario, and every combination is there. *Mixed* ones combine two features. The window, withheld
+acknowledgements and the counting of quorums have small profiles of their own. The numbers of moves
 are as high as the time allows.
 """
 
@@ -24,6 +25,7 @@ PLAIN = Settings(
 )
 PRODUCTION = PLAIN._replace(pre_vote=True, check_quorum=True, thrifty=True, burst_commits=0)
 SINGLE_ENTRIES = PLAIN._replace(max_batch_bytes=1, apply_batch_entries=1)
+LEASES = PRODUCTION._replace(lease=True)
 THRIFTY = PLAIN._replace(thrifty=True, burst_commits=0)
 WINDOW = PLAIN._replace(window_bytes=0)  # only the last entry stays in memory once it is applied
 
@@ -35,8 +37,19 @@ class Profile(NamedTuple):
     moves: int
     budget: Budget
     nodes: int = 3
-    spares: int = 0  # how many of the nodes are not members at first
+    spares: int = 0  # how many of the nodes have no vote at first
     settings: Settings = PLAIN
+    has_learners: bool = False  # the spares begin as learners, and not outside of the cluster
+
+    @property
+    def voters(self) -> range:
+        """The members that vote at first."""
+        return range(1, self.nodes - self.spares + 1)
+
+    @property
+    def learners(self) -> range:
+        """The members that are learners at first."""
+        return range(self.voters.stop, self.nodes + 1) if self.has_learners else range(0)
 
     @property
     def counts(self) -> dict[str, int]:
@@ -45,9 +58,11 @@ class Profile(NamedTuple):
 
     @property
     def options(self) -> list[str]:
-        """How its settings differ from `PLAIN`, in words."""
+        """Whether it has learners, and how its settings differ from `PLAIN`, in words."""
         is_on = {
+            "learners": self.has_learners,
             "pre-vote": self.settings.pre_vote,
+            "leases": self.settings.lease,
             "thrifty": self.settings.thrifty,
             "single entries": self.settings.max_batch_bytes == 1,
             "window": self.settings.window_bytes is not None,
@@ -66,8 +81,9 @@ def budget(moves: int, **counts: int) -> Budget:
 
 
 def _every_input(count: int) -> dict[str, int]:
-    """Return this count for each input that a core without a window can get."""
-    inputs = (kind for kind in Kind if kind <= Kind.LATE and kind is not Kind.FETCHES)
+    """Return this count for each input, except for those that have profiles of their own."""
+    apart = Kind.FETCHES, Kind.WITHHOLDS, Kind.SILENCES
+    inputs = (kind for kind in Kind if kind <= Kind.LATE and kind not in apart)
     return {kind.name.lower(): count for kind in inputs}
 
 
@@ -120,6 +136,24 @@ def _window(name: str, moves: int, **counts: int) -> Profile:
     return Profile(f"window-{name}", moves, budget(moves, writes=2, **counts), settings=WINDOW)
 
 
+def _withheld(name: str, moves: int, **counts: int) -> Profile:
+    """Return a profile in which a follower withholds its acknowledgements."""
+    return Profile(f"withheld-{name}", moves, budget(moves, **counts))
+
+
+def _quorums(
+    name: str, moves: int, voters: int, spares: int, settings: Settings, **counts: int
+) -> Profile:
+    """Return a profile with learners, in which it matters who counts towards a quorum."""
+    bounds, nodes = budget(moves, **counts), voters + spares
+    return Profile(f"quorums-{name}", moves, bounds, nodes, spares, settings, has_learners=True)
+
+
+def _changing(name: str, settings: Settings, **counts: int) -> Profile:
+    """Return a decision before, during or after a change. A cut stops that at any of its stages."""
+    return _quorums(name, 2, 3, 1, settings, learners=1, cuts=1, **counts)
+
+
 _PAIRS = budget(2, **_every_input(2), cuts=1)
 _ONCE_EACH = _every_input(1) | {"timeouts": 0, "learners": 0}
 
@@ -135,6 +169,18 @@ STANDARD = (
     _window("snapshots", 5, snapshots=1, fetches=2),
     _window("leaders", 4, elections=1, fetches=1),
     _window("restarts", 4, elections=1, restarts=1, fetches=1),
+    _window("delays", 5, fetches=2, late=2),
+    _window("crashes", 4, elections=1, fetches=1, crashes=1, busy=1),
+    _withheld("leaders", 4, withholds=1, writes=1, elections=1, heartbeats=1, cuts=1),
+    _withheld("snapshots", 5, withholds=2, writes=2, snapshots=1, heartbeats=1),
+    _withheld("reads", 4, withholds=1, writes=1, reads=1, elections=1),
+    _quorums("learners", 2, 3, 2, PLAIN, reads=2, elections=1, writes=1, late=1, cuts=1),
+    _changing("votes", PLAIN, elections=1),
+    _changing("prevotes", PRODUCTION, elections=1),
+    _changing("commits", THRIFTY, writes=1),
+    _changing("reads", PLAIN, reads=1),
+    _changing("leases", LEASES, silences=1, changes=1),  # the broad profiles have no leases
+    _quorums("alone", 3, 1, 2, PRODUCTION, silences=1, learners=2),
 )
 """What `zraft sim explore` and CI search."""
 

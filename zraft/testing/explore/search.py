@@ -12,6 +12,7 @@ from functools import cache
 from typing import NamedTuple, TypeAlias
 
 from zraft.testing.explore.budget import Budget, Kind, covers, spend
+from zraft.testing.explore.inputs import elections
 from zraft.testing.explore.members import Input, Members
 from zraft.testing.explore.moves import Moves, Options, Result, Trail, Violation, World, part_in
 from zraft.testing.explore.profiles import Profile
@@ -34,7 +35,7 @@ class Search:
 
     def __init__(self, profile: Profile) -> None:
         self.profile = profile
-        self.members = Members(profile.nodes, profile.nodes - profile.spares, profile.settings)
+        self.members = Members(profile)
         self.depth = 0
         """All runs with up to so many moves after the first election were checked."""
         self.states = 0
@@ -62,8 +63,8 @@ class Search:
 
     def _elect(self) -> None:
         """Let member 1 win the first election, with every message delivered."""
-        command = "expire 1 election" if self.profile.settings.pre_vote else "campaign 1"
-        number = self.members.number(Input(1, (command,)))
+        (commands,) = elections(1, self.profile.settings)
+        number = self.members.number(Input(1, commands))
         try:
             world, _, self._election = self._moves.results(self._moves.empty, number, Options())[0]
         except Violation as violation:
@@ -97,9 +98,11 @@ class Search:
 
     def _is_first_of_its_kind(self, trail: Trail) -> bool:
         """Return whether to go on after a first move: not if another only swaps its followers."""
-        followers = self.members.ids[1 : self.profile.nodes - self.profile.spares]
-        parts = [part_in(trail, follower, self.members) for follower in followers]
-        return parts == sorted(parts, reverse=True)
+        for equals in self.profile.voters[1:], self.profile.learners:
+            parts = [part_in(trail, member, self.members) for member in equals]
+            if parts != sorted(parts, reverse=True):
+                return False
+        return True
 
     def _inputs(self, world: World, ways: list[Way]) -> Iterator[tuple[Kind, int, list[Way]]]:
         """Yield each input that can come next, and the ways that allow it."""
