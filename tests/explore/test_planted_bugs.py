@@ -6,6 +6,7 @@ To save time, each test searches only a profile of the set that finds its bug.
 import pytest
 
 from zraft.core import replication, snapshots
+from zraft.core.progress import ProgressState
 from zraft.testing.bare.playing import play
 from zraft.testing.explore.profiles import STANDARD, named
 from zraft.testing.explore.runner import explore
@@ -20,6 +21,7 @@ FOUND = {  # the profile, the number of moves, and the violation
     "vote-before-sync": ("all-pairs", 1, "a leader without a quorum of votes"),
     "reply-before-sync": ("all-pairs", 1, "a false match index"),
     "configuration-counts-when-committed": ("all-pairs", 1, "a commit without a quorum"),
+    "learners-confirm-reads": ("quorums-learners", 1, "a read that can be stale"),
     "no-up-to-date-check": ("log-leaders", 2, "Leader Completeness"),
     "joint-by-one-majority": ("members-leaders", 2, "a leader without a quorum of votes"),
     "witnessed-during-a-change": ("members-leaders", 2, "a stale read with witnesses"),
@@ -81,3 +83,34 @@ def test_a_bug_between_two_features_is_found(name, module, function, wrong, monk
     monkeypatch.setattr(module, function, wrong)
     _, example = explore(named(STANDARD, name)).found
     assert example.violation.startswith(("a false match index", "a read that can be stale"))
+
+
+def acknowledge_the_limit(st, message, answer=replication._answer, **fields):
+    """Name the limit, even if the entries up to it were not compared with this leader's."""
+    if fields["success"] and st.ack_limit is not None:
+        fields["match_index"] = min(st.ack_limit, st.log.last_index)
+    answer(st, message, **fields)
+
+
+def end_any_probe(st, message, handle=replication.on_append_entries_response):
+    """Go on after what a peer acknowledges, even if the entries that follow are compacted."""
+    handle(st, message)
+    progress = st.leadership and st.leadership.progress[message.src]
+    is_probed = progress and progress.state is ProgressState.PROBE
+    if is_probed and message.success and message.round >= progress.probe_round:
+        progress.become_replicate()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("name", "function", "wrong", "text"),
+    [
+        ("withheld-leaders", "_answer", acknowledge_the_limit, "a false match index"),
+        ("withheld-snapshots", "on_append_entries_response", end_any_probe, "never end"),
+    ],
+)
+def test_a_bug_in_withheld_acknowledgements_is_found(name, function, wrong, text, monkeypatch):
+    monkeypatch.setattr(replication, function, wrong)
+    _, example = explore(named(STANDARD, name)).found
+    assert text in example.violation
+    assert any("withholds its acknowledgements" in move for move in example.moves)

@@ -53,6 +53,7 @@ DIRECTED = {
     "read-ids-reused": "follower_reads.txt",
     "read-ids-restart": "read_after_restart.txt",
     "old-refusal-confirms-round": "old_refusal.txt",
+    "learners-confirm-reads": "learner_reads.txt",
     "lease-from-answers": "leases.txt",
     "refusal-ends-promise": "leases_over_tcp.txt",
     "lease-survives-transfer": "leases.txt",
@@ -136,6 +137,7 @@ RARE = {
     "refusal-ends-promise",
     "idle-leader-keeps-news",
     "fetch-outlives-leadership",
+    "learners-confirm-reads",
 }
 """Sixty seeds may not find these; the files lead to them.
 
@@ -143,7 +145,7 @@ For the first, a follower must hold the last entry of a snapshot, and not yet kn
 committed, when the snapshot comes. For the second, a firewall must refuse connections to a near
 leader that has a lease: `test_hosts.py` makes it do so. The third breaks no promise: it makes the
 watchers of a quiet cluster wait. For the fourth, a leader must step down within a turn or two of a
-fetch.
+fetch. For the fifth, a deposed leader must still reach two learners.
 """
 
 QUICK = {

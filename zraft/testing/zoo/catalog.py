@@ -26,6 +26,7 @@ from zraft.core import (
     reads,
     replication,
     roles,
+    rounds,
     snapshots,
     state,
     thrift,
@@ -239,6 +240,12 @@ def _confirm_alone(st: RaftState, leadership: Leadership) -> None:
     leadership.pending_reads = waiting
 
 
+def _confirmed_by_all_members(st: RaftState, leadership: Leadership) -> int:
+    answered = [progress.acked_round for progress in leadership.progress.values()]
+    by_all = quorum.reached_by_majority([leadership.round, *answered])
+    return max(by_all, rounds.confirmed_round(st, leadership))
+
+
 def _reuse_read_ids(st: RaftState) -> int:
     if st.leadership is not None:
         return _next_read_id(st)
@@ -446,6 +453,11 @@ ZOO = {
             Patch(replication, "_rejects_log", _count_any_rejection),
             Patch(replication, "_back_up", _back_up_for_the_log),
         ),
+    ),
+    "learners-confirm-reads": Bug(
+        "a majority of all members confirms a read, even if only learners have answered",
+        "thesis §6.4 read without §4.2.1",
+        (Patch(reads, "confirmed_round", _confirmed_by_all_members),),
     ),
     "witness-term-ignored": Bug(
         "a client takes any answer of a witness for a yes, whatever term it names",
