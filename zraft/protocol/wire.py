@@ -328,7 +328,7 @@ def _frame_decoder(message: type[tuple[Any, ...]], common: int) -> Callable[[byt
 
 
 _decode_header = msgspec.msgpack.Decoder(open_ended(PeerHeader)).decode
-_MESSAGES = {kind: message for message, kind in KINDS.items()}
+_MESSAGES: dict[int, Any] = {kind: message for message, kind in KINDS.items()}
 
 
 def decode_header(frame: bytes) -> tuple[PeerHeader, bytes]:
