@@ -98,6 +98,9 @@ WITH_TXN_LIMIT = 6
 WITH_OBJECTS = 6
 """The level at which replicated classes can live beside the key-value store."""
 
+WITH_PAGED_MARK = 7
+"""The level from which a node may write its mark in format 2."""
+
 LEAP = 10**12
 """A restored cluster continues at the next multiple of this, which writes never reach."""
 

@@ -33,20 +33,22 @@ class Marker:
         *,
         vouch: Callable[[int], None],
         report: EventReporter,
+        now_ms: Callable[[], int] | None = None,
     ) -> None:
-        """The log must be loaded. Raises StorageError."""
+        """The log must be loaded. `now_ms` replaces the host's clock. Raises StorageError."""
+        self._now_ms = now_ms or clock.host_now_ms
         self._mark = mark
         self._storage = storage
         self._store = store
         self._vouch = vouch
         self._report = report
-        self._sync_ms = clock.host_now_ms() + SYNC_EVERY_MS
+        self._sync_ms = self._now_ms() + SYNC_EVERY_MS
         self._has_failed = False
         self._settle()  # recovery may have added a batch
 
     def on_turn(self) -> None:
         """Write the mark if the log has grown, and sync it if that is due."""
-        now_ms = clock.host_now_ms()
+        now_ms = self._now_ms()
         is_due = now_ms >= self._sync_ms
         if is_due:
             self._sync_ms, self._has_failed = now_ms + SYNC_EVERY_MS, False
@@ -59,6 +61,10 @@ class Marker:
                 self._mark.sync()
         except StorageError as error:
             self._fail(error)
+
+    def allow_format_2(self) -> None:
+        """Record that this member can no longer go back to 0.6.0."""
+        self._mark.allow_format_2()
 
     def finish(self) -> None:
         """Make the mark exact and durable, after the last write to the log."""

@@ -9,7 +9,13 @@ from __future__ import annotations
 
 from zraft.core.model import EntryId, SnapshotMeta
 from zraft.errors import CorruptLogError, StorageError
-from zraft.storage.directory import BOOT_FILE, Member, check_boot, read_retirement
+from zraft.storage.directory import (
+    BOOT_FILE,
+    Member,
+    check_boot,
+    has_stale_marks,
+    read_retirement,
+)
 from zraft.storage.files import OS_FILES, DiskStep, Files
 from zraft.storage.inspection import LogDamage, LogSummary, inspect_log
 from zraft.storage.mark import Mark, check_owner, lost_data, read_mark
@@ -33,11 +39,14 @@ def audit_member(member: Member, *, writing: bool = False, files: Files = OS_FIL
     mark: Mark | None = None
     refusal: CorruptLogError | None = None
     try:
-        mark = read_mark(member.directory, files=files)  # before the log, which only grows
+        has_marks = not has_stale_marks(member.directory, files=files)
+        if has_marks:
+            mark = read_mark(member.directory, files=files)  # before the log, which only grows
         if mark is not None:
             check_owner(mark, member.directory, member.identity)
         if not writing:
-            check_boot(member.directory, files=files)
+            if has_marks:
+                check_boot(member.directory, files=files)
             if why := read_retirement(member.directory, files=files):
                 boot = member.directory / BOOT_FILE
                 raise lost_data(RETIRED, member.directory, boot, why)

@@ -18,7 +18,9 @@ directory under a temporary name and then renames it, so it is either complete o
 can be repeated after a crash.
 
 The mark vouches for the log and for the boot counter, and `boot.json` for the mark. Each is written
-after what it vouches for is durable. A release without marks drops that field of `boot.json`.
+after what it vouches for is durable. A release without marks drops that field of `boot.json`. It
+may have run on a copy that was put back over this directory, so the mark and the watermarks that it
+has left in place no longer count.
 
 The lock is a flock, not the content of a file. It is released however its process ends, and
 `lock_holder` names the holder even if the process is paused and cannot answer.
@@ -26,6 +28,7 @@ The lock is a flock, not the content of a file. It is released however its proce
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import os
 import secrets
@@ -48,6 +51,7 @@ from zraft.storage.base import ASK_DOCTOR, Identity
 from zraft.storage.files import (
     OS_FILES,
     PRIVATE_FILE,
+    DiskStep,
     Files,
     io_error,
     remove_tree,
@@ -58,6 +62,7 @@ from zraft.storage.files import (
 )
 from zraft.storage.mark import MARK_FILE, lost_data, read_mark
 from zraft.storage.wal import Wal
+from zraft.storage.watermarks import WATERMARK_FILE
 from zraft.system.locks import lock_holder, take_flock
 
 FORMAT = 1
@@ -387,10 +392,32 @@ def next_incarnation(directory: Path, *, files: Files = OS_FILES) -> int:
             why=f"{boot.outdated}. A member that has lost votes must not vote",
             try_=_REMEDIES,
         )
+    if has_stale_marks(directory, files=files):
+        _remove_marks(directory, files=files)
     check_boot(directory, files=files)  # first, or repeated starts would hide an older counter
     incarnation = boot.incarnation + 1
     _write_boot(directory, msgspec.structs.replace(boot, incarnation=incarnation), files=files)
     return incarnation
+
+
+def has_stale_marks(directory: Path, *, files: Files = OS_FILES) -> bool:
+    """Return whether there is a mark that the last start did not vouch for, as before 0.6.0."""
+    try:
+        boot = _read_boot(directory, files=files)
+    except CorruptLogError:  # `check_boot` reports it
+        return False
+    if not boot.incarnation or boot.marked_batch is not msgspec.UNSET:
+        return False
+    with DiskStep("list", directory):
+        return MARK_FILE in files.listdir(directory)
+
+
+def _remove_marks(directory: Path, *, files: Files) -> None:
+    with DiskStep("clean up", directory):
+        for name in (WATERMARK_FILE, MARK_FILE):  # the mark last: it shows that work is left
+            with contextlib.suppress(FileNotFoundError):
+                files.unlink(directory / name)
+            sync_directory(files, directory)
 
 
 def check_boot(directory: Path, *, files: Files = OS_FILES) -> None:

@@ -5,11 +5,11 @@ names a batch that was synced, and a start refuses a log without that batch. The
 are in batches too.
 
 The mark is only a lower bound. It is written *after* the sync that it describes, and a synced batch
-never changes. So it stays true however late it reaches the disk, and also if a release that knows
-no mark continues the log. That is why no write has to wait for it.
+never changes. So it stays true however late it reaches the disk, and no write has to wait for it.
 
-The file has two slots of one sector each, and the newer valid one counts. Updates overwrite one
-slot in place until it is synced, and then the other. So a crash always leaves a valid slot.
+The file has two slots, and the newer valid one counts. Updates overwrite one slot in place until it
+is synced, and then the other. So a crash leaves a valid slot, unless it tears a page that they
+share. They do in format 1, the only one that 0.6.0 reads. In format 2 each has its own.
 
 `boot.json` and the mark vouch for each other: see `storage.directory`.
 """
@@ -31,9 +31,10 @@ from zraft.storage.files import OS_FILES, DiskStep, Files, replace_file, write_a
 from zraft.storage.sectors import SECTOR_BYTES
 from zraft.storage.segment import Segment, segment_name
 
-FORMAT = 1
+FORMAT = 2
 MARK_FILE = "mark"
 _SLOTS = 2
+_SLOT_BYTES = {1: SECTOR_BYTES, 2: 4096}  # by format
 
 
 class LogEnd(NamedTuple):
@@ -51,7 +52,7 @@ class LogEnd(NamedTuple):
 class Mark(msgspec.Struct, frozen=True, kw_only=True):
     """The content of one slot."""
 
-    format: int = FORMAT
+    format: int = 1
     member_id: str
     incarnation: int
     end: LogEnd
@@ -113,9 +114,9 @@ def read_mark(directory: Path, *, files: Files = OS_FILES) -> Mark | None:
             data = files.read(path)
         except FileNotFoundError:
             return None
-    slots = [data[at : at + SECTOR_BYTES] for at in range(0, len(data), SECTOR_BYTES)]
-    marks = [mark for slot in slots if (mark := _decode(path, slot)) is not None]
-    if not marks or len(data) != _SLOTS * SECTOR_BYTES:
+    sectors = [data[at : at + SECTOR_BYTES] for at in range(0, len(data), SECTOR_BYTES)]
+    marks = [mark for sector in sectors if (mark := _decode(path, sector)) is not None]
+    if not marks or len(data) != _SLOTS * _SLOT_BYTES.get(marks[0].format, 0):
         why = "without it, nothing shows that the log is complete"
         raise lost_data("a damaged or shortened mark", directory, path, why)
     return max(marks, key=lambda mark: (mark.end.batch, mark.snapshot, mark.end.batch_format))
@@ -130,7 +131,7 @@ def check_owner(mark: Mark, directory: Path, identity: Identity) -> None:
 
 def _encode(mark: Mark) -> bytes:
     text = msgspec.json.encode(mark)
-    return (b"%08x %b" % (zlib.crc32(text), text)).ljust(SECTOR_BYTES - 1) + b"\n"
+    return (b"%08x %b" % (zlib.crc32(text), text)).ljust(_SLOT_BYTES[mark.format] - 1) + b"\n"
 
 
 def _decode(path: Path, slot: bytes) -> Mark | None:
@@ -167,6 +168,7 @@ class MarkFile:
         self._incarnation = incarnation
         self._files = files
         self._fd: int | None = None
+        self._format = 1
         self._slot = 0  # the other one is durable
         self._written: tuple[LogEnd, EntryId] | None = None
         self._is_synced = True
@@ -177,7 +179,7 @@ class MarkFile:
         if mark is None:
             return None
         check_owner(mark, self._path.parent, self._identity)
-        self.snapshot = mark.snapshot
+        self.snapshot, self._format = mark.snapshot, mark.format
         return mark.end
 
     def replace(self, end: LogEnd) -> None:
@@ -188,14 +190,23 @@ class MarkFile:
             self._fd = self._files.open(self._path, os.O_WRONLY)
         self._written, self._is_synced = (end, self.snapshot), True
 
+    def allow_format_2(self) -> None:
+        """Give each slot its own page from the next `write` on, also after a restart."""
+        if self._format < 2:
+            self.close()  # so `write` makes the file anew, until that succeeds
+            self._format, self._written = 2, None
+
     def write(self, end: LogEnd) -> None:
         """Record that the log is durable up to `end`, unless that is recorded. Does not sync."""
-        assert self._fd is not None, "replace first"
+        if self._fd is None:
+            self.replace(end)
         if self._written == (end, self.snapshot):
             return
+        assert self._fd is not None
+        slot = self._encode(end)
         self._written, self._is_synced = None, False
         with DiskStep("write", self._path):
-            write_all(self._files, self._fd, self._encode(end), self._slot * SECTOR_BYTES)
+            write_all(self._files, self._fd, slot, self._slot * len(slot))
         self._written = end, self.snapshot
 
     def sync(self) -> None:
@@ -220,6 +231,10 @@ class MarkFile:
         member_id = f"{self._identity.member_id:016x}"
         return _encode(
             Mark(
-                member_id=member_id, incarnation=self._incarnation, end=end, snapshot=self.snapshot
+                format=self._format,
+                member_id=member_id,
+                incarnation=self._incarnation,
+                end=end,
+                snapshot=self.snapshot,
             )
         )

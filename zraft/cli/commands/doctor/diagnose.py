@@ -160,7 +160,7 @@ def find_survivors(directories: Sequence[Path]) -> list[Survivor]:
     """
     from zraft.cli.commands.snapshot import newest_snapshot
     from zraft.storage.audit import audit_member, newest_whole_snapshot
-    from zraft.storage.directory import LOCK_FILE, open_member
+    from zraft.storage.directory import LOCK_FILE, has_stale_marks, open_member
     from zraft.storage.survivors import Survivor
     from zraft.storage.watermarks import WatermarkFile
     from zraft.system.locks import lock_holder
@@ -168,7 +168,7 @@ def find_survivors(directories: Sequence[Path]) -> list[Survivor]:
     found: dict[int, Survivor] = {}
     paths = _member_directories(directories)
     # Before any log: where nodes run, a later mark would be ahead of an earlier look at a log.
-    watermarks = [WatermarkFile(directory).load() for directory in paths]
+    watermarks = [[] if has_stale_marks(one) else WatermarkFile(one).load() for one in paths]
     for directory, marks in zip(paths, watermarks, strict=True):
         member = open_member(directory, needs_log=False)
         writing = lock_holder(directory / LOCK_FILE) is not None
