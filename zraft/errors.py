@@ -16,6 +16,7 @@
     │  └─ LockedError                       another process uses the directory: exit 75
     ├─ LevelError                           the log needs a newer version of zraft: exit 78
     ├─ DivergedError                        this replica's state differs from the others: exit 70
+    ├─ ContradictedError                    a leader lacks entries that are committed here: exit 70
     ├─ MachineError                         the state machine broke its contract: exit 70
     ├─ LockLost                             a lock or a leadership was lost while in use: exit 7
     │  └─ NotHeld                           the lock is not held; also a ControlError
@@ -212,6 +213,17 @@ class LevelError(ZraftError):
 
     code = "level"
     exit_code = EXIT_CONFIG
+
+
+class ContradictedError(ZraftError):
+    """A leader lacks entries that this member knows to be committed.
+
+    Its directory is whole, and may be their last copy. So this is no exit 65, after which a member
+    is to be replaced.
+    """
+
+    code = "raft.contradicted"
+    exit_code = EXIT_SOFTWARE
 
 
 class DivergedError(ZraftError):

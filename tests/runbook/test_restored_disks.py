@@ -28,7 +28,7 @@ def put_image_back(host, name):
 
 
 def write_until_known(site, value):
-    """Write a key, and wait until every node has recorded that the others have it."""
+    """Write a key, and wait until every node has recorded that all have it."""
     site.a.sh(f"zraft kv put hello {value}")
     index = site.a.json("cluster", "status")["commit"]
     hosts = {"n1": site.a, "n2": site.b, "n3": site.c}
@@ -37,7 +37,7 @@ def write_until_known(site, value):
 
     def knows(directory):
         marks = WatermarkFile(directory).load()
-        return len(members & {mark.member for mark in marks if mark.index >= index}) == 2
+        return members <= {mark.member for mark in marks if mark.index >= index}
 
     wait_until("all know", lambda: all(map(knows, directories)) or None, timeout_ms=30_000)
 

@@ -152,6 +152,8 @@ def _refusal(st: RaftState, m: RequestVote) -> str | None:
         # The election restriction (Raft §5.4.1): each committed entry is on a voter of every
         # majority, so a candidate that lacks one cannot be elected.
         return "log_behind"
+    if m.last_log_index < st.least_commit:
+        return "log_behind"  # it could win only with the vote of a member that has lost data
     return None
 
 

@@ -210,6 +210,25 @@ class Watermark(NamedTuple):
         return term < self.term or last_index < self.index or last_term < self.index_term
 
 
+class TermStart(NamedTuple):
+    """The first entry of a term in a log, and the leader that created it; NOBODY if unknown."""
+
+    index: int  # type: ignore[assignment]  # a field, not tuple.index
+    term: int
+    leader: MemberId
+
+
+class MarksAndStarts(list[Watermark]):
+    """The marks that releases from 0.7.0 on send, with the last term starts of a leader's log.
+
+    Other members name no starts. They are no field of `Watermarks`, because programs unpack that.
+    """
+
+    def __init__(self, marks: Sequence[Watermark], term_starts: Sequence[TermStart]) -> None:
+        super().__init__(marks)
+        self.term_starts = term_starts
+
+
 class Watermarks(NamedTuple):
     """The sender's watermarks of the other members, the receiver included.
 
@@ -223,6 +242,11 @@ class Watermarks(NamedTuple):
     nonce: int
     echo: int
     marks: Sequence[Watermark]
+
+    @property
+    def term_starts(self) -> Sequence[TermStart] | None:
+        """Those that came with the marks; None from a release that knows none."""
+        return self.marks.term_starts if isinstance(self.marks, MarksAndStarts) else None
 
 
 Message: TypeAlias = (

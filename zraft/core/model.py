@@ -25,6 +25,8 @@ NOBODY: MemberId = 0
 
 MAX_MEMBERS = 64
 """Members of all kinds in one configuration, including those that leave while it is joint."""
+MAX_TERM_STARTS = 64
+"""How many terms back members compare their histories, where the log itself is compacted."""
 
 
 class Role(Enum):

@@ -188,6 +188,7 @@ class RaftState:
     election_deadline_ms: int = FAR_MS
     told_commit: int = 0  # the leader's commit index, as it last reported it
     told_ms: int = 0  # when it did; 0: never
+    least_commit: int = 0  # known to be committed, although this log may lack it
     clients_until_ms: int = 0  # until then, tell the leader that this node has clients
     grace_used: bool = False
     hint: Hint | None = None

@@ -16,5 +16,6 @@ This package connects `server/`, which has no I/O of its own, to real sockets, f
     marking         when the mark beside the log is written
     gc              the garbage collection policy
     progress        progress reports while the log or a snapshot loads
+    loading         answers to the peers meanwhile
     process_files   node.json, progress.json, exit.json and the readiness pipe
 """

@@ -4,11 +4,11 @@
      2  the directory's owner, its lock   65 foreign or wiped, 75 in use: still nothing was touched
      3  incarnation + 1, on disk          lets peers tell this run's frames from older ones
      4  telemetry                         only the lock's holder writes into the directory
-     5  the log and the newest snapshot   65 corrupt, or a file lost; 74 unreadable
-     6  sockets, and the state machine    after the lock, because binding an ipc path takes it from
-                                          its owner; after the log, because a process that accepts
-                                          connections counts as alive; clients' and operators' come
-                                          after the snapshot is loaded
+     5  the peers' sockets, then the log  after the lock, because binding an ipc path takes it from
+        and the newest snapshot           its owner; first, to tell the watermarks while it loads.
+                                          65 corrupt, or a file lost; 74 unreadable
+     6  the state machine, and then the   their users can rely on a loaded state
+        clients' and operators' sockets
      7  garbage collection frozen         no collection visits what was loaded
      8  node.json, readiness line         the parent can rely on the node
 
@@ -42,7 +42,7 @@ from zraft.errors import EXIT_SOFTWARE, OutdatedDataError, StorageError, ZraftEr
 from zraft.events.writer import Telemetry
 from zraft.faults.links import LinkFaultSet
 from zraft.machine.kv.store import KV
-from zraft.machine.levels import WITH_ESCAPED_BATCHES
+from zraft.machine.levels import WITH_ESCAPED_BATCHES, WITH_PAGED_MARK
 from zraft.machine.limits import query_timer
 from zraft.node import process_files
 from zraft.node.admin.control import AdminHandlers, Control
@@ -62,6 +62,7 @@ from zraft.node.discovery.tokens import TokenExchange, TokenLedger
 from zraft.node.gc import Collector
 from zraft.node.housekeeping import Housekeeping
 from zraft.node.intercepting import InterceptedClients
+from zraft.node.loading import EarlyAnswers
 from zraft.node.loop import Loop
 from zraft.node.marking import Marker
 from zraft.node.progress import LoadProgress, ReportingStore
@@ -137,6 +138,17 @@ class RecoveredNode(NamedTuple):
     raft: Raft
     marker: Marker
     promises: PromiseFile
+
+
+class PeerSide(NamedTuple):
+    """The sockets to the peers, and what they share with the others."""
+
+    context: zmq.Context[zmq.Socket[bytes]]
+    garbage: InvalidFrameCounter
+    gate: ZapHandler | None
+    links: LinkFaultSet
+    peers: PeerSockets
+    bulk: BulkSockets
 
 
 class NodeProcess:
@@ -240,16 +252,21 @@ class NodeProcess:
 
     def _start(self, signals: Signals, collector: Collector) -> tuple[Loop, Marker]:
         """Do steps 5 to 8. Loading may take minutes, so a signal to stop ends it between steps."""
+        side = self._connect()
+        marks = WatermarkFile(self.directory, files=self._files).load()
+        early = EarlyAnswers(side.peers, side.gate, [m for m in marks if m.member != self.plan.me])
 
-        def check_signals() -> None:
+        def on_step() -> None:
+            early.on_step()
             if self._parent is not None:
                 self._parent.poll()
             if stops := STOP_SIGNALS & signals.pending:
                 raise _StartAbandoned(signal.Signals(min(stops)).name)
 
-        self._progress.on_step = check_signals
-        durable = self._recover()
-        loop = self._assemble(durable, signals, collector)
+        self._progress.on_step = on_step
+        durable = self._recover(early)
+        loop = self._assemble(durable, side, signals, collector)
+        early.finish(self._book)
         collector.freeze()
         self._progress.on_step = None
         self._progress.clear()
@@ -278,9 +295,21 @@ class NodeProcess:
         self._listeners.close()
         self._stack.close()
 
-    # 5: the log and the newest snapshot
+    # 5: the peers' sockets, the log and the newest snapshot
 
-    def _recover(self) -> RecoveredNode:
+    def _connect(self) -> PeerSide:
+        context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
+        self._stack.callback(context.destroy, linger=0)
+        self._stack.callback(self._unlink_sockets)
+        prepare_socket_directory(Path(self.plan.cluster.socket_dir))
+        garbage = InvalidFrameCounter(self.telemetry.emit)
+        gate = self._make_gate(context, self._poller, garbage)
+        links = LinkFaultSet(random.Random())
+        peers, bulk = self._make_peers(context, links), self._make_bulk(context, links)
+        self._book.reach_known(peers, bulk)
+        return PeerSide(context, garbage, gate, links, peers, bulk)
+
+    def _recover(self, early: EarlyAnswers) -> RecoveredNode:
         config, member = self.plan.config, self._member
         mark = MarkFile(self.directory, member.identity, self.incarnation, files=self._files)
         storage = Wal(
@@ -290,6 +319,7 @@ class NodeProcess:
             files=self._files,
             report=self.telemetry.emit,
             mark=mark,
+            on_loading=early.on_step,
             window=LoadWindow(WINDOW_BYTES, EntryCodec()),
         )
         self._stack.callback(storage.close)
@@ -327,23 +357,18 @@ class NodeProcess:
         )
         return RecoveredNode(storage, store, raft, marker, promises)
 
-    # 6: sockets, and the parts that use them
+    # 6: the state machine, the other sockets, and the parts that use them
 
-    def _assemble(self, durable: RecoveredNode, signals: Signals, collector: Collector) -> Loop:
+    def _assemble(
+        self, durable: RecoveredNode, side: PeerSide, signals: Signals, collector: Collector
+    ) -> Loop:
         plan, config, telemetry = self.plan, self.plan.config, self.telemetry
         raft = durable.raft
-        context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
-        self._stack.callback(context.destroy, linger=0)
-        self._stack.callback(self._unlink_sockets)
+        context, garbage, gate, links, peers, bulk = side
         poller, listeners = self._poller, self._listeners
         prepare_socket_directory(Path(plan.cluster.socket_dir))  # reading the log took a while
-        garbage = InvalidFrameCounter(telemetry.emit)
-        gate = self._make_gate(context, poller, garbage)
-        links = LinkFaultSet(random.Random())
         clients = self._make_clients(context, poller, links, garbage)
-        peers, bulk = self._make_peers(context, links), self._make_bulk(context, links)
         self._book.attach(raft, peers, bulk)
-        peers.strangers = self._book
         machine = plan.machine
         server = self._make_server(durable, peers, bulk, clients)
         server.routing.witnessed.links = links
@@ -422,6 +447,8 @@ class NodeProcess:
         def follow_level() -> None:
             if server.replica.level.number >= WITH_ESCAPED_BATCHES:
                 durable.storage.allow_format_2()
+            if server.replica.level.number >= WITH_PAGED_MARK:
+                durable.marker.allow_format_2()
 
         def end_progress() -> None:
             if self._progress.is_shown and not server.snapshots.is_restoring:

@@ -32,17 +32,19 @@ from zraft.core.messages import (
     DigestPurpose,
     InstallSnapshot,
     InstallSnapshotResponse,
+    MarksAndStarts,
     Message,
     ReadIndex,
     ReadIndexResponse,
     RequestVote,
     RequestVoteResponse,
     StateDigest,
+    TermStart,
     TimeoutNow,
     Watermark,
     Watermarks,
 )
-from zraft.core.model import MAX_MEMBERS, Entries
+from zraft.core.model import MAX_MEMBERS, MAX_TERM_STARTS, Entries
 from zraft.core.records import new_record
 from zraft.errors import DecodeError, VersionError
 from zraft.protocol.client import (
@@ -193,6 +195,8 @@ def encode_message(
     src, dst, term, *rest = message
     if kind == KIND_APPEND_ENTRIES:
         rest[_ENTRIES_AT] = rest[_ENTRIES_AT].payloads
+    elif type(message) is Watermarks and message.term_starts is not None:
+        rest.append(message.term_starts)
     head = [PROTOCOL_VERSION, kind, lane, cluster, src, dst, incarnation, epoch, seq, heard, term]
     return pack(head + rest)
 
@@ -313,6 +317,9 @@ _WIRE_TYPES: dict[Any, Any] = {
     Sequence[Watermark]: Annotated[
         list[tuple[Natural, Natural, Natural, Natural]], msgspec.Meta(max_length=MAX_MEMBERS)
     ],
+    Sequence[TermStart] | None: Annotated[
+        list[tuple[Natural, Natural, Natural]], msgspec.Meta(max_length=MAX_TERM_STARTS)
+    ],  # it may be absent, but not nil
 }
 """The types that fields of messages have on the wire, where they differ from those in the core."""
 
@@ -327,8 +334,21 @@ def _frame_decoder(message: type[tuple[Any, ...]], common: int) -> Callable[[byt
     return msgspec.msgpack.Decoder(frame).decode
 
 
+class _WatermarksFrame(NamedTuple):
+    """`Watermarks` as it is on the wire."""
+
+    src: int
+    dst: int
+    term: int
+    nonce: int
+    echo: int
+    marks: Sequence[Watermark]
+    term_starts: Sequence[TermStart] | None = None
+
+
 _decode_header = msgspec.msgpack.Decoder(open_ended(PeerHeader)).decode
 _MESSAGES: dict[int, Any] = {kind: message for message, kind in KINDS.items()}
+_MESSAGES[KIND_WATERMARKS] = _WatermarksFrame
 
 
 def decode_header(frame: bytes) -> tuple[PeerHeader, bytes]:
@@ -446,22 +466,28 @@ def _check_digest(message: StateDigest) -> StateDigest:
     return message
 
 
-def _check_watermarks(message: Watermarks) -> Watermarks:
-    marks = [Watermark(*fields) for fields in message.marks]
+def _check_watermarks(frame: _WatermarksFrame) -> Watermarks:
+    marks = [Watermark(*fields) for fields in frame.marks]
     if any(
         not mark.index_term <= mark.term <= MAX_COUNT or mark.index > MAX_COUNT for mark in marks
     ):
         raise DecodeError("a watermark has an impossible log position")
-    return message._replace(marks=marks)
+    message = Watermarks(frame.src, frame.dst, frame.term, frame.nonce, frame.echo, marks)
+    if frame.term_starts is None:
+        return message
+    starts = [TermStart(*fields) for fields in frame.term_starts]
+    for start in starts:
+        _check_position(start.index, start.term, message)
+    return message._replace(marks=MarksAndStarts(marks, starts))
 
 
-_CHECKS: dict[type[Message], Callable[[Any], Message]] = {
+_CHECKS: dict[type[Any], Callable[[Any], Message]] = {
     AppendEntries: _check_append,
     RequestVote: _check_vote,
     InstallSnapshot: _check_chunk,
     InstallSnapshotResponse: _check_chunk_answer,
     StateDigest: _check_digest,
-    Watermarks: _check_watermarks,
+    _WatermarksFrame: _check_watermarks,
 }
 
 

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_right
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from itertools import accumulate
 from pathlib import Path
 
@@ -53,7 +53,7 @@ class Replay:
         self.starts: list[tuple[int, int]] = []
         """Number and first index of each segment; it and its successors hold all later entries."""
 
-    def on_segment(self, segment: Segment) -> None:
+    def on_segment(self, segment: Segment, on_batch: Callable[[], None] | None = None) -> None:
         """Add one segment.
 
         Raises:
@@ -70,6 +70,8 @@ class Replay:
         self.configuration = header.configuration
         self.compacted = max(self.compacted, header.compacted)
         for batch in segment.batches:
+            if on_batch is not None:
+                on_batch()
             try:
                 records = list(unpack_records(batch.body))
             except (ValueError, TypeError) as error:

@@ -25,7 +25,7 @@ end; a reader ignores extra fields.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple, TypeAlias
 
@@ -257,8 +257,10 @@ def read_segment_header(path: Path, data: bytes) -> tuple[Batch, SegmentHeader]:
         raise corrupt("a segment header of the wrong shape", path, 0, str(error)) from error
 
 
-def read_segment(path: Path, data: bytes, *, is_last: bool) -> Segment:
-    """Check all bytes of a segment and return its batches.
+def read_segment(
+    path: Path, data: bytes, *, is_last: bool, on_batch: Callable[[], None] | None = None
+) -> Segment:
+    """Check all bytes of a segment and return its batches. Call `on_batch` for each.
 
     Raises:
         CorruptLogError: the segment is damaged. A torn batch at the end of the last segment is not
@@ -273,6 +275,8 @@ def read_segment(path: Path, data: bytes, *, is_last: bool) -> Segment:
         if last.header.type is BatchType.SEAL:
             raise corrupt("a batch after the seal", path, batch.offset, "a seal is the last batch")
         check_follows(path, last, batch)
+        if on_batch is not None:
+            on_batch()
         if batch.header.type is BatchType.RECORDS:
             batches.append(batch)
         last = batch

@@ -169,7 +169,7 @@ def compare(survivors: Sequence[Survivor]) -> SurvivorComparison:
 def _is_rival(best: Survivor, other: Survivor) -> bool:
     """Return whether a survivor holds a committed entry that the best log does not have."""
     known = [EntryId(mark.index, mark.index_term) for mark in other.watermarks]
-    held = [entry for entry in known if other.term_at(entry.index) == entry.term]
+    held = [entry for entry in _exact_entries(other) if other.term_at(entry.index) == entry.term]
     if other.snapshot is not None:
         held.append(other.snapshot.last_id)
     if any(
@@ -183,12 +183,23 @@ def _is_rival(best: Survivor, other: Survivor) -> bool:
     return first is not None and any(first <= one.index <= other.last_id.index for one in known)
 
 
+def _exact_entries(one: Survivor) -> list[EntryId]:
+    """Return the committed entries that a survivor's marks name by their exact term.
+
+    A mark that it was only told may have too low a term. Releases without an anchor make none.
+    """
+    marks = one.watermarks
+    if any(mark.member == one.member.member_id for mark in marks):
+        marks = [mark for mark in marks if mark.index_term == mark.term]
+    return [EntryId(mark.index, mark.index_term) for mark in marks]
+
+
 def _judged(one: Survivor, survivors: Sequence[Survivor]) -> Survivor:
     """Return a survivor, marked as damaged if another one knows that it has lost data."""
     if one.log.damage is not None:
         return one
     term, last = one.log.hard_state.term, one.last_id
-    for other in survivors:
+    for other in (other for other in survivors if other is not one):
         for mark in other.watermarks:
             if mark.member == one.member.member_id and mark.exceeds(term, last.index, last.term):
                 why = f"{other.member.name} knows that it had term {mark.term}, entry {mark.index}"

@@ -35,6 +35,7 @@ Layout of a batch: `storage.batch`; of a segment: `storage.segment`; how they co
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
@@ -116,12 +117,14 @@ class Wal:
         files: Files = OS_FILES,
         report: EventReporter = no_report,
         mark: MarkFile | None = None,
+        on_loading: Callable[[], None] | None = None,
         window: LoadWindow | None = None,
     ) -> None:
         assert segment_bytes >= 4096
         self._steps = WalFiles(directory, files)
         self._report = report
         self._mark = mark
+        self._on_loading = on_loading  # called for each batch that `load` checks or replays
         self._window = window
         self._spans = SpanIndex(min(SPAN_BYTES, segment_bytes // 4))
         self._reader = SpanReader(directory, identity, files)
@@ -182,8 +185,8 @@ class Wal:
         reaches = None if self._mark is None else self._mark.load()
         for path in paths:
             data = self._steps.read(path)
-            segment = read_segment(path, data, is_last=path == paths[-1])
-            log.on_segment(segment)
+            segment = read_segment(path, data, is_last=path == paths[-1], on_batch=self._on_loading)
+            log.on_segment(segment, self._on_loading)
             if self._window is not None:
                 log.release(self._window)
             if reaches is not None:

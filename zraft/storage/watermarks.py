@@ -4,8 +4,12 @@ It changes several times a second, so it is overwritten in place and rarely sync
 slots, each a page of its own. Writes go to one of them until the next sync, and then to the other.
 So a power cut can tear only the slot in use, and the other one holds what the last sync covered.
 
-    slot   crc32 of the rest · format · number of marks · serial · marks
-    mark   member · term · index · term of that entry, 8 bytes each, little-endian
+    slot    a section of marks · a section of term starts, which 0.6.0 neither reads nor writes
+    section crc32 of the rest · format · number of records · serial · records
+    mark    member · term · index · term of that entry, 8 bytes each, little-endian
+    start   index · term · leader, the same
+
+The member's own mark is its anchor (`zraft.node.server.anchor`). 0.6.0 keeps it unchanged.
 
 Every mark that was ever written stays true. So a missing, damaged or older file is no reason to
 refuse the directory: the node knows less until the others have told it again.
@@ -17,9 +21,10 @@ import os
 import struct
 from collections.abc import Sequence
 from pathlib import Path
+from typing import NamedTuple
 from zlib import crc32
 
-from zraft.core.messages import Watermark
+from zraft.core.messages import TermStart, Watermark
 from zraft.storage.files import OS_FILES, DiskStep, Files, sync_directory, write_all
 
 WATERMARK_FILE = "watermarks"
@@ -29,6 +34,16 @@ SLOT_BYTES = 4096
 _CRC = struct.Struct("<I")
 _HEAD = struct.Struct("<HHQ")
 _MARK = struct.Struct("<4Q")
+_START = struct.Struct("<3Q")
+
+
+class _Section(NamedTuple):
+    serial: int
+    records: list[tuple[int, ...]]
+    end: int  # its offset in the file
+
+
+_NO_SECTION = _Section(-1, [], 0)
 
 
 class WatermarkFile:
@@ -36,6 +51,8 @@ class WatermarkFile:
 
     def __init__(self, directory: Path, *, files: Files = OS_FILES) -> None:
         self.path = directory / WATERMARK_FILE
+        self.term_starts: list[TermStart] = []
+        """Those that `load` has found."""
         self._files = files
         self._serial = 0  # of the slot in use, which is slot `serial % 2`
         self._is_settled = False  # the file's name and the other slot are durable
@@ -51,18 +68,25 @@ class WatermarkFile:
                 data = self._files.read(self.path)
             except FileNotFoundError:
                 return []
-        slots = [_decode(data[at : at + SLOT_BYTES]) for at in (0, SLOT_BYTES)]
-        serial, marks = max((slot for slot in slots if slot is not None), default=(-1, []))
-        self._serial = serial + 1
-        return marks
+        slots = [one for at in (0, SLOT_BYTES) if (one := _decode(data, at, _MARK)) is not None]
+        marks = max(slots, default=_NO_SECTION)
+        sections = (_decode(data, one.end, _START) for one in slots)
+        starts = max(filter(None, sections), default=_NO_SECTION)
+        self._serial = marks.serial + 1
+        self.term_starts = [TermStart(*fields) for fields in starts.records]
+        return [Watermark(*fields) for fields in marks.records]
 
-    def save(self, marks: Sequence[Watermark], *, sync: bool) -> None:
+    def save(
+        self, marks: Sequence[Watermark], term_starts: Sequence[TermStart] = (), *, sync: bool
+    ) -> None:
         """Write the marks. They survive the process; with `sync`, also a power cut.
 
         Raises:
             StorageError: an I/O error. What the last sync covered is still there.
         """
         files = self._files
+        slot = _encode(self._serial, marks, _MARK) + _encode(self._serial, term_starts, _START)
+        assert len(slot) <= SLOT_BYTES, (len(marks), len(term_starts))
         with DiskStep("write", self.path):
             fd = files.open(self.path, os.O_WRONLY | os.O_CREAT)
             try:
@@ -70,7 +94,7 @@ class WatermarkFile:
                     files.fdatasync(fd)
                     sync_directory(files, self.path.parent)
                     self._is_settled = True
-                write_all(files, fd, _encode(self._serial, marks), self._serial % 2 * SLOT_BYTES)
+                write_all(files, fd, slot, self._serial % 2 * SLOT_BYTES)
                 if sync:
                     files.fdatasync(fd)
                     self._serial += 1
@@ -78,19 +102,18 @@ class WatermarkFile:
                 files.close(fd)
 
 
-def _encode(serial: int, marks: Sequence[Watermark]) -> bytes:
-    body = _HEAD.pack(FORMAT, len(marks), serial) + b"".join(_MARK.pack(*mark) for mark in marks)
-    assert _CRC.size + len(body) <= SLOT_BYTES, len(marks)
+def _encode(serial: int, records: Sequence[tuple[int, ...]], record: struct.Struct) -> bytes:
+    body = _HEAD.pack(FORMAT, len(records), serial) + b"".join(record.pack(*one) for one in records)
     return _CRC.pack(crc32(body)) + body
 
 
-def _decode(slot: bytes) -> tuple[int, list[Watermark]] | None:
-    """Return the serial and the marks of a slot; None if it is torn, or of another format."""
-    start = _CRC.size + _HEAD.size
-    if len(slot) < start:
+def _decode(data: bytes, at: int, record: struct.Struct) -> _Section | None:
+    """Return the section at an offset; None if it is missing, torn, or of another format."""
+    start = at + _CRC.size + _HEAD.size
+    if len(data) < start:
         return None
-    found, count, serial = _HEAD.unpack_from(slot, _CRC.size)
-    end = start + count * _MARK.size
-    if found != FORMAT or _CRC.unpack_from(slot)[0] != crc32(slot[_CRC.size : end]):
+    found, count, serial = _HEAD.unpack_from(data, at + _CRC.size)
+    end = start + count * record.size
+    if found != FORMAT or _CRC.unpack_from(data, at)[0] != crc32(data[at + _CRC.size : end]):
         return None
-    return serial, [Watermark(*fields) for fields in _MARK.iter_unpack(slot[start:end])]
+    return _Section(serial, [*record.iter_unpack(data[start:end])], end)

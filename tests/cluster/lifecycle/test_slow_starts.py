@@ -1,5 +1,7 @@
 """A start takes as long as the data needs, and a start that fails says why."""
 
+import shutil
+
 import pytest
 from msgspec.structs import replace
 
@@ -99,6 +101,32 @@ def test_a_node_that_is_loading_says_so_and_stops_in_order(place):
         (result,) = control.act("stop", ["n1"])
         assert result.exit_code == 0
         assert len(cluster.events("snapshot.restored")) == 0
+
+
+@pytest.mark.thorough
+def test_a_node_that_is_loading_stops_a_restored_one(place):
+    data, image = place.base / "data", place.base / "image"
+    with zraft.start(Slow, nodes=2, directory=data, environ=place.environ) as cluster:
+        control = cluster.up()
+        control.act("stop", ["n2"])
+        shutil.copytree(data / "n2", image)
+        control.act("start", ["n2"])
+        with cluster.client(timeout=30) as client:
+            client.command(b"")
+        control.ask("n1", TakeSnapshot())
+        taken = lambda: control.statuses()["n1"].snapshot_index or None  # noqa: E731
+        wait_until("a snapshot", taken, timeout_ms=10_000)
+        control.act("stop", ["n1", "n2"])
+        shutil.rmtree(data / "n2")
+        image.rename(data / "n2")
+        plan(place, "reads slowly")
+        control.act("start", ["n2"])
+        control.act("start", ["n1"], timeout_ms=1)
+        ended = lambda: control.table()["n2"].state == "fatal" or None  # noqa: E731
+        wait_until("the end of n2", ended, timeout_ms=30_000)
+        assert control.table()["n1"].progress.startswith("loading its snapshot")
+        assert "peer n1 knows" in control.table()["n2"].last_exit.stderr_tail
+        cluster.kill("n1")
 
 
 def test_start_gives_the_reason_of_a_node_that_stops_during_its_replay(place):

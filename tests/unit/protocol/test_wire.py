@@ -16,12 +16,14 @@ from zraft.core.messages import (
     DigestPurpose,
     InstallSnapshot,
     InstallSnapshotResponse,
+    MarksAndStarts,
     Message,
     ReadIndex,
     ReadIndexResponse,
     RequestVote,
     RequestVoteResponse,
     StateDigest,
+    TermStart,
     TimeoutNow,
     Watermark,
     Watermarks,
@@ -169,12 +171,28 @@ EXAMPLES: list[Message] = [
     ReadIndex(1, 2, 7, 3),
     ReadIndexResponse(1, 2, 7, 3, 9),
     StateDigest(1, 2, 7, DigestPurpose.REPORT, 1024, 5, 0, []),
-    Watermarks(1, 2, 7, 3, 0, [Watermark(2, 7, 9, 6), Watermark(3, 0, 0, 0)]),
+    Watermarks(1, 2, 7, 3, 0, MarksAndStarts([Watermark(2, 7, 9, 6), Watermark(3, 0, 0, 0)], [])),
 ]
 
 
-NEWER_FIELDS: dict[type, int] = {RequestVote: 1, AppendEntries: 1, AppendEntriesResponse: 5}
+NEWER_FIELDS: dict[type, int] = {
+    RequestVote: 1,
+    AppendEntries: 1,
+    AppendEntriesResponse: 5,
+    Watermarks: 1,
+}
 """How many fields of a message a decoder has a default for: they came after the first format."""
+
+
+def test_term_starts_follow_the_fields_of_0_6_0():
+    marks, starts = [Watermark(2, 7, 9, 6)], [TermStart(8, 7, 1)]
+    old = Watermarks(1, 2, 7, 3, 0, marks)
+    new = old._replace(marks=MarksAndStarts(marks, starts))
+    assert unpack(encode(new)) == [*unpack(encode(old)), [[8, 7, 1]]]
+    assert (decode(encode(old)).term_starts, decode(encode(new)).term_starts) == (None, starts)
+    for wrong in ([[8, 8, 1]], [[0, 7, 1]], [[8, 7]], "text"):
+        with pytest.raises(DecodeError):
+            decode(pack([*unpack(encode(old)), wrong]))
 
 
 def test_a_field_that_is_newer_has_a_default() -> None:

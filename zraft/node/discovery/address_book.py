@@ -102,6 +102,12 @@ class AddressBook:
         self._bulk: BulkSockets
         self._linger_ms = 0
 
+    def reach_known(self, lanes: PeerSockets, bulk: BulkSockets) -> None:
+        """Open lanes to the members that are known without the log."""
+        self._lanes, self._bulk = lanes, bulk
+        self._reload_ips()
+        self._reach(self.where.members)
+
     def attach(self, raft: Raft, lanes: PeerSockets, bulk: BulkSockets) -> None:
         """Manage these lanes from now on. They already have one to each member in the file."""
         self._raft, self._lanes, self._bulk = raft, lanes, bulk

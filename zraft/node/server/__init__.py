@@ -26,6 +26,7 @@ The real event loop and the simulator both run this package, and inject all I/O.
     digests              detects replicas whose state has diverged
     rollbacks            stops this node if it has lost data, and refuses others that have
     watermarks           how far each other member is known to have got
+    anchor               the newest committed entry of the own log, which no leader may contradict
     snapshots            takes and restores snapshots, and compacts the log
     snapshot_transfers   sends and receives snapshots
     tracing              trace hooks for peer messages and client requests

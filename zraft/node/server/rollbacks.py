@@ -14,26 +14,36 @@ A member that is rolled back must stop before it does harm:
                      It is heard after that time, but still asked
     everyone else    drops a message that shows less than the sender's mark, and tells it the marks.
                      If the message was only late, that is no worse than its loss
+
+If nobody was there to stop it, it may have helped elect a leader that lacks committed entries:
+
+    who has them     stops before that leader can replace them (`zraft.node.server.anchor`). It
+                     takes no snapshot from a leader that has not named its term starts
+    who was told     votes for no log that ends before them. It never stops for that
 """
 
 from __future__ import annotations
 
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable
+from typing import NoReturn
 
 from zraft.core.membership import is_member
 from zraft.core.messages import (
     AppendEntries,
     AppendEntriesResponse,
+    InstallSnapshot,
+    MarksAndStarts,
     Message,
     RequestVote,
     Watermark,
     Watermarks,
 )
-from zraft.core.model import MemberId
+from zraft.core.model import EntryId, MemberId
 from zraft.core.state import FAR_MS, RaftState
-from zraft.errors import OutdatedDataError
+from zraft.errors import ContradictedError, OutdatedDataError
 from zraft.events.spec import EventReporter
+from zraft.inputs.text import quoted
 from zraft.node.server.watermarks import WatermarkTable
 from zraft.storage.base import ASK_DOCTOR
 from zraft.storage.watermarks import WatermarkFile
@@ -46,6 +56,7 @@ ASK_SILENT_MS = 1000
 SHARE_MS = 200
 """How often marks that have risen are written, and sent from a leader to its followers."""
 MAX_HELD = 16  # messages that wait for answers; older ones are lost
+MAX_UNANSWERED = 20  # questions for term starts; then the leader has gone back to an old release
 REPORT_AFTER = 10  # refusals of a peer that makes no progress; a few may be late messages
 
 
@@ -69,6 +80,7 @@ class RollbackGuard:
         """
         self.table = WatermarkTable(st, file, report)
         self._st = st
+        self._directory = file.path.parent
         self._peers = peers
         self._process_id = process_id
         self._report = report
@@ -85,6 +97,9 @@ class RollbackGuard:
         self._share_ms = st.now_ms + SHARE_MS
         self._shared_version = 0
         self._refusals: dict[MemberId, tuple[Watermark, int]] = {}  # how many under that mark
+        self._compared: dict[MemberId, int] = {}
+        """For each peer that can name term starts: the last term in which it did, or 0."""
+        self._unanswered: Counter[MemberId] = Counter()  # questions for them since its last marks
 
     @property
     def is_starting(self) -> bool:
@@ -102,20 +117,37 @@ class RollbackGuard:
 
         Raises:
             OutdatedDataError: this member has lost data (exit 65).
+            ContradictedError: a leader lacks entries that are committed here (exit 70).
         """
         if type(message) is Watermarks:
-            self._on_watermarks(message)
+            self._on_watermarks(message, now_ms)
             return False
         is_heard = message.src in self._answered or self._hears_without_answer(message, now_ms)
         if self._start_requests or not is_heard:
             self._held.append(message)
             return False
-        if message.term > self._st.term:
+        st = self._st
+        if message.term > st.term:
             self.table.observe()  # the core is about to forget its leader, or its followers
-        if type(message) is AppendEntries or (
-            type(message) is AppendEntriesResponse and message.success
-        ):
-            return True  # the messages of each write
+        if type(message) is AppendEntries:  # this and the next are the messages of each write
+            log = st.log
+            is_next = message.prev_log_index == log.last_index
+            if not (
+                is_next and message.prev_log_term == log.last_term and message.src == st.leader_id
+            ):
+                self._check_leader(message, now_ms)
+            return True
+        if type(message) is AppendEntriesResponse and message.success:
+            return True
+        if type(message) is InstallSnapshot:
+            self._check_leader(message, now_ms)
+            if self._awaits_starts(message):
+                self._held.append(message)
+                self._unanswered[message.src] += 1
+                self._tell(message.src, nonce=self._process_id)
+                return False
+        if type(message) is RequestVote:
+            st.least_commit = self.table.committed_index()
         if self._shows_less(message):
             self._refuse(message.src)
             return False
@@ -132,8 +164,45 @@ class RollbackGuard:
         held, released = list(self._held), list[Message]()
         self._held.clear()
         for message in held:
-            (self._held if self._awaited.get(message.src) else released).append(message)
+            waits = self._awaited.get(message.src) or self._awaits_starts(message)
+            (self._held if waits else released).append(message)
         return released
+
+    def _awaits_starts(self, m: Message) -> bool:
+        """Return whether this is a chunk from a leader that has yet to name its term starts."""
+        if type(m) is not InstallSnapshot or m.term < self._st.term:
+            return False
+        is_uncompared = self._compared.get(m.src, m.term) < m.term
+        return is_uncompared and self._unanswered[m.src] < MAX_UNANSWERED
+
+    def _check_leader(self, m: AppendEntries | InstallSnapshot, now_ms: int) -> None:
+        if m.term >= self._st.term and (entry := self.table.anchor.check_message(m)):
+            self._stop_for(m, entry, now_ms)
+
+    def _compare_starts(self, m: Watermarks, now_ms: int) -> None:
+        del self._unanswered[m.src]
+        if m.term_starts is None:
+            self._compared.pop(m.src, None)
+            return
+        self._compared.setdefault(m.src, 0)
+        if m.term_starts and m.term >= self._st.term:
+            self.table.observe()
+            if entry := self.table.anchor.check_starts(m.term_starts):
+                self._stop_for(m, entry, now_ms)
+            self.table.merge_starts(m.term_starts)
+            self._compared[m.src] = max(m.term, self._compared[m.src])
+
+    def _stop_for(self, m: Message, entry: EntryId, now_ms: int) -> NoReturn:
+        """Make the anchor durable, so that the next start refuses this leader too, and raise."""
+        self.on_stop(now_ms)
+        leader, committed = self._name_of(m.src), self.table.anchor.committed
+        raise ContradictedError(
+            f"the leader {leader} lacks committed writes, and this log may be their last copy",
+            why=f"entry {committed.index} (term {committed.term}) is committed here, and {leader} "
+            f"leads term {m.term} with another history (entry {entry.index}, term {entry.term}): "
+            "a restored disk has voted. Save the writes before you replace this member",
+            try_=f"zraft doctor {quoted(self._directory)} --new-cluster NAME --accept-loss",
+        )
 
     def _hears_without_answer(self, message: Message, now_ms: int) -> bool:
         """Return whether the sender has been silent for so long that it may run an older release.
@@ -173,11 +242,12 @@ class RollbackGuard:
         if count == REPORT_AFTER:
             self._report("peer.lost_data", peer=peer, seen_term=mark.term, seen_index=mark.index)
 
-    def _on_watermarks(self, m: Watermarks) -> None:
+    def _on_watermarks(self, m: Watermarks, now_ms: int) -> None:
         st = self._st
         for mark in m.marks:
             if mark.member == st.me and mark.exceeds(st.term, st.log.last_index, st.log.last_term):
                 raise self._lost_data(m.src, mark)
+        self._compare_starts(m, now_ms)
         self.table.merge(m.marks)
         self.table.learn(m.src, m.term)
         if m.echo == self._process_id:  # an earlier process's answer may lack what it did later
@@ -202,7 +272,7 @@ class RollbackGuard:
 
     def _tell(self, peer: MemberId, *, nonce: int = 0, echo: int = 0) -> None:
         st = self._st
-        marks = self.table.current()
+        marks = MarksAndStarts(self.table.current(), self.table.anchor.starts_of_leader())
         self._peers.send([Watermarks(st.me, peer, st.durable.term, nonce, echo, marks)])
 
     # Timers

@@ -184,6 +184,7 @@ class Server:
         Raises:
             DivergedError: this node's state differs from that of the others.
             OutdatedDataError: this node has lost data.
+            ContradictedError: a leader lacks entries that are committed here.
         """
         if self.guard is not None and not self.guard.admits(message, now_ms):
             self._steady.log_deadline_ms = None

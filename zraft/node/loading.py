@@ -1,0 +1,76 @@
+"""Answers the peers' question for the watermarks while this node loads its log and snapshot.
+
+That may take minutes, and a peer waits a second at most (docs/adr/0024). Without an answer, members
+on restored disks would elect a leader although this one knows better. The marks need no log: they
+are facts about the others, in a file of their own.
+
+The node takes no part in Raft yet, so it drops those messages, which their senders repeat.
+"""
+
+from __future__ import annotations
+
+import contextlib
+
+from zraft import clock
+from zraft.core.messages import MarksAndStarts, Watermark, Watermarks
+from zraft.core.model import MemberId
+from zraft.errors import DecodeError, OutdatedDataError
+from zraft.node.server.rollbacks import ASK_MS
+from zraft.node.server.turn import INBOX_FRAMES
+from zraft.protocol.wire import Here
+from zraft.transport.gate import ZapHandler
+from zraft.transport.peers import PeerSockets
+from zraft.transport.reports import PeerObserver
+
+
+class EarlyAnswers:
+    """Serves the peer socket between the steps of loading; satisfies `PeerObserver`."""
+
+    def __init__(self, peers: PeerSockets, gate: ZapHandler | None, marks: list[Watermark]) -> None:
+        """`marks` are those of the other members."""
+        self._peers = peers
+        self._gate = gate
+        self._marks = MarksAndStarts(marks, [])
+        self._due_ms = clock.now_ms() + ASK_MS  # a short start loses no message
+        self._announced: dict[MemberId, Here] = {}
+        self._rejection: OutdatedDataError | None = None
+        peers.strangers = self
+
+    def on_step(self) -> None:
+        """Answer the questions that have arrived, at most as often as a peer asks."""
+        if clock.now_ms() < self._due_ms or self._rejection is not None:
+            return
+        self._due_ms = clock.now_ms() + ASK_MS
+        try:
+            if self._gate is not None:
+                self._gate.answer()
+            messages = self._peers.receive(INBOX_FRAMES)
+        except OutdatedDataError as error:  # it must not pass through the state machine
+            self._rejection = error
+            return
+        questions = {m.src: m for m in messages if type(m) is Watermarks and m.nonce}
+        self._peers.send(
+            [Watermarks(m.dst, m.src, 0, 0, m.nonce, self._marks) for m in questions.values()]
+        )
+
+    def finish(self, observer: PeerObserver) -> None:
+        """Hand the socket to the running node, with the addresses that peers announce only once.
+
+        Raises:
+            OutdatedDataError: a peer has rejected this process meanwhile.
+        """
+        if self._rejection is not None:
+            raise self._rejection
+        self._peers.strangers = observer
+        for here in self._announced.values():
+            with contextlib.suppress(DecodeError):
+                observer.on_here(here, clock.now_ms())
+
+    def on_here(self, here: Here, now_ms: int) -> None:
+        """Keep a member's newest address and member list for `finish`."""
+        self._announced[here.src] = here
+
+    def _ignore(self, number: int, now_ms: int) -> None:
+        """Drop a report. If it still holds, it comes again."""
+
+    on_connected = on_unknown = on_candidate = on_told_removed = _ignore
