@@ -41,7 +41,7 @@ def fail_reads(node, monkeypatch):
         raise OSError(errno.EIO, "Input/output error")
 
     events = []
-    monkeypatch.setattr(node.storage._wal._reader, "_files", type("Failing", (), {"open": fail}))
+    monkeypatch.setattr(node.storage.wal._reader, "_files", type("Failing", (), {"open": fail}))
     monkeypatch.setattr(node.server._fetcher, "_report", lambda name, **_: events.append(name))
     return events
 

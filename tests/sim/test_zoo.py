@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.sim import test_restores
 from tests.support import witness_bench
 from tests.support.frames import lose_the_end_of_a_run
 from tests.support.server_bench import ServerBench
@@ -124,6 +125,14 @@ STORE = {
 }
 """Found in one small world, much faster than by a search; and the rules that each one breaks."""
 
+ANCHORS = {
+    *test_restores.SCENES,
+    "silent-while-loading",
+    "stale-mark-counts",
+    "mark-slots-share-a-page",
+}
+"""Found by `test_restores.py`, `test_loading.py` and `test_mark.py`."""
+
 RECOVERY = {
     "expiry-waits-for-a-lost-entry": "the expiry of all due leases",
     "only-leaders-free-leases": "values, the leader only",
@@ -216,7 +225,9 @@ def first_violation(bug: str) -> str | None:
     [
         pytest.param(bug, marks=[] if bug in QUICK else pytest.mark.thorough)
         for bug in ZOO
-        if bug not in {*RARE, *FRAMES, *WITNESSED, *HINTS, *DROPPED, *STORE, *RECOVERY} | RESTORED
+        if bug
+        not in {*RARE, *FRAMES, *WITNESSED, *HINTS, *DROPPED, *STORE, *RECOVERY, *ANCHORS}
+        | RESTORED
     ],
 )
 def test_random_search_finds_the_planted_bug(bug: str) -> None:
@@ -479,7 +490,7 @@ def test_zoo_names_a_real_system_for_each_bug() -> None:
     assert len(ZOO) >= 10
     assert [name for name, bug in ZOO.items() if not (bug.what and bug.known_from)] == []
     found = [*DIRECTED, *SCENES, *COMPARED, *SKIPPED, *WORLDS, *DROPPED, *STORE, *RECOVERY]
-    found += [*WITNESSED, *FRAMES, *HINTS, *STALLS, *OVERWRITTEN]
+    found += [*WITNESSED, *FRAMES, *HINTS, *STALLS, *OVERWRITTEN, *ANCHORS]
     found += RESTORED
     assert sorted(found) == sorted(ZOO)
     assert {*DIRECTED} >= RARE

@@ -29,6 +29,7 @@ from zraft.storage.recovery import recover
 from zraft.storage.snapshots.store import SnapshotStore
 from zraft.storage.wal import Wal
 from zraft.testing.sim.env.disk import SimulatedDisk, Stopped
+from zraft.testing.zoo.catalog import planted
 
 HOME = Path("/n1")
 WAL, MARK, BOOT = HOME / "wal", HOME / "mark", HOME / "boot.json"
@@ -233,6 +234,7 @@ def live(disk):
     put(node.wal, 2, b"replaces three")
     node.snapshot().stop()
     node = Node(disk)
+    node.marker.allow_format_2()
     node.wal.install(take(node.store, meta_at(50)._replace(term=1)))
     node.wal.sync()
     node.write(1).stop()
@@ -289,6 +291,45 @@ def test_no_failed_sync_makes_a_directory_refused():
         disk.cut_power(LOSE_ALL)
         assert_opens(disk)
     assert count > 30
+
+
+@pytest.mark.parametrize("starts", [1, 9], ids=["fewer starts", "more starts"])
+def test_a_copy_from_a_release_without_marks_may_be_put_back_over_the_directory(starts):
+    disk = new_disk()
+    older = disk.read(newest(disk))
+    for _ in range(2):
+        Node(disk).write(1).stop()
+    disk.put(HOME / "watermarks", b"of a future that was given up")
+    for name in disk.listdir(WAL):
+        disk.unlink(WAL / name)
+    disk.put(WAL / "00000001.wal", older)
+    disk.put(BOOT, b'{"incarnation":%d,"format":1}\n' % starts)
+    with planted("stale-mark-counts"), pytest.raises(CorruptLogError):
+        Node(disk)
+    assert_opens(disk)
+    disk.cut_power(LOSE_ALL)
+    assert "watermarks" not in disk.listdir(HOME)
+
+
+def tear_a_page_of_the_mark(page):
+    disk = new_disk()
+    node = Node(disk).write(1)
+    assert len(disk.read(MARK)) == 1024, "as 0.6.0 reads it"
+    node.marker.allow_format_2()
+    node.write(1).stop()
+    Node(disk).write(1)
+    data = bytearray(disk.read(MARK))
+    torn = slice(page * 4096, (page + 1) * 4096)
+    data[torn] = b"?" * len(data[torn])
+    disk.put(MARK, data)
+    Node(disk)
+
+
+def test_in_format_2_a_torn_page_leaves_a_slot():
+    tear_a_page_of_the_mark(0)
+    tear_a_page_of_the_mark(1)
+    with planted("mark-slots-share-a-page"), pytest.raises(CorruptLogError, match="damaged"):
+        tear_a_page_of_the_mark(0)
 
 
 @pytest.mark.parametrize("writes", [0, 1, 9])

@@ -130,6 +130,28 @@ WITH_GATEWAYS = {
 }
 """Required too, of a campaign in which some world has gateways."""
 
+WITH_LIMITS = {
+    "limits_drawn": "a world had a small backlog limit and failing reads",
+    "acks_withheld": "a follower withheld acknowledgements until it had applied its backlog",
+    "entry_unreadable": "a leader could not read entries that a follower lacked",
+    "crash_in_fetch": "a node died while it read entries that had left its window",
+}
+"""Required too, of a campaign that has such a world."""
+
+WITH_RESTORES = {
+    "restores_began": "a world let members on restored disks go on",
+    "rollback_stopped": REQUIRED["rollback_stopped"],
+    "rollback_unnoticed": REQUIRED["rollback_unnoticed"],
+    "boot_count_refused": "a restored node was stopped because a peer had seen its boot count",
+    "refused_by_mark": "the mark refused a log that had lost its end",
+    "history_forked": "a leader lacked a committed entry",
+    "term_led_twice": "two leaders were elected for one term",
+    "leader_contradicted": "a member stopped because a leader lacked its committed entries",
+}
+"""Required of a campaign that has such a world. If it has no others, nothing else is."""
+
+_KNOWN = REQUIRED | WITH_GATEWAYS | WITH_LIMITS | WITH_RESTORES
+
 
 class Marks:
     """How often each situation was reached in one run."""
@@ -141,14 +163,21 @@ class Marks:
         self.counts: Counter[str] = Counter()
 
     def reach(self, mark: str) -> None:
-        """Count a situation; its name is in `REQUIRED` or `WITH_GATEWAYS`."""
-        assert mark in REQUIRED or mark in WITH_GATEWAYS, mark
+        """Count a situation that one of the tables above names."""
+        assert mark in _KNOWN, mark
         self.counts[mark] += 1
 
 
 def required(counts: Mapping[str, int]) -> dict[str, str]:
     """Return the situations that a campaign with these counts has to reach, and what they mean."""
-    return REQUIRED | WITH_GATEWAYS if counts.get("gateway_started") else REQUIRED
+    only_restores = counts.get("restores_began") and not counts.get(
+        "snapshot_taken"
+    )  # not counted there
+    needed = {} if only_restores else dict(REQUIRED)
+    for group in (WITH_GATEWAYS, WITH_LIMITS, WITH_RESTORES):
+        if counts.get(next(iter(group))):  # the first mark of each says that a world had it
+            needed |= group
+    return needed
 
 
 def missing(counts: Mapping[str, int]) -> list[str]:

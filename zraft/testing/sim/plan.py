@@ -54,6 +54,12 @@ GUARDED_PUTS_FROM = 100
 GATEWAYS_FROM = 100
 """From here on, for the same reason, the multiples of three have gateways."""
 
+LIMITS_FROM = 210
+"""From here on, for the same reason, worlds with a window have small backlogs and failing reads."""
+
+RESTORING_SEEDS = range(1_000_000, 2_000_000)
+"""In the worlds of these seeds, members on restored disks take part and go on."""
+
 FAULT_GROUPS = (
     (("backlog", "hand-back"), 0.4, 1.5),
     (("slow-client", "cut-client"), 0.3, 0.7),
@@ -138,12 +144,16 @@ class Plan:
     objects: str = ""  # classes to run beside it, as in the settings; `machine` names the store
     guarded_puts: bool = False  # the store's writers also write as Kubernetes does
     gateways: bool = False  # each node is the home of a client like that of its etcd gateway
+    read_faults: float = 0.0  # share of the reads of entries that fail, or end the process
+    restores: bool = False  # a member on an outdated disk goes on, unless it is stopped
 
 
 def draw_plan(seed: int, *, nodes: int | None = None) -> Plan:
     """Draw the plan of `seed`; `nodes` overrides the number of members."""
     draws = RandomStream(seed, "plan")
     drawn_nodes = draws.weighted(((3, 46.0), (5, 38.0), (1, 4.0), (2, 4.0), (4, 4.0), (7, 4.0)))
+    if seed in RESTORING_SEEDS:
+        drawn_nodes = 5 if drawn_nodes > 4 and seed % 2 else 3
     count = drawn_nodes if nodes is None else nodes
     settings = _draw_settings(draws)
     clean_links = draws.chance(0.4)
@@ -217,7 +227,49 @@ def draw_plan(seed: int, *, nodes: int | None = None) -> Plan:
     plan = _draw_turn_stalls(plan, RandomStream(seed, "plan of turn stalls"))
     plan = _draw_window(plan, RandomStream(seed, "plan of the window"))
     plan = _draw_gateways(plan, RandomStream(seed, "plan of gateways"))
-    return _draw_rollbacks(plan, RandomStream(seed, "plan for restored disks"))
+    plan = _draw_rollbacks(plan, RandomStream(seed, "plan for restored disks"))
+    if seed in RESTORING_SEEDS and (nodes is None or nodes >= 3):
+        return _with_restores(plan)
+    return _draw_limits(plan, RandomStream(seed, "plan of limits"))
+
+
+def _with_restores(plan: Plan) -> Plan:
+    """Return a world with fixed members and fewer faults, whose only load is that of `Restores`."""
+    of_clients = {"slow-client", "cut-client", "idle", "bulk-delete"}
+    left_out = {*of_clients, "wipe", "sleep", "roll-back", "shorten"}
+    faults = [fault for fault in plan.faults if fault[0] not in left_out]
+    return replace(
+        plan,
+        restores=True,
+        guarded=True,
+        codec=True,  # the header filter compares boot counts
+        faults=(*faults, ("roll-back", 0.3), ("shorten", 0.3)),
+        fault_gap_us=5_000 * plan.settings.election_max_ms,
+        spares=0,
+        change_gap_us=0,
+        hosts=plan.hosts[: plan.nodes],
+        upgrade_us=0,
+        clients=0,
+        watchers=0,
+        lockers=0,
+        gateways=False,
+    )
+
+
+def _draw_limits(plan: Plan, draws: RandomStream) -> Plan:
+    """Draw how small a backlog makes a follower withhold acknowledgements, and how reads fail."""
+    if plan.seed < LIMITS_FROM or plan.settings.window_bytes is None:
+        return plan
+    snapshots = plan.limits.snapshots._replace(
+        min_log_bytes=draws.pick((300, 3000)), size_percent=1
+    )
+    limits = plan.limits._replace(
+        max_uncommitted_bytes=draws.pick((500, 4000)), snapshots=snapshots
+    )
+    settings = plan.settings._replace(
+        trailing_entries=400, trailing_bytes=1 << 20, held_bytes=1 << 20
+    )
+    return replace(plan, limits=limits, settings=settings, read_faults=draws.pick((0.02, 0.2)))
 
 
 def _draw_gateways(plan: Plan, draws: RandomStream) -> Plan:

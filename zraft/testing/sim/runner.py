@@ -8,6 +8,7 @@
     store      due leases expire, an emptied store takes writes, followers hold no more than leaders
 
 Members that are not healed in the second phase stay as they are: cut off, paused, down.
+A world with `Plan.restores` has phases of its own: see `zraft.testing.sim.faults.restores`.
 """
 
 from __future__ import annotations
@@ -31,6 +32,7 @@ from zraft.testing.sim.checks.linearizability import check_linearizable, check_s
 from zraft.testing.sim.checks.store import StoreChecks
 from zraft.testing.sim.env.node import SimNode
 from zraft.testing.sim.faults.operators import is_settled
+from zraft.testing.sim.faults.restores import Restores
 from zraft.testing.sim.listener import Listener
 from zraft.testing.sim.plan import Plan, draw_plan
 from zraft.testing.sim.trace import STEPS_KEPT, Violation
@@ -145,6 +147,15 @@ class Simulation:
     def _phases(self) -> None:
         world, outcome = self.world, self.outcome
         world.start()
+        if self.plan.restores:
+            self._scene.reach("restores_began")
+            restores = Restores(world)
+            restores.run(int(outcome.time_s * 1_000_000))
+            outcome.phase = "progress"
+            restores.check_progress()
+            return
+        if self.plan.read_faults:
+            self._scene.reach("limits_drawn")
         calm_us = CALM_US if self.plan.machine else 0
         if calm_us:
             self._scheduler.run_until(calm_us)
@@ -202,6 +213,7 @@ class Simulation:
         for node in healed:
             node.next_sync_us = node.next_stall_us = 0
             node.crash_trigger.disarm()
+            node.read_faults = 0.0
             if node.is_stopping:
                 node.crash(power=False, how="stopped")  # it was about to end anyway
             if node.server is None:
@@ -485,5 +497,6 @@ def run_seed(
     if machine or objects:
         plan = replace(plan, machine=machine or BUILT_IN_MACHINE, objects=objects)
         plan = replace(plan, clients=0, watchers=0, lockers=0, gateways=False, upgrade_us=0)
+        plan = replace(plan, restores=False)
     simulation = Simulation(plan, time_s=time_s, steps=steps, trace=trace, listener=listener)
     return simulation.run()

@@ -12,6 +12,7 @@ from zraft.core.model import MemberId
 from zraft.node.server.ports import ForwardBatch
 from zraft.protocol.client import EXEMPT, Reply, Request
 from zraft.testing.sim.checks.committed_log import CommittedLog
+from zraft.testing.sim.checks.histories import Histories
 from zraft.testing.sim.checks.history import HistoryChecks
 from zraft.testing.sim.checks.home import HomeChecks
 from zraft.testing.sim.checks.invariants import Invariants
@@ -59,11 +60,11 @@ class World:
         history = self.history = (UserMachineChecks if plan.machine else HistoryChecks)(
             scene, reads
         )
-        checks = Invariants(
+        checks = self.checks = (Histories if plan.restores else Invariants)(
             scene, committed_log, nodes, members=members, wipes=wipes, reads=reads, history=history
         )
         network = self.network = Network(scene, nodes)
-        self.rollbacks = Rollbacks(scene, committed_log, nodes, network)
+        self.rollbacks = Rollbacks(scene, nodes, network)
         for member_id in scene.ids:
             nodes[member_id] = SimNode(
                 scene,
@@ -151,7 +152,7 @@ class World:
 
     def _close_connections(self, dead: SimNode) -> None:
         scheduler, rng, plan = self.scheduler, self._rng, self.scene.plan
-        incarnation = dead.incarnation
+        incarnation = dead.boot
         for node in self.nodes.values():
             if node is dead:
                 continue

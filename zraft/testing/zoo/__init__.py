@@ -2,6 +2,7 @@
 
 catalog       the list of bugs, `planted`, and the patches for the Raft core
 patches       replacing functions for a while
+anchor_bugs   patches for what a member remembers of commits
 node_bugs     patches for disks, sessions and state digests
 restore_bugs  patches for tokens, refused starts, and reports of lost data
 turn_bugs     patches for a turn's input, quick turns and skipped passes

@@ -55,18 +55,31 @@ from zraft.machine.replica import Replica
 from zraft.machine.sessions import SessionTable
 from zraft.node.discovery.gossip import Gossip
 from zraft.node.discovery.tokens import TokenExchange, TokenLedger
+from zraft.node.loading import EarlyAnswers
 from zraft.node.server import witnessed
+from zraft.node.server.anchor import Anchor
 from zraft.node.server.digests import DigestChecker
 from zraft.node.server.lessor import Lessor
 from zraft.node.server.outcomes import Outcomes
+from zraft.node.server.rollbacks import RollbackGuard
 from zraft.node.server.server import Server
 from zraft.node.server.turn import Turn
+from zraft.node.server.watermarks import WatermarkTable
 from zraft.protocol.wire import Here
+from zraft.storage import directory
+from zraft.storage.mark import MarkFile
 from zraft.storage.spans import SpanIndex
 from zraft.storage.wal import Wal
 from zraft.testing.bare.core_disk import Disk
 from zraft.testing.sim.env import node as sim_node
-from zraft.testing.zoo import restore_bugs, store_bugs, turn_bugs, window_bugs, witness_bugs
+from zraft.testing.zoo import (
+    anchor_bugs,
+    restore_bugs,
+    store_bugs,
+    turn_bugs,
+    window_bugs,
+    witness_bugs,
+)
 from zraft.testing.zoo.node_bugs import (
     apply_by_the_clock,
     begin_by_the_clock,
@@ -680,6 +693,61 @@ ZOO = {
         "a lease expires although its renewal was acknowledged",
         "etcd #15247: an old leader revoked renewed leases",
         (Patch(Leases, "renew", store_bugs.renew_nothing),),
+    ),
+    "commit-forgotten-at-restart": Bug(
+        "a member that restarts lets a leader overwrite the last copy of committed entries",
+        "zraft 0.6.0; Raft itself, whose commit index is volatile",
+        (Patch(Anchor, "__init__", anchor_bugs.start_unbound),),
+    ),
+    "snapshot-hides-another-history": Bug(
+        "a snapshot of a history that lacks committed entries replaces their last copy",
+        "zraft 0.6.0",
+        (Patch(Anchor, "check_starts", anchor_bugs.find_nothing),),
+    ),
+    "snapshot-before-term-starts": Bug(
+        "a member installs a snapshot before it could compare the leader's history",
+        "a check whose input may be lost",
+        (Patch(RollbackGuard, "_awaits_starts", anchor_bugs.find_nothing),),
+    ),
+    "term-led-twice-passes": Bug(
+        "two histories that reach the same term seem to match",
+        "zraft 0.6.0",
+        (Patch(Anchor, "learn", anchor_bugs.learn_without_leaders),),
+    ),
+    "vote-below-a-known-commit": Bug(
+        "a member votes for a log that ends before an entry that it was told is committed",
+        "zraft 0.6.0",
+        (Patch(WatermarkTable, "committed_index", anchor_bugs.find_nothing),),
+    ),
+    "leader-credited-with-own-commit": Bug(
+        "a follower that lags forgets how far its leader had got",
+        "zraft 0.6.0",
+        (Patch(WatermarkTable, "_learn_holds", anchor_bugs.credit_own_commit),),
+    ),
+    "deposed-leader-stops-a-member": Bug(
+        "a late append of a deposed leader stops a sound node",
+        "Leader Completeness, taken to hold for earlier terms",
+        (Patch(RollbackGuard, "_check_leader", anchor_bugs.judge_any_leader),),
+    ),
+    "commit-recorded-before-its-term": Bug(
+        "after a crash, a member knows of a commit from a term that it has not reached",
+        "two files that are synced in the wrong order",
+        (Patch(Anchor, "advance", anchor_bugs.advance_in_any_term),),
+    ),
+    "silent-while-loading": Bug(
+        "restored members elect a leader while the one that knows better loads",
+        "zraft 0.6.0",
+        (Patch(EarlyAnswers, "on_step", anchor_bugs.find_nothing),),
+    ),
+    "stale-mark-counts": Bug(
+        "the mark of a later run refuses a copy that was put back over the directory",
+        "zraft 0.6.0",
+        (Patch(directory, "has_stale_marks", anchor_bugs.find_nothing),),
+    ),
+    "mark-slots-share-a-page": Bug(
+        "one torn page destroys both slots of the mark, and a sound node is refused",
+        "zraft 0.6.0",
+        (Patch(MarkFile, "allow_format_2", anchor_bugs.find_nothing),),
     ),
     "expiry-waits-for-a-lost-entry": Bug(
         "a node that leads again waits for an index of its old term, and expires no lease",

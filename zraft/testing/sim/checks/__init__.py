@@ -2,6 +2,7 @@
 
 committed_log    the reference copy of the committed log
 invariants       Raft's safety properties, checked incrementally after every step
+histories        what holds instead, once a member on a restored disk has taken part
 members          membership changes
 reads            lease reads, bounded stale reads and leadership transfers
 responses        a response counts only for its own request

@@ -41,6 +41,7 @@ from zraft.core.progress import Progress
 from zraft.core.ready import Ready
 from zraft.core.state import RaftState
 from zraft.core.thrift import MAX_HOLD_MS
+from zraft.errors import OutdatedDataError, ZraftError
 from zraft.machine.levels import decode_level
 from zraft.protocol.entries import decode_entry
 from zraft.testing.sim.checks.committed_log import CommittedLog, chained
@@ -454,7 +455,17 @@ class Invariants:
             term = self._committed_log.terms[index - 1]
             self._members.check_still_held(index, term, self._holders(index, term))
 
+    def on_stopped(self, node: SimNode, error: Exception) -> None:
+        """Check that a node had a reason to stop for good. On its real disk it has none."""
+        if node.outdated is None or not isinstance(error, OutdatedDataError):
+            why = error.why if isinstance(error, ZraftError) else error
+            raise Violation(f"{node.member_id} is sound, and was stopped: {why}")
+
     # Marks
+
+    def on_report(self, node: SimNode, event: str) -> None:
+        """Count the mark for an event of a node, and check it."""
+        self.snapshots.on_report(node, event)
 
     def on_notice(self, node: SimNode, notice: Notice) -> None:
         """Count the marks for a notice from the core, and run the checks that it triggers."""

@@ -25,6 +25,9 @@ class ObservedRaft(Raft):
         node, state = self.node, self.state
         if node.outdated is not None:
             node.on_takes_part(hears_peer=True)
+        if node.plan.restores:  # terms may repeat there, so a response cannot be traced
+            Raft.step(self, message, now_ms=now_ms)
+            return
         origin = node.origins.of_incoming(message)
         if type(message) is RequestVoteResponse:
             node.checks.responses.on_vote(node, message)

@@ -14,11 +14,14 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 
 from zraft.core.messages import InstallSnapshot, Message, RequestVote
 from zraft.core.model import MemberId
-from zraft.protocol.wire import decode_message, encode_message, first_epoch
+from zraft.errors import OutdatedDataError
+from zraft.protocol.wire import Rejected, decode_message, encode_message, first_epoch
+from zraft.storage.base import no_report
 from zraft.testing.sim.env.backlog import Backlog
 from zraft.testing.sim.env.storage import CLUSTER_ID
 from zraft.transport.base import Lane
 from zraft.transport.filter import DroppedFrame, HeaderFilter
+from zraft.transport.rejections import Rejections
 
 if TYPE_CHECKING:
     from zraft.testing.sim.env.node import SimNode
@@ -96,6 +99,7 @@ class Network:
         self.links = {a: {b: Link(a, b) for b in ids if b != a} for a in ids}
         self._filters: dict[MemberId, tuple[HeaderFilter, ...]] = {}  # one per lane
         self._newest: dict[MemberId, dict[MemberId, int]] = {}
+        self._rejections: dict[MemberId, Rejections] = {}
         self.settle()
 
     def settle(self) -> None:
@@ -132,6 +136,41 @@ class Network:
             for lane in (Lane.PEER, Lane.BULK)
         )
         self._newest[me] = dict.fromkeys(peers, 0)
+        self._rejections[me] = Rejections(
+            me=me,
+            incarnation=node.boot,
+            process=node.incarnation,
+            send=self._send_rejected,
+            report=no_report,
+            label=str,
+        )
+
+    def _reject(self, node: SimNode, dropped: DroppedFrame) -> None:
+        """Tell the sender of a dropped frame that its boot count is old, or was used before."""
+        me, now_ms = node.member_id, self._scheduler.now_us // 1000
+        if dropped.old_incarnation:
+            seen = self._filters[me][_PEER].incarnation(dropped.src)
+            self._rejections[me].reject_rolled_back(
+                dropped.src, dropped.old_incarnation, seen, now_ms
+            )
+        elif dropped.process:
+            self._rejections[me].reject_copy(dropped.src, dropped.process, now_ms, lambda _: None)
+
+    def _send_rejected(self, rejected: Rejected, _now_ms: int) -> bool:
+        link = self.links[rejected.src][rejected.dst]
+        if link.carries:
+            at_us = self.arrival_us(link, self._scheduler.now_us)
+            self._scheduler.at(at_us, self._arrive_rejected, rejected)
+        return True
+
+    def _arrive_rejected(self, rejected: Rejected) -> None:
+        node = self._nodes[rejected.dst]
+        if node.server is not None and not node.paused:
+            try:
+                self._rejections[rejected.dst].on_rejected(rejected)
+            except OutdatedDataError as error:
+                self._reach("boot_count_refused")
+                node.fail(error)
 
     def incarnation_heard(self, me: MemberId, peer: MemberId) -> int:
         """Return the highest incarnation of `peer` that the process of `me` has accepted."""
@@ -160,7 +199,7 @@ class Network:
                     message,
                     lane=_BULK if type(message) is InstallSnapshot else _PEER,
                     cluster=CLUSTER,
-                    incarnation=node.incarnation,
+                    incarnation=node.boot,
                     epoch=first_epoch(node.incarnation),  # a number that no other process has
                     seq=self._seq,
                     heard=0,
@@ -225,6 +264,9 @@ class Network:
             lane = _BULK if type(message) is InstallSnapshot else _PEER
             checked = self._filters[link.dst][lane].check([b"", load])
             if isinstance(checked, DroppedFrame):
+                if self._plan.restores:
+                    self._reject(node, checked)
+                    return
                 assert checked.old_incarnation, f"the filter dropped a frame: {checked}"
                 self._reach("stale_frame")
                 return

@@ -29,15 +29,24 @@ from zraft.core.model import MemberId
 from zraft.core.notices import Notice
 from zraft.core.ready import Ready
 from zraft.core.state import FAR_MS
-from zraft.errors import CorruptLogError, ForeignDataError, OutdatedDataError, StorageError
+from zraft.errors import (
+    ContradictedError,
+    CorruptLogError,
+    DivergedError,
+    ForeignDataError,
+    OutdatedDataError,
+    StorageError,
+)
 from zraft.faults.links import LinkFaultSet
 from zraft.machine.levels import NEWEST, WITH_ESCAPED_BATCHES
+from zraft.node.marking import Marker
 from zraft.node.server.ports import ForwardBatch, RequestBatch
 from zraft.node.server.server import Server
 from zraft.node.server.turn import BUSY_TURNS
 from zraft.protocol.client import Code, Consistency, Reply, Request
 from zraft.storage.recovery import recover
 from zraft.testing.sim.checks.turns import check_skipped_passes
+from zraft.testing.sim.env.boots import count_boot, make_marker
 from zraft.testing.sim.env.clock import NodeClock
 from zraft.testing.sim.env.core import ObservedRaft
 from zraft.testing.sim.env.crash_trigger import CrashTrigger
@@ -47,6 +56,7 @@ from zraft.testing.sim.env.origins import Origin, Origins
 from zraft.testing.sim.env.ports import SimBulk, SimClients, SimPeers
 from zraft.testing.sim.env.settings import NodeSettings
 from zraft.testing.sim.env.storage import Shadow, SimStorage, make_disk, make_empty_disk
+from zraft.testing.sim.trace import Violation
 from zraft.transport.base import PeerDown
 
 if TYPE_CHECKING:
@@ -59,12 +69,22 @@ if TYPE_CHECKING:
 
 _BUSY, _UNAVAILABLE = int(Code.BUSY), int(Code.UNAVAILABLE)
 _NOT_LEADER, _UNSUPPORTED = int(Code.NOT_LEADER), int(Code.UNSUPPORTED)
+_MARKS = {"apply.outrun": "acks_withheld", "storage.read_failed": "entry_unreadable"}
 PREPARE_BYTES = 8192
 INBOX_LIMIT = 4096
 MAX_STEP_US = 10_000_000
 MAX_READ_US = 4_000
 UPGRADE_US = 50_000
 SPARES_LATER_US = 10_000_000  # operators upgrade spare nodes last
+
+
+def _no_terms(index: int) -> list[int]:
+    """Stand in for the terms in a snapshot, in a world that has no one committed log."""
+    return [0] * index
+
+
+class _ReadError(StorageError):
+    """An injected failure of a read."""
 
 
 class WorldCallbacks(Protocol):
@@ -115,13 +135,17 @@ class SimNode:
             self.draws.between(1, 10_000_000_000), plan.drifts_ppm[member_id - 1]
         )
         self.mount(make_disk(member_id, scene.base))
-        self.shadow = Shadow(committed_log.terms_to)
+        self.shadow = Shadow(_no_terms if plan.restores else committed_log.terms_to)
         self.outdated: Shadow | None = None  # that of an outdated disk, while one is mounted
         self.is_wiped = False  # its disk is permanently lost
         self.has_power = True  # its host runs
         self.is_kept_down = False  # it is kept down, to become a stale member
         self.discovery: SimDiscovery | None = None  # with several hosts
-        self.incarnation = 0
+        self.has_failed = False  # it has stopped with an exit code after which nobody restarts it
+        self.incarnation = 0  # counts its processes
+        self.boot = 0  # the incarnation that its disk gave the last one: lower after a restore
+        self.read_faults = plan.read_faults
+        self._read_draws = scene.draws(f"reads of node {member_id}")
         self.level = 0  # the highest feature level that its current or last process supports
         self.server: Server | None = None
         self.raft: ObservedRaft
@@ -148,6 +172,7 @@ class SimNode:
         self.clients = SimClients(self._forward, self._answer)
         self.origins = Origins(self.incarnation)
         self._held: list[Message] = []
+        self._marker: Marker | None = None
         self.local_us = self.busy_us = self.last_turn_us = self.overshoot_us = 0
         self.paused = False
         self.was_paused = self.was_stalled = False
@@ -173,7 +198,7 @@ class SimNode:
     @property
     def can_start(self) -> bool:
         """Whether its host has power and the node is not being kept down."""
-        return self.has_power and not self.is_kept_down
+        return self.has_power and not self.is_kept_down and not self.has_failed
 
     @property
     def is_stalled(self) -> bool:
@@ -183,16 +208,18 @@ class SimNode:
     def start(self) -> None:
         """Start the process: recover the log, then run as a follower."""
         assert self.server is None
-        self.incarnation += 1
+        self.boot = self.incarnation = self.incarnation + 1
         self._reset()
         is_spare = self.member_id not in self.base.voters and self.discovery is None
         upgrade_us = self.plan.upgrade_us + (SPARES_LATER_US if is_spare else 0)
         is_newest = self.level == NEWEST.number or self._scheduler.now_us >= upgrade_us
         self.level = NEWEST.number if is_newest else self.plan.old_level
         self.local_us = self._scheduler.now_us + self.draws.between(1_000, 20_000)
-        storage, store = open_disk(self, self.report)
         try:
-            recovered = recover(storage, store)
+            mark = count_boot(self) if self.plan.restores else None
+            storage, store = open_disk(self, self.report, mark)
+            recovered = recover(storage, store, mark)
+            self._marker = None if mark is None else make_marker(self, mark, storage.wal, store)
         except Stopped:
             self._reach("crash_in_start")
             self._die(power=self.crash_trigger.power, how="in start")
@@ -202,7 +229,7 @@ class SimNode:
             return
         if storage.survived is not None:
             self._reach("batch_survived" if storage.survived else "batch_lost")
-        self.storage = storage
+        self.storage, storage.before_read = storage, self._before_read
         self.raft = make_core(self, recovered)
         self.server = make_server(self, self.raft, storage, store)
         self._turn = make_turn(self, self.server)
@@ -257,8 +284,13 @@ class SimNode:
     def _on_storage_error(self, error: StorageError) -> None:
         """End the process after an injected disk error, as in production; re-raise other errors."""
         if isinstance(error, OutdatedDataError):
-            self._outside.rollbacks.on_outdated(self, error)
-            self._die(power=False, how="outdated")
+            self.fail(error)
+            return
+        if isinstance(error, _ReadError):
+            self._die(power=False, how="read error")
+            return
+        if isinstance(error, CorruptLogError) and self._outside.rollbacks.on_refused(self):
+            self._die(power=False, how="refused")
             return
         if isinstance(error, ForeignDataError) and self.is_wiped:
             self._note(f"refused {self.member_id}  # its disk is empty")
@@ -267,6 +299,23 @@ class SimNode:
             raise error
         self.crash_trigger.error = False
         self._die(power=False, how="disk error")
+
+    def fail(self, error: Exception) -> None:
+        """End the process as one that exits with 65, 70 or 75; Violation if it has no reason to."""
+        self.checks.on_stopped(self, error)
+        self._outside.rollbacks.on_stopped(self)
+        self.has_failed = self.plan.restores  # elsewhere it gets its real disk back
+        self._die(power=False, how="outdated")
+
+    def _before_read(self) -> None:
+        """Fail some reads of entries that have left the window, and crash in others."""
+        if not self.read_faults or not self._read_draws.chance(self.read_faults):
+            return
+        if self._read_draws.chance(0.7):
+            raise _ReadError("cannot read the log", why="Input/output error")
+        self._reach("crash_in_fetch")
+        self.crash_trigger.power = self._read_draws.chance(0.5)
+        raise Stopped
 
     def _on_disk_step(self, step: str, path: Path) -> None:
         crash_trigger = self.crash_trigger
@@ -429,6 +478,11 @@ class SimNode:
         except StorageError as error:
             self._on_storage_error(error)
             return
+        except (AssertionError, ContradictedError, DivergedError) as error:
+            if isinstance(error, Violation) or not self.plan.restores:
+                raise
+            self.fail(error)
+            return
         self.last_turn_us = self.local_us - began_us
         self.free_us = self.local_us + self._turn_us
         if self.last_turn_us:
@@ -489,6 +543,8 @@ class SimNode:
         more = turn.run()
         if self.server is not None and self.server.replica.level.number >= WITH_ESCAPED_BATCHES:
             self.storage.allow_format_2()
+        if self._marker is not None:
+            (self._marker.finish if turn.has_stopped else self._marker.on_turn)()
         if self._to_prepare and not more and self.local_us == began_us:
             self._to_prepare = self.storage.prepare(PREPARE_BYTES)
         if more:
@@ -601,8 +657,10 @@ class SimNode:
         elif event == "storage.segment_rotated":
             self._reach("segment_rotated")
             self._to_prepare = self.plan.prepares
+        elif event in _MARKS:
+            self._reach(_MARKS[event])
         else:
-            self.checks.snapshots.on_report(self, event)
+            self.checks.on_report(self, event)
         assert event != "apply.failed" or self.plan.machine, (
             fields
         )  # `UserMachineChecks` reports it

@@ -16,10 +16,16 @@ from zraft.node.server.turn import Turn
 from zraft.protocol.entries import EntryCodec
 from zraft.protocol.voters import process_id
 from zraft.storage.base import Identity, LoadWindow
+from zraft.storage.mark import MarkFile
 from zraft.storage.snapshots.store import SnapshotStore
 from zraft.storage.watermarks import WatermarkFile
 from zraft.testing.sim.env.core import ObservedRaft
-from zraft.testing.sim.env.storage import CLUSTER_ID, SimStorage, log_directory, snapshot_directory
+from zraft.testing.sim.env.storage import (
+    CLUSTER_ID,
+    SimStorage,
+    member_directory,
+    snapshot_directory,
+)
 
 if TYPE_CHECKING:
     from zraft.testing.sim.env.node import SimNode
@@ -28,14 +34,16 @@ WITH_GUARD = 6  # the level of the first version that keeps watermarks
 WITH_NAMED_PROCESS = 6  # earlier witnesses name none, and ignore link faults: gateways must notice
 
 
-def open_disk(node: SimNode, report: EventReporter) -> tuple[SimStorage, SnapshotStore]:
+def open_disk(
+    node: SimNode, report: EventReporter, mark: MarkFile | None = None
+) -> tuple[SimStorage, SnapshotStore]:
     """Return the log and the snapshots on a node's disk; nothing is read yet."""
     me, segment_bytes = node.member_id, node.plan.segment_bytes
     identity = Identity(CLUSTER_ID, me)
     store = SnapshotStore(snapshot_directory(me), identity, files=node.disk, report=report)
     window_bytes, shadow = node.plan.settings.window_bytes, node.outdated or node.shadow
     window = None if window_bytes is None else LoadWindow(window_bytes, EntryCodec())
-    return SimStorage(me, node.disk, shadow, segment_bytes, report, window=window), store
+    return SimStorage(me, node.disk, shadow, segment_bytes, report, window=window, mark=mark), store
 
 
 def make_core(node: SimNode, recovered: Recovered) -> ObservedRaft:
@@ -50,7 +58,7 @@ def make_core(node: SimNode, recovered: Recovered) -> ObservedRaft:
         codec=EntryCodec(),
         random=node.draws,
         now_ms=now_ms,
-        incarnation=node.incarnation,
+        incarnation=node.boot,
         earlier_promise_ms=earlier_promise_ms,
     )
     raft.node = node
@@ -61,7 +69,7 @@ def make_server(
     node: SimNode, raft: ObservedRaft, storage: SimStorage, store: SnapshotStore
 ) -> Server:
     """Return the node's `Server`, which reports its events to the simulated node."""
-    this_process = process_id(node.incarnation, node.process_draws.getrandbits(32))
+    this_process = process_id(node.boot, node.process_draws.getrandbits(32))
     server = Server(
         raft=raft,
         storage=storage,
@@ -92,7 +100,7 @@ def _make_guard(node: SimNode, raft: ObservedRaft, this_process: int) -> Rollbac
         return None
     return RollbackGuard(
         raft.state,
-        WatermarkFile(log_directory(node.member_id).parent, files=node.disk),
+        WatermarkFile(member_directory(node.member_id), files=node.disk),
         node.peers,
         process_id=this_process,
         report=node.report,

@@ -26,6 +26,7 @@ from zraft.core.model import (
 from zraft.errors import CorruptLogError
 from zraft.events.spec import EventReporter
 from zraft.storage.base import Identity, LoadWindow, StorageStats
+from zraft.storage.mark import MarkFile
 from zraft.storage.recovery import recover
 from zraft.storage.snapshots.store import SnapshotStore
 from zraft.storage.wal import Wal
@@ -134,26 +135,29 @@ class SimStorage:
         report: EventReporter,
         *,
         window: LoadWindow | None = None,
+        mark: MarkFile | None = None,
     ) -> None:
+        self.before_read: Callable[[], None] | None = None  # may fail it, or end the process
         self.shadow = shadow
         self.replaced: int | None = None  # by the last sync: the first index that was overwritten
         self.survived: bool | None = None  # the last batch, if one was being written at a crash
-        self._wal = Wal(
+        self.wal = Wal(
             log_directory(member_id),
             Identity(CLUSTER_ID, member_id),
             segment_bytes=segment_bytes,
             files=disk,
             report=report,
             window=window,
+            mark=mark,
         )
         # Called for every turn of every node, so it avoids another frame on the stack.
-        self.prepare = self._wal.prepare
-        self.free_piece = self._wal.free_piece
-        self.allow_format_2 = self._wal.allow_format_2
+        self.prepare = self.wal.prepare
+        self.free_piece = self.wal.free_piece
+        self.allow_format_2 = self.wal.allow_format_2
 
     def load(self) -> Recovered:
         """Read the log, and compare it with the shadow; see `Storage.load`."""
-        recovered = self._wal.load()
+        recovered = self.wal.load()
         had_pending = bool(self.shadow.pending)
         survived = self.shadow.settle(self._with_all_payloads(recovered))
         self.survived = survived if had_pending else None
@@ -171,6 +175,8 @@ class SimStorage:
 
     def read_entries(self, first_index: int, last_index: int) -> Entries:
         """Read entries back, and compare them with the shadow; see `EntryReader`."""
+        if self.before_read is not None:
+            self.before_read()
         entries = self._read(first_index, last_index)
         synced = slice(first_index - 1, entries.last_index)
         if entries != (first_index, self.shadow.terms[synced], self.shadow.payloads[synced]):
@@ -179,18 +185,18 @@ class SimStorage:
 
     def _read(self, first_index: int, last_index: int) -> Entries:
         try:
-            return self._wal.read_entries(first_index, last_index)
+            return self.wal.read_entries(first_index, last_index)
         except CorruptLogError as error:  # a server would hide it behind a snapshot
             raise Violation(f"entry {first_index} cannot be read back: {error.why}") from error
 
     def save(self, hard_state: HardState | None, entries: Entries | None) -> None:
         """Add to the batch; see `Storage.save`."""
-        self._wal.save(hard_state, entries)
+        self.wal.save(hard_state, entries)
         self.shadow.pending.append((hard_state, entries))
 
     def install(self, meta: SnapshotMeta) -> None:
         """Start after a snapshot; see `Storage.install`."""
-        self._wal.install(meta)
+        self.wal.install(meta)
         self.shadow.pending.append(meta)
 
     def compact(self, first_index_to_keep: int) -> None:
@@ -198,21 +204,21 @@ class SimStorage:
         index = first_index_to_keep - 1
         if index > self.shadow.compacted.index:
             self.shadow.pending.append(EntryId(index, self.shadow.terms[index - 1]))
-        self._wal.compact(first_index_to_keep)
+        self.wal.compact(first_index_to_keep)
         self.shadow.commit()
 
     def sync(self) -> None:
         """Make the batch durable; see `Storage.sync`."""
-        self._wal.sync()
+        self.wal.sync()
         self.replaced = self.shadow.commit()
 
     def stats(self) -> StorageStats:
         """Return the log's counters."""
-        return self._wal.stats()
+        return self.wal.stats()
 
     def close(self) -> None:
         """Close the log; drop what was not synced."""
-        self._wal.close()
+        self.wal.close()
 
 
 def shadow_of(
@@ -230,6 +236,11 @@ def shadow_of(
     return shadow
 
 
+def member_directory(member_id: MemberId) -> Path:
+    """Return where a member's files are on its own disk."""
+    return Path(f"/n{member_id}")
+
+
 def snapshot_directory(member_id: MemberId) -> Path:
     """Return where a member's snapshots are on its own disk."""
     return Path(f"/n{member_id}/snap")
@@ -243,7 +254,7 @@ def log_directory(member_id: MemberId) -> Path:
 def make_empty_disk(member_id: MemberId) -> SimulatedDisk:
     """Return a disk with a member's empty directory, everything durable."""
     disk = SimulatedDisk()
-    disk.mkdir(log_directory(member_id).parent)
+    disk.mkdir(member_directory(member_id))
     disk.sync_everything()
     return disk
 

@@ -6,7 +6,7 @@ protocol can tell, and Raft's guarantees would end there. So the simulator ends 
 at the moment it would take part. Either way the real disk is then put back: for Raft the member was
 only down, and every other check stays in force.
 
-A process on its real disk must never be stopped.
+With `Plan.restores` it goes on instead, on that disk: see `zraft.testing.sim.checks.histories`.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ from zraft.errors import CorruptLogError, ForeignDataError, OutdatedDataError
 from zraft.faults.power import SECTOR_BYTES
 from zraft.node.server.rollbacks import ASK_SILENT_MS
 from zraft.storage.segment import parse_segment_name
+from zraft.testing.sim.checks.histories import Histories
 from zraft.testing.sim.env.storage import log_directory, shadow_of
 from zraft.testing.sim.trace import Violation
 
 if TYPE_CHECKING:
-    from zraft.testing.sim.checks.committed_log import CommittedLog
     from zraft.testing.sim.env.disk import SimulatedDisk
     from zraft.testing.sim.env.network import Link, Network
     from zraft.testing.sim.env.node import SimNode
@@ -49,21 +49,20 @@ class _Trial:
     started_us: int
     knowers: dict[tuple[MemberId, int], int]
     """The processes that knew better at its start, and since when each has been within reach."""
+    has_started: bool = False
     is_unnoticed: bool = False
+    is_over: bool = False  # the disk was refused
 
 
 class Rollbacks:
-    """Starts one member at a time on an outdated disk, and checks that it is stopped."""
+    """Starts members on outdated disks, and checks that they are stopped."""
 
-    def __init__(
-        self, scene: Scene, committed_log: CommittedLog, nodes: Nodes, network: Network
-    ) -> None:
+    def __init__(self, scene: Scene, nodes: Nodes, network: Network) -> None:
         self._scene = scene
-        self._committed_log = committed_log
         self._nodes = nodes
         self._network = network
         self._draws = scene.draws("rollbacks")
-        self._trial: _Trial | None = None
+        self._trials: dict[MemberId, _Trial] = {}
         self._has_ended = False
 
     # Faults
@@ -109,11 +108,15 @@ class Rollbacks:
     def end(self) -> None:
         """Put the real disk back, and roll back no more."""
         self._has_ended = True
-        if self._trial is not None:
-            self._trial.node.crash(power=False, how="repaired")
+        for trial in list(self._trials.values()):
+            trial.node.crash(power=False, how="repaired")
+
+    def is_free(self, node: SimNode) -> bool:
+        """Return whether a node's disk is not on trial."""
+        return node.member_id not in self._trials
 
     def _can_start(self, node: SimNode) -> bool:
-        if self._trial is not None or self._has_ended or node.server is None:
+        if self._trials or self._has_ended or node.server is None:
             return False
         return node.server.guard is not None and node.busy_us <= self._scene.scheduler.now_us
 
@@ -122,14 +125,15 @@ class Rollbacks:
         scheduler = self._scene.scheduler
         node.crash(power=False, how=how)
         try:
-            node.outdated = shadow_of(node.member_id, image, self._committed_log.terms_to)
+            node.outdated = shadow_of(node.member_id, image, node.shadow.committed_terms)
         except (CorruptLogError, ForeignDataError):
             self._scene.note(f"refused {node.member_id}  # by its own files")
             return
-        trial = self._trial = _Trial(node, node.disk, scheduler.now_us, {})
+        trial = self._trials[node.member_id] = _Trial(node, node.disk, scheduler.now_us, {})
         node.mount(image)
         node.start()
-        if self._trial is trial:
+        if not self.is_free(node):
+            trial.has_started = True
             for other in self._nodes.up():
                 if other is not node and _knows_better(other, node):
                     trial.knowers[other.member_id, other.incarnation] = trial.started_us
@@ -144,10 +148,9 @@ class Rollbacks:
 
         Raises:
             Violation: it should have been stopped.
-            OutdatedDataError: otherwise.
+            OutdatedDataError: otherwise, unless it may go on.
         """
-        trial = self._trial
-        assert trial is not None
+        trial = self._trials[node.member_id]
         self._look(trial)
         for (member, _), since_us in trial.knowers.items():
             if hears_peer and since_us == trial.started_us:
@@ -155,25 +158,50 @@ class Rollbacks:
                     f"{node.member_id} takes part with an outdated disk, although {member} knows "
                     "better and has been within reach since its start"
                 )
-        trial.is_unnoticed = True
-        raise OutdatedDataError("no member within reach knows better")
+        if not self._scene.plan.restores:
+            trial.is_unnoticed = True
+            raise OutdatedDataError("no member within reach knows better")
+        if hears_peer:
+            self._let_go_on(node)
 
-    def on_outdated(self, node: SimNode, error: OutdatedDataError) -> None:
-        """Count a process that stops because it has lost data; Violation if it has not."""
-        if self._trial is None or self._trial.node is not node:
-            raise Violation(f"{node.member_id} is sound, and was stopped: {error.why}")
-        self._scene.reach("rollback_unnoticed" if self._trial.is_unnoticed else "rollback_stopped")
+    def _let_go_on(self, node: SimNode) -> None:
+        """Make the outdated disk the member's real one."""
+        assert node.outdated is not None
+        assert isinstance(node.checks, Histories)
+        del self._trials[node.member_id]
+        node.shadow, node.outdated = node.outdated, None
+        node.checks.facts.is_unnoticed = True
+        self._scene.reach("rollback_unnoticed")
+
+    def on_stopped(self, node: SimNode) -> None:
+        """Count a process that stops on an outdated disk."""
+        if (trial := self._trials.get(node.member_id)) is not None:
+            trial.is_over = True
+            self._scene.reach("rollback_unnoticed" if trial.is_unnoticed else "rollback_stopped")
+
+    def on_refused(self, node: SimNode) -> bool:
+        """Count a start that the files of an outdated disk refuse; False if the disk is real."""
+        if (trial := self._trials.get(node.member_id)) is not None:
+            trial.is_over = True
+            self._scene.reach("refused_by_mark")
+        return trial is not None
 
     def on_death(self, node: SimNode) -> None:
         """Put the real disk back, if the process that has ended ran on an outdated one."""
-        if self._trial is not None and self._trial.node is node:
-            node.mount(self._trial.real_disk)
-            node.outdated = self._trial = None
+        trial = self._trials.get(node.member_id)
+        if trial is None:
+            return
+        if self._scene.plan.restores and trial.has_started and not trial.is_over:
+            self._let_go_on(node)  # it has crashed, and starts on that disk again
+        else:
+            del self._trials[node.member_id]
+            node.mount(trial.real_disk)
+            node.outdated = None
 
     # Who is within reach
 
     def _poll(self, trial: _Trial) -> None:
-        if self._trial is not trial:
+        if self._trials.get(trial.node.member_id) is not trial:
             return
         node, now_us = trial.node, self._scene.scheduler.now_us
         self._look(trial)
