@@ -144,8 +144,9 @@ def test_two_versions_share_a_log_until_the_upgrade(version: Version, tmp_path: 
         agree(nodes)
 
         nodes.runs[OLD].kill()
-        assert nodes.start(OLD, command=old_node).ready, nodes.err(OLD)
+        is_ready = nodes.start(OLD, command=old_node).ready  # the mark's format may refuse it first
         if old_level == NEWEST.number:  # so you can go back
+            assert is_ready, nodes.err(OLD)
             agree(nodes)
         else:
             assert nodes.runs[OLD].end() != 0, "it goes on with a state that it does not understand"
