@@ -127,7 +127,9 @@ def test_each_rule_is_needed(rule):
 
 def test_an_older_node_would_read_in_spite_of_its_isolation():
     def isolate_the_leader():
-        world = make_world(gateways=True, clients=0, think_us=10 * MS, upgrade_us=10_000 * MS)
+        world = make_world(
+            gateways=True, clients=0, think_us=10 * MS, old_level=5, upgrade_us=10_000 * MS
+        )
         isolate(world, world.nodes.leader())
 
     isolate_the_leader()

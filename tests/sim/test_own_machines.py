@@ -12,7 +12,7 @@ from tests.support.sim_worlds import MS, make_world, run
 from zraft.cli.main import main
 from zraft.core.model import EntryType
 from zraft.errors import ConfigError
-from zraft.machine.levels import decode_class_version, decode_level
+from zraft.machine.levels import NEWEST, decode_class_version, decode_level
 from zraft.protocol.entries import decode_entry
 from zraft.testing.sim.runner import run_seed
 
@@ -79,7 +79,7 @@ def test_an_upgrade_to_level_6_repeats_the_schema_and_holds_commands_for_it():
     log = world.nodes.leader().raft.state.log
     entries = [decode_entry(log.payload(index)) for index in range(1, log.last_index + 1)]
     levels = [entry.body for entry in entries if entry.type == EntryType.LEVEL]
-    assert [decode_level(body).number for body in levels] == [5, 6]
+    assert [decode_level(body).number for body in levels] == [5, NEWEST.number]
     assert all(decode_class_version(body).schema for body in levels)
     upgraded = [entry.type for index, entry in enumerate(entries, 1) if log.term(index) > old_term]
     assert upgraded.index(EntryType.LEVEL) < upgraded.index(EntryType.COMMAND)
