@@ -14,6 +14,7 @@ import signal
 import stat
 import sys
 import tempfile
+from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -24,10 +25,11 @@ from tests.support.costs import Costs
 from tests.support.needs import skip_or_fail
 from tests.support.ports import reserved_ports
 from tests.support.processes import with_variable
-from tests.support.tiers import PARTS, TIERS, Tiers, part_of_commit
+from tests.support.tiers import PARTS, TIERS, Tiers, part_of_commit, tier_of
 from zraft import clock
 
 CLOSED_MS = 2_000
+USUAL_S = {"quick": 0.02, "slow": 2, "thorough": 20}
 RUN_VARIABLE = "ZRAFT_TEST_RUN"
 RUN = secrets.token_hex(8)
 os.environ[RUN_VARIABLE] = RUN
@@ -87,12 +89,9 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def pytest_xdist_auto_num_workers() -> int:
-    """Run more workers than there are cores: tests of processes often wait.
-
-    CI's long scenarios keep several processes busy each, so it gets one worker fewer.
-    """
+    """Run one worker more than there are cores: tests of processes often wait."""
     cores = len(os.sched_getaffinity(0)) if sys.platform == "linux" else os.cpu_count() or 1
-    return cores + (1 if os.environ.get("CI") else 2)
+    return cores + 1
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
@@ -100,10 +99,14 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     skip_or_fail(name for marker in item.iter_markers("needs") for name in marker.args)
 
 
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+@pytest.hookimpl(wrapper=True)
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> Iterator[None]:
     """Begin with the files that take longest, so that all workers finish at about the same time."""
-    longest = {item.path for item in items if item.get_closest_marker("thorough")}
-    items.sort(key=lambda item: item.path not in longest)
+    yield  # others deselect first
+    weights: Counter[Path] = Counter()
+    for item in items:
+        weights[item.path] += USUAL_S[tier_of(item)] + ("cluster" in item.keywords)
+    items.sort(key=lambda item: -weights[item.path])
 
 
 def pytest_collection_finish() -> None:

@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 import pytest
 
 from zraft.testing.sim.campaign import run_campaign
 from zraft.testing.sim.campaign_results import CampaignProgress, Totals
 from zraft.testing.sim.marks import missing
+from zraft.testing.sim.plan import draw_plan
 
 TIME_S = 15.0
+CI_SEEDS = (range(200, 203), range(203, 210), (213, 216, 217, 218, 223), (225, 228, 231, 235, 237))
+"""Chosen by what they cover: the sixty below have neither guarded puts nor gateways."""
 
 
-def run_seeds(seeds: range) -> Totals:
+def run_seeds(seeds: Sequence[int]) -> Totals:
     """Run seeds one after the other, beside other tests; none breaks an invariant."""
     totals = run_campaign(seeds, time_s=TIME_S, jobs=1, progress=CampaignProgress(None, TIME_S))
     trace = "\n".join(totals.failed[0]["trace"][-80:]) if totals.failed else ""
@@ -21,12 +26,18 @@ def run_seeds(seeds: range) -> Totals:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "seeds", [range(200, 203), pytest.param(range(203, 210), marks=pytest.mark.thorough)], ids=str
-)
-def test_a_few_seeds_hold(seeds: range) -> None:
+@pytest.mark.parametrize("seeds", CI_SEEDS, ids=str)
+def test_a_few_seeds_hold(seeds: Sequence[int]) -> None:
     """The quick form of the search below, with other seeds."""
     assert run_seeds(seeds).operations > 0
+
+
+def test_the_seeds_of_ci_cover_every_kind_of_world() -> None:
+    plans = [draw_plan(seed) for seeds in CI_SEEDS for seed in seeds]
+    least = {"guarded_puts": 10, "gateways": 8, "watchers": 5, "hosts": 5, "upgrade_us": 5}
+    least |= {"spares": 5, "guarded": 3, "lockers": 3, "read_faults": 3}
+    for kind, count in least.items():
+        assert sum(bool(getattr(plan, kind)) for plan in plans) >= count, kind
 
 
 @pytest.mark.slow
