@@ -55,9 +55,8 @@ class NodeAccess:
     def _role_of(self, key: bytes) -> Role | None:
         if key in self._where.host_keys:
             return Role.HOST
-        if self.uses_cache:
+        if self._replica is None or self.uses_cache:  # the gate answers while the node loads
             return self._cached_roles.get(key)
-        assert self._replica is not None, "not early"
         grant = self._replica.keys.find(key)
         return None if grant is None else Role(grant.role.decode())
 

@@ -95,3 +95,10 @@ def test_the_file_counts_until_the_log_is_as_new(key: bytes) -> None:
         node.apply(RevokeKey(OTHER))
     assert node.access.role_of(LAPTOP) is None
     assert node.access.keys() == []
+
+
+@pytest.mark.parametrize("known", [None, msgspec.structs.replace(KNOWN, index=0, keys=[])])
+def test_a_node_that_loads_without_cached_keys_knows_only_the_hosts(known) -> None:
+    """Its gate answers before there is a replica."""
+    access = NodeAccess(OWN, MemberTable([MemberInfo(2, "n2", "10.0.0.2:21000/0", OTHER)]), known)
+    assert [access.role_of(key) for key in (OWN, OTHER, LAPTOP)] == [Role.HOST, Role.HOST, None]
