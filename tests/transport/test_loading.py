@@ -43,6 +43,16 @@ def test_an_address_waits_for_the_running_node():
     assert (told, peers.strangers) == ([here], book)
 
 
+def test_a_notice_of_removal_waits_for_the_running_node():
+    """With tcp, each member sends it only once."""
+    peers, told = SimpleNamespace(), []
+    early = EarlyAnswers(peers, None, MARKS)
+    for index in (9, 4):
+        peers.strangers.on_told_removed(index, 0)
+    early.finish(SimpleNamespace(on_told_removed=lambda index, now_ms: told.append(index)))
+    assert told == [9]
+
+
 def test_a_rejection_does_not_pass_through_the_state_machine():
     def reject(limit):
         raise OutdatedDataError("rolled back")

@@ -33,6 +33,7 @@ class EarlyAnswers:
         self._marks = MarksAndStarts(marks, [])
         self._due_ms = clock.now_ms() + ASK_MS  # a short start loses no message
         self._announced: dict[MemberId, Here] = {}
+        self._removed_index: int | None = None
         self._rejection: OutdatedDataError | None = None
         peers.strangers = self
 
@@ -54,7 +55,7 @@ class EarlyAnswers:
         )
 
     def finish(self, observer: PeerObserver) -> None:
-        """Hand the socket to the running node, with the addresses that peers announce only once.
+        """Hand the socket to the running node, with what peers announce only once.
 
         Raises:
             OutdatedDataError: a peer has rejected this process meanwhile.
@@ -65,12 +66,18 @@ class EarlyAnswers:
         for here in self._announced.values():
             with contextlib.suppress(DecodeError):
                 observer.on_here(here, clock.now_ms())
+        if self._removed_index is not None:
+            observer.on_told_removed(self._removed_index, clock.now_ms())
 
     def on_here(self, here: Here, now_ms: int) -> None:
         """Keep a member's newest address and member list for `finish`."""
         self._announced[here.src] = here
 
+    def on_told_removed(self, index: int, now_ms: int) -> None:
+        """Keep the newest notice of this member's removal for `finish`."""
+        self._removed_index = max(index, self._removed_index or 0)
+
     def _ignore(self, number: int, now_ms: int) -> None:
         """Drop a report. If it still holds, it comes again."""
 
-    on_connected = on_unknown = on_candidate = on_told_removed = _ignore
+    on_connected = on_unknown = on_candidate = _ignore
