@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import socket
 from collections.abc import Iterator
 
 import pytest
 import zmq
 
-from zraft.transport.lanes import OutgoingLane
+from zraft.topology.addresses import tcp_endpoint
+from zraft.topology.keys import pair_of
+from zraft.transport.lanes import PEER_LANE, OutgoingLane
 
 START_MS = 1_000_000
+KEYS = pair_of(b"k" * 32)
 
 
 @pytest.fixture
@@ -137,3 +141,26 @@ def test_a_received_frame_is_acknowledged_within_half_a_second(lane: OutgoingLan
     assert lane.ack_deadline_ms() == START_MS + 500
     lane.postpone_ack(START_MS + 500)
     assert lane.ack_deadline_ms() == START_MS + 1000
+
+
+@pytest.mark.slow
+def test_unread_events_do_not_block_the_thread_of_libzmq() -> None:
+    """A node reads none while it loads, and a port forwarder accepts and closes for a dead peer."""
+    with zmq.Context() as context, socket.create_server(("127.0.0.1", 0)) as forwarder:
+        forwarder.settimeout(5)
+        lane = OutgoingLane(
+            context,
+            me=1,
+            peer=2,
+            endpoint=tcp_endpoint("127.0.0.1", forwarder.getsockname()[1], KEYS.public.hex()),
+            incarnation=7,
+            now_ms=START_MS,
+            options=PEER_LANE._replace(reconnect_ms=1),
+            keys=KEYS,
+        )
+        try:
+            for _ in range(1100):  # two events each; by default the monitor holds 2,000
+                forwarder.accept()[0].close()
+        finally:
+            lane.read_monitor(START_MS)  # or `close` would wait for that thread
+            lane.close()

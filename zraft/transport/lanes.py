@@ -134,6 +134,7 @@ class OutgoingLane:
         self.socket.monitor(address, _EVENTS)
         self.monitor = self._context.socket(zmq.PAIR)
         self.monitor.set(zmq.LINGER, 0)
+        self.monitor.set(zmq.RCVHWM, 0)  # unread while a node loads; if full, it blocks libzmq
         self.monitor.connect(address)
         connect(self.socket, self.endpoint, self._keys)
 
