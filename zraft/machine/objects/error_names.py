@@ -35,14 +35,14 @@ SUBCLASSES = {
     "RequestError": "Busy Compacted Conflict Full InvalidCommand MembershipRefused NotFound"
     " OutcomeUnknown SessionExpired Unavailable Unsupported Withdrawn",
     "RpcError": "CompactedError NoMemoryError",
-    "StorageError": "CorruptLogError ForeignDataError LockedError",
+    "StorageError": "CorruptLogError ForeignDataError LockedError _ReadError",
     "StreamError": "FieldsTooLargeError",
     "SupervisorError": "NotRunning SupervisorGone UpFailed",
     "TypeError": "ModelError NotCopyableError",
     "ValueError": "EdnError",
-    "ZraftError": "ConfigError ControlError DivergedError LevelError LockLost MachineError"
-    " MoreThanStoreError NotSeen OutOfMemory ProtocolError RequestError ScriptError StorageError"
-    " SupervisorError SystemFailure TimedOut",
+    "ZraftError": "ConfigError ContradictedError ControlError DivergedError LevelError LockLost"
+    " MachineError MoreThanStoreError NotSeen OutOfMemory ProtocolError RequestError ScriptError"
+    " StorageError SupervisorError SystemFailure TimedOut",
 }
 """For each base, the exceptions of zraft that derive directly from it, as results name them."""
 
