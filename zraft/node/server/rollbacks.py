@@ -19,7 +19,7 @@ If nobody was there to stop it, it may have helped elect a leader that lacks com
 
     who has them     stops before that leader can replace them (`zraft.node.server.anchor`). It
                      takes no snapshot from a leader that has not named its term starts
-    who was told     votes for no log that ends before them. It never stops for that
+    who was told     votes for no other log that ends before them. It never stops for that
 """
 
 from __future__ import annotations
