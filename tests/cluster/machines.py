@@ -30,6 +30,7 @@ from tests.cluster.harness import (
     print_last_events,
     wait_until,
 )
+from tests.cluster.in_process import run_in_process
 from tests.support.needs import skip_or_fail
 from tests.support.ports import own_address
 from zraft.cluster.control import Cluster, Settings, UpSpec
@@ -43,6 +44,7 @@ class Machine:
 
     def __init__(self, base: Path, number: int) -> None:
         skip_or_fail(["linux"])  # for more than one loopback address
+        self.in_process = False  # whether `zraft` and `json` run in the test's own process
         self.address = own_address(number)
         self.home = base / f"h{number}"
         run = base / f"r{number}"
@@ -66,11 +68,15 @@ class Machine:
 
     def zraft(self, *words: str, expect: int = 0) -> str:
         """Run a command to its end; return its output, or what it says when it is to fail."""
-        with self.start(*words) as process:
-            try:
-                out, err = process.communicate(timeout=60)
-            finally:
-                process.kill()
+        if self.in_process:
+            process = run_in_process(words, self.environ, cwd=self.home.parent)
+            out, err = process.stdout, process.stderr
+        else:
+            with self.start(*words) as process:
+                try:
+                    out, err = process.communicate(timeout=60)
+                finally:
+                    process.kill()
         assert process.returncode == expect, f"{words}: {out.decode()} {err.decode()}"
         assert b"Traceback" not in err
         return (err if expect else out).decode()
@@ -86,10 +92,12 @@ class Machine:
 
 
 @contextlib.contextmanager
-def machines(count: int) -> Iterator[list[Machine]]:
+def machines(count: int, *, in_process: bool = False) -> Iterator[list[Machine]]:
     """Make hosts without a cluster. Afterwards nothing of them is left."""
     base = Path(tempfile.mkdtemp(prefix="zh"))
     hosts = [Machine(base, number) for number in range(1, count + 1)]
+    for host in hosts:
+        host.in_process = in_process
     try:
         with contextlib.ExitStack() as on_failure:
             for host in hosts:

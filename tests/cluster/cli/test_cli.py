@@ -1,4 +1,4 @@
-"""The command line as users run it: real processes, real exit codes, one cluster of three nodes."""
+"""The command line as users run it: real nodes, real exit codes, one cluster of three nodes."""
 
 from __future__ import annotations
 
@@ -18,6 +18,7 @@ from typing import Any
 import pytest
 
 from tests.cluster.harness import LiveCluster, live_cluster, wait_until
+from tests.cluster.in_process import run_in_process
 from zraft import Client, clock
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
@@ -36,18 +37,23 @@ class Shell:
         self, *arguments: str, stdin: bytes | None = None, expect: int | None = 0
     ) -> subprocess.CompletedProcess[bytes]:
         """Run a command to its end and check its exit code."""
-        done = subprocess.run(
-            [PROGRAM, *arguments],
-            env=self.environ,
-            input=b"" if stdin is None else stdin,
-            capture_output=True,
-            timeout=60,
-            check=False,
-        )
+        done = self._execute(arguments, stdin or b"")
         told = f"{arguments}: {done.stdout!r} {done.stderr.decode()}"
         assert expect is None or done.returncode == expect, told
         assert b"Traceback" not in done.stderr
         return done
+
+    def _execute(
+        self, arguments: Sequence[str], stdin: bytes
+    ) -> subprocess.CompletedProcess[bytes]:
+        return subprocess.run(
+            [PROGRAM, *arguments],
+            env=self.environ,
+            input=stdin,
+            capture_output=True,
+            timeout=60,
+            check=False,
+        )
 
     def json(self, *arguments: str, expect: int = 0) -> dict[str, Any]:
         """Run a command with --json and return its document."""
@@ -78,17 +84,27 @@ class Shell:
                 popen.kill()
 
 
+class InProcessShell(Shell):
+    """A shell in which only `background` starts a process."""
+
+    def _execute(
+        self, arguments: Sequence[str], stdin: bytes
+    ) -> subprocess.CompletedProcess[bytes]:
+        return run_in_process(arguments, self.environ, stdin=stdin)
+
+
 @pytest.fixture(scope="module")
 def shared() -> Iterator[LiveCluster]:
     """Three nodes, of which every test takes care."""
     with live_cluster(3) as live:
+        live.converged()
         yield live
 
 
 @pytest.fixture
 def zraft(shared: LiveCluster) -> Iterator[Shell]:
     """A shell, and afterwards a cluster that is whole again."""
-    shell = Shell(shared)
+    shell = InProcessShell(shared)
     yield shell
     if shell.run("cluster", "status", "--exit-code", "-q", expect=None).returncode:
         shell.run("cluster", "up")
@@ -133,13 +149,14 @@ def test_logs_wait_sees_the_next_election(zraft: Shell) -> None:
 def test_values_go_in_and_out_byte_for_byte(zraft: Shell) -> None:
     """Binary through stdin and stdout; the value only, and a newline unless raw."""
     value = bytes(range(256))
-    zraft.run("kv", "put", "bin", "-", stdin=value)
-    assert zraft.run("kv", "get", "bin", "--encoding", "raw").stdout == value
+    piped = Shell(zraft.live)
+    piped.run("kv", "put", "bin", "-", stdin=value)
+    assert piped.run("kv", "get", "bin", "--encoding", "raw").stdout == value
     assert zraft.run("kv", "get", "bin").stdout == value + b"\n"
     assert zraft.json("kv", "get", "bin")["encoding"] == "base64"
     zraft.run("kv", "put", "hex", "00ff", "--encoding", "hex")
     assert zraft.run("kv", "get", "hex", "--encoding", "hex").stdout == b"00ff\n"
-    assert zraft.run("kv", "put", "x", "ü").stdout.startswith(b"OK  rev ")
+    assert piped.run("kv", "put", "x", "ü").stdout.startswith(b"OK  rev ")
     document = zraft.json("kv", "get", "x", "--consistency", "stale", "--from", "leader")
     assert (document["schema"], document["value"]) == ("zraft.kv.get/1", "ü")
     assert {"rev", "version", "served_by", "consistency", "read_index"} <= document.keys()
@@ -175,7 +192,7 @@ def test_changes_are_printed_and_handed_to_commands(zraft: Shell) -> None:
     assert (old["type"], old["key"], old["value"], old["rev"]) == ("put", "watched/1", "one", first)
     assert (new["type"], new["key"], new["rev"]) == ("delete", "watched/1", first + 1)
     script = f"cat; exit $((ZRAFT_REVISION - {first}))"  # fails for the second revision
-    failed = zraft.run(*begin, "--", "sh", "-c", script, expect=2)
+    failed = Shell(zraft.live).run(*begin, "--", "sh", "-c", script, expect=2)
     assert [json.loads(line) for line in failed.stdout.splitlines()] == [old, new]
     assert f"--from-revision {first + 1} -- sh -c ".encode() in failed.stderr
 
@@ -186,7 +203,7 @@ def test_a_write_is_resolved_and_repeated_by_its_request_id(zraft: Shell) -> Non
         session = client.session()
         written = session.kv.put("once", "1")
     applied, never_sent = f"{session.session_id:x}-1", f"{session.session_id:x}-2"
-    found = zraft.json("kv", "resolve", applied)
+    found = Shell(zraft.live).json("kv", "resolve", applied)
     assert (found["fate"], found["applied_index"]) == ("applied", written.index)
     assert (found["refused"], found["via"] in zraft.live.names) == (False, True)
     assert found["index"] > written.index, "that of the question"
@@ -216,7 +233,7 @@ def test_killed_leader_is_replaced_and_measured(zraft: Shell) -> None:
 
 def test_paused_leader_is_replaced_and_comes_back(zraft: Shell) -> None:
     """A hung process costs the election timeout; --for resumes it."""
-    document = zraft.json("node", "pause", "leader", "--wait", "--for", "1s")
+    document = Shell(zraft.live).json("node", "pause", "leader", "--wait", "--for", "1s")
     assert document["signal"] == "SIGSTOP"
     assert document["new"]["leader"] != document["old"]["leader"]
     zraft.run("cluster", "wait", "--for", "up=3", "--for", "converged", "--timeout", "20s")
@@ -279,9 +296,9 @@ def test_followed_logs_survive_a_restart_and_keep_the_order(zraft: Shell) -> Non
         assert tail.stdout is not None
         reader = Lines(tail.stdout.fileno())
         reader.until("a first line", lambda event: True)
-        zraft.run("node", "restart", "n2")
+        Shell(zraft.live).run("node", "restart", "n2")
         reader.until("n2", lambda e: e["node"] == "n2" and e["event"] == "node.ready")
-        zraft.run("kv", "put", "after", "restart")
+        Shell(zraft.live).run("kv", "put", "after", "restart")
         reader.until("n2 again", lambda e: e["node"] == "n2" and e["event"] == "entries.appended")
         tail.send_signal(signal.SIGINT)
         assert tail.wait(10) == 130
@@ -310,7 +327,7 @@ def test_all_at_once_restart_keeps_what_was_acknowledged(zraft: Shell) -> None:
     """`cluster restart --all-at-once` (kill -9) comes back with the data and other pids."""
     zraft.run("kv", "put", "durable", "yes")
     before = zraft.json("cluster", "status")["nodes"]
-    document = zraft.json("cluster", "restart", "--all-at-once")
+    document = Shell(zraft.live).json("cluster", "restart", "--all-at-once")
     assert document["restarted"] == ["n1", "n2", "n3"]
     assert {n["pid"] for n in before}.isdisjoint(n["pid"] for n in document["nodes"])
     assert zraft.run("kv", "get", "durable").stdout == b"yes\n"

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from tests.cluster.cli.test_cli import PROGRAM, Shell
+from tests.cluster.cli.test_cli import PROGRAM, InProcessShell, Shell
 from tests.cluster.harness import STEADY, live_cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 def zraft() -> Iterator[Shell]:
     """A shell beside three nodes."""
     with live_cluster(3, settings=STEADY) as live:
-        yield Shell(live)
+        yield InProcessShell(live)
 
 
 def puts_in(document: dict[str, Any]) -> dict[str, str]:
@@ -38,7 +38,7 @@ def test_running_paused_and_killed_nodes_tell_the_same_log(zraft: Shell) -> None
     for number in range(5):
         zraft.run("kv", "put", f"key{number}", str(number))
     zraft.run("cluster", "wait", "--for", "converged")
-    running = zraft.json("node", "inspect", "leader", "wal", "--last", "15")
+    running = Shell(zraft.live).json("node", "inspect", "leader", "wal", "--last", "15")
     assert running["running"] is True
     puts = puts_in(running)
     assert [put.split()[1] for put in puts] == [f"key{number}={number}" for number in range(5)]
@@ -68,7 +68,7 @@ def test_a_log_that_is_being_written_is_seen_as_of_one_moment(zraft: Shell) -> N
     try:
         last = 0
         for _ in range(10):
-            seen = zraft.json("node", "inspect", "leader", "wal", "--last", "1")
+            seen = Shell(zraft.live).json("node", "inspect", "leader", "wal", "--last", "1")
             assert (seen["damage"], seen["torn"]) == (None, None)
             assert seen["last_index"] >= last
             last = seen["last_index"]
@@ -83,7 +83,7 @@ def test_a_backup_of_a_running_cluster_is_its_state_at_one_index(
     """All that was acknowledged before is in it, and its digest is the nodes' own at that index."""
     zraft.run("kv", "put", "last", "words")
     path = tmp_path / "b.zbak"
-    saved = zraft.json("backup", "save", str(path))
+    saved = Shell(zraft.live).json("backup", "save", str(path))
     verified = zraft.json("backup", "verify", str(path))
     assert (verified.pop("keys"), verified.pop("compared")) == ([], "state")
     assert verified.pop("etcd") is None

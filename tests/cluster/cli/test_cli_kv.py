@@ -11,7 +11,7 @@ import sys
 
 import pytest
 
-from tests.cluster.cli.test_cli import Shell
+from tests.cluster.cli.test_cli import InProcessShell, Shell
 from tests.cluster.harness import STEADY, live_cluster
 from tests.cluster.in_process import InProcess
 from zraft import Client, clock
@@ -179,7 +179,7 @@ def test_a_stale_export_needs_no_quorum():
         client.kv.put("session", "up", ttl=600)
         live.converged()
         survivor = next(name for name in live.names if name != live.leader())
-        shell = Shell(live)
+        shell = InProcessShell(live)
         shell.run("node", "kill", *(name for name in live.names if name != survivor))
         exported = shell.run("kv", "export", "--consistency", "stale", "--from", survivor).stdout
     _, line, end = map(json.loads, exported.splitlines())

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.cluster.cli.test_cli import Shell
+from tests.cluster.cli.test_cli import InProcessShell, Shell
 from tests.cluster.harness import live_cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
@@ -17,7 +17,8 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 def silent() -> Iterator[Shell]:
     """Run commands on three nodes with `logging.trace = "off"`."""
     with live_cluster(3, settings={"logging": {"trace": "off"}}) as live:
-        yield Shell(live)
+        live.converged()
+        yield InProcessShell(live)
 
 
 def test_an_explained_write_can_be_traced_later(silent: Shell) -> None:
@@ -41,7 +42,7 @@ def test_an_explained_write_can_be_traced_later(silent: Shell) -> None:
 
     lines = silent.run("logs", "tail", "-e", "request.taken", "--json").stdout.splitlines()
     ids = [line["request"] for line in map(json.loads, lines) if line["index"] == answer["index"]]
-    again = silent.run("trace", *ids, "--json").stdout.splitlines()
+    again = Shell(silent.live).run("trace", *ids, "--json").stdout.splitlines()
     assert [json.loads(line) for line in again][: len(steps)] == steps
     assert b"answers the client" in silent.run("trace", *ids).stdout
 
@@ -52,7 +53,7 @@ def test_a_failed_write_shows_how_far_it_came(silent: Shell) -> None:
     silent.run("fault", "isolate", old)
     silent.run("cluster", "wait", "--for", f"leader!={old}")
     write = ("kv", "put", "color", "red", "--at", old, "--explain", "--timeout", "2s")
-    failed = silent.run(*write, expect=None)
+    failed = Shell(silent.live).run(*write, expect=None)
     silent.run("fault", "heal", "--all")
     assert failed.returncode in {6, 7}  # 7: it had not noticed yet that it does not lead any more
     path, _, error = failed.stderr.partition(b"error[")

@@ -1,4 +1,4 @@
-"""`zraft fault` as users run it: real processes, words, documents and exit codes."""
+"""`zraft fault` as users run it: real nodes, words, documents and exit codes."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.cluster.cli.test_cli import Shell
+from tests.cluster.cli.test_cli import InProcessShell, Shell
 from tests.cluster.harness import SPREAD, LiveCluster, live_cluster, wait_until
 from zraft.faults.crashpoints import POINTS
 
@@ -42,13 +42,14 @@ NONSENSE = (
 def shared() -> Iterator[LiveCluster]:
     """Five nodes, of which every test takes care."""
     with live_cluster(5) as live:
+        live.converged()
         yield live
 
 
 @pytest.fixture
 def zraft(shared: LiveCluster) -> Iterator[Shell]:
     """A shell, and afterwards a cluster without faults."""
-    shell = Shell(shared)
+    shell = InProcessShell(shared)
     yield shell
     shell.run("fault", "heal", "--all")
     shell.run("cluster", "wait", "--for", "up=5", "--for", "converged")
@@ -57,7 +58,7 @@ def zraft(shared: LiveCluster) -> Iterator[Shell]:
 def test_a_partition_is_said_shown_listed_replaced_and_healed(zraft: Shell) -> None:
     """The newcomer's scene: the leader and one more against the rest."""
     old = zraft.json("cluster", "status")["leader"]
-    text = zraft.run("fault", "partition", "leader+1").stdout.decode()
+    text = Shell(zraft.live).run("fault", "partition", "leader+1").stdout.decode()
     first = text.split()[0]
     assert text.startswith(f"{first} partition {{")
     assert f"heal: zraft fault heal {first}" in text
@@ -139,7 +140,11 @@ def test_crash_points_are_listed_and_kill(zraft: Shell) -> None:
     assert all(point in text for point in POINTS)
     leader = zraft.json("cluster", "status")["leader"]
     pid = zraft.live.status(leader).pid
-    text = zraft.run("fault", "crash-at", leader, "--point", "wal.batch.written").stdout.decode()
+    text = (
+        Shell(zraft.live)
+        .run("fault", "crash-at", leader, "--point", "wal.batch.written")
+        .stdout.decode()
+    )
     assert f"{leader} will crash at wal.batch.written" in text
     done = zraft.run("kv", "put", "a", "b", expect=None)
     assert done.returncode in {0, 7}, "its leader died with it: done, or nobody knows"

@@ -9,7 +9,7 @@ import signal
 import pytest
 
 import zraft
-from tests.cluster.cli.test_cli import Shell
+from tests.cluster.cli.test_cli import InProcessShell, Shell
 from tests.cluster.harness import live_cluster, wait_until
 from tests.cluster.machines import CODE, machines
 from tests.releases.programs import release, unpack
@@ -31,6 +31,7 @@ LEASE_READS = {
 @pytest.fixture(scope="module")
 def shared():
     with live_cluster(3) as live:
+        live.converged()
         yield live
 
 
@@ -62,7 +63,7 @@ def follower_of(live):
 
 
 def test_a_slow_disk_costs_the_leader_its_role_and_is_listed_counted_and_logged(live, client):
-    shell, old = Shell(live), live.leader()
+    shell, old = InProcessShell(live), live.leader()
     fault = shell.json("fault", "disk-slow", old, "--ms", "1500", "--for", "30s")
     assert f"cost {old} its leadership" in fault["note"]
     (listed,) = shell.json("cluster", "status")["faults"]
@@ -126,12 +127,13 @@ def test_a_blocked_node_stops_cleanly_with_its_cluster():
 )
 def test_a_node_with_a_failing_disk_stays_down_until_it_is_healed(live, client, words, error):
     name = follower_of(live)
-    fault = Shell(live).json("fault", words[0], name, *words[1:])
+    shell = InProcessShell(live)
+    fault = shell.json("fault", words[0], name, *words[1:])
     client.kv.put("failing", error, at=live.leader())
     row = row_once(live, name, "fatal")
     assert f"fault {fault['id']}" in row.message
     assert error in row.last_exit.stderr_tail
-    assert [one["id"] for one in Shell(live).json("cluster", "status")["faults"]] == [fault["id"]]
+    assert [one["id"] for one in shell.json("cluster", "status")["faults"]] == [fault["id"]]
     (start,) = live.cluster.act("start", [name])
     assert error in start.failure.why, "the fault acts on the start too"
     (healed,) = live.cluster.faults.heal(fault["id"])
@@ -222,15 +224,16 @@ def test_only_a_lease_read_beyond_the_allowed_drift_is_stale(rate, consistency, 
 @pytest.mark.thorough
 def test_a_node_with_a_rotten_log_refuses_to_start_and_replace_heals_the_cluster():
     with live_cluster(3) as live:
-        shell = Shell(live)
+        shell = InProcessShell(live)
         with zraft.Client(live.cluster.name, environ=live.environ) as client:
             client.kv.put("kept", "1")
+        live.converged()
         rot = ("fault", "disk-rot", "n1", "--file", "wal")
         assert "is running" in shell.error(*rot, "--yes", expect=5)["message"]
         cut = shell.json("node", "kill", "n1", "--power-cut")
         assert cut["lost_bytes"] == cut["results"][0]["power_loss"]["lost_bytes"]
         assert "confirmation" in shell.error(*rot, expect=2)["message"]
-        flipped = shell.json(*rot, "--yes", "--seed", "3")
+        flipped = Shell(live).json(*rot, "--yes", "--seed", "3")
         why = shell.error("node", "start", "n1", expect=65)["why"]
         assert flipped["path"] in why
         assert f"byte offset {flipped['offset'] // 512 * 512}" in why
@@ -254,7 +257,7 @@ def test_rot_needs_a_confirmation_and_is_listed_counted_and_healed(live, client)
     (start,) = live.cluster.act("start", [name])
     assert start.failure.exit_code == 65
     other = faults.disk_slow(name, 1)
-    listed = Shell(live).json("cluster", "status")["faults"][-1]
+    listed = InProcessShell(live).json("cluster", "status")["faults"][-1]
     assert (listed["id"], listed["kind"], listed["hits"]) == (f"{name}-wal", "disk-rot", 2)
     assert [fault.id for fault in faults.heal(listed["id"])] == [listed["id"]]
     assert [fault.id for fault in faults.list()] == [other.id]

@@ -22,7 +22,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 def up(host: Machine) -> str:
     """Create a cluster for others to join; return the code that was printed."""
-    out = host.zraft("cluster", "up", "--host", host.address)
+    out = host.zraft("cluster", "up", "--host", host.address, "--http", "off")
     found = CODE.search(out)
     assert found is not None, out
     return found[0]
@@ -88,7 +88,7 @@ def test_a_join_that_is_killed_goes_on_with_the_same_command() -> None:
 
 def test_mistakes_are_refused_before_anything_changes() -> None:
     """Each with the way out."""
-    with machines(2) as (a, b):
+    with machines(2, in_process=True) as (a, b):
         code = up(a)
         up(b)
         told = b.zraft("cluster", "join", code, "--host", b.address, expect=2)
@@ -103,6 +103,7 @@ def test_mistakes_are_refused_before_anything_changes() -> None:
 def test_a_laptop_gets_a_key_and_loses_it() -> None:
     """It reads and writes, and does nothing else; revoked, it is out at once."""
     with machines(2) as (a, laptop):
+        a.in_process = True
         up(a)
         (a.home.parent / "prod.zraft").write_text(a.zraft("key", "add", "laptop"))
         assert laptop.zraft("cluster", "use", "prod.zraft") == "prod: 1 host, role client\n"
@@ -136,7 +137,7 @@ def test_a_cluster_of_one_machine_is_taken_along() -> None:
 
 def test_the_file_of_a_key_is_closed_to_others() -> None:
     """The shell opens it for everybody; whoever reads it has the access."""
-    with machines(1) as (a,):
+    with machines(1, in_process=True) as (a,):
         up(a)
         file = a.home.parent / "prod.zraft"
         command = f"umask 022; exec {PROGRAM} key add laptop > {file}"
@@ -146,7 +147,7 @@ def test_the_file_of_a_key_is_closed_to_others() -> None:
 
 def test_a_host_behind_nat_listens_at_another_address(port: int) -> None:
     """Others still hear of the one that leads there."""
-    with machines(1) as (a,):
+    with machines(1, in_process=True) as (a,):
         a.zraft("cluster", "up", "--host", f"{a.address}:{port}", "--listen", "0.0.0.0")
         file = read_cluster(a.home / "default")
         assert (file.host, file.listen) == (a.address, "0.0.0.0")
@@ -157,7 +158,7 @@ def test_a_host_behind_nat_listens_at_another_address(port: int) -> None:
 
 def test_a_host_gets_a_new_key_and_the_old_one_is_refused() -> None:
     """On the leader's host, too; interrupted, the same command goes on."""
-    with machines(3) as (a, b, c):
+    with machines(3, in_process=True) as (a, b, c):
         code = up(a)
         for host in (b, c):
             host.zraft("cluster", "join", code, "--host", host.address)
@@ -166,6 +167,7 @@ def test_a_host_gets_a_new_key_and_the_old_one_is_refused() -> None:
             with a.start("host", "rekey") as process:
                 clock.pause(after_ms)
                 process.send_signal(signal.SIGKILL)
+        a.in_process = False  # as the command that was interrupted
         out = a.zraft("host", "rekey")
         assert "n1 restarted with the key" in out
         assert read_key_pair(a.home / "default") != old

@@ -38,7 +38,8 @@ sys.stdin.read()
 def hosts() -> Iterator[list[Machine]]:
     """Three hosts with a node each; every test leaves them running."""
     with machines(3) as found:
-        code = CODE.search(found[0].zraft("cluster", "up", "--host", found[0].address))
+        said = found[0].zraft("cluster", "up", "--host", found[0].address, "--http", "off")
+        code = CODE.search(said)
         assert code is not None
         for host in found[1:]:
             host.zraft("cluster", "join", code[0], "--host", host.address)

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.cli.test_cli import Shell
+from tests.cluster.cli.test_cli import InProcessShell, Shell
 from tests.cluster.harness import STEADY, live_cluster
 from zraft import Client, Compacted
 
@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 def test_a_cluster_is_restored_and_another_is_made_of_one_survivor(tmp_path: Path) -> None:
     """Snapshot, backup, restore into one node; then two of three are lost, and one is enough."""
     with live_cluster(3, settings=STEADY) as live:
-        zraft = Shell(live)
+        zraft = InProcessShell(live)
 
         def get(key: str, cluster: str) -> bytes | None:
             with Client(cluster, environ=zraft.environ) as client:
@@ -26,6 +26,7 @@ def test_a_cluster_is_restored_and_another_is_made_of_one_survivor(tmp_path: Pat
 
         with Client(zraft.environ["ZRAFT_CLUSTER"], environ=zraft.environ) as client:
             client.kv.put("kept", "before")
+            live.converged()
             taken = zraft.json("snapshot", "take", "all")
             assert [one["node"] for one in taken["snapshots"]] == ["n1", "n2", "n3"]
             client.kv.put("also", "after the snapshot")
@@ -55,7 +56,7 @@ def test_a_cluster_is_restored_and_another_is_made_of_one_survivor(tmp_path: Pat
             shutil.move(directory / name, tmp_path / name)
         lost = zraft.error("doctor", str(directory), *words, expect=5)
         assert "may be lost" in lost["message"]
-        rescued = zraft.json("doctor", str(directory), *words, "--accept-loss")
+        rescued = Shell(live).json("doctor", str(directory), *words, "--accept-loss")
         assert [node["name"] for node in rescued["nodes"]] == ["n1", "n2", "n3"]
         assert get("late", "rescued") == b"not in the backup"
         zraft.run("cluster", "down", "--purge", "--yes", "-C", "rescued")
