@@ -3,6 +3,8 @@
 import compileall
 import fcntl
 import io
+import json
+import re
 import shutil
 import subprocess
 import sys
@@ -13,6 +15,22 @@ from typing import NamedTuple
 
 ROOT = Path(__file__).parents[2]
 COMMAND = "import sys; from zraft.cli.main import main; sys.exit(main())"
+IN_TURN = """
+import io, json, sys
+from zraft.cli.main import main
+for sys.argv[1:] in json.loads(sys.argv[1]):
+    sys.stdout, sys.stderr = streams = [io.TextIOWrapper(io.BytesIO(), "utf-8") for _ in range(2)]
+    try:
+        code = main()
+    finally:
+        sys.stdout, sys.stderr = sys.__stdout__, sys.__stderr__
+    print(json.dumps([code, *(one.detach().getvalue().decode() for one in streams)]))
+"""
+"""Runs several commands, and prints the exit code and the two streams of each."""
+READ_ONLY = re.compile(
+    r"version|explain|completion|check file|host keys|node inspect|backup verify|config validate"
+    r"|fault crash-points|cluster (status|wait)|kv (get|scan|count|ttl|watch)|\w+ (list|show)"
+)
 
 
 class Version(NamedTuple):
@@ -83,6 +101,30 @@ def python(source):
     """Return the command that runs Python with the zraft in the directory `source`."""
     # -P: the working directory, where today's program lies, is not searched.
     return ("env", f"PYTHONPATH={source}:{source}/supervisor", sys.executable, "-P")
+
+
+def in_batches(lines):
+    """Return commands in lists that one process can run: neighbours that only read share one."""
+    batches = []
+    for line in lines:
+        if batches and READ_ONLY.match(line) and READ_ONLY.match(batches[-1][-1]):
+            batches[-1].append(line)
+        else:
+            batches.append([line])
+    return batches
+
+
+def run_in_turn(source, commands, directory, environ):
+    """Run commands in one process with the zraft in `source`; return how each has ended."""
+    how = {"cwd": directory, "env": environ, "stdin": subprocess.DEVNULL, "text": True}
+    if len(commands) == 1:
+        words = [*python(source), "-c", COMMAND, *commands[0]]
+        return [subprocess.run(words, capture_output=True, check=False, **how)]
+    printed = subprocess.check_output([*python(source), "-c", IN_TURN, json.dumps(commands)], **how)
+    return [
+        subprocess.CompletedProcess(words, *json.loads(line))
+        for words, line in zip(commands, printed.splitlines(), strict=True)
+    ]
 
 
 def key_paths(document, path=""):

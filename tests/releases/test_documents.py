@@ -3,7 +3,6 @@
 import json
 import re
 import shlex
-import subprocess
 import urllib.parse
 import urllib.request
 from itertools import filterfalse
@@ -11,7 +10,15 @@ from itertools import filterfalse
 import pytest
 
 from tests.cluster.supervised import NAME, home
-from tests.releases.programs import COMMAND, RELEASES, ROOT, key_paths, python, release, unpack
+from tests.releases.programs import (
+    RELEASES,
+    ROOT,
+    in_batches,
+    key_paths,
+    release,
+    run_in_turn,
+    unpack,
+)
 
 pytestmark = [
     pytest.mark.cluster,
@@ -88,48 +95,54 @@ def labels_of_metrics(url):
     return {name: set(re.findall(r'(\w+)="', labels)) for name, labels in samples}
 
 
-def output_of(source, directory):
+def output_of(source, directory, batches):
     """Return what a program can rely on in the output of the commands, and the metrics' labels."""
-    directory.mkdir()
+    directory.mkdir(exist_ok=True)
     (directory / "history.edn").write_text(HISTORY)
     (directory / "my.txn").write_text(TXN)
     facts, known = set(), {}
+
+    def note(line, done):
+        printed = done.stdout or done.stderr
+        documents = [json.loads(one) for one in printed.splitlines()]
+        assert done.returncode != 1, printed
+        facts.add(f"{line} exits with {done.returncode}")
+        facts.update(filterfalse(COUNTS_OF_A_SEED.match, key_paths(documents, line)))
+        if line in LISTS_OF_NAMES:
+            facts.update(f"{line} has {one}" for one in re.findall(r'"name":"(.*?)"', printed))
+        known.update(documents[-1])
+
     with home() as place:
+        environ = place.environ | {"ZRAFT_CLUSTER": NAME}
 
-        def zraft(line):
-            done = subprocess.run(
-                [*python(source), "-c", COMMAND, *shlex.split(line.format(**known)), "--json"],
-                cwd=directory,
-                env=place.environ | {"ZRAFT_CLUSTER": NAME},
-                stdin=subprocess.DEVNULL,
-                capture_output=True,
-                text=True,
-                check=False,
-            )
-            printed = done.stdout or done.stderr
-            documents = [json.loads(one) for one in printed.splitlines()]
-            assert done.returncode != 1, printed
-            facts.add(f"{line} exits with {done.returncode}")
-            facts.update(filterfalse(COUNTS_OF_A_SEED.match, key_paths(documents, line)))
-            if line in LISTS_OF_NAMES:
-                facts.update(f"{line} has {one}" for one in re.findall(r'"name":"(.*?)"', printed))
-            known.update(documents[-1])
+        def zraft(script):
+            for lines in batches(line.strip() for line in script.strip().splitlines()):
+                commands = [[*shlex.split(line.format(**known)), "--json"] for line in lines]
+                ended = run_in_turn(source, commands, directory, environ)
+                for line, done in zip(lines, ended, strict=True):
+                    note(line, done)
 
-        for line in WITHOUT_CLUSTER.strip().splitlines():
-            zraft(line.strip())
+        zraft(WITHOUT_CLUSTER)
         zraft("cluster up -n 3")
         zraft("dashboard")
         labels = labels_of_metrics(known["url"])
-        for line in ON_CLUSTER.strip().splitlines():
-            zraft(line.strip())
+        zraft(ON_CLUSTER)
     return facts, labels
+
+
+@pytest.fixture(scope="module")
+def today(tmp_path_factory):
+    """Today's output. Each command gets a process of its own, which many other tests spare."""
+    return output_of(ROOT, tmp_path_factory.mktemp("new"), lambda lines: [[one] for one in lines])
 
 
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("version", RELEASES[RELEASES.index(FIRST) :], ids=str)
-def test_commands_keep_their_json_keys_and_exit_codes_and_metrics_their_labels(version, tmp_path):
+def test_commands_keep_their_json_keys_and_exit_codes_and_metrics_their_labels(
+    version, today, tmp_path
+):
     source = unpack(version, tmp_path / "release", "configs", "docs")
-    old, old_labels = output_of(source, tmp_path / "old")
+    old, old_labels = output_of(source, tmp_path / "old", in_batches)
     assert {line for line in old if re.search("exits with [^0]", line)} == {
         "kv nonsense exits with 2",
         "kv get a exits with 3",
@@ -139,7 +152,7 @@ def test_commands_keep_their_json_keys_and_exit_codes_and_metrics_their_labels(v
     assert {"kv txn my.txn.responses.total", "lab list has cap"} <= old
     assert old_labels["zraft_up"] == {"cluster", "node"}
 
-    new, new_labels = output_of(ROOT, tmp_path / "new")
+    new, new_labels = today
     assert old - new == set()
     # Some metrics have samples only after an incident; test_offered_names.py checks all names.
     assert [name for name, kept in new_labels.items() if old_labels.get(name, kept) - kept] == []

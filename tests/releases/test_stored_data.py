@@ -2,15 +2,26 @@
 
 import contextlib
 import json
+import runpy
 import shutil
 import subprocess
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 from tests.cluster.harness import wait_until
+from tests.cluster.in_process import call_as_process, run_in_process
 from tests.cluster.supervised import NAME, home
-from tests.releases.programs import COMMAND, RELEASES, ROOT, key_paths, python, unpack
+from tests.releases.programs import (
+    RELEASES,
+    ROOT,
+    in_batches,
+    key_paths,
+    python,
+    run_in_turn,
+    unpack,
+)
 from zraft.machine.levels import NEWEST, WITH_HISTORY, WITH_OBJECTS
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("history")]
@@ -47,25 +58,60 @@ class User:
     """Types commands and runs the program, with one version of zraft."""
 
     def __init__(self, source, directory, environ):
-        self._python = python(source)
-        self._how = {"cwd": directory, "env": environ | {"ZRAFT_CLUSTER": NAME}, "text": True}
+        self._source = source
+        self._directory = directory
+        self._environ = environ | {"ZRAFT_CLUSTER": NAME}
 
-    def run(self, *words):
-        command = [*self._python, *words]
-        return subprocess.check_output(command, stdin=subprocess.DEVNULL, **self._how)
+    def run(self, commands):
+        return run_in_turn(self._source, commands, self._directory, self._environ)
+
+    def documents(self, lines):
+        for batch in in_batches(lines):
+            for done in self.run([[*line.split(), "--json"] for line in batch]):
+                assert done.returncode == 0, f"{batch}: {done.stderr}"
+                yield json.loads(done.stdout)
 
     def zraft(self, line, *more):
-        return json.loads(self.run("-c", COMMAND, *line.split(), *more, "--json"))
+        (document,) = self.documents([" ".join((line, *more))])
+        return document
 
     def program(self, line):
         # The user's classes lie in the working directory, and are the release's in both runs.
         start = "import sys; sys.path.insert(0, '')"
-        return self.run("-c", f"{start}\n{PROGRAM.read_text()}", *line.split())
+        words = [*python(self._source), "-c", f"{start}\n{PROGRAM.read_text()}", *line.split()]
+        return subprocess.check_output(
+            words, stdin=subprocess.DEVNULL, cwd=self._directory, env=self._environ, text=True
+        )
+
+
+class TodaysUser(User):
+    """Has today's zraft, and starts a process only for what may import the release's classes.
+
+    The test's own process would find today's `examples`.
+    """
+
+    def __init__(self, kind, directory, environ):
+        super().__init__(ROOT, directory, environ)
+        self._kind = kind
+
+    def run(self, commands):
+        if self._kind != "store" and any(words[0] == "backup" for words in commands):
+            return super().run(commands)
+        return [run_in_process(words, self._environ, cwd=self._directory) for words in commands]
+
+    def program(self, line):
+        if self._kind in {"inventory", "both"}:
+            return super().program(line)
+        run = partial(runpy.run_path, str(PROGRAM), run_name="__main__")
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr("sys.argv", [PROGRAM.name, *line.split()])
+            return call_as_process(run, self._environ, cwd=self._directory).stdout.decode()
 
 
 def json_keys(user):
-    user.zraft("cluster wait --for converged")
-    return {path for line in DOCUMENTS for path in key_paths(user.zraft(line), line)}
+    _, *documents = user.documents(["cluster wait --for converged", *DOCUMENTS])
+    pairs = zip(documents, DOCUMENTS, strict=True)
+    return {path for document, line in pairs for path in key_paths(document, line)}
 
 
 def cases():
@@ -82,7 +128,7 @@ def test_what_a_release_stored_opens_whole(release, kind, tmp_path):
     shutil.copytree(source / "examples", work / "examples")
     has_history = kind == "store" and release.level >= WITH_HISTORY
     with home() as place:
-        old, new = (User(one, work, place.environ) for one in (source, ROOT))
+        old, new = User(source, work, place.environ), TodaysUser(kind, work, place.environ)
         old.zraft("cluster up -n 3", *MACHINES[kind])
         old.program(f"{kind} fill 1")
         old.zraft("snapshot take all")
