@@ -84,7 +84,8 @@ def test_refused_images_of_a_majority_cost_the_real_directories_nothing(tmp_path
 
         def knows():
             marks = WatermarkFile(live.directory / "n1").load()
-            return sum(mark.index >= status["commit"] for mark in marks) == 2 or None
+            known = {mark.member for mark in marks if mark.index >= status["commit"]}
+            return known >= {*map(live.cluster.file.member_id, names)} or None
 
         wait_until("n1 knows how far they have got", knows, timeout_ms=10_000)
         zraft.run("node", "stop", *names)
