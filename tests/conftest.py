@@ -156,11 +156,11 @@ def no_process_left_at_the_end() -> Iterator[None]:
 def nothing_left_behind(request: pytest.FixtureRequest) -> Iterator[None]:
     """Fail the test that leaves a descriptor or, with the mark `cluster`, a process behind.
 
-    Processes that a fixture of wider scope owns are there before the test; the end of the run
-    looks for those.
+    Processes that a fixture of wider scope owns are there before the test, or are borrowed in it;
+    the end of the run looks for those.
     """
     starts_processes = request.node.get_closest_marker("cluster") is not None
-    shared = bool(processes_left()) if starts_processes else True
+    shared = not starts_processes or "borrow" in request.fixturenames or bool(processes_left())
     before = descriptors()
     yield
     left = [] if shared else processes_left()

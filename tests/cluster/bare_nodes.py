@@ -28,7 +28,7 @@ from typing import Any
 import msgspec
 import zmq
 
-from tests.cluster.harness import print_last_events, wait_until
+from tests.cluster.harness import Event, print_last_events, read_events, wait_until
 from zraft import clock
 from zraft.machine.kv.commands import encode_get, encode_put
 from zraft.machine.kv.results import decode_get_result
@@ -36,7 +36,7 @@ from zraft.protocol import wire
 from zraft.protocol.client import Code, Consistency, Flag
 from zraft.protocol.client import Reply as ClientReply
 from zraft.protocol.client import Request as ClientRequest
-from zraft.protocol.node import GetStatus, NodeReply, NodeRequest, NodeStatus
+from zraft.protocol.node import GetStatus, Heal, NodeReply, NodeRequest, NodeStatus
 from zraft.storage.directory import NamedMember, create_member, new_id
 
 READY_MS = 20_000
@@ -92,7 +92,8 @@ class BareNodes:
         self._settings = settings
         self._others: list[Run] = []
         self._request_ids = count(1)
-        self.context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
+        self._context: zmq.Context[zmq.Socket[bytes]] | None = None
+        self._since_ns = 0
         (self.directory / "cluster.toml").write_text(self._cluster_file(settings))
         for member in self.members:
             create_member(
@@ -198,6 +199,26 @@ class BareNodes:
             if name not in self.runs or self.runs[name].process.poll() is not None:
                 assert self.start(name).ready, f"{name} did not start: {self.err(name)}"
 
+    def recover(self) -> None:
+        """Undo faults, pauses and kills, and wait until all nodes agree; `events` begin anew."""
+        for run in self.runs.values():
+            run.send(signal.SIGCONT)
+        self.start_all()
+        for name in self.names:
+            self.ask(name, Heal())
+
+        def converged() -> bool | None:
+            last_index = self.status(self.leader()).last_index
+            return all(self.status(name).applied == last_index for name in self.names) or None
+
+        wait_until("all nodes have applied the leader's log", converged, timeout_ms=30_000)
+        self._since_ns = clock.monotonic_ns()
+
+    def events(self, name: str) -> list[Event]:
+        """Return what a node has logged, oldest first."""
+        events = read_events(self.directory / name)
+        return [event for event in events if event["mono_ns"] >= self._since_ns]
+
     def err(self, name: str) -> str:
         """Return what the processes of a node wrote to stderr."""
         return (self.base / f"{name}.err").read_text()
@@ -250,7 +271,8 @@ class BareNodes:
     @contextlib.contextmanager
     def dealer(self, socket: str) -> Iterator[zmq.Socket[bytes]]:
         """A DEALER that is connected to `n1.client` or the like."""
-        dealer = self.context.socket(zmq.DEALER)
+        self._context = self._context or zmq.Context()
+        dealer = self._context.socket(zmq.DEALER)
         dealer.set(zmq.LINGER, 0)
         dealer.connect(f"ipc://{self.sockets}/{socket}")
         try:
@@ -303,11 +325,17 @@ class BareNodes:
         item = decode_get_result(reply.body).item
         return None if item is None else item.value
 
+    def disconnect(self) -> None:
+        """Close the descriptors of ZeroMQ; the next request opens them again."""
+        if self._context is not None:
+            self._context.destroy(linger=0)
+            self._context = None
+
     def close(self) -> None:
         """End what still runs."""
         for run in self._others:
             run.kill()
-        self.context.destroy(linger=0)
+        self.disconnect()
 
 
 def read_ready_line(fd: int) -> dict[str, Any]:

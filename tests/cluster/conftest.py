@@ -1,13 +1,15 @@
-"""Nodes without a supervisor, running and led, for tests of single processes."""
+"""Nodes without a supervisor, running and led: a test's own, or shared within its file."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import closing
 
 import pytest
 
 from tests.cluster.bare_nodes import BareNodes, bare_nodes
 from tests.cluster.harness import OPEN, STEADY
+from tests.cluster.lending import Lender
 
 
 @pytest.fixture(autouse=True)
@@ -16,6 +18,13 @@ def no_connection_left(nothing_left_behind: None) -> Iterator[None]:
     yield
     for cluster in OPEN:
         cluster.close()
+
+
+@pytest.fixture(scope="module")
+def borrow():
+    """`with borrow(live_cluster, 3) as live` shares a cluster within a file; see `lending`."""
+    with closing(Lender()) as lender:
+        yield lender.lend
 
 
 @pytest.fixture
@@ -42,4 +51,25 @@ def steady() -> Iterator[BareNodes]:
     with bare_nodes(3, STEADY) as nodes:
         nodes.start_all()
         nodes.leader()
+        yield nodes
+
+
+@pytest.fixture
+def shared_one(borrow) -> Iterator[BareNodes]:
+    """Like `one`, but borrowed."""
+    with borrow(bare_nodes, 1) as nodes:
+        yield nodes
+
+
+@pytest.fixture
+def shared_three(borrow) -> Iterator[BareNodes]:
+    """Like `three`, but borrowed."""
+    with borrow(bare_nodes, 3) as nodes:
+        yield nodes
+
+
+@pytest.fixture
+def shared_steady(borrow) -> Iterator[BareNodes]:
+    """Like `steady`, but borrowed."""
+    with borrow(bare_nodes, 3, STEADY) as nodes:
         yield nodes

@@ -59,6 +59,7 @@ class LiveCluster:
     directory: Path = field(init=False)
     elsewhere: dict[str, Path] = field(default_factory=dict)  # nodes of other hosts
     others: list[Cluster] = field(default_factory=list)  # see `hosts`
+    since_ns: int = 0  # where `events` begin
 
     def __post_init__(self) -> None:
         """Find the directory."""
@@ -78,6 +79,22 @@ class LiveCluster:
         """Start what does not run; return when there is a leader."""
         self.up = Cluster.up(UpSpec(name=NAME, timeout_ms=timeout_ms), self.environ)
         return self.up
+
+    def recover(self) -> None:
+        """Undo faults, pauses and kills, and wait until all nodes agree; `events` begin anew."""
+        self.cluster.faults.heal()
+        states = {name: row.state for name, row in self.cluster.table().items()}
+        if paused := [name for name, state in states.items() if state == "paused"]:
+            self.cluster.act("resume", paused)
+        if set(states.values()) != {"running"}:
+            self.bring_up()
+        self.converged()
+        self.since_ns = clock.monotonic_ns()
+
+    def disconnect(self) -> None:
+        """Close the connections; the next request opens them again."""
+        for host in self.hosts:
+            host.close()
 
     def leader(self, *, timeout_ms: int = 10_000) -> str:
         """Wait for a leader that a majority follows and return its name."""
@@ -121,7 +138,7 @@ class LiveCluster:
         return [
             event
             for event in read_events(self.elsewhere.get(name, self.directory / name))
-            if not globs or event["event"] in globs
+            if event["mono_ns"] >= self.since_ns and (not globs or event["event"] in globs)
         ]
 
     def all_events(self, *globs: str) -> list[Event]:

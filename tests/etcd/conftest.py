@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.cluster.conftest import no_connection_left  # noqa: F401
+from tests.cluster.conftest import borrow, no_connection_left  # noqa: F401
 from tests.etcd.gateways import etcd_cluster
 from tests.etcd.grpc_client import GrpcClient
 

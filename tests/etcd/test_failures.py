@@ -5,7 +5,7 @@ import json
 import pytest
 
 from tests.cluster.harness import STEADY, wait_until
-from tests.etcd.gateways import etcd_cluster
+from tests.etcd.gateways import borrowed_etcd_cluster, etcd_cluster
 from tests.etcd.grpc_client import GrpcClient, StatusError
 from zraft.client.engine.nodes import Member
 from zraft.client.engine.witness_choice import SURVEY_ROUNDS
@@ -19,9 +19,14 @@ TIMED_OUT = (14, "etcdserver: request timed out")
 
 
 @pytest.fixture
-def three():
-    with etcd_cluster(3) as running:
+def three(borrow):
+    with borrowed_etcd_cluster(borrow, 3) as running:
         yield running
+
+
+@pytest.fixture
+def key(request):
+    return request.node.name.encode()
 
 
 def follower_of(cluster):
@@ -29,24 +34,24 @@ def follower_of(cluster):
     return next(name for name in cluster.names if name != leader)
 
 
-def test_writes_across_the_death_of_the_leader_succeed_and_apply_once(three):
+def test_writes_across_the_death_of_the_leader_succeed_and_apply_once(three, key):
     cluster, urls = three
     with GrpcClient(urls[follower_of(cluster)]) as client:
-        put = pb.PutRequest(key=b"k")
+        put = pb.PutRequest(key=key)
         client.call(put)
         writes = [client.begin(put) for _ in range(100)]
         cluster.cluster.act("kill", [cluster.leader()])
         writes += [client.begin(put) for _ in range(100)]
         assert len({write.result().header.revision for write in writes}) == 200
-        assert client.call(pb.RangeRequest(key=b"k")).kvs[0].version == 201
+        assert client.call(pb.RangeRequest(key=key)).kvs[0].version == 201
 
 
-def test_a_serializable_read_sees_what_the_same_port_has_acknowledged(three):
+def test_a_serializable_read_sees_what_the_same_port_has_acknowledged(three, key):
     cluster, urls = three
     with GrpcClient(urls[follower_of(cluster)]) as client:
         for _ in range(300):
-            revision = client.call(pb.PutRequest(key=b"k")).header.revision
-            read = client.call(pb.RangeRequest(key=b"k", serializable=True))
+            revision = client.call(pb.PutRequest(key=key)).header.revision
+            read = client.call(pb.RangeRequest(key=key, serializable=True))
             assert read.kvs[0].mod_revision == revision
 
 
@@ -82,34 +87,33 @@ def test_a_gateway_finds_the_other_members_and_keeps_its_own_node_first(three):
     assert found._replace(members=[home]) == alone
 
 
-def test_cancelled_writes_do_not_hold_back_later_ones(three):
-    _, urls = three
-    with GrpcClient(urls["n1"]) as client:
+def test_cancelled_writes_do_not_hold_back_later_ones():
+    with etcd_cluster() as (_, urls), GrpcClient(urls["n1"]) as client:
         for _ in range(200):
             client.begin(pb.PutRequest(key=b"k")).cancel()
         assert client.call(pb.PutRequest(key=b"k")).header.revision > 1
 
 
-def test_an_isolated_node_says_no_leader_and_its_watches_continue_afterwards(three):
+def test_an_isolated_node_says_no_leader_and_its_watches_continue_afterwards(three, key):
     cluster, urls = three
     isolated, leader = follower_of(cluster), cluster.leader()
     with GrpcClient(urls[isolated]) as client, GrpcClient(urls[leader]) as other:
-        client.call(pb.PutRequest(key=b"k", value=b"old"))
-        client.call(pb.RangeRequest(key=b"k"))
+        client.call(pb.PutRequest(key=key, value=b"old"))
+        client.call(pb.RangeRequest(key=key))
         patient, strict = client.watch(), client.watch(hasleader="true")
         for stream in (patient, strict):
-            stream.send(pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"k")))
+            stream.send(pb.WatchRequest(create_request=pb.WatchCreateRequest(key=key)))
             assert stream.receive().created
         cluster.cluster.faults.isolate([isolated])
         with pytest.raises(StatusError) as ended:
             strict.receive()
         assert ended.value.args == NO_LEADER
-        for request in (pb.PutRequest(key=b"k", value=b"refused"), pb.RangeRequest(key=b"k")):
+        for request in (pb.PutRequest(key=key, value=b"refused"), pb.RangeRequest(key=key)):
             with pytest.raises(StatusError) as refused:
                 client.call(request, grpc_timeout="2S")
             assert refused.value.args == NO_LEADER
-        other.call(pb.PutRequest(key=b"k", value=b"new"))
-        assert client.call(pb.RangeRequest(key=b"k", serializable=True)).kvs[0].value == b"old"
+        other.call(pb.PutRequest(key=key, value=b"new"))
+        assert client.call(pb.RangeRequest(key=key, serializable=True)).kvs[0].value == b"old"
         cluster.cluster.faults.heal()
         assert [event.kv.value for event in patient.receive().events] == [b"new"]
 
@@ -138,9 +142,10 @@ def read_until_witnessed(cluster, client):
 
 
 @pytest.mark.parametrize("role", ["leader", "follower"])
-def test_no_read_succeeds_from_the_moment_that_its_node_is_isolated(role):
+def test_no_read_succeeds_from_the_moment_that_its_node_is_isolated(borrow, role):
     """The others still follow the same leader then, so their word would confirm a read."""
-    with etcd_cluster(3, settings=STEADY | {"logging": {"trace": "full"}}) as (cluster, urls):
+    traced = STEADY | {"logging": {"trace": "full"}}
+    with borrowed_etcd_cluster(borrow, 3, settings=traced) as (cluster, urls):
         node = cluster.leader() if role == "leader" else follower_of(cluster)
         with GrpcClient(urls[node]) as client:
             read_until_witnessed(cluster, client)
@@ -151,16 +156,17 @@ def test_no_read_succeeds_from_the_moment_that_its_node_is_isolated(role):
             cluster.cluster.faults.heal()
 
 
-def test_a_write_that_may_still_commit_is_reported_as_timed_out(three):
+def test_a_write_that_may_still_commit_is_reported_as_timed_out(three, key):
     cluster, urls = three
     leader = cluster.leader()
     with GrpcClient(urls[leader]) as client:
-        client.call(pb.PutRequest(key=b"k"))
+        client.call(pb.PutRequest(key=key))
         followers = [name for name in cluster.names if name != leader]
-        before = cluster.status(leader).last_index
         cluster.cluster.act("pause", followers)
         with pytest.raises(StatusError) as failed:
-            client.call(pb.PutRequest(key=b"k", value=b"maybe"), grpc_timeout="2S")
-        is_in_log = cluster.status(leader).last_index > before  # unless it stepped down first
+            client.call(pb.PutRequest(key=key, value=b"maybe"), grpc_timeout="2S")
+        cluster.status(leader)  # by its answer, the node has written what it took
+        segments = (cluster.directory / leader / "wal").iterdir()
+        is_in_log = any(b"maybe" in one.read_bytes() for one in segments)  # unless it stepped down
         assert failed.value.args == (TIMED_OUT if is_in_log else NO_LEADER)
         cluster.cluster.act("resume", followers)

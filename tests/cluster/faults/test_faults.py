@@ -84,9 +84,9 @@ def test_the_majority_serves_the_minority_refuses_and_healing_converges() -> Non
         assert found == [b"1", b"1", None]
 
 
-def test_a_cut_off_follower_reaches_nobody_through_forwarding() -> None:
+def test_a_cut_off_follower_reaches_nobody_through_forwarding(borrow) -> None:
     """It believes in its leader for a while yet, and no request passes in its name."""
-    with live_cluster(3) as live, client_of(live) as client:
+    with borrow(live_cluster, 3) as live, client_of(live) as client:
         leader = live.leader()
         follower = next(name for name in live.names if name != leader)
         client.kv.put("a", "1", at=follower)
@@ -101,9 +101,9 @@ def test_a_cut_off_follower_reaches_nobody_through_forwarding() -> None:
         live.converged()
 
 
-def test_a_leader_that_nobody_hears_is_replaced() -> None:
+def test_a_leader_that_nobody_hears_is_replaced(borrow) -> None:
     """One way out is cut: the others elect somebody, and the old one, which hears them, follows."""
-    with live_cluster(NODES) as live:
+    with borrow(live_cluster, 3) as live:
         old = live.leader()
         rest = [name for name in live.names if name != old]
         live.cluster.faults.one_way([old], rest)
@@ -118,9 +118,9 @@ def test_a_leader_that_nobody_hears_is_replaced() -> None:
         check_states(live.converged())
 
 
-def test_a_leader_that_hears_nobody_steps_down() -> None:
+def test_a_leader_that_hears_nobody_steps_down(borrow) -> None:
     """One way in is cut: its heartbeats still arrive, and it gives up by CheckQuorum."""
-    with live_cluster(NODES) as live:
+    with borrow(live_cluster, 3) as live:
         old = live.leader()
         rest = [name for name in live.names if name != old]
         live.cluster.faults.one_way(rest, [old])
@@ -162,9 +162,9 @@ def test_bad_links_lose_no_acknowledged_write() -> None:
     assert outcomes["ok"] >= ENOUGH_ACKNOWLEDGED
 
 
-def test_a_fault_ends_at_its_time() -> None:
+def test_a_fault_ends_at_its_time(borrow) -> None:
     """`for_ms`: in force at once, gone after it, in the nodes and in the list, with a log line."""
-    with live_cluster(3) as live:
+    with borrow(live_cluster, 3) as live:
         follower = next(name for name in live.names if name != live.leader())
         began_ms = clock.now_ms()
         fault = live.cluster.faults.isolate([follower], for_ms=700)
@@ -230,9 +230,9 @@ def test_a_fault_ends_with_its_owner_and_with_the_supervisor() -> None:
         live.converged()
 
 
-def test_a_restarted_node_gets_the_faults_that_concern_it() -> None:
+def test_a_restarted_node_gets_the_faults_that_concern_it(borrow) -> None:
     """Its new process has them as soon as it serves; faults of others it does not have."""
-    with live_cluster(3) as live:
+    with borrow(live_cluster, 3) as live:
         leader = live.leader()
         one, other = (name for name in live.names if name != leader)
         cut = live.cluster.faults.one_way([one], [leader])
@@ -245,9 +245,9 @@ def test_a_restarted_node_gets_the_faults_that_concern_it() -> None:
         live.cluster.faults.heal()
 
 
-def test_faults_are_healed_by_id_and_by_kind_and_partitions_replace_each_other() -> None:
+def test_faults_are_healed_by_id_and_by_kind_and_partitions_replace_each_other(borrow) -> None:
     """A second partition takes the first one's place unless it is added; unknown ids are exit 4."""
-    with live_cluster(3) as live:
+    with borrow(live_cluster, 3) as live:
         faults = live.cluster.faults
         first = faults.partition([["n1"]])
         second = faults.partition([["n2"]])
@@ -272,7 +272,7 @@ def test_faults_are_healed_by_id_and_by_kind_and_partitions_replace_each_other()
 
 def test_nodes_that_were_started_so_refuse_faults() -> None:
     """`testing.faults = "refused"`: the supervisor says so, and the nodes themselves."""
-    with live_cluster(3, settings={"testing": {"faults": "refused"}}) as live:
+    with live_cluster(2, settings={"testing": {"faults": "refused"}}) as live:
         with pytest.raises(ControlError, match="refuse faults") as refusal:
             live.cluster.faults.isolate(["n1"])
         assert "--no-faults" in refusal.value.why

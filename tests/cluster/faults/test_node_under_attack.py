@@ -13,7 +13,7 @@ import msgpack
 import pytest
 
 from tests.cluster.bare_nodes import BareNodes
-from tests.cluster.harness import read_events, wait_until
+from tests.cluster.harness import wait_until
 from zraft import clock
 from zraft.protocol import wire
 from zraft.protocol.client import Code, Consistency, Flag
@@ -24,6 +24,7 @@ from zraft.protocol.node import (
     ControlFailure,
     Heal,
     Isolate,
+    NodeStatus,
     StepDown,
     Whoami,
 )
@@ -49,11 +50,11 @@ def deep_msgpack() -> bytes:
     return b"\x91" * 500 + b"\xc0"
 
 
-def test_garbage_at_every_socket_raises_counters_and_nothing_else(steady: BareNodes) -> None:
+def test_garbage_at_every_socket_raises_counters_and_nothing_else(shared_steady: BareNodes) -> None:
     """Junk, wrong shapes, other clusters, deep nesting, oversize: no term and no pid changes."""
-    leader = steady.leader()
-    before = {name: steady.status(name) for name in steady.names}
-    own = steady.cluster_id.to_bytes(8, "big")
+    leader = shared_steady.leader()
+    before = {name: shared_steady.status(name) for name in shared_steady.names}
+    own = shared_steady.cluster_id.to_bytes(8, "big")
     frames = [
         b"",
         b"\xff" * 64,
@@ -68,48 +69,52 @@ def test_garbage_at_every_socket_raises_counters_and_nothing_else(steady: BareNo
         os.urandom(4096),
     ]
     for kind in ("client", "peer", "ctl"):
-        with steady.dealer(f"{leader}.{kind}") as dealer:
+        with shared_steady.dealer(f"{leader}.{kind}") as dealer:
             for frame in frames:
                 dealer.send(frame)
             dealer.send_multipart([b"two", b"parts"])
-            wait_for_rejects(steady, leader, kind, len(frames) + 1)
-        with steady.dealer(f"{leader}.{kind}") as dealer:
+            count = rejects(before[leader], kind) + len(frames) + 1
+            wait_for_rejects(shared_steady, leader, kind, count)
+        with shared_steady.dealer(f"{leader}.{kind}") as dealer:
             dealer.send(bytes(5 << 20))  # beyond every socket's limit: only cuts the connection
             with socket.socket(socket.AF_UNIX) as plain:
-                plain.connect(f"{steady.sockets}/{leader}.{kind}")
+                plain.connect(f"{shared_steady.sockets}/{leader}.{kind}")
                 plain.sendall(b"GET / HTTP/1.1\r\n\r\n" + os.urandom(512))
-            steady.ask(leader, Whoami())
-    after = {name: steady.status(name) for name in steady.names}
-    for name in steady.names:
+            shared_steady.ask(leader, Whoami())
+    after = {name: shared_steady.status(name) for name in shared_steady.names}
+    for name in shared_steady.names:
         assert (after[name].pid, after[name].term) == (before[name].pid, before[name].term)
     assert after[leader].role == "leader"
-    assert steady.put(leader, b"a", b"1").code == Code.OK
-    garbage = [e for e in read_events(steady.directory / leader) if e["event"] == "peer.garbage"]
+    assert shared_steady.put(leader, b"a", b"1").code == Code.OK
+    garbage = [e for e in shared_steady.events(leader) if e["event"] == "peer.garbage"]
     assert {event["socket"] for event in garbage} == {"client", "peer", "ctl"}
+
+
+def rejects(status: NodeStatus, kind: str) -> int:
+    """Return how many frames a node has dropped on a socket."""
+    return sum(n for key, n in status.counters.items() if key.startswith(f"{kind}.dropped"))
 
 
 def wait_for_rejects(nodes: BareNodes, name: str, kind: str, count: int) -> None:
     """Wait until so many frames were dropped on a socket of a node."""
 
     def dropped() -> bool | None:
-        counters = nodes.status(name).counters
-        found = sum(n for key, n in counters.items() if key.startswith(f"{kind}.dropped"))
-        return found >= count or None
+        return rejects(nodes.status(name), kind) >= count or None
 
     wait_until(f"{count} frames dropped on the {kind} socket", dropped, timeout_ms=10_000)
 
 
-def test_an_invalid_session_request_is_refused(steady: BareNodes) -> None:
+def test_an_invalid_session_request_is_refused(shared_steady: BareNodes) -> None:
     """Where a number belongs stands an array: an answer, from leader and follower, no dead node."""
-    leader, follower = steady.leader(), steady.follower()
-    before = {name: steady.status(name).pid for name in steady.names}
+    leader, follower = shared_steady.leader(), shared_steady.follower()
+    before = {name: shared_steady.status(name).pid for name in shared_steady.names}
     values: list[object] = [[[1]], [{}], [1.0], [True], [], 7]
     bodies = [msgpack.packb(value) for value in values]
     for name in (leader, follower):
         for body in bodies:
-            reply = steady.request(name, body, Consistency.WRITE, flags=Flag.SESSION)
+            reply = shared_steady.request(name, body, Consistency.WRITE, flags=Flag.SESSION)
             assert reply.code == Code.INVALID, (name, body, reply)
-    assert {name: steady.status(name).pid for name in steady.names} == before
+    assert {name: shared_steady.status(name).pid for name in shared_steady.names} == before
 
 
 def test_an_invalid_control_request_gets_an_answer(one: BareNodes) -> None:
@@ -126,91 +131,92 @@ def test_an_invalid_control_request_gets_an_answer(one: BareNodes) -> None:
 # ---------------------------------------------------------------------------- control and faults
 
 
-def test_an_election_can_be_forced_and_leadership_given_up_by_hand(three: BareNodes) -> None:
+def test_an_election_can_be_forced_and_leadership_given_up_by_hand(shared_three: BareNodes) -> None:
     """`campaign` ends the term: those who hear the leader refuse the one that stands, but its term
     makes the leader step down, and somebody leads a later one. `step-down` ends one, too."""
 
     def leader_after(term: int) -> str | None:
-        leader = three.leader()
-        return leader if three.status(leader).term > term else None
+        leader = shared_three.leader()
+        return leader if shared_three.status(leader).term > term else None
 
-    follower = three.follower()
-    term = three.status(follower).term
-    assert isinstance(three.ask(follower, Campaign()), ControlDone)
+    follower = shared_three.follower()
+    term = shared_three.status(follower).term
+    assert isinstance(shared_three.ask(follower, Campaign()), ControlDone)
     leader = wait_until("a later term", lambda: leader_after(term), timeout_ms=10_000)
-    term = three.status(leader).term
-    assert isinstance(three.ask(leader, StepDown()), ControlDone)
+    term = shared_three.status(leader).term
+    assert isinstance(shared_three.ask(leader, StepDown()), ControlDone)
     wait_until("a later term", lambda: leader_after(term), timeout_ms=10_000)
-    other = three.follower()
-    assert isinstance(three.ask(other, StepDown()), ControlFailure)
+    other = shared_three.follower()
+    assert isinstance(shared_three.ask(other, StepDown()), ControlFailure)
 
 
-def test_isolation_is_shown_ends_and_heals(three: BareNodes) -> None:
+def test_isolation_is_shown_ends_and_heals(shared_three: BareNodes) -> None:
     """`isolate` drops all to and from the named peers until it is healed or its time is up."""
-    follower = three.follower()
-    assert isinstance(three.ask(follower, Isolate([], 60_000)), ControlDone)
+    follower = shared_three.follower()
+    assert isinstance(shared_three.ask(follower, Isolate([], 60_000)), ControlDone)
     wait_until(
         "a message is dropped",
-        lambda: three.status(follower).faults[0].hits or None,
+        lambda: shared_three.status(follower).faults[0].hits or None,
         timeout_ms=10_000,
     )
-    (fault,) = three.status(follower).faults
+    (fault,) = shared_three.status(follower).faults
     assert fault.kind == "isolate"
     assert fault.left_ms is not None
     assert 0 < fault.left_ms < 60_000
-    assert isinstance(three.ask(follower, Heal()), ControlDone)
-    assert three.status(follower).faults == []
-    assert isinstance(three.ask(follower, Isolate(["n1", "n2", "n3"], 50)), ControlDone)
+    assert isinstance(shared_three.ask(follower, Heal()), ControlDone)
+    assert shared_three.status(follower).faults == []
+    assert isinstance(shared_three.ask(follower, Isolate(["n1", "n2", "n3"], 50)), ControlDone)
     wait_until(
         "the fault ends by itself",
-        lambda: three.status(follower).faults == [] or None,
+        lambda: shared_three.status(follower).faults == [] or None,
         timeout_ms=5_000,
     )
-    three.leader()
-    events = [e["event"] for e in read_events(three.directory / follower)]
+    shared_three.leader()
+    events = [e["event"] for e in shared_three.events(follower)]
     assert events.count("fault.injected") == events.count("fault.cleared") == 2
 
 
 # ----------------------------------------------------------------------------------------- time
 
 
-def test_a_blocked_follower_does_not_start_an_election(steady: BareNodes) -> None:
+def test_a_blocked_follower_does_not_start_an_election(shared_steady: BareNodes) -> None:
     """Three stalls, longer than any election timeout: the term stays."""
-    follower = steady.follower()
-    term = steady.status(follower).term
+    follower = shared_steady.follower()
+    term = shared_steady.status(follower).term
+    stalls = shared_steady.status(follower).counters["loop.stalls"]
     for _ in range(3):
-        assert isinstance(steady.ask(follower, Block(2_100)), ControlDone)
-        steady.ask(follower, Whoami())  # answered once it runs again
+        assert isinstance(shared_steady.ask(follower, Block(2_100)), ControlDone)
+        shared_steady.ask(follower, Whoami())  # answered once it runs again
         pause(100)
-    assert {steady.status(name).term for name in steady.names} == {term}
-    assert steady.status(follower).counters["loop.stalls"] >= 3
-    assert "loop.stalled" in [e["event"] for e in read_events(steady.directory / follower)]
+    assert {shared_steady.status(name).term for name in shared_steady.names} == {term}
+    assert shared_steady.status(follower).counters["loop.stalls"] >= stalls + 3
+    assert "loop.stalled" in [e["event"] for e in shared_steady.events(follower)]
 
 
-def test_a_paused_follower_does_not_start_an_election(steady: BareNodes) -> None:
+def test_a_paused_follower_does_not_start_an_election(shared_steady: BareNodes) -> None:
     """SIGSTOP stops the I/O thread, too: nothing is in the inbox yet when the deadline is seen."""
-    follower = steady.follower()
-    term = steady.status(follower).term
+    follower = shared_steady.follower()
+    term = shared_steady.status(follower).term
     for _ in range(3):
-        steady.runs[follower].send(signal.SIGSTOP)
+        shared_steady.runs[follower].send(signal.SIGSTOP)
         pause(2_100)
-        steady.runs[follower].send(signal.SIGCONT)
-        steady.ask(follower, Whoami())
+        shared_steady.runs[follower].send(signal.SIGCONT)
+        shared_steady.ask(follower, Whoami())
         pause(100)
-    assert {steady.status(name).term for name in steady.names} == {term}
+    assert {shared_steady.status(name).term for name in shared_steady.names} == {term}
 
 
-def test_signals_do_not_disturb_the_timers(steady: BareNodes) -> None:
+def test_signals_do_not_disturb_the_timers(shared_steady: BareNodes) -> None:
     """20 signals a second: heartbeats keep their pace, nobody starts an election, nobody dies."""
-    leader = steady.leader()
-    before = steady.status(leader)
+    leader = shared_steady.leader()
+    before = shared_steady.status(leader)
     start_ms = clock.now_ms()
     for number in range(40):
-        for run in steady.runs.values():
+        for run in shared_steady.runs.values():
             run.send(signal.SIGUSR1 if number % 2 else signal.SIGHUP)
         pause(50)
     elapsed_ms = clock.now_ms() - start_ms
-    after = steady.status(leader)
+    after = shared_steady.status(leader)
     assert after.term == before.term
     assert after.role == "leader"
     sent = after.counters["peer.sent"] - before.counters["peer.sent"]
@@ -232,20 +238,20 @@ def resident_bytes(pid: int) -> int:
 
 
 @pytest.mark.needs("linux")
-def test_idle_nodes_cost_little(three: BareNodes) -> None:
+def test_idle_nodes_cost_little(shared_three: BareNodes) -> None:
     """Exact deadlines instead of ticks: an idle node wakes for heartbeats and for nothing else."""
     pause(500)
-    pids = {name: run.pid for name, run in three.runs.items()}
+    pids = {name: run.pid for name, run in shared_three.runs.items()}
     before = {name: cpu_s(pid) for name, pid in pids.items()}
-    turns = {name: three.status(name).counters["loop.turns"] for name in three.names}
+    turns = {name: shared_three.status(name).counters["loop.turns"] for name in shared_three.names}
     start_ms = clock.now_ms()
     pause(3_000)
     elapsed_s = (clock.now_ms() - start_ms) / 1000
     used = {name: (cpu_s(pid) - before[name]) / elapsed_s for name, pid in pids.items()}
     assert max(used.values()) < 0.10, used
     woke = {
-        name: (three.status(name).counters["loop.turns"] - turns[name]) / elapsed_s
-        for name in three.names
+        name: (shared_three.status(name).counters["loop.turns"] - turns[name]) / elapsed_s
+        for name in shared_three.names
     }
     assert max(woke.values()) < 120, woke
 

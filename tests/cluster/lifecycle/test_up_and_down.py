@@ -75,16 +75,16 @@ def test_two_ups_at_once_both_succeed_with_the_same_processes() -> None:
 
 
 def test_another_size_is_refused_with_how_to_go_on() -> None:
-    """`up -n 3` on five nodes, running or stopped: exit 2, nothing done, three ways on."""
+    """`up -n 3` on two nodes, running or stopped: exit 2, nothing done, three ways on."""
     with home() as place:
-        place.up(5)
+        place.up(2)
         for stopped in (False, True):
             if stopped:
                 place.cluster().down()
             with pytest.raises(ControlError) as caught:
                 place.up(3)
             assert caught.value.exit_code == 2
-            assert "has 5 nodes, not 3" in caught.value.what
+            assert "has 2 nodes, not 3" in caught.value.what
             assert any("--purge" in line for line in caught.value.try_)
             assert (find_supervisor(place.directory) is None) == stopped
 
@@ -261,7 +261,7 @@ def test_a_terminal_takes_its_cluster_along() -> None:
 def test_a_node_stopped_by_its_control_socket_is_started_again_unless_told_otherwise() -> None:
     """An end that the supervisor did not ask for is a crash; `--no-restart` makes it final."""
     with home() as place:
-        place.up(3)
+        place.up(1)
         cluster = place.cluster()
         before = cluster.table()["n1"].pid
         cluster.ask("n1", Stop())
@@ -285,7 +285,7 @@ def test_a_node_stopped_by_its_control_socket_is_started_again_unless_told_other
 def test_queries_go_to_the_nodes_and_start_nothing() -> None:
     """`ask` says who is down, who is paused and what a node refused, each with its exit code."""
     with home() as place:
-        place.up(3)
+        place.up(1)
         cluster = place.cluster()
         assert cluster.whoami("n1").pid == cluster.table()["n1"].pid
         with pytest.raises(ControlError, match="n9"):

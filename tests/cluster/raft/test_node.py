@@ -103,42 +103,42 @@ def test_any_node_takes_any_request(steady: BareNodes) -> None:
             )
 
 
-def test_acknowledged_writes_survive_kill_9_of_everything(three: BareNodes) -> None:
+def test_acknowledged_writes_survive_kill_9_of_everything(shared_three: BareNodes) -> None:
     """What was acknowledged is on the disks of a majority before it is acknowledged."""
     for number in range(20):
-        reply = three.put(three.names[number % 3], b"k%d" % number, b"v%d" % number)
+        reply = shared_three.put(shared_three.names[number % 3], b"k%d" % number, b"v%d" % number)
         assert reply.code == Code.OK
-    for run in three.runs.values():
+    for run in shared_three.runs.values():
         run.kill()
-    three.start_all()
-    three.leader()
+    shared_three.start_all()
+    shared_three.leader()
     for number in range(20):
-        assert three.get(three.names[number % 3], b"k%d" % number) == b"v%d" % number
+        assert shared_three.get(shared_three.names[number % 3], b"k%d" % number) == b"v%d" % number
 
 
-def test_a_request_for_any_cluster_is_answered(one: BareNodes) -> None:
+def test_a_request_for_any_cluster_is_answered(shared_one: BareNodes) -> None:
     """A client that does not know the cluster's id says eight zero bytes, and learns the id."""
-    reply = one.request("n1", encode_put(b"a", b"1"), Consistency.WRITE, cluster=bytes(8))
+    reply = shared_one.request("n1", encode_put(b"a", b"1"), Consistency.WRITE, cluster=bytes(8))
     assert reply.code == Code.OK
 
 
-def test_whoami_says_who_holds_the_socket(one: BareNodes) -> None:
+def test_whoami_says_who_holds_the_socket(shared_one: BareNodes) -> None:
     """Identity and pid come from the process itself."""
-    who = one.ask("n1", Whoami())
+    who = shared_one.ask("n1", Whoami())
     assert isinstance(who, WhoamiReply)
     assert (who.name, who.cluster, who.incarnation) == ("n1", "c", 1)
-    assert who.pid == one.runs["n1"].pid
-    assert who.cluster_id == f"{one.cluster_id:016x}"
-    assert who.member_id == f"{one.members[0].member_id:016x}"
+    assert who.pid == shared_one.runs["n1"].pid
+    assert who.cluster_id == f"{shared_one.cluster_id:016x}"
+    assert who.member_id == f"{shared_one.members[0].member_id:016x}"
 
 
-def test_node_json_names_the_process(one: BareNodes) -> None:
+def test_node_json_names_the_process(shared_one: BareNodes) -> None:
     """pid, start ticks and boot id in node.json are those of the process that holds the lock."""
-    node_dir = one.directory / "n1"
+    node_dir = shared_one.directory / "n1"
     note = json.loads((node_dir / "node.json").read_bytes())
-    stat = processes.read_stat(one.runs["n1"].pid)
+    stat = processes.read_stat(shared_one.runs["n1"].pid)
     assert stat is not None
-    assert note["pid"] == lock_holder(node_dir / "lock") == one.runs["n1"].pid
+    assert note["pid"] == lock_holder(node_dir / "lock") == shared_one.runs["n1"].pid
     assert note["start_ticks"] == stat.start_ticks
     assert note["boot_id"] == processes.boot_id()
     assert note["incarnation"] == 1
@@ -165,14 +165,14 @@ def test_a_stop_is_orderly(one: BareNodes, how: str) -> None:
     assert one.err("n1") == ""
 
 
-def test_a_leader_that_stops_is_replaced_at_once(three: BareNodes) -> None:
+def test_a_leader_that_stops_is_replaced_at_once(shared_three: BareNodes) -> None:
     """The others need no election timeout: its endpoint refuses them."""
-    leader = three.leader()
-    three.runs[leader].send(signal.SIGTERM)
-    assert three.runs[leader].end() == 0
-    others = [name for name in three.names if name != leader]
-    three.leader(others)
-    reply = three.put(others[0], b"a", b"1")
+    leader = shared_three.leader()
+    shared_three.runs[leader].send(signal.SIGTERM)
+    assert shared_three.runs[leader].end() == 0
+    others = [name for name in shared_three.names if name != leader]
+    shared_three.leader(others)
+    reply = shared_three.put(others[0], b"a", b"1")
     assert reply.code == Code.OK
 
 

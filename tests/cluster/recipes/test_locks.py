@@ -59,25 +59,25 @@ def holder(
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_next_one_gets_the_lock_of_a_holder_that_is_paused_or_killed(
-    one: BareNodes, kind: str
+    shared_one: BareNodes, kind: str
 ) -> None:
     """With a larger token. Who was paused knows that the lock is lost."""
-    with client_of(one) as client:
-        with holder(one, kind) as (process, token):
-            found = client.lock("build").holder()
+    with client_of(shared_one) as client:
+        with holder(shared_one, kind, kind) as (process, token):
+            found = client.lock(kind).holder()
             assert found is not None
             assert (found.token, found.owner.split()[:2]) == (token, ["pid", str(process.pid)])
             with pytest.raises(LockBusy, match=f"taken by pid {process.pid}"):
-                client.lock("build", timeout=0).__enter__()
+                client.lock(kind, timeout=0).__enter__()
             process.send_signal(signal.SIGSTOP)
-            with client.lock("build", timeout=PATIENCE_S) as lock:
+            with client.lock(kind, timeout=PATIENCE_S) as lock:
                 assert lock.token > token
                 process.send_signal(signal.SIGCONT)
                 assert process.communicate("\n")[0] == "lost\n"
                 lock.check()
-        with holder(one, kind) as (process, token):
+        with holder(shared_one, kind, kind) as (process, token):
             process.kill()
-            with client.lock("build", timeout=PATIENCE_S) as lock:
+            with client.lock(kind, timeout=PATIENCE_S) as lock:
                 assert lock.token > token
 
 
@@ -180,10 +180,10 @@ def test_lock_of_a_cluster_that_is_gone_is_lost(one: BareNodes) -> None:
             lock.__exit__(None, None, None)
 
 
-def test_lock_object_has_one_holder(one: BareNodes) -> None:
+def test_lock_object_has_one_holder(shared_one: BareNodes) -> None:
     """It can be used again after its block, not inside. Names with slashes are other locks."""
-    with client_of(one) as client:
-        lock = client.lock("a")
+    with client_of(shared_one) as client:
+        lock = client.lock("own")
         with pytest.raises(ControlError, match="not held"):
             lock.check()
         with lock:
@@ -191,35 +191,35 @@ def test_lock_object_has_one_holder(one: BareNodes) -> None:
             with pytest.raises(ControlError, match="held already"):
                 lock.__enter__()
             lock.check()
-        with lock, client.lock("a/b", timeout=0), client.lock("a%2Fb", timeout=0):
+        with lock, client.lock("own/b", timeout=0), client.lock("own%2Fb", timeout=0):
             assert lock.token > first
-            assert client.kv.count("zraft/lock/") == 3
+            assert client.kv.count("zraft/lock/own") == 3
 
 
-def test_a_fork_neither_has_the_lock_nor_ends_it(one: BareNodes) -> None:
+def test_a_fork_neither_has_the_lock_nor_ends_it(shared_one: BareNodes) -> None:
     """The child leaves the block, and the parent still holds the lock."""
-    with client_of(one) as client:
-        with client.lock("build", ttl=TTL_S) as lock:
+    with client_of(shared_one) as client:
+        with client.lock("forked", ttl=TTL_S) as lock:
             child = os.fork()
             if child:
                 assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 42
                 lock.check()
-                assert client.kv.count("zraft/lock/") == 1
+                assert client.kv.count("zraft/lock/forked") == 1
         if not child:
             os._exit(42)
-        assert client.kv.count("zraft/lock/") == 0
+        assert client.kv.count("zraft/lock/forked") == 0
 
 
-def test_program_that_forgets_to_close_its_client_ends_at_once(one: BareNodes) -> None:
+def test_program_that_forgets_to_close_its_client_ends_at_once(shared_one: BareNodes) -> None:
     script = (
-        "import zraft; client = zraft.Client('c'); lock = client.lock('build').__enter__();"
+        "import zraft; client = zraft.Client('c'); lock = client.lock('left').__enter__();"
         "print(lock.token)"
     )
     done = subprocess.run(
         [sys.executable, "-W", "ignore", "-c", script],
         capture_output=True,
         text=True,
-        env=environ_of(one),
+        env=environ_of(shared_one),
         cwd=ROOT,
         timeout=PATIENCE_S,
         check=True,
