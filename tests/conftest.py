@@ -101,12 +101,20 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> Iterator[None]:
-    """Begin with the files that take longest, so that all workers finish at about the same time."""
+    """Begin with the files that take longest, so that all workers finish at about the same time.
+
+    Within a file, the tests that borrow a cluster come last: it costs time even while it is idle.
+    """
     yield  # others deselect first
     weights: Counter[Path] = Counter()
     for item in items:
         weights[item.path] += USUAL_S[tier_of(item)] + ("cluster" in item.keywords)
-    items.sort(key=lambda item: -weights[item.path])
+    items.sort(key=lambda item: (-weights[item.path], item.path, borrows(item)))
+
+
+def borrows(item: pytest.Item) -> bool:
+    """Return whether a test shares a cluster with others; see tests/cluster/lending.py."""
+    return "borrow" in getattr(item, "fixturenames", ())
 
 
 def pytest_collection_finish() -> None:
@@ -160,7 +168,7 @@ def nothing_left_behind(request: pytest.FixtureRequest) -> Iterator[None]:
     the end of the run looks for those.
     """
     starts_processes = request.node.get_closest_marker("cluster") is not None
-    shared = not starts_processes or "borrow" in request.fixturenames or bool(processes_left())
+    shared = not starts_processes or borrows(request.node) or bool(processes_left())
     before = descriptors()
     yield
     left = [] if shared else processes_left()

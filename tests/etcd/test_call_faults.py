@@ -10,7 +10,7 @@ import pytest
 import zraft
 from tests.cluster.cli.test_cli import Shell
 from tests.cluster.harness import STEADY, wait_until
-from tests.etcd.gateways import etcd_cluster
+from tests.etcd.gateways import borrowed_etcd_cluster
 from tests.etcd.grpc_client import GrpcClient, StatusError
 from tests.etcd.json_client import b64, opened, post
 from zraft.calls.records import read_calls
@@ -25,10 +25,9 @@ HOUR_MS = 3_600_000
 _numbers = count()
 
 
-@pytest.fixture(scope="module")
-def started():
-    with etcd_cluster(2, settings=STEADY) as (live, urls):
-        live.cluster.close()
+@pytest.fixture
+def started(borrow):
+    with borrowed_etcd_cluster(borrow, 2, settings=STEADY) as (live, urls):
         yield live, [*urls.values()]
 
 
@@ -44,8 +43,7 @@ def urls(started):
 
 @pytest.fixture
 def faults(live):
-    yield live.cluster.faults
-    live.cluster.faults.heal()
+    return live.cluster.faults
 
 
 @pytest.fixture

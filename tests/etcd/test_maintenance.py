@@ -5,7 +5,7 @@ import json
 import pytest
 
 from tests.cluster.harness import STEADY, wait_until
-from tests.etcd.gateways import etcd_cluster
+from tests.etcd.gateways import borrowed_etcd_cluster, etcd_cluster
 from tests.etcd.grpc_client import GrpcClient, StatusError
 from tests.etcd.json_client import get, post
 from zraft.etcd.rpc.messages import AlarmAction, AlarmType, pb
@@ -13,16 +13,10 @@ from zraft.etcd.rpc.messages import AlarmAction, AlarmType, pb
 pytestmark = pytest.mark.cluster
 
 
-@pytest.fixture(scope="module")
-def shared():
-    with etcd_cluster(3, settings=STEADY) as running:
-        yield running
-
-
 @pytest.fixture
-def three(shared):
-    yield shared
-    shared[0].cluster.close()  # the connections that the test has opened
+def three(borrow):
+    with borrowed_etcd_cluster(borrow, 3, settings=STEADY) as running:
+        yield running
 
 
 def call(url, request):
