@@ -28,6 +28,7 @@ from typing import Any, Literal, TypeVar
 from tests.support.processes import with_variable
 from zraft import clock
 from zraft.cluster.control import Cluster, Settings, UpResult, UpSpec, leadership
+from zraft.cluster.injection.renewal import stop_renewing
 from zraft.protocol.node import NodeStatus
 from zraft.storage.directory import lock_holder
 from zraft.system import processes
@@ -95,6 +96,7 @@ class LiveCluster:
         """Close the connections; the next request opens them again."""
         for host in self.hosts:
             host.close()
+        stop_renewing(self.cluster.link)  # which holds a pipe after faults on other hosts
 
     def leader(self, *, timeout_ms: int = 10_000) -> str:
         """Wait for a leader that a majority follows and return its name."""
