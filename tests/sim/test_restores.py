@@ -119,13 +119,17 @@ def with_a_compacted_leader():
     bring_back(world, holder)
 
 
-def with_a_leader_whose_term_starts_were_lost():
+def lose_term_starts(leader):
     """Only the answers to questions arrive."""
-    world, holder, leader = compacted_fork("cut off")
     send = leader.peers.send
     leader.peers.send = lambda messages: send(
         [m for m in messages if type(m) is not Watermarks or m.echo]
     )
+
+
+def with_a_leader_whose_term_starts_were_lost():
+    world, holder, leader = compacted_fork("cut off")
+    lose_term_starts(leader)
     bring_back(world, holder)
 
 
@@ -135,6 +139,42 @@ def with_a_second_leader_of_the_term():
     if leader.raft.term != holder.raft.term:
         pytest.fail("the term must be led twice")
     bring_back(world, holder)
+
+
+def test_a_member_takes_no_entries_before_it_has_compared_the_term_starts():
+    """The later leader's append matches the holder's last entry, in a term that was led twice."""
+
+    def scene():
+        world, holder, leader = fork("cut off", later=20, in_a_new_term=True)
+        other = next(node for node in world.nodes.values() if node not in (holder, leader))
+        hand_over(world, leader, other)
+        run(world, 500)
+        lose_term_starts(other)
+        bring_back(world, holder)
+
+    scene()
+    with planted("snapshot-before-term-starts"), pytest.raises(AssertionError):
+        scene()
+
+
+def test_the_first_append_of_a_new_leader_waits_for_no_question():
+    world = guarded_world()
+    old, new, follower = roles(world)
+    sent, send = [], follower.peers.send
+    follower.peers.send = lambda messages: (sent.extend(messages), send(messages))
+    hand_over(world, old, new)
+    run(world, 100)
+    assert follower.raft.last_id.term == new.raft.term
+    assert [m for m in sent if type(m) is Watermarks] == []
+
+
+def test_a_term_that_was_led_twice_excuses_only_the_errors_that_it_explains():
+    world = guarded_world(restores=True)
+    node = world.nodes.leader()
+    world.checks.facts.led_twice.add(1)
+    world.checks.on_stopped(node, AssertionError("two leaders in term 1"))
+    with pytest.raises(Violation, match="is sound"):
+        world.checks.on_stopped(node, AssertionError("the log must be persisted first"))
 
 
 def as_a_voter_that_was_only_told():

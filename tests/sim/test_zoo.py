@@ -184,7 +184,7 @@ FOUND_BY = {
     "old-refusal-confirms-round": 5,
     "lease-from-answers": 5,
     "promise-from-before-receive": 50,
-    "nobody-hears-of-moves": 44,
+    "nobody-hears-of-moves": 12,
     "vote-at-first-contact": 35,
     "lease-survives-transfer": 5,
     "configuration-counts-when-committed": 15,

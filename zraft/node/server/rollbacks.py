@@ -18,7 +18,7 @@ A member that is rolled back must stop before it does harm:
 If nobody was there to stop it, it may have helped elect a leader that lacks committed entries:
 
     who has them     stops before that leader can replace them (`zraft.node.server.anchor`). It
-                     takes no snapshot from a leader that has not named its term starts
+                     takes nothing from a new leader until that has named its term starts
     who was told     votes for no other log that ends before them. It never stops for that
 """
 
@@ -96,6 +96,7 @@ class RollbackGuard:
         self._configuration = st.configuration
         self._share_ms = st.now_ms + SHARE_MS
         self._shared_version = 0
+        self._announced_term = 0
         self._refusals: dict[MemberId, tuple[Watermark, int]] = {}  # how many under that mark
         self._compared: dict[MemberId, int] = {}
         """For each peer that can name term starts: the last term in which it did, or 0."""
@@ -132,20 +133,13 @@ class RollbackGuard:
         if type(message) is AppendEntries:  # this and the next are the messages of each write
             log = st.log
             is_next = message.prev_log_index == log.last_index
-            if not (
-                is_next and message.prev_log_term == log.last_term and message.src == st.leader_id
-            ):
-                self._check_leader(message, now_ms)
-            return True
+            if is_next and message.prev_log_term == log.last_term and message.src == st.leader_id:
+                return True
+            return self._trusts_leader(message, now_ms)
         if type(message) is AppendEntriesResponse and message.success:
             return True
-        if type(message) is InstallSnapshot:
-            self._check_leader(message, now_ms)
-            if self._awaits_starts(message):
-                self._held.append(message)
-                self._unanswered[message.src] += 1
-                self._tell(message.src, nonce=self._process_id)
-                return False
+        if type(message) is InstallSnapshot and not self._trusts_leader(message, now_ms):
+            return False
         if type(message) is RequestVote:
             st.least_commit = self.table.committed_index()
         if self._shows_less(message):
@@ -168,9 +162,22 @@ class RollbackGuard:
             (self._held if waits else released).append(message)
         return released
 
+    def _trusts_leader(self, m: AppendEntries | InstallSnapshot, now_ms: int) -> bool:
+        """Check a leader's message; hold it, and ask, if its term starts have not arrived.
+
+        If a term was led twice, the logs may match at the message's entries and differ before.
+        """
+        self._check_leader(m, now_ms)
+        if not self._awaits_starts(m):
+            return True
+        self._held.append(m)
+        self._unanswered[m.src] += 1
+        self._tell(m.src, nonce=self._process_id)
+        return False
+
     def _awaits_starts(self, m: Message) -> bool:
-        """Return whether this is a chunk from a leader that has yet to name its term starts."""
-        if type(m) is not InstallSnapshot or m.term < self._st.term:
+        """Return whether this is part of the log of a leader that has yet to name its starts."""
+        if not isinstance(m, AppendEntries | InstallSnapshot) or m.term < self._st.term:
             return False
         is_uncompared = self._compared.get(m.src, m.term) < m.term
         return is_uncompared and self._unanswered[m.src] < MAX_UNANSWERED
@@ -285,13 +292,19 @@ class RollbackGuard:
             self._await_new_members(now_ms)
         if now_ms >= self._ask_ms:
             self._ask(now_ms)
+        leads = self._st.leadership is not None
+        if leads and self._announced_term != self._st.durable.term:
+            self._share()  # ahead of its first append, which would otherwise wait for a question
         if now_ms >= self._share_ms:
             self._share_ms = now_ms + SHARE_MS
-            if self._st.leadership is not None and table.version != self._shared_version:
-                self._shared_version = table.version
-                for peer in self._st.peers:
-                    self._tell(peer)
+            if leads and table.version != self._shared_version:
+                self._share()
             table.save(now_ms)
+
+    def _share(self) -> None:
+        self._shared_version, self._announced_term = self.table.version, self._st.durable.term
+        for peer in self._st.peers:
+            self._tell(peer)
 
     def _await_new_members(self, now_ms: int) -> None:
         """Ask them now, so that their first election need not wait for it."""

@@ -705,7 +705,7 @@ ZOO = {
         (Patch(Anchor, "check_starts", anchor_bugs.find_nothing),),
     ),
     "snapshot-before-term-starts": Bug(
-        "a member installs a snapshot before it could compare the leader's history",
+        "a member takes a snapshot or entries before it could compare the leader's history",
         "a check whose input may be lost",
         (Patch(RollbackGuard, "_awaits_starts", anchor_bugs.find_nothing),),
     ),

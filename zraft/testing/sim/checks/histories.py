@@ -24,7 +24,7 @@ from zraft.core.messages import Message
 from zraft.core.model import MemberId
 from zraft.core.notices import ElectionWon, Notice
 from zraft.core.ready import Ready
-from zraft.errors import ContradictedError, OutdatedDataError
+from zraft.errors import ContradictedError, DivergedError, OutdatedDataError
 from zraft.storage.watermarks import WatermarkFile
 from zraft.testing.sim.checks.invariants import Invariants
 from zraft.testing.sim.env.storage import member_directory
@@ -175,8 +175,15 @@ class Histories(Invariants):
             self._reach("leader_contradicted")
         else:
             is_due = False
-        if not (is_due or facts.led_twice):
+        if not (is_due or (facts.led_twice and _follows_from_two_leaders(error))):
             raise Violation(f"{me} is sound, and was stopped: {error!r}") from error
+
+
+def _follows_from_two_leaders(error: Exception) -> bool:
+    """Return whether a term that was led twice explains an error."""
+    if isinstance(error, AssertionError):
+        return str(error).startswith("two leaders in term")
+    return isinstance(error, ContradictedError | DivergedError | OutdatedDataError)
 
 
 def _entries(first_index: int, terms: Sequence[int], payloads: Sequence[bytes]) -> _Log:
