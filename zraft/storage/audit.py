@@ -18,7 +18,7 @@ from zraft.storage.directory import (
 )
 from zraft.storage.files import OS_FILES, DiskStep, Files
 from zraft.storage.inspection import LogDamage, LogSummary, inspect_log
-from zraft.storage.mark import Mark, check_owner, lost_data, read_mark
+from zraft.storage.mark import Mark, check_owner, read_mark
 from zraft.storage.recovery import check_fit
 from zraft.storage.snapshots.format import parse_snapshot_name
 from zraft.storage.snapshots.reader import verify_snapshot
@@ -37,7 +37,7 @@ def audit_member(member: Member, *, writing: bool = False, files: Files = OS_FIL
         StorageError: it cannot be read.
     """
     mark: Mark | None = None
-    refusal: CorruptLogError | None = None
+    refusal: CorruptLogError | LogDamage | None = None
     try:
         has_marks = not has_stale_marks(member.directory, files=files)
         if has_marks:
@@ -48,8 +48,7 @@ def audit_member(member: Member, *, writing: bool = False, files: Files = OS_FIL
             if has_marks:
                 check_boot(member.directory, files=files)
             if why := read_retirement(member.directory, files=files):
-                boot = member.directory / BOOT_FILE
-                raise lost_data(RETIRED, member.directory, boot, why)
+                mark, refusal = None, LogDamage(str(member.directory / BOOT_FILE), 0, RETIRED, why)
     except CorruptLogError as error:
         mark, refusal = None, error
     reaches = None if mark is None else mark.end

@@ -71,7 +71,11 @@ BOOT_FILE = "boot.json"
 LOCK_FILE = "lock"
 WAL_DIRECTORY = "wal"
 SNAPSHOT_DIRECTORY = "snap"
-_REMEDIES = ("put this member's own data directory back", ASK_DOCTOR)
+_REMEDIES = (
+    "move aside what is there, and keep it: it may be the last copy of some writes",
+    "then put this member's own data directory back",
+    ASK_DOCTOR,
+)
 
 
 class NamedMember(NamedTuple):

@@ -23,6 +23,7 @@ says it had: images of several hosts that were taken moments apart are like that
 All of this holds only while disks keep what they synced. A majority that was put back to images can
 elect a leader and commit other entries than it did before. Then there are two histories, each with
 acknowledged writes, and the higher term does not make one of them better: see `rivals`.
+Even a term may have been led twice, so logs are compared by their payloads too.
 """
 
 from __future__ import annotations
@@ -30,8 +31,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from zraft.core.messages import Watermark
-from zraft.core.model import Configuration, EntryId, MemberId, SnapshotMeta, quorum_size
+from zraft.core.messages import TermStart, Watermark
+from zraft.core.model import NOBODY, Configuration, EntryId, MemberId, SnapshotMeta, quorum_size
 from zraft.storage.audit import RETIRED
 from zraft.storage.directory import Member
 from zraft.storage.inspection import LogDamage, LogSummary, newest_configuration
@@ -45,7 +46,8 @@ class Survivor(NamedTuple):
     member: Member
     log: LogSummary
     snapshot: SnapshotMeta | None = None  # its newest valid one
-    watermarks: Sequence[Watermark] = ()  # of the other members
+    watermarks: Sequence[Watermark] = ()  # of the other members, and its anchor
+    term_starts: Sequence[TermStart] = ()  # in its committed log
 
     @property
     def start(self) -> EntryId:
@@ -68,7 +70,7 @@ class Survivor(NamedTuple):
     def is_rolled_back(self) -> bool:
         """Whether it is known to be an older copy, which may have run before that was noticed."""
         damage = self.log.damage
-        return damage is not None and (damage.what == OLDER_COPY or RETIRED in damage.what)
+        return damage is not None and damage.what in {OLDER_COPY, RETIRED}
 
     @property
     def last_id(self) -> EntryId:
@@ -107,6 +109,10 @@ class Survivor(NamedTuple):
             return self.start.term if index == self.start.index else None
         return self._logged_term(index)
 
+    def payload_at(self, index: int) -> bytes:
+        """Return the payload of an entry after `start`."""
+        return self.log.entries.payloads[index - self.log.entries.first_index]
+
     def _logged_term(self, index: int) -> int | None:
         compacted, entries = self.log.compacted, self.log.entries
         if index == compacted.index:
@@ -124,11 +130,12 @@ class SurvivorComparison(NamedTuple):
     missing: list[MemberId]  # its voters that are not among the survivors
     has_quorum: bool  # the survivors can elect a leader: there is nothing to recover
     may_be_lost: bool  # committed entries may exist that no survivor has
-    certain_index: int  # certainly committed: in a snapshot of some survivor
+    certain_index: int  # certainly committed: in a survivor's snapshot, or by its marks
     shared_index: int  # up to here, enough survivors for a quorum have the same entries
     contradictions: list[tuple[str, int]]  # which survivors differ, and from which index on
     known_index: int = 0  # the highest that a survivor knows to be committed, whoever has it
     rivals: Sequence[Survivor] = ()  # those with committed entries that the best log contradicts
+    rejoined_index: int = 0  # the first entry that a rival shares with it again; 0: none
 
 
 def compare(survivors: Sequence[Survivor]) -> SurvivorComparison:
@@ -137,9 +144,9 @@ def compare(survivors: Sequence[Survivor]) -> SurvivorComparison:
     judged = (_judged(one, survivors) for one in survivors)
     ordered = sorted(judged, key=lambda one: (one.rank, one.log.damage is None), reverse=True)
     best = ordered[0]
-    certain_index = max(one.certain_index for one in ordered)
+    certain_index = max(_certain_index(best, one) for one in ordered)
     known_index = max([certain_index, *(mark.index for one in ordered for mark in one.watermarks)])
-    rivals = [one for one in ordered[1:] if _is_rival(best, one)]
+    rivals = _find_rivals(ordered)
     is_short = known_index > best.last_id.index or bool(rivals)
     configuration = best.configuration
     present = {one.member.member_id for one in ordered if one.log.damage is None}
@@ -163,24 +170,64 @@ def compare(survivors: Sequence[Survivor]) -> SurvivorComparison:
         ],
         known_index=known_index,
         rivals=rivals,
+        rejoined_index=min(filter(None, (_rejoined_index(best, one) for one in rivals)), default=0),
+    )
+
+
+def _certain_index(best: Survivor, one: Survivor) -> int:
+    """Return up to where a survivor proves the best log to be committed."""
+    known = max((entry.index for entry in _committed_entries(one)), default=0)
+    return max(one.certain_index, min(known, _agreed_index(best, one)))
+
+
+def _find_rivals(ordered: Sequence[Survivor]) -> list[Survivor]:
+    """Return those of another history than the best log, which may be too compacted to show it."""
+    best, rivals = ordered[0], list[Survivor]()
+    allies = [best]
+    for one in ordered[1:]:
+        is_rival = _is_rival(best, one) or any(_have_parted(ally, one) for ally in allies)
+        (rivals if is_rival else allies).append(one)
+    return rivals
+
+
+def _have_parted(one: Survivor, other: Survivor) -> bool:
+    """Return whether two logs, or their recorded term starts, show what Raft rules out."""
+    differing = _indices_after_parting(one, other)
+    if any(one.term_at(index) == other.term_at(index) for index in differing):
+        return True  # against Log Matching
+    return _contradicts_starts(one, other) or _contradicts_starts(other, one)
+
+
+def _contradicts_starts(one: Survivor, other: Survivor) -> bool:
+    """Return whether the other's committed entries or leaders do not fit this one's term starts."""
+    leaders = {start.term: start.leader for start in other.term_starts if start.leader != NOBODY}
+    entries = [*_committed_entries(other), *(EntryId(s.index, s.term) for s in other.term_starts)]
+    return any(
+        start.leader not in (NOBODY, leaders.get(start.term, start.leader))
+        or any((entry.index >= start.index) != (entry.term >= start.term) for entry in entries)
+        for start in one.term_starts
     )
 
 
 def _is_rival(best: Survivor, other: Survivor) -> bool:
     """Return whether a survivor holds a committed entry that the best log does not have."""
     known = [EntryId(mark.index, mark.index_term) for mark in other.watermarks]
-    held = [entry for entry in _exact_entries(other) if other.term_at(entry.index) == entry.term]
-    if other.snapshot is not None:
-        held.append(other.snapshot.last_id)
     if any(
         entry.index > best.last_id.index or best.term_at(entry.index) not in {None, entry.term}
-        for entry in held
-        if entry.index <= other.last_id.index
+        for entry in _committed_entries(other)
     ):
         return True
     # Once the two sides have met, a mark may have its index from one and its term from the other.
     first = _first_difference(best, other) if best.is_rolled_back else None
     return first is not None and any(first <= one.index <= other.last_id.index for one in known)
+
+
+def _committed_entries(one: Survivor) -> list[EntryId]:
+    """Return entries that a survivor holds, and that its files show to be committed."""
+    held = [entry for entry in _exact_entries(one) if one.term_at(entry.index) == entry.term]
+    if one.snapshot is not None:
+        held.append(one.snapshot.last_id)
+    return [entry for entry in held if entry.index <= one.last_id.index]
 
 
 def _exact_entries(one: Survivor) -> list[EntryId]:
@@ -221,13 +268,26 @@ def _shared_index(ordered: Sequence[Survivor], configuration: Configuration) -> 
 
 
 def _agreed_index(best: Survivor, other: Survivor) -> int:
-    """Return up to where the other log agrees with the best one (Log Matching)."""
-    low = max(best.start.index, other.start.index)
+    """Return up to where the other log agrees with the best one."""
+    low = max(best.start.index, other.start.index)  # up to here, one of them is compacted
     high = min(best.last_id.index, other.last_id.index)
-    for index in range(high, low, -1):
-        if best.term_at(index) == other.term_at(index):
-            return index
-    return min(low, high)  # below `low`, at least one log is compacted: committed, so equal
+    indices = range(low + 1, high + 1)
+    return next((index - 1 for index in indices if not _is_shared(best, other, index)), high)
+
+
+def _indices_after_parting(one: Survivor, other: Survivor) -> range:
+    """Return the indices that both logs have, from their first difference on."""
+    return range(_agreed_index(one, other) + 1, min(one.last_id.index, other.last_id.index) + 1)
+
+
+def _rejoined_index(best: Survivor, other: Survivor) -> int:
+    indices = _indices_after_parting(best, other)
+    return next((index for index in indices if _is_shared(best, other, index)), 0)
+
+
+def _is_shared(one: Survivor, other: Survivor, index: int) -> bool:
+    is_same_term = one.term_at(index) == other.term_at(index)
+    return is_same_term and one.payload_at(index) == other.payload_at(index)
 
 
 def _first_difference(best: Survivor, other: Survivor) -> int | None:

@@ -23,7 +23,7 @@ from zraft.cli.render.voters import spare_text, weak_spot
 from zraft.cluster.access.contexts import NOT_ASKED
 from zraft.cluster.checks.gateways import INSECURE
 from zraft.cluster.health.conditions import backlog
-from zraft.cluster.health.failures import lost_file_text, strangers_text
+from zraft.cluster.health.failures import COMPARE_LOGS, lost_file_text, strangers_text
 from zraft.cluster.health.objects import ObjectState, object_states
 from zraft.cluster.health.quorum import Quorum, Statuses, assess_quorum
 from zraft.cluster.health.stuck import stuck_ms, stuck_text
@@ -551,6 +551,8 @@ def print_status(document: Mapping[str, Any], out: Output) -> None:
         out.line(f"hosts   {document['weak_spot']}")
     if (text := state_text(document["state"])) is not None:
         out.line(text if document["state"]["equal"] else out.paint(text, "bold red"))
+    if not document["state"]["equal"]:
+        out.line(f"        {COMPARE_LOGS} -C {document['cluster']}")
     if (text := disk_text(document["nodes"])) is not None:
         out.line(out.paint(text, "bold red"))
     if (text := clients_text(document["nodes"])) is not None:

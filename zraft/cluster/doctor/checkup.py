@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Collection, Iterator, Mapping
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Literal
 
@@ -11,7 +12,7 @@ import msgspec
 
 from zraft.cluster.access.view import ClusterView
 from zraft.cluster.health.conditions import leader_status
-from zraft.cluster.health.failures import can_replace, lost_file_text, strangers_text
+from zraft.cluster.health.failures import COMPARE_LOGS, can_replace, lost_file_text, strangers_text
 from zraft.cluster.health.quorum import Statuses, assess_quorum, electorates, majority
 from zraft.cluster.health.stuck import stuck_ms, stuck_text
 from zraft.errors import ZraftError
@@ -79,6 +80,8 @@ def judge_progress(cluster: str, statuses: Statuses) -> Iterator[Check]:
         if status.strangers:
             try_ = "on that machine: zraft cluster status"
             yield _check(cluster, "warn", strangers_text(status), try_)
+    if index := _differing_index(answers.values()):  # no error: 0.6.0 exits with 0 for this
+        yield _check(cluster, "warn", f"the nodes' states differ at index {index}", COMPARE_LOGS)
     stuck = {name: stuck_ms(status, leader) for name, status in answers.items()}
     for name, elapsed_ms in stuck.items():
         if elapsed_ms:
@@ -92,6 +95,13 @@ def judge_progress(cluster: str, statuses: Statuses) -> Iterator[Check]:
         count = len(quorum.group)
         says = f"{count} of {quorum.voters} voters make progress, {quorum.spare} more may fail"
         yield _check(cluster, "ok" if count == quorum.voters else "warn", says)
+
+
+def _differing_index(answers: Iterable[NodeStatus]) -> int:
+    """Return an index at which two nodes have different states, or 0."""
+    states = {(one.applied, one.state_hash) for one in answers if one.state_hash is not None}
+    counts = Counter(index for index, _ in states)
+    return max((index for index, count in counts.items() if count > 1), default=0)
 
 
 def _rescue(cluster: str, name: str, answers: Mapping[str, NodeStatus], need: int) -> str:

@@ -23,7 +23,8 @@ from zraft import clock
 from zraft.cluster.checks.gateways import gateway_warnings
 from zraft.cluster.checks.refusals import check_platform
 from zraft.cluster.doctor.checkup import Check, Verdict, check_progress, refusal_advice
-from zraft.cluster.supervisors.ownership import find_owner
+from zraft.cluster.health.failures import last_copy_text
+from zraft.cluster.supervisors.ownership import find_owner, was_contradicted
 from zraft.cluster.supervisors.record import (
     find_supervisor,
     free_bytes,
@@ -333,16 +334,21 @@ def _leftovers(link: Path, cluster: ClusterFile, environ: Mapping[str, str]) -> 
 
 
 def _given_up(directory: Path, cluster: ClusterFile, title: str) -> Iterator[Check]:
-    """Yield the nodes that the supervisor no longer starts."""
+    """Yield the nodes that the supervisor no longer starts, or that a leader has stopped."""
     try:
         state = read_state(directory)
     except ZraftError as error:
         says = f"not checked whether a node was given up: {error.what}"
         yield Check(name=title, verdict="warn", says=says)
         return
-    for node, record in (state.nodes if state is not None else {}).items():
-        if record.fatal and node in cluster.names:
-            says = f"{node} was given up: {record.fatal}"
+    fatal = {} if state is None else {node: record.fatal for node, record in state.nodes.items()}
+    for node in cluster.names:
+        if was_contradicted(directory / node):
+            verdict: Verdict = "error" if fatal.get(node) else "warn"
+            try_ = f"zraft doctor {quoted(directory)}, with the directories of any other hosts"
+            yield Check(name=title, verdict=verdict, says=last_copy_text(node), try_=try_)
+        elif fatal.get(node):
+            says = f"{node} was given up: {fatal[node]}"
             yield Check(name=title, verdict="error", says=says, try_=f"node inspect {node}")
 
 

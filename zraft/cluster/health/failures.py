@@ -10,6 +10,8 @@ from zraft.protocol.node import NodeStatus
 from zraft.protocol.supervisor import NodeRow
 
 _WHAT_IS_LEFT = "zraft doctor DIR...    with the directories of all nodes: what is left"
+COMPARE_LOGS = "if a disk was restored: zraft doctor DIR...; else: zraft logs tail -e 'digest.*'"
+"""The advice for states that differ: there are two histories, or the state machine is at fault."""
 
 
 def has_failed(row: NodeRow) -> bool:
@@ -66,6 +68,11 @@ def lost_file_text(status: NodeStatus) -> str:
     """Return why a node that runs will not start again."""
     how = "is damaged" if status.lost_file_is_damaged else "was deleted"
     return f"will not start again: {status.lost_file} {how}"
+
+
+def last_copy_text(name: str) -> str:
+    """Return the warning about a node that stopped because its leader lacked committed writes."""
+    return f"{name} stopped because there are two histories, and may hold the last copy of writes"
 
 
 def strangers_text(status: NodeStatus) -> str:

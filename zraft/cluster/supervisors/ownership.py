@@ -15,6 +15,7 @@ from typing import Literal, NamedTuple, TypeVar
 
 import msgspec
 
+from zraft.errors import ContradictedError
 from zraft.protocol.node import PowerLoss
 from zraft.protocol.supervisor import LastExit
 from zraft.storage.directory import LOCK_FILE
@@ -138,6 +139,12 @@ def last_exit_noted(directory: Path) -> LastExit | None:
     """Return the exit recorded in `exit.json`, which the node's next process removes."""
     found = _read_json(directory / "exit.json", ExitFile)
     return None if found is None else LastExit(pid=found.pid, code=found.code, reason=found.reason)
+
+
+def was_contradicted(directory: Path) -> bool:
+    """Return whether the node last exited because its leader lacked committed writes."""
+    last = last_exit_noted(directory)
+    return last is not None and last.reason == ContradictedError.code
 
 
 def last_exit_of(directory: Path, pid: int) -> LastExit:

@@ -191,6 +191,15 @@ def test_damage_that_a_read_has_found_is_reported_like_a_deleted_file():
     assert "/w/1.wal is damaged" in first.says
 
 
+def test_states_that_differ_come_with_advice_in_status_and_doctor():
+    statuses = cluster()
+    statuses["n1"] = replace(statuses["n1"], state_hash="ab" * 8)
+    first = next(judge_progress("c", statuses))
+    assert (first.verdict, first.says) == ("warn", "the nodes' states differ at index 57")
+    for text in (first.try_, shown(document(statuses))):
+        assert "if a disk was restored: zraft doctor DIR" in text
+
+
 def test_a_stranger_causes_a_warning_and_no_other_verdict():
     statuses = cluster()
     statuses["n1"] = replace(statuses["n1"], strangers=["10.0.0.7"])

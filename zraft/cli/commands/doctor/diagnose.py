@@ -96,7 +96,7 @@ def doctor(
             )
         from zraft.cli.commands.doctor.recovery import recover_cluster
 
-        found = find_survivors([Path(text) for text in directories or ()])
+        found = _read_given(run, directories or [])
         return recover_cluster(
             run, found, new_cluster, nodes=nodes, accept_loss=accept_loss, skip=skip or ()
         )
@@ -106,7 +106,7 @@ def doctor(
         from zraft.cli.commands.doctor.recovery import replay_cluster
 
         given = directories or []
-        return replay_cluster(run, find_survivors([Path(text) for text in given]), given)
+        return replay_cluster(run, _read_given(run, given), given)
     if directories:
         return _examine(run, directories)
     return _check_installation(run)
@@ -145,10 +145,19 @@ def _print_checks(checks: Sequence[Check], out: Output) -> None:
 def _examine(run: Run, given: Sequence[str]) -> int:
     from zraft.storage.survivors import compare
 
-    finding = compare(find_survivors([Path(text) for text in given]))
+    finding = compare(_read_given(run, given))
     document = finding_document(finding)
     run.out.result(document, lambda: _print_finding(finding, run.out))
     return EXIT_OK if document["ok"] else EXIT_CHECK_FAILED
+
+
+def _read_given(run: Run, given: Sequence[str]) -> list[Survivor]:
+    directories = [Path(text) for text in given]
+    former = [path for one in directories for path in _replaced(one) if path not in directories]
+    if former:
+        names = join_and([path.name for path in former])
+        run.out.message(f"left out, as the data of replaced members: {printable(names)}")
+    return find_survivors(directories)
 
 
 def find_survivors(directories: Sequence[Path]) -> list[Survivor]:
@@ -168,13 +177,14 @@ def find_survivors(directories: Sequence[Path]) -> list[Survivor]:
     found: dict[int, Survivor] = {}
     paths = _member_directories(directories)
     # Before any log: where nodes run, a later mark would be ahead of an earlier look at a log.
-    watermarks = [[] if has_stale_marks(one) else WatermarkFile(one).load() for one in paths]
-    for directory, marks in zip(paths, watermarks, strict=True):
+    files = [WatermarkFile(one) for one in paths]
+    watermarks = [[] if has_stale_marks(file.path.parent) else file.load() for file in files]
+    for directory, file, marks in zip(paths, files, watermarks, strict=True):
         member = open_member(directory, needs_log=False)
         writing = lock_holder(directory / LOCK_FILE) is not None
         log = audit_member(member, writing=writing)
         snapshot = newest_snapshot(directory) if writing else newest_whole_snapshot(member)[0]
-        one = Survivor(member, log, snapshot, marks)
+        one = Survivor(member, log, snapshot, marks, file.term_starts)
         twin = found.get(member.member_id)
         if twin is not None:
             raise ControlError(
@@ -209,8 +219,17 @@ def _member_directories(directories: Sequence[Path]) -> list[Path]:
                 why=f"there is no {MEMBER_FILE} in it or in its subdirectories",
                 try_="zraft doctor ~/.local/state/zraft/default/n1",
             )
-        found += [path for path in inside if not path.name.startswith(".")]
+        former = _replaced(directory)
+        found += [path for path in inside if not path.name.startswith(".") and path not in former]
     return found
+
+
+def _replaced(directory: Path) -> list[Path]:
+    """Return the former members in a cluster's directory whose names have a successor there."""
+    from zraft.storage.directory import MEMBER_FILE
+
+    former = sorted([*directory.glob("*.quarantine-*"), *directory.glob("*.removed-*")])
+    return [path for path in former if (directory / path.stem / MEMBER_FILE).exists()]
 
 
 def finding_document(finding: SurvivorComparison) -> dict[str, Any]:
@@ -276,7 +295,8 @@ def _print_finding(finding: SurvivorComparison, out: Output) -> None:
         log = one.log
         note = "best" if one is finding.best else ""
         if log.damage is not None:
-            note = f"{note} damaged: {log.damage.what}".strip()
+            kind = "" if one.is_rolled_back else "damaged: "
+            note = f"{note} {kind}{log.damage.what}".strip()
         elif log.torn is not None:
             note = f"{note} torn end, never acknowledged".strip()
         last = f"{one.last_id.index} (term {one.last_id.term})"
@@ -323,9 +343,9 @@ def findings_in_words(finding: SurvivorComparison) -> list[tuple[str, str]]:
         text = f"{gone}, too few to commit anything alone: no acknowledged write is lost"
         lines.append(("ok", text))
     certain = max(finding.certain_index, finding.shared_index if finding.has_quorum else 0)
-    if certain:
+    if certain and not finding.rivals:
         lines.append(("ok", f"certainly committed: everything up to index {certain}"))
-    if last > finding.shared_index:
+    if last > finding.shared_index and not finding.rivals:
         first = max(finding.shared_index, finding.certain_index) + 1
         if first <= last:
             which = f"entry {last}" if first == last else f"entries {first} to {last}"

@@ -174,16 +174,17 @@ def check_recoverable(
                 why=f"process {holder} uses it, so its log may still grow",
                 try_=f"zraft cluster down -C {best.member.cluster}",
             )
+    find = ["find the missing directories"] if finding.missing else []
     if not best.last_id.index:
         raise Conflict(
             "no state is left in these directories",
             why="none has a snapshot, or a log from its first entry on",
-            try_=("find the missing directories", "zraft backup restore FILE -C NAME"),
+            try_=(*find, "zraft backup restore FILE -C NAME"),
         )
     if finding.rivals:
         raise Conflict(
             "these directories hold two histories, and a cluster can continue only one",
-            why=f"{rivals_text(finding)}; a majority has run from older copies",
+            why=f"a majority has run from older copies: {rivals_text(finding)}",
             try_=tuple(
                 f"name only {quoted(one.member.directory)}    keeps the writes of"
                 f" {one.member.name}, up to index {one.last_id.index}"
@@ -211,7 +212,7 @@ def check_recoverable(
         raise Conflict(
             f"acknowledged writes after index {best.last_id.index} may be lost",
             why="\n".join(whys),
-            try_=("find the missing directories", "repeat the command with --accept-loss"),
+            try_=(*find, "repeat the command with --accept-loss"),
         )
 
 

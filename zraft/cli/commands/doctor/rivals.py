@@ -11,7 +11,13 @@ if TYPE_CHECKING:
 
 
 def rivals_text(finding: SurvivorComparison) -> str:
-    """Return which survivors hold committed entries that the best log lacks."""
-    names = [one.member.name for one in finding.rivals]
-    holds = f"{join_and(names)} {'holds' if len(names) == 1 else 'hold'} committed entries"
-    return f"{holds} that {finding.best.member.name} lacks, although its term is not lower"
+    """Return which survivors hold which history, and whether a log has entries of both."""
+    rivals = [one.member.name for one in finding.rivals]
+    others = [one.member.name for one in finding.survivors if one not in finding.rivals]
+    text = f"the committed entries of {join_and(rivals)} differ from those of {join_and(others)}"
+    if not finding.rejoined_index:
+        return text
+    return (
+        f"{text}. From index {finding.rejoined_index} on, one side has appended entries of the"
+        " other, so its state may mix both"
+    )

@@ -239,6 +239,7 @@ def remove(
     """
     goal = resolve_targets(run, [target], expect_term, None)
     name = one(goal)
+    _warn_of_last_copy(run, name)
     if purge and not yes:
         confirm(
             run,
@@ -275,6 +276,7 @@ def replace(
     """
     goal = resolve_targets(run, [target], None, None)
     name = one(goal)
+    _warn_of_last_copy(run, name)
     if force and not yes:
         _confirm_lost_quorum(run, goal, name, "replace")
     with run.out.working(f"replacing {name}"):
@@ -314,6 +316,15 @@ def demote(
     with run.out.working(f"demoting {name}"):
         result = goal.cluster.demote(name, force=force, timeout_ms=run.timeout_ms(TIMEOUT_MS))
     return _show(run, result, target)
+
+
+def _warn_of_last_copy(run: Run, name: str) -> None:
+    from zraft.cluster.health.failures import last_copy_text
+    from zraft.cluster.supervisors.ownership import was_contradicted
+
+    if was_contradicted(run.directory / name):
+        rescue = "zraft doctor DIR --new-cluster NAME --accept-loss"
+        run.out.warning(f"{last_copy_text(name)}: keep its directory, and read them with {rescue}")
 
 
 def _confirm_lost_quorum(run: Run, goal: ResolvedTargets, name: str, verb: str) -> None:

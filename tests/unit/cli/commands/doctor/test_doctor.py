@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+import itertools
 import json
 import os
 import resource
 import shutil
 import socket
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from tests.support.data_directories import DiskCluster, append, make_cluster, noop, put
+from zraft.cli.commands.node import membership
 from zraft.cli.main import main
 from zraft.cluster.doctor.environment import Check, check_clusters, check_environment, measure_syncs
 from zraft.storage.directory import lock
@@ -195,6 +198,22 @@ def test_a_replacement_is_advised_only_while_a_majority_is_whole(cluster):
     first, second = check_clusters(os.environ)
     assert first.try_ == second.try_
     assert "no majority is left: zraft doctor" in first.try_
+
+
+def test_a_node_that_stopped_for_two_histories_is_pointed_out(cluster, capsys, monkeypatch):
+    (cluster.place.directory / "n1/exit.json").write_text('{"reason": "raft.contradicted"}')
+    (found,) = check_clusters(os.environ)
+    assert (found.verdict, found.says[:42]) == (
+        "warn",
+        "n1 stopped because there are two histories",
+    )
+    assert f"zraft doctor {cluster.place.directory.resolve()}" in found.try_
+    idle = SimpleNamespace(replace_node=lambda *_, **__: None, remove_node=lambda *_, **__: None)
+    monkeypatch.setattr(membership, "resolve_targets", lambda *_: SimpleNamespace(cluster=idle))
+    monkeypatch.setattr(membership, "_show", lambda *_: 0)
+    for verb, name in itertools.product(("replace", "remove"), ("n1", "n2")):
+        monkeypatch.setattr(membership, "one", lambda _, name=name: name)
+        assert ("last copy" in run(capsys, "node", verb, name)) == (name == "n1")
 
 
 def test_one_survivor_of_three(cluster: DiskCluster, capsys: pytest.CaptureFixture[str]) -> None:

@@ -15,11 +15,11 @@ from zraft.cli.commands.doctor import recovery
 from zraft.cli.main import main
 from zraft.cluster.backup.backups import replay
 from zraft.config import BUILT_IN_MACHINE
-from zraft.core.messages import Watermark
+from zraft.core.messages import TermStart, Watermark
 from zraft.core.model import SnapshotMeta
-from zraft.errors import CorruptLogError
+from zraft.errors import CorruptLogError, OutdatedDataError
 from zraft.storage.backups import BackupOrigin
-from zraft.storage.directory import read_incarnation, retire
+from zraft.storage.directory import next_incarnation, read_incarnation, retire
 from zraft.storage.snapshots.format import END_BYTES
 from zraft.storage.snapshots.store import SnapshotStore
 from zraft.storage.watermarks import WatermarkFile
@@ -118,7 +118,7 @@ def test_directories_that_were_refused_are_no_majority(home, rescue):
     cluster = with_logs(home, 3, 3, 5)
     for name in ("n1", "n3"):
         retire(cluster.member(name).directory, 1, "it was rolled back")
-    assert rescue(cluster, "n3/boot.json: a directory that was refused before") == 5
+    assert rescue(cluster, "n3 has lost data: a directory that was refused before: it was") == 5
 
 
 def test_a_single_node_with_a_damaged_log(home, rescue):
@@ -228,6 +228,91 @@ def test_a_higher_term_does_not_outrank_committed_entries(home, capsys, length, 
     assert "were never committed" not in capsys.readouterr().out
     assert main([*words, "--new-cluster", "r", "--accept-loss"]) == 5
     assert "keeps the writes of n1, up to index 6" in capsys.readouterr().err
+
+
+def with_histories(home, *histories):
+    """Each is a list of (term, value), and follows a common first entry."""
+    cluster = with_logs(home, *[1] * len(histories))
+    for number, history in enumerate(histories, 1):
+        with cluster.log(f"n{number}") as wal:
+            for index, (term, value) in enumerate(history, 2):
+                append(wal, index, term, [put(term, "k", value)])
+    return cluster
+
+
+def records(cluster, name, index, term, starts=()):
+    member = cluster.member(name)
+    starts = [TermStart(at, of, cluster.member(leader).member_id) for at, of, leader in starts]
+    anchor = Watermark(member.member_id, term, index, term)
+    WatermarkFile(member.directory).save([anchor], starts, sync=False)
+
+
+@pytest.mark.parametrize("term", [1, 2])
+def test_logs_that_end_alike_and_differ_before_are_two_histories(home, capsys, term):
+    ours, theirs = [(term, "b"), (2, "x")], [(2, "c"), (2, "x")]
+    cluster = with_histories(home, ours, theirs, theirs)
+    words = ["doctor", str(cluster.place.directory)]
+    assert main(words) == 8
+    assert "n2 and n3 differ from those of n1. From index 3 on" in capsys.readouterr().out
+    assert main([*words, "--new-cluster", "r", "--accept-loss"]) == 5
+    assert "two histories" in capsys.readouterr().err
+
+
+def test_a_refused_directory_can_hold_a_second_history(home, capsys):
+    cluster = with_histories(home, [(2, "b"), (3, "b")], [(2, "c")], [(2, "c")])
+    for directory in (cluster.member(name).directory for name in ("n2", "n3")):
+        retire(directory, read_incarnation(directory), "it was rolled back")
+    assert main(["doctor", str(cluster.place.directory)]) == 8
+    told = capsys.readouterr().out
+    assert "two histories: the committed entries of n2 and n3 differ from those of n1\n" in told
+    assert "damaged" not in told
+    with pytest.raises(OutdatedDataError) as raised:
+        next_incarnation(cluster.member("n2").directory)
+    assert "move aside what is there, and keep it" in raised.value.try_[0]
+
+
+@pytest.mark.parametrize(
+    ("start", "rivals"), [((2, 2, "n1"), []), ((2, 2, "n2"), ["n2"]), ((3, 2, "n1"), ["n2"])]
+)
+def test_term_starts_tell_compacted_histories_apart(home, capsys, start, rivals):
+    cluster = with_histories(home, *[[(2, "b")] * 3] * 2)
+    for name, its in (("n1", (2, 2, "n1")), ("n2", start)):
+        take_snapshot(cluster, name, 4, compact=True)
+        records(cluster, name, 4, 2, [its])
+    assert examine(cluster, capsys, expect=8 if rivals else 0)["rivals"] == rivals
+
+
+def test_two_histories_show_although_the_best_log_is_compacted(home, capsys):
+    cluster = with_histories(home, [(2, "b")] * 3, [(2, "b")], [(2, "c")])
+    take_snapshot(cluster, "n1", 4, compact=True)
+    assert examine(cluster, capsys, expect=8)["rivals"] == ["n3"]
+
+
+def test_entries_up_to_the_anchor_are_certainly_committed(home, capsys):
+    cluster = with_logs(home, 6, 2, 2)
+    records(cluster, "n1", 5, 1)
+    assert main(["doctor", str(cluster.member("n1").directory)]) == 8
+    assert "! entry 6 may never have been committed" in capsys.readouterr().out
+
+
+def test_only_missing_directories_are_to_be_found(home, capsys):
+    cluster = with_logs(home, 4, 4, 4)
+    knows(cluster, "n1", n3=9)
+    for directory in (cluster.place.directory, cluster.member("n1").directory):
+        assert main(["doctor", str(directory), "--new-cluster", "r"]) == 5
+        is_advised = "find the missing" in capsys.readouterr().err
+        assert is_advised == (directory.name == "n1")
+
+
+def test_the_data_of_a_replaced_member_counts_only_without_a_successor(home, capsys):
+    cluster = with_logs(home, 4, 4, 4)
+    directory = cluster.place.directory
+    shutil.copytree(directory / "n1", directory / "n1.quarantine-01")
+    (directory / "n2").rename(directory / "n2.quarantine-02")
+    assert main(["doctor", str(directory), "--json"]) == 0
+    printed = capsys.readouterr()
+    assert len(json.loads(printed.out)["members"]) == 3
+    assert printed.err == "left out, as the data of replaced members: n1.quarantine-01\n"
 
 
 def test_what_a_deposed_leader_never_committed_is_no_second_history(home, capsys):
