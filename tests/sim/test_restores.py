@@ -285,6 +285,19 @@ def test_a_leader_that_went_back_to_an_older_release_gets_its_snapshot_through(r
     assert world.scene.marks.counts["snapshot_installed"] == 1
 
 
+def test_a_member_that_went_back_to_0_5_0_keeps_the_term_that_it_wins():
+    world = guarded_world()
+    old, new, follower = roles(world)
+    new.crash(power=False)
+    new.start()
+    new.server.guard = None
+    run(world, 200)
+    hand_over(world, old, new)
+    assert follower.raft.last_id == old.raft.last_id == new.raft.last_id
+    run(world, 700)
+    assert world.nodes.leader() is new
+
+
 def test_the_error_names_the_command_that_saves_the_writes():
     world = guarded_world()
     leader, follower, _ = roles(world)

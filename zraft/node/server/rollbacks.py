@@ -101,6 +101,7 @@ class RollbackGuard:
         self._compared: dict[MemberId, int] = {}
         """For each peer that can name term starts: the last term in which it did, or 0."""
         self._unanswered: Counter[MemberId] = Counter()  # questions for them since its last marks
+        self._incarnations: dict[MemberId, int] = {}  # of each peer at its last marks
 
     @property
     def is_starting(self) -> bool:
@@ -180,7 +181,18 @@ class RollbackGuard:
         if not isinstance(m, AppendEntries | InstallSnapshot) or m.term < self._st.term:
             return False
         is_uncompared = self._compared.get(m.src, m.term) < m.term
-        return is_uncompared and self._unanswered[m.src] < MAX_UNANSWERED
+        if not is_uncompared or self._unanswered[m.src] >= MAX_UNANSWERED:
+            return False
+        # A leader whose heartbeats waited for that many questions would lose its term.
+        return type(m) is InstallSnapshot or not self._won_without_marks(m)
+
+    def _won_without_marks(self, m: Message) -> bool:
+        """Return whether a process that has sent no marks leads with this member's vote.
+
+        One that knows marks asks its voters first. So this one has gone back to before 0.6.0.
+        """
+        has_vote = m.term == self._st.term and self._st.voted_for == m.src
+        return has_vote and self._incarnations[m.src] != self._peers.incarnation(m.src)
 
     def _check_leader(self, m: AppendEntries | InstallSnapshot, now_ms: int) -> None:
         if m.term >= self._st.term and (entry := self.table.anchor.check_message(m)):
@@ -188,6 +200,7 @@ class RollbackGuard:
 
     def _compare_starts(self, m: Watermarks, now_ms: int) -> None:
         del self._unanswered[m.src]
+        self._incarnations[m.src] = self._peers.incarnation(m.src)
         if m.term_starts is None:
             self._compared.pop(m.src, None)
             return
