@@ -28,7 +28,9 @@ Even a term may have been led twice, so logs are compared by their payloads too.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import operator
+from collections.abc import Callable, Iterator, Sequence
+from itertools import compress, islice
 from typing import NamedTuple
 
 from zraft.core.messages import TermStart, Watermark
@@ -109,9 +111,10 @@ class Survivor(NamedTuple):
             return self.start.term if index == self.start.index else None
         return self._logged_term(index)
 
-    def payload_at(self, index: int) -> bytes:
-        """Return the payload of an entry after `start`."""
-        return self.log.entries.payloads[index - self.log.entries.first_index]
+    def entries_from(self, index: int) -> Iterator[tuple[int, bytes]]:
+        """Return the terms and payloads of its log from an index after `start` on."""
+        first_index, terms, payloads = self.log.entries
+        return islice(zip(terms, payloads, strict=True), index - first_index, None)
 
     def _logged_term(self, index: int) -> int | None:
         compacted, entries = self.log.compacted, self.log.entries
@@ -272,7 +275,7 @@ def _agreed_index(best: Survivor, other: Survivor) -> int:
     low = max(best.start.index, other.start.index)  # up to here, one of them is compacted
     high = min(best.last_id.index, other.last_id.index)
     indices = range(low + 1, high + 1)
-    return next((index - 1 for index in indices if not _is_shared(best, other, index)), high)
+    return next(_select(indices, operator.ne, best, other), high + 1) - 1
 
 
 def _indices_after_parting(one: Survivor, other: Survivor) -> range:
@@ -281,13 +284,20 @@ def _indices_after_parting(one: Survivor, other: Survivor) -> range:
 
 
 def _rejoined_index(best: Survivor, other: Survivor) -> int:
-    indices = _indices_after_parting(best, other)
-    return next((index for index in indices if _is_shared(best, other, index)), 0)
+    return next(_select(_indices_after_parting(best, other), operator.eq, best, other), 0)
 
 
-def _is_shared(one: Survivor, other: Survivor, index: int) -> bool:
-    is_same_term = one.term_at(index) == other.term_at(index)
-    return is_same_term and one.payload_at(index) == other.payload_at(index)
+def _select(
+    indices: range, relation: Callable[[object, object], bool], one: Survivor, other: Survivor
+) -> Iterator[int]:
+    """Return the indices at which the two logs' entries are in a relation.
+
+    Logs have millions of entries, and each pair is compared. So no bytecode runs for an entry.
+    """
+    if not indices:
+        return iter(())
+    ours, theirs = one.entries_from(indices.start), other.entries_from(indices.start)
+    return compress(indices, map(relation, ours, theirs))
 
 
 def _first_difference(best: Survivor, other: Survivor) -> int | None:

@@ -19,7 +19,7 @@ from zraft.cli.commands.doctor.rivals import rivals_text
 from zraft.cli.errors import EXIT_CHECK_FAILED, EXIT_OK
 from zraft.cli.options import Run, command
 from zraft.cli.output import Output, join_and, printable
-from zraft.errors import ControlError
+from zraft.errors import ControlError, ZraftError
 
 if TYPE_CHECKING:
     from zraft.cluster.doctor.checkup import Check
@@ -153,11 +153,33 @@ def _examine(run: Run, given: Sequence[str]) -> int:
 
 def _read_given(run: Run, given: Sequence[str]) -> list[Survivor]:
     directories = [Path(text) for text in given]
-    former = [path for one in directories for path in _replaced(one) if path not in directories]
-    if former:
-        names = join_and([path.name for path in former])
-        run.out.message(f"left out, as the data of replaced members: {printable(names)}")
-    return find_survivors(directories)
+    found, left_out = find_survivors(directories), list[str]()
+    for path in [path for one in directories for path in _replaced(one) if path not in directories]:
+        if (former := _read_if_needed(path, found)) is None:
+            left_out.append(path.name)
+        else:
+            found.append(former)
+    if left_out:
+        names = printable(join_and(left_out))
+        run.out.message(f"left out, as the data of replaced members: {names}")
+    return found
+
+
+def _read_if_needed(directory: Path, others: Sequence[Survivor]) -> Survivor | None:
+    """Return a replaced member if it has the best log, or still votes according to that log.
+
+    The cluster may have been lost before the replacement was complete.
+    """
+    try:
+        (former,) = find_survivors([directory])
+    except ZraftError:
+        return None  # that may be why it was replaced
+    member, best = former.member, max(others, key=lambda one: one.rank)
+    is_copy = any(one.member.member_id == member.member_id for one in others)
+    if is_copy or member.cluster_id != best.member.cluster_id:
+        return None
+    is_needed = former.rank > best.rank or member.member_id in best.configuration.electorate
+    return former if is_needed else None
 
 
 def find_survivors(directories: Sequence[Path]) -> list[Survivor]:

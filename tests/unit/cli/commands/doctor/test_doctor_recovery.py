@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import cProfile
 import json
 import shutil
 
@@ -10,20 +11,25 @@ from msgspec.structs import replace
 
 from tests.support.data_directories import append, make_cluster, noop, put
 from tests.support.snapshot_files import take
+from tests.unit.supervisor.test_members_on_disk import carry_out
 from zraft.cli.commands.backup import restore as backup_restore
 from zraft.cli.commands.doctor import recovery
+from zraft.cli.commands.doctor.diagnose import find_survivors
 from zraft.cli.main import main
 from zraft.cluster.backup.backups import replay
 from zraft.config import BUILT_IN_MACHINE
 from zraft.core.messages import TermStart, Watermark
 from zraft.core.model import SnapshotMeta
 from zraft.errors import CorruptLogError, OutdatedDataError
+from zraft.protocol.supervisor import ReplaceMember
 from zraft.storage.backups import BackupOrigin
 from zraft.storage.directory import next_incarnation, read_incarnation, retire
 from zraft.storage.snapshots.format import END_BYTES
 from zraft.storage.snapshots.store import SnapshotStore
+from zraft.storage.survivors import compare
 from zraft.storage.watermarks import WatermarkFile
 from zraft.topology.paths import render_cluster_file
+from zraft_supervisor.members import with_replaced
 
 NOTE = BackupOrigin("t", BUILT_IN_MACHINE, "")
 
@@ -313,6 +319,50 @@ def test_the_data_of_a_replaced_member_counts_only_without_a_successor(home, cap
     printed = capsys.readouterr()
     assert len(json.loads(printed.out)["members"]) == 3
     assert printed.err == "left out, as the data of replaced members: n1.quarantine-01\n"
+
+
+def with_a_replacement(home, *lengths):
+    """n1 has a successor with an empty log, and no log tells of that."""
+    cluster = with_logs(home, *lengths)
+    request = ReplaceMember(
+        name="n1", old_id=f"{cluster.member('n1').member_id:016x}", member_id="ab" * 8
+    )
+    carry_out(cluster.place, with_replaced(cluster.file, request), lambda _: None)
+    return cluster
+
+
+def test_a_replaced_member_whose_successor_has_nothing_is_recovered(home, rescue):
+    cluster = with_a_replacement(home, 6, 4, 4)
+    for name in ("n2", "n3"):
+        shutil.rmtree(cluster.place.directory / name)
+    assert rescue(cluster, "may be lost") == 6
+
+
+def test_a_replaced_member_counts_while_the_best_log_has_it_as_a_voter(home, capsys):
+    cluster = with_a_replacement(home, 4, 6, 6)
+    shutil.rmtree(cluster.place.directory / "n3")
+    assert examine(cluster, capsys, expect=0)["missing"] == ["n3"]
+
+
+def test_a_replaced_member_that_cannot_be_read_is_left_out(home, capsys):
+    cluster = with_a_replacement(home, 4, 6, 6)
+    (former,) = cluster.place.directory.glob("n1.*")
+    (former / "member.json").write_text("?")
+    assert len(examine(cluster, capsys, expect=0)["members"]) == 3
+
+
+def test_comparing_logs_takes_no_calls_for_each_entry(home):
+    def calls(length):
+        cluster = with_logs(home.with_name(f"s{length}"), 1, 1, 1)
+        for name in ("n1", "n2", "n3"):
+            with cluster.log(name) as wal:
+                append(wal, 2, 1, [put(1, "k", "v")] * length)
+        survivors = find_survivors([cluster.place.directory])
+        with cProfile.Profile() as profile:
+            compare(survivors)
+        return sum(one.callcount for one in profile.getstats() if "survivors.py" in str(one.code))
+
+    assert 0 < calls(500) == calls(5)
 
 
 def test_what_a_deposed_leader_never_committed_is_no_second_history(home, capsys):
