@@ -22,6 +22,7 @@ from zraft.node.server.digests import CoreView, DigestChecker
 from zraft.node.server.outcomes import Outcomes
 from zraft.node.server.server import Server
 from zraft.protocol.entries import Entry
+from zraft.storage.mark import MarkFile
 from zraft.storage.snapshots.store import SnapshotStore
 from zraft.testing.bare.core_disk import Disk
 from zraft.testing.sim.env.node import SimNode
@@ -39,12 +40,14 @@ def lose_and_forget(self: Disk) -> None:
     self.lost = False
 
 
-def open_or_make(node: SimNode, report: EventReporter) -> tuple[SimStorage, SnapshotStore]:
+def open_or_make(
+    node: SimNode, report: EventReporter, mark: MarkFile | None
+) -> tuple[SimStorage, SnapshotStore]:
     """Create a new log if there is none, instead of refusing to start."""
     directory = log_directory(node.member_id)
     if directory.name not in node.disk.listdir(directory.parent):
         node.mount(make_disk(node.member_id, node.base))
-    return open_disk(node, report)
+    return open_disk(node, report, mark)
 
 
 # Sessions
