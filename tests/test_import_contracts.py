@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[1]
 PLANTED = {
     "layers": ("storage/wal.py", "zraft.node.setup"),
@@ -24,7 +26,6 @@ PLANTED = {
 """For each contract, a file and an import that breaks it."""
 
 
-@pytest.mark.slow
 def test_each_planted_import_breaks_its_contract_and_no_other(tmp_path):
     only_source = shutil.ignore_patterns("__pycache__")
     for package in ROOT / "zraft", ROOT / "supervisor/zraft_supervisor":

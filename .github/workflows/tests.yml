@@ -1,4 +1,4 @@
-# The quick tests on Linux and macOS. .ci/run is the full run.
+# The quick tests on Linux and macOS. .ci/run has more.
 name: Tests
 on:
   push:
@@ -28,7 +28,7 @@ jobs:
         run: scripts/test-portable
       - name: The main tests
         if: runner.os == 'macOS'
-        run: scripts/test -m portable
+        run: scripts/test --all -m portable
       # With CI=true, a test would fail instead of being skipped if the runner lacks what it needs.
       - name: All quick tests
         if: ${{ !cancelled() }}

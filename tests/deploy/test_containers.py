@@ -17,12 +17,7 @@ from tests.cluster.harness import wait_until
 from tests.hosts.network import PROGRAM, Host, hosts
 from zraft.topology.addresses import FIRST_PORT, read_known
 
-pytestmark = [
-    pytest.mark.cluster,
-    pytest.mark.slow,
-    pytest.mark.needs("namespaces"),
-    pytest.mark.thorough,
-]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.needs("namespaces")]
 
 STATEFUL_SET = Path(__file__).parents[2] / "configs" / "deploy" / "kubernetes" / "statefulset.yaml"
 

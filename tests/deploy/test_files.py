@@ -53,6 +53,7 @@ def pod() -> Any:
     return read("statefulset.yaml")["spec"]["template"]["spec"]
 
 
+@pytest.mark.slow
 def test_files_obey_their_schemas() -> None:
     """Unknown keys are errors: a misspelt one would do nothing."""
     files = set(KUBERNETES.glob("*.yaml")) - {KUBERNETES / "kustomization.yaml"}
@@ -61,6 +62,7 @@ def test_files_obey_their_schemas() -> None:
     check("--builtin-schema", "vendor.compose-spec", DEPLOY / "compose.yaml")
 
 
+@pytest.mark.slow
 def test_a_misspelt_key_is_an_error(tmp_path: Path) -> None:
     """Else the test above would test nothing."""
     text = (KUBERNETES / "disruption-budget.yaml").read_text()

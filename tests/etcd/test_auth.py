@@ -17,7 +17,7 @@ from tests.etcd.gateways import etcd_cluster
 from tests.etcd.grpc_client import GrpcClient, StatusError
 from zraft.etcd.rpc.messages import pb
 
-pytestmark = [pytest.mark.cluster, pytest.mark.needs("openssl")]
+pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("openssl")]
 
 DENIED = 7, "etcdserver: permission denied"
 NO_USER = 3, "etcdserver: user name is empty"

@@ -13,7 +13,7 @@ import pytest
 from tests.cluster.harness import STEADY
 from tests.etcd.gateways import etcd_cluster
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 MODULES = ("etcd_json", "retry", "lock", "watch")
 

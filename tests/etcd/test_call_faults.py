@@ -17,7 +17,7 @@ from zraft.calls.records import read_calls
 from zraft.errors import Compacted, LockLost, NotFound, OutcomeUnknown, Unavailable
 from zraft.etcd.rpc.messages import pb
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 TIMED_OUT = 14, "etcdserver: request timed out"
 HOUR_MS = 3_600_000

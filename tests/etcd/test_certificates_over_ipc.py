@@ -73,6 +73,7 @@ def port(tmp_path):
         yield SimpleNamespace(live=live, connect=connect, get=get, add=add, files=tmp_path)
 
 
+@pytest.mark.thorough
 @pytest.mark.cluster
 @pytest.mark.needs("openssl")
 def test_credentials_from_the_first_to_the_last(port):

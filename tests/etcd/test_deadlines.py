@@ -11,7 +11,7 @@ from tests.etcd.grpc_client import TIMEOUT_S, StatusError
 from tests.etcd.json_client import b64
 from zraft.etcd.rpc.messages import pb
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 TOO_LATE = 4, "context deadline exceeded"
 

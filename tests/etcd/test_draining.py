@@ -19,7 +19,7 @@ from tests.etcd.test_process import is_open, until
 from zraft.etcd.http import frames
 from zraft.etcd.rpc.messages import pb
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 PATIENT = {"supervisor": {"stop_timeout_s": 120}, "etcd": {"handshake_ms": 120_000}}
 STOPPED = "etcdserver: server stopped"

@@ -12,7 +12,7 @@ from tests.conformance.clusters import NODES, open_cluster
 from tests.conformance.etcdctl import Etcdctl, decoded
 from tests.conformance.processes import eventually
 
-pytestmark = [pytest.mark.cluster, pytest.mark.needs("etcdctl")]
+pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("etcdctl")]
 
 COMPACTED = "etcdserver: mvcc: required revision has been compacted"
 
@@ -118,7 +118,6 @@ def test_leases(etcdctl):
     assert refusal == "Error: etcdserver: requested lease not found"
 
 
-@pytest.mark.thorough
 def test_a_lease_expires_when_its_keep_alive_ends(etcdctl):
     lease = etcdctl.grant(4)
     with etcdctl.background("lease", "keep-alive", lease) as keeper:
@@ -193,7 +192,6 @@ def test_a_value_of_1_4_mb(etcdctl):
     assert etcdctl("del", "large") == ["1"]
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("how", ["range", "lease"])
 def test_5000_keys_are_deleted_at_one_revision(etcdctl, how):
     prefix, lease = f"many-{how}/", etcdctl.grant(600)

@@ -12,7 +12,7 @@ from zraft.client.engine.witness_choice import SURVEY_ROUNDS
 from zraft.client.net.discovery import DiscoveredCluster, Discovery
 from zraft.etcd.rpc.messages import pb
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 NO_LEADER = (14, "etcdserver: no leader")
 TIMED_OUT = (14, "etcdserver: request timed out")
@@ -46,6 +46,7 @@ def test_writes_across_the_death_of_the_leader_succeed_and_apply_once(three, key
         assert client.call(pb.RangeRequest(key=key)).kvs[0].version == 201
 
 
+@pytest.mark.thorough
 def test_a_serializable_read_sees_what_the_same_port_has_acknowledged(three, key):
     cluster, urls = three
     with GrpcClient(urls[follower_of(cluster)]) as client:
@@ -55,6 +56,7 @@ def test_a_serializable_read_sees_what_the_same_port_has_acknowledged(three, key
             assert read.kvs[0].mod_revision == revision
 
 
+@pytest.mark.thorough
 def test_the_port_of_a_follower_that_lags_by_more_than_a_second_does_not_go_back():
     patient = {"timing": {"election_min_ms": 4_000, "election_max_ms": 5_000}}
     with etcd_cluster(3, settings=patient) as (cluster, urls):

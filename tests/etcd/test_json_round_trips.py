@@ -8,7 +8,7 @@ from tests.etcd.gateways import etcd_cluster
 from tests.etcd.json_client import b64, opened, with_error
 from tests.support.etcd_server import etcd
 
-pytestmark = [pytest.mark.cluster, pytest.mark.needs("etcd")]
+pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("etcd")]
 
 A, B, ZERO = b64("a"), b64("b"), b64("\0")
 LEASE = str((1 << 63) - 1)  # which a float would round

@@ -10,7 +10,7 @@ from tests.etcd.grpc_client import GrpcClient, StatusError
 from zraft.config import MIB
 from zraft.etcd.rpc.messages import EventType, pb
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 ALL = {"key": b"k/", "range_end": b"k0"}
 BATCH = 125
@@ -64,6 +64,7 @@ def check_compacted(stream, revision):
     assert not response.events
 
 
+@pytest.mark.thorough
 def test_watchers_that_fit_into_memory_only_one_by_one_all_get_the_revision():
     keys = 20_000
     with filled(1, keys, b"v", memory_bytes=16 * MIB) as (_, client):

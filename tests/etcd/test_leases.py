@@ -5,7 +5,7 @@ import pytest
 from tests.etcd.grpc_client import StatusError
 from zraft.etcd.rpc.messages import EventType, pb
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 MANY = 1_100  # more than a page of keys or leases, and than the renewals that run at a time
 

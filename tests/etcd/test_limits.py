@@ -150,6 +150,7 @@ def test_slow_senders_are_cut_off_but_idle_clients_are_not(url, client):
     assert len(watch.receive().events) == 1
 
 
+@pytest.mark.slow
 def test_connections_are_limited_and_their_places_come_back(url):
     def try_one(stack):
         try:
@@ -190,7 +191,7 @@ def test_a_flood_of_resets_ends_the_connection(client):
     assert goaway_of(client).error_code == 11
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "asked", [frame(PING, 0, 0, bytes(8)), frame(SETTINGS, 0, 0)], ids=["PING", "SETTINGS"]
 )
@@ -262,7 +263,7 @@ def peak_bytes(pid):
     return int(re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{pid}/status").read_text())[1]) * KIB
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.parametrize("ask", [grpc_ranges, grpc_watches, json_ranges, json_watches])
 @pytest.mark.needs("linux")
 def test_a_client_that_never_reads_costs_bounded_memory_and_starves_nobody(ask):

@@ -49,6 +49,7 @@ def line_up(client, name, number):
     return contenders
 
 
+@pytest.mark.slow
 def test_waiters_get_the_lock_in_order_and_only_after_its_release(client, name):
     released = 0
     for lease, call in line_up(client, name, 4):
@@ -102,7 +103,7 @@ def test_a_waiter_whose_lease_has_ended_never_gets_the_lock(client, name):
     assert last.result().header.revision >= released
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_waiter_and_an_observer_outlast_the_leader():
     with etcd_cluster(3) as (cluster, urls):
         leader = cluster.leader()
@@ -188,6 +189,7 @@ def story(url):
     return answers
 
 
+@pytest.mark.slow
 @pytest.mark.needs("etcd")
 def test_answers_and_errors_are_those_of_etcd():
     with etcd() as real, etcd_cluster() as (_, urls):

@@ -89,6 +89,7 @@ def watch_health(client, service):
     return stream
 
 
+@pytest.mark.slow
 def test_calls_are_counted_by_method_and_outcome(url):
     with GrpcClient(url) as client:
         client.call(pb.DefragmentRequest())
@@ -124,6 +125,7 @@ def test_codes_have_the_names_by_which_alerts_select_them():
     )
 
 
+@pytest.mark.slow
 def test_the_guide_lists_every_metric(url):
     documented = re.findall(
         r"`((?:etcd|grpc_server)_\w+)`", GUIDE.read_text().split("## Metrics")[1]
@@ -131,6 +133,7 @@ def test_the_guide_lists_every_metric(url):
     assert {*re.findall(r"# TYPE (\w+)", scrape(url))} == {*documented}
 
 
+@pytest.mark.slow
 def test_what_is_not_known_is_left_out(live):
     unlimited = msgspec.structs.replace(live.status("n1"), store_max_bytes=0)
     assert total(render(unlimited, []), "etcd_server_quota_backend_bytes") is None
@@ -138,6 +141,7 @@ def test_what_is_not_known_is_left_out(live):
     assert total(render(None, []), "etcd_mvcc_db_total_size_in_bytes") is None
 
 
+@pytest.mark.slow
 @pytest.mark.needs("promtool")
 def test_prometheus_sees_a_full_store_and_a_lost_leader(live, url, tmp_path):
     def fill():
@@ -157,6 +161,7 @@ def test_prometheus_sees_a_full_store_and_a_lost_leader(live, url, tmp_path):
     check_with_prometheus(tmp_path, text, {NO_LEADER: 1, FULL: 1})
 
 
+@pytest.mark.slow
 def test_without_a_leader_the_server_serves_but_is_not_ready(live, url):
     def receive_until(stream, status):
         while stream.receive().status != status:
@@ -174,6 +179,7 @@ def test_without_a_leader_the_server_serves_but_is_not_ready(live, url):
         receive_until(readiness, ServingStatus.SERVING)
 
 
+@pytest.mark.slow
 def test_an_unknown_service_is_reported_as_the_protocol_prescribes(url):
     with GrpcClient(url) as client:
         with pytest.raises(StatusError, match="5, 'unknown service"):

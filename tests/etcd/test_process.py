@@ -59,6 +59,7 @@ def kill_supervisor(live):
     until("the supervisor has ended", lambda: find_supervisor(live.directory) is None)
 
 
+@pytest.mark.thorough
 @pytest.mark.portable
 def test_it_pauses_dies_and_returns_with_its_node():
     with etcd_cluster(3) as (live, urls):
@@ -149,7 +150,7 @@ def test_up_turns_it_on_and_off_while_the_nodes_run():
         assert "format = 1" in (live.directory / "cluster.toml").read_text()
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_gateway_that_cannot_start_fails_the_start_of_its_node():
     with etcd_cluster() as (live, urls):
         act(live, "stop", "n1")
@@ -175,6 +176,7 @@ def test_a_host_that_joined_has_a_gateway():
         assert all(map(put, here))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("missing", "line"),
     [

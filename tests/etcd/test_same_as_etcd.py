@@ -10,7 +10,7 @@ from tests.etcd.grpc_client import GrpcClient, StatusError
 from tests.support.etcd_server import etcd
 from zraft.etcd.rpc.messages import CompareTarget, SortOrder, SortTarget, pb
 
-pytestmark = [pytest.mark.cluster, pytest.mark.needs("etcd")]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.needs("etcd")]
 
 SEEDS = range(int(os.environ.get("ZRAFT_ETCD_SEEDS", "2")))
 KEYS = [b"a", b"a\0", b"ab", b"b", b"b/1", b"b/2", b"b/3", b"c", b"\xff", b"\xff\xff"]

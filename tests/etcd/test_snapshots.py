@@ -22,7 +22,7 @@ from zraft.etcd.rpc.messages import pb
 from zraft.etcd.services.snapshots import MAX_SNAPSHOTS
 from zraft.storage.snapshots.store import WRITING_NAME
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 ALL = {"key": b"\0", "range_end": b"\0"}
 HOUR_S = 3_600

@@ -82,6 +82,7 @@ def test_a_node_counts_as_restarted_although_its_gateway_failed(runs, restarted)
     assert (document["restarted"], document["ok"]) == (restarted, False)
 
 
+@pytest.mark.slow
 def test_status_and_doctor_warn_of_the_servers_files(file, tmp_path, monkeypatch, capsys):
     def warnings():
         assert main(["cluster", "status", "--json"]) == NotRunning.exit_code

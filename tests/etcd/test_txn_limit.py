@@ -8,7 +8,7 @@ from tests.etcd.grpc_client import GrpcClient, StatusError
 from tests.etcd.test_process import cli
 from zraft.etcd.rpc.messages import pb
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 TOO_MANY = 3, "etcdserver: too many operations in txn request"
 

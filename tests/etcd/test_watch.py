@@ -6,7 +6,7 @@ import pytest
 
 from zraft.etcd.rpc.messages import EventType, FilterType, pb
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 PROGRESS = pb.WatchRequest(progress_request=pb.WatchProgressRequest())
 _numbers = count()
@@ -148,7 +148,6 @@ def test_no_progress_is_reported_below_the_start_of_a_watch(client, prefix):
     assert create(stream, key=b"another").watch_id == 1  # and not -1
 
 
-@pytest.mark.thorough
 def test_an_idle_watch_gets_progress_if_it_asked_for_it(client, prefix):
     stream = client.watch()
     create(stream, key=prefix)

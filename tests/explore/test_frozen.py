@@ -86,6 +86,7 @@ def test_a_change_of_any_field_changes_the_key(members):
     assert {("Inflights", "_appends"), ("RaftLog", "_terms"), ("Disk", "snapshot")} <= changed
 
 
+@pytest.mark.slow
 def test_a_thawed_state_is_equal_and_shares_nothing(members):
     key = freeze(members)
     first, second = thaw(key), thaw(key)

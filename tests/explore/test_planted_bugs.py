@@ -12,6 +12,8 @@ from zraft.testing.explore.profiles import STANDARD, named
 from zraft.testing.explore.runner import explore
 from zraft.testing.zoo.catalog import planted
 
+pytestmark = pytest.mark.slow
+
 FOUND = {  # the profile, the number of moves, and the violation
     "quorum-off-by-one": ("all-pairs", 0, "a leader without a quorum of votes"),
     "answered-at-own-sync": ("all-pairs", 0, "a commit without a quorum"),
@@ -69,7 +71,6 @@ def confirm_reads_by_snapshots(st, message, handle=snapshots.on_install_snapshot
         progress.acked_round = progress.sent_round
 
 
-@pytest.mark.thorough
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize(
     ("name", "module", "function", "wrong"),
@@ -101,7 +102,6 @@ def end_any_probe(st, message, handle=replication.on_append_entries_response):
         progress.become_replicate()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "function", "wrong", "text"),
     [

@@ -71,6 +71,7 @@ def without_contacts(search, worlds):
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("nodes", "moves", "counts"),
     [
@@ -96,6 +97,7 @@ def test_merging_and_dropping_states_loses_no_world_and_invents_none(nodes, move
             assert all((world, sent) in runs for left, sent in ways if left[Kind.LATE] > 1)
 
 
+@pytest.mark.slow
 def test_swapping_followers_drops_only_mirror_images():
     """After the first move, each shape of cluster is still there, in fewer worlds."""
 
@@ -117,6 +119,7 @@ def test_swapping_followers_drops_only_mirror_images():
     assert len(reduced.worlds) < 0.7 * len(whole.worlds)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(16))
 def test_a_long_run_gives_the_same_members_in_a_cluster_of_cores(seed):
     """Its script passes all checks there too, and is a golden file as it stands."""
@@ -205,6 +208,7 @@ def test_the_long_set_goes_further_than_the_standard_set():
             assert profile.budget != other.budget or profile.moves > other.moves
 
 
+@pytest.mark.slow
 def test_a_core_that_never_returns_is_a_violation(monkeypatch):
     source = "def spin(st, leadership):\n    while True:\n        pass"
     names = {}

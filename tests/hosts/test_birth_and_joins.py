@@ -12,12 +12,7 @@ from tests.hosts.clusters import AT_LENGTH, HostCluster
 from tests.hosts.network import PROGRAM, hosts
 from zraft import clock
 
-pytestmark = [
-    pytest.mark.cluster,
-    pytest.mark.slow,
-    pytest.mark.needs("namespaces"),
-    pytest.mark.thorough,
-]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.needs("namespaces")]
 
 JOINS_MS = 3_000
 PRINTED = (

@@ -14,12 +14,7 @@ from tests.hosts.network import PROGRAM, Host, hosts
 from zraft import clock
 from zraft.errors import EXIT_LOCKED
 
-pytestmark = [
-    pytest.mark.cluster,
-    pytest.mark.slow,
-    pytest.mark.needs("namespaces"),
-    pytest.mark.thorough,
-]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.needs("namespaces")]
 
 
 @pytest.fixture(scope="module")

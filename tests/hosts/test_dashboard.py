@@ -10,7 +10,7 @@ from tests.cluster.harness import wait_until
 from tests.hosts.clusters import HostCluster
 from tests.hosts.network import hosts
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("namespaces")]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.needs("namespaces")]
 
 
 def test_while_a_viewer_watches_one_host_the_nodes_of_others_log_messages_too() -> None:

@@ -12,12 +12,7 @@ from tests.hosts.counting import Seen, counting, stale
 from tests.support.power import damage_unsynced_files
 from zraft import clock
 
-pytestmark = [
-    pytest.mark.cluster,
-    pytest.mark.slow,
-    pytest.mark.needs("namespaces"),
-    pytest.mark.thorough,
-]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.needs("namespaces")]
 
 TWO_TIMEOUTS_MS = 600
 LONG_LEASES = {

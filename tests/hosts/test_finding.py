@@ -12,7 +12,7 @@ from tests.hosts.network import PROGRAM, hosts
 from zraft import clock
 from zraft.errors import Unavailable
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("namespaces")]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.needs("namespaces")]
 
 
 def test_one_host_is_told_where_another_is_and_both_find_each_other() -> None:

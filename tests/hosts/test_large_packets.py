@@ -10,12 +10,7 @@ from tests.cluster.harness import STEADY
 from tests.hosts.clusters import PATIENT, HostCluster, give_access
 from tests.hosts.network import hosts
 
-pytestmark = [
-    pytest.mark.cluster,
-    pytest.mark.slow,
-    pytest.mark.needs("namespaces"),
-    pytest.mark.thorough,
-]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.needs("namespaces")]
 
 NO_ELECTIONS = {f"ZRAFT_TIMING_{key.upper()}": str(ms) for key, ms in STEADY["timing"].items()}
 WRITER = """

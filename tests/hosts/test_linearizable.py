@@ -24,12 +24,7 @@ from zraft.testing.checker.history import Operation, read_history
 from zraft.testing.checker.linearizability import check_history
 from zraft.testing.live.loads.load import LoadSpec
 
-pytestmark = [
-    pytest.mark.cluster,
-    pytest.mark.slow,
-    pytest.mark.needs("namespaces"),
-    pytest.mark.thorough,
-]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.needs("namespaces")]
 
 LASTS_MS = 600_000 if AT_LENGTH else 0
 HARM_MS = (300, 2_000)

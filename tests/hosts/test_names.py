@@ -80,7 +80,6 @@ def test_a_host_is_found_when_its_name_leads_elsewhere(three: HostCluster) -> No
     assert took_ms < (10_000 if AT_LENGTH else 60_000)
 
 
-@pytest.mark.thorough
 def test_a_silent_name_server_stops_nothing(three: HostCluster) -> None:
     """Nor does the end of the helper that asks it."""
     three.whole()

@@ -14,7 +14,7 @@ import pytest
 from tests.hosts.network import Host, hosts
 from zraft import clock
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("namespaces")]
+pytestmark = [pytest.mark.cluster, pytest.mark.needs("namespaces")]
 
 PORT = 21_000
 
@@ -64,6 +64,7 @@ def took_ms(source: socket.socket, target: socket.socket) -> float:
     return (clock.now_ns() - begun_ns) / 1e6
 
 
+@pytest.mark.slow
 def test_each_direction_has_its_own_delay(pair: list[Host]) -> None:
     """A slow way there, and a quick one back; changed while the hosts talk."""
     a, b = pair
@@ -120,6 +121,7 @@ def test_a_moved_host_is_at_its_new_address_alone(pair: list[Host]) -> None:
         b.move(old)
 
 
+@pytest.mark.slow
 def test_power_off_ends_every_process_and_keeps_the_disk() -> None:
     """The host comes back with the same files, another boot id, and none of its processes."""
     with hosts(1) as (a,):
@@ -136,6 +138,7 @@ def test_power_off_ends_every_process_and_keeps_the_disk() -> None:
         assert a.run(boot_id) != first
 
 
+@pytest.mark.slow
 def test_nothing_outlives_a_test_that_is_killed() -> None:
     """Neither processes nor namespaces: there is nobody left to remove them."""
     program = """if True:

@@ -8,12 +8,7 @@ from tests.cluster.harness import wait_until
 from tests.hosts.clusters import HostCluster, give_access
 from tests.hosts.network import hosts
 
-pytestmark = [
-    pytest.mark.cluster,
-    pytest.mark.slow,
-    pytest.mark.needs("namespaces"),
-    pytest.mark.thorough,
-]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.needs("namespaces")]
 
 
 def test_nodes_that_answer_the_operator_but_not_each_other_are_no_quorum():

@@ -13,12 +13,7 @@ from tests.hosts.counting import counting
 from tests.hosts.network import Host, hosts
 from zraft import clock
 
-pytestmark = [
-    pytest.mark.cluster,
-    pytest.mark.slow,
-    pytest.mark.needs("namespaces"),
-    pytest.mark.thorough,
-]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.needs("namespaces")]
 
 STRANGERS = Path(__file__).with_name("strangers.py")
 

@@ -23,7 +23,7 @@ from tests.page.browser import PATIENCE_MS, open_page
 from tests.page.story import two_leaders
 from zraft.web.export import one_file
 
-pytestmark = [pytest.mark.needs("chromium"), pytest.mark.slow]
+pytestmark = [pytest.mark.thorough, pytest.mark.needs("chromium")]
 
 FOCUS = "document.activeElement.ariaLabel ?? document.activeElement.textContent"
 LISTEN = """
@@ -71,7 +71,6 @@ def live_page(page: Page, place: Path) -> Iterator[IO[str]]:
             os.killpg(host.pid, signal.SIGKILL)
 
 
-@pytest.mark.thorough
 def test_a_file_and_a_live_page_show_the_same(page: Page, tmp_path: Path) -> None:
     """From turn to turn, nodes, logs, sentences and causes are equal."""
     seen: list[list[str]] = []
@@ -93,7 +92,6 @@ def test_a_file_and_a_live_page_show_the_same(page: Page, tmp_path: Path) -> Non
     assert seen[0] == seen[1]
 
 
-@pytest.mark.thorough
 def test_everything_is_in_reach_of_the_keyboard(page: Page, tmp_path: Path) -> None:
     """A node, what can be done with it, the causes, the time: Tab gets there, Space acts."""
     with live_page(page, tmp_path) as wishes:
@@ -114,7 +112,6 @@ def test_everything_is_in_reach_of_the_keyboard(page: Page, tmp_path: Path) -> N
         assert page.evaluate(FOCUS).startswith("n2: ")
 
 
-@pytest.mark.thorough
 def test_a_screen_reader_hears_the_story_in_order(page: Page, tmp_path: Path) -> None:
     """At most one sentence in two seconds, and who leads is not left out."""
     open_file(page, tmp_path, "?view=text#t=0")
@@ -140,7 +137,6 @@ def test_with_reduced_motion_messages_are_not_animated(page: Page, tmp_path: Pat
     expect(page.locator(".disc").first).to_have_css("transition-duration", "0s")
 
 
-@pytest.mark.thorough
 def test_a_live_page_says_how_far_it_lags_also_on_a_phone(page, tmp_path):
     """A click on those words jumps to now, and they go."""
     page.set_viewport_size({"width": 390, "height": 800})

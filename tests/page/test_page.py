@@ -30,6 +30,7 @@ def node(*words: str | Path) -> str:
     return done.stdout
 
 
+@pytest.mark.slow
 @pytest.mark.needs("node")
 def test_the_page_without_a_browser() -> None:
     """State, time, causes, and drawings as text."""
@@ -89,6 +90,7 @@ def test_the_picture_cannot_lie_when_messages_are_left_out(
     assert node(HERE / "truth.mjs", file) == f"{seeds} runs\n"
 
 
+@pytest.mark.slow
 @pytest.mark.needs("node")
 def test_what_lessons_see_has_its_chinese(tmp_path: Path) -> None:
     """Events and sentences; names and values are the same in both languages."""
@@ -130,6 +132,7 @@ def test_a_recording_opens_at_the_moment_in_its_link(tmp_path: Path) -> None:
     assert "recording of “c” · 3 nodes · contains keys and values" in shown
 
 
+@pytest.mark.slow
 def test_a_recording_is_small() -> None:
     """Ten seconds of five nodes, and all their messages, can be sent by mail."""
     world = CoreWorld(Setup(nodes=5))

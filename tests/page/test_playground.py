@@ -28,7 +28,7 @@ ELECTION_MS = 400
 LOAD_MS = 240_000
 """For the browser to compile and start Python, which is all work for the CPU."""
 
-pytestmark = pytest.mark.timeout(600)  # each wait has a deadline of its own
+pytestmark = [pytest.mark.thorough, pytest.mark.timeout(600)]  # each wait has its own deadline
 
 
 @pytest.fixture(scope="module")
@@ -46,7 +46,6 @@ def url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 
 
 @pytest.mark.needs("chromium", "npm")
-@pytest.mark.slow
 def test_a_visitor_kills_the_leader_goes_back_and_splits_the_network(url: str) -> None:
     """The picture moves while Python loads, and the first click is not lost."""
     with open_page() as page:
@@ -95,8 +94,6 @@ RUN_AGAIN = """(async () => {
 
 
 @pytest.mark.needs("chromium", "npm")
-@pytest.mark.slow
-@pytest.mark.thorough
 def test_the_core_in_the_browser_repeats_the_opening(url: str) -> None:
     """Another Python, the same events: so nothing jumps when it takes over."""
     with open_page() as page:
@@ -107,8 +104,6 @@ def test_the_core_in_the_browser_repeats_the_opening(url: str) -> None:
 
 
 @pytest.mark.needs("chromium", "npm")
-@pytest.mark.slow
-@pytest.mark.thorough
 def test_a_lesson_is_played_by_keyboard(url: str) -> None:
     """It waits for the reader, shows what happens, and leads to the next one."""
     with open_page() as page:
@@ -136,8 +131,6 @@ def test_a_lesson_is_played_by_keyboard(url: str) -> None:
 
 
 @pytest.mark.needs("chromium", "npm")
-@pytest.mark.slow
-@pytest.mark.thorough
 def test_every_lesson_comes_to_its_end(url: str) -> None:
     """For a reader who skips everything, in Chinese."""
     go_on = """(() => {

@@ -19,7 +19,7 @@ ROOT = Path(__file__).parents[2]
 BUILD = [sys.executable, "-m", "scripts.website"]
 BUSY_MS = 300_000  # the browser builds the search index, which is all work for the CPU
 
-pytestmark = [pytest.mark.slow, pytest.mark.needs("npm"), pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.needs("npm"), pytest.mark.timeout(900)]
 
 
 @pytest.fixture(scope="module")
@@ -33,6 +33,7 @@ def html_of(site, pattern):
     return "".join(path.read_text("utf-8") for path in site.glob(pattern))
 
 
+@pytest.mark.slow
 def test_every_export_is_on_a_page(site):
     html = html_of(site, "api/*.html")
     described = set(re.findall(r'<h2 id="zraft\.(\w+)"', html))
@@ -41,6 +42,7 @@ def test_every_export_is_on_a_page(site):
     assert 'id="zraft.Client.lock"' in html, "inherited methods are described too"
 
 
+@pytest.mark.slow
 def test_every_command_is_on_a_page_with_its_flags(site):
     parts = re.split(r'<h\d id="([\w-]+)"', html_of(site, "commands/*.html"))
     sections = dict(zip(parts[1::2], parts[2::2], strict=True))
@@ -56,10 +58,12 @@ def test_every_command_is_on_a_page_with_its_flags(site):
     check_below(make_program(), "zraft")
 
 
+@pytest.mark.slow
 def test_every_setting_is_on_a_page(site):
     assert set(re.findall(r"<h3 [^>]*>([\w.]+)", html_of(site, "settings.html"))) == set(KEYS)
 
 
+@pytest.mark.slow
 def test_the_text_of_the_manual_leads_to_the_references(site):
     def links(page):
         return {*re.findall(r'<a href="([^"]+)">', html_of(site, page).partition("<article")[2])}
@@ -68,6 +72,7 @@ def test_the_text_of_the_manual_leads_to_the_references(site):
     assert "../settings.html" in links("guide/settings.html")
 
 
+@pytest.mark.slow
 def test_the_tour_of_the_core_leads_to_definitions(site):
     links = re.findall(r'href="(source/[^"#]+)#(\w+)"', html_of(site, "READING.html"))
     assert {"HardState", "majority_result", "maybe_commit", "step"} <= {name for _, name in links}
@@ -82,6 +87,7 @@ def test_lists_and_tables_look_as_on_github():
     assert "<code>f | g</code>" in html
 
 
+@pytest.mark.slow
 def test_a_directory_with_other_files_is_not_replaced(tmp_path):
     (tmp_path / "notes").write_text("mine")
     done = subprocess.run([*BUILD, tmp_path], cwd=ROOT, capture_output=True, text=True, check=False)
@@ -99,7 +105,7 @@ def url(site):
         server.terminate()
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.needs("chromium")
 def test_search_and_playground_work_without_other_hosts(url):
     requested = []

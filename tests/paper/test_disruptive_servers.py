@@ -138,6 +138,7 @@ def test_a_pre_candidate_that_hears_the_leader_follows_it_again() -> None:
     assert (solo.raft.role, solo.raft.term, solo.raft.leader_id) == (Role.FOLLOWER, 1, 2)
 
 
+@pytest.mark.slow
 def test_a_node_that_was_cut_off_comes_back_without_disturbing() -> None:
     """Thesis §9.6: its term stays as it is, so nobody has to learn a higher one."""
     cluster = CoreCluster(5)
@@ -253,6 +254,7 @@ def test_a_real_request_from_a_node_without_pre_vote_is_answered() -> None:
 # All three, in networks that are neither whole nor cut in two
 
 
+@pytest.mark.slow
 def test_partial_connectivity_of_three_keeps_a_stable_leader() -> None:
     """A–B and B–C but not A–C: one leader, one term, whoever led first (pitfalls 14)."""
     for first in (1, 2, 3):
@@ -269,6 +271,7 @@ def test_partial_connectivity_of_three_keeps_a_stable_leader() -> None:
         assert cluster.raft(leader).commit_index == 2
 
 
+@pytest.mark.slow
 def test_partial_connectivity_of_five_finds_a_stable_leader() -> None:
     """The leader reaches one other only, which reaches everybody (pitfalls 14; Cloudflare 2020)."""
     cluster = CoreCluster(5)
@@ -284,6 +287,7 @@ def test_partial_connectivity_of_five_finds_a_stable_leader() -> None:
     assert (cluster.leader(), cluster.raft(leader).term) == (leader, term)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hub", [1, 2, 3, 4, 5])
 def test_a_star_elects_its_hub_and_stays_so(hub: int) -> None:
     """Only the hub reaches a quorum: it wins in the end, and terms stop growing (pitfalls 14)."""

@@ -270,6 +270,7 @@ def test_a_leader_takes_no_hint_about_itself_or_others() -> None:
     assert (solo.raft.state.hint, solo.raft.role) == (None, Role.LEADER)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("members", [3, 5, 7])
 @pytest.mark.parametrize("seed", range(20))
 def test_a_majority_with_the_hint_elects_in_tens_of_milliseconds(members: int, seed: int) -> None:

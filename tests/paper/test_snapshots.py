@@ -424,6 +424,7 @@ def test_a_refusal_whose_term_starts_in_the_snapshot_still_backs_up() -> None:
     assert (probe.prev_log_index, probe.prev_log_term) == (4, 1)
 
 
+@pytest.mark.slow
 def test_nothing_of_a_million_entries_is_freed_in_one_go() -> None:
     """A turn of the loop frees a slice; the log in memory follows."""
     count = 40_000

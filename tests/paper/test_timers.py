@@ -58,6 +58,7 @@ def test_heartbeats_leave_whenever_they_are_due() -> None:
     assert [type(m) for m in sent] == [AppendEntries, AppendEntries]
 
 
+@pytest.mark.slow
 def test_nothing_is_due_before_the_deadline_that_is_named() -> None:
     """A loop that sleeps exactly until `next_deadline_ms` misses nothing and wakes for nothing."""
     cluster = CoreCluster(3)

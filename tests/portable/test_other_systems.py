@@ -39,6 +39,7 @@ def test_linux_is_hidden_from_zraft_alone_even_without_variables(tmp_path):
     assert done.stderr.endswith("syscall exists only on Linux\n"), done.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("call", "code"), [("sys.exit(zraft.cli.main.main(['cluster', 'up']))", 78), ("zraft.start", 1)]
 )

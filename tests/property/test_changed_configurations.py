@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from zraft.core.configuration import ChangeRefusal, ChangeRefused, changed, final
 from zraft.core.model import ChangeKind, Configuration, MemberChange, MemberInfo
+
+pytestmark = pytest.mark.slow
 
 names = st.sampled_from(["", "n1", "n2", "n3", "n4", "n5"])
 infos = st.builds(

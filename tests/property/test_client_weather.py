@@ -15,6 +15,8 @@ from zraft.errors import (
 )
 from zraft.protocol.client import Code, Consistency, Reply, Request
 
+pytestmark = pytest.mark.slow
+
 # All of it together
 
 

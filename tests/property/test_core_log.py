@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
@@ -180,9 +181,10 @@ class LogMachine(RuleBasedStateMachine):
             assert self.log.find_conflict(entries(1, [99])) is None
 
 
-TestLogMachine = LogMachine.TestCase
+TestLogMachine = pytest.mark.slow(LogMachine.TestCase)
 
 
+@pytest.mark.slow
 @given(sorted_terms, sorted_terms, small)
 def test_a_conflict_is_the_first_index_that_differs_or_is_new(
     mine: list[int], other: list[int], skipped: int
@@ -198,6 +200,7 @@ def test_a_conflict_is_the_first_index_that_differs_or_is_new(
     assert log.find_conflict(entries(first_index, other)) == expected
 
 
+@pytest.mark.slow
 @given(
     sorted_terms,
     st.integers(1, 14),

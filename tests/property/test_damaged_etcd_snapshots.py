@@ -57,6 +57,7 @@ def restore(path):
     assert replica.digest() == meta.digest
 
 
+@pytest.mark.slow
 def test_without_a_hash_it_is_refused_or_loads(tmp_path):
     path, outcomes = tmp_path / "db", Counter()
     for seed in range(ROUNDS):

@@ -7,10 +7,14 @@ import itertools
 import math
 import random
 
+import pytest
+
 from zraft.core.messages import Message
 from zraft.core.model import Configuration, Entries, HardState, MemberId, Recovered, Role, Settings
 from zraft.core.raft import Raft
 from zraft.protocol.entries import EntryCodec
+
+pytestmark = pytest.mark.slow
 
 ONE_WAY_MS = 25
 TRIALS = 60

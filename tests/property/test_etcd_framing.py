@@ -83,6 +83,7 @@ def call(body, cuts=()):
     return data, int(headers[b"grpc-status"])
 
 
+@pytest.mark.slow
 @quick
 @given(st.lists(st.tuples(puts, st.booleans()), max_size=4), cuts)
 def test_grpc_messages_survive_any_cutting(messages, cuts):
@@ -90,6 +91,7 @@ def test_grpc_messages_survive_any_cutting(messages, cuts):
     assert call(body, cuts) == (b"".join(frame(message) for message, _ in messages), 0)
 
 
+@pytest.mark.slow
 @quick
 @given(puts, puts, st.booleans(), edits, cuts)
 def test_a_damaged_grpc_message_gets_a_status_and_spares_the_one_before(
@@ -121,6 +123,7 @@ steps = st.lists(
 )
 
 
+@pytest.mark.slow
 @quick
 @given(steps, st.one_of(st.just([]), edits), cuts)
 def test_any_http2_conversation_is_survived(steps, edits, cuts):
@@ -165,6 +168,7 @@ def as_json(message):
     return json_format.MessageToDict(message, preserving_proto_field_name=True)
 
 
+@pytest.mark.slow
 @quick
 @given(
     st.lists(st.tuples(puts, st.text('{}"\\é', max_size=6)), min_size=1, max_size=4),
@@ -181,6 +185,7 @@ def test_json_objects_survive_any_cutting(messages, gap, chunked, cuts):
     assert answer.endswith(b"0\r\n\r\n")
 
 
+@pytest.mark.slow
 @quick
 @given(st.lists(st.tuples(puts, st.booleans()), min_size=1, max_size=3), cuts)
 def test_pipelined_requests_are_answered_in_order(messages, cuts):
@@ -223,6 +228,7 @@ heads = st.tuples(
 )
 
 
+@pytest.mark.slow
 @settings(quick, max_examples=150)
 @given(
     st.lists(st.tuples(heads, st.booleans()), min_size=1, max_size=3),
@@ -256,6 +262,7 @@ values = st.recursive(
 TYPES = pb.RangeRequest, pb.TxnRequest, pb.WatchRequest, pb.AuthenticateRequest
 
 
+@pytest.mark.thorough
 @settings(quick, max_examples=200)
 @given(st.dictionaries(names, values, min_size=1, max_size=2) | values)
 @example({"\ud800": 1})

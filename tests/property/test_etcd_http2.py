@@ -102,6 +102,7 @@ def damage(random, data):
 # Header blocks
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_blocks_are_decoded_or_refused_as_by_hpack(seed):
     random, refused = Random(seed), 0
@@ -249,6 +250,7 @@ class Conversation:
         self.server.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(20))
 def test_h2_gets_every_answer_whole_through_small_windows(seed):
     async def run():
@@ -336,6 +338,7 @@ async def our_verdict(data):
     return "a stream error" if any(sent[0] == RST_STREAM for sent in split(answer)) else streams
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_damaged_frames_are_judged_as_by_h2(seed):
     async def run():

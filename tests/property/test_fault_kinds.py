@@ -6,6 +6,7 @@ import random
 from collections import Counter
 from collections.abc import Sequence
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -53,6 +54,7 @@ def pass_all(
     return found
 
 
+@pytest.mark.slow
 @given(SEEDS, RATES, st.integers(0, 500), st.integers(0, 500), st.booleans())
 def test_delay_and_reorder_never_lose_nor_double(
     seed: int, rate: float, delay_ms: int, jitter_ms: int, normal: bool
@@ -89,6 +91,7 @@ def test_reordered_frames_are_overtaken() -> None:
     assert numbers != sorted(numbers)
 
 
+@pytest.mark.slow
 @given(SEEDS, RATES)
 def test_duplicate_doubles_exactly_what_it_counts(seed: int, rate: float) -> None:
     """Each frame arrives once or twice; the hits are the second copies."""
@@ -101,6 +104,7 @@ def test_duplicate_doubles_exactly_what_it_counts(seed: int, rate: float) -> Non
     assert len(pass_all(make_links(always), 200)) == 400
 
 
+@pytest.mark.slow
 @given(SEEDS, RATES)
 def test_drop_loses_about_its_rate_and_counts_it(seed: int, rate: float) -> None:
     """What arrived and what was counted add up; the rate is kept within five deviations.
@@ -174,6 +178,7 @@ def encode(message: Message) -> bytes:
     )
 
 
+@pytest.mark.slow
 @settings(max_examples=400)
 @given(MESSAGES, SEEDS)
 def test_a_damaged_frame_is_refused_by_filter_or_codec(message: Message, seed: int) -> None:

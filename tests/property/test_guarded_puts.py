@@ -100,6 +100,7 @@ def append_frame(twins, rng, sequences):
         twins.log_time_ms += rng.choice([1, 30, 400]) if rng.random() < 0.1 else 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
 @pytest.mark.parametrize("level", range(1, NEWEST.number + 1))
 def test_a_mixed_log_may_be_cut_anywhere(level, seed):
@@ -183,6 +184,7 @@ def variants(value):
             yield from ([*value[:at], other, *value[at + 1 :]] for other in variants(part))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("level", [WITH_HISTORY, NEWEST.number])
 def test_what_is_nearly_a_guarded_put_keeps_its_outcome(level):
     fields = [4, [[4, 1, b"k", 2]], [[11, b"k", b"v", 0, False, 0]], [[7, b"k", None, 0, 0]]]

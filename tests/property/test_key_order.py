@@ -8,6 +8,8 @@ from hypothesis import strategies as st
 
 from zraft.machine.kv.key_order import KeyOrder
 
+pytestmark = pytest.mark.slow
+
 KEYS = st.binary(min_size=1, max_size=2).map(lambda key: bytes(byte % 4 for byte in key))
 STEPS = st.tuples(
     st.sampled_from(["add", "remove", "merge", "cut"]),

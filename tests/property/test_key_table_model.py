@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import msgspec
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -13,6 +14,8 @@ from zraft.machine.levels import encode_level
 from zraft.machine.replica import Outcome, Replica
 from zraft.protocol.client import Code
 from zraft.protocol.entries import EntryCodec, pack
+
+pytestmark = pytest.mark.slow
 
 keys = st.integers(1, 4).map(lambda number: bytes([number]) * 32)
 roles = st.sampled_from([b"client", b"join", b"host"])

@@ -222,6 +222,7 @@ def check_state(kv: KV, model: Model) -> None:
     assert keys.size_bytes == sum(sizes)
 
 
+@pytest.mark.slow
 @given(st.lists(COMMANDS, max_size=30), st.sampled_from([3, NEWEST.number]), st.data())
 def test_the_store_is_a_dict_with_revisions(
     commands: list[Command], level: int, data: st.DataObject
@@ -260,6 +261,7 @@ def at(kv: KV, revision: int) -> list[KeyValue]:
         start = page.rest or page.items[-1].key + b"\0"
 
 
+@pytest.mark.slow
 @given(st.lists(COMMANDS | st.floats(0, 1), min_size=5, max_size=60), st.integers(1, 3), st.data())
 def test_every_revision_can_be_read_until_it_is_compacted(
     steps: list[Command | float], chapter: int, data: st.DataObject

@@ -6,6 +6,7 @@ import json
 import shlex
 from contextlib import suppress
 
+import pytest
 from hypothesis import given, seed, settings
 from hypothesis import strategies as st
 
@@ -49,6 +50,7 @@ DOCUMENTS = st.recursive(
 )
 
 
+@pytest.mark.slow
 @seed(1)
 @QUICK
 @given(
@@ -70,6 +72,7 @@ def test_words_that_are_accepted_are_those_of_a_shell(line):
         assert [word.text for word in split_words(line)] == shlex.split(line)
 
 
+@pytest.mark.slow
 @seed(3)
 @QUICK
 @given(TRICKY | st.text(st.characters(codec="utf-8", exclude_characters="\r\n")))
@@ -94,6 +97,7 @@ def outcome(pieces, format_):
         return error.what
 
 
+@pytest.mark.slow
 @seed(5)
 @QUICK
 @given(st.lists(DOCUMENTS, max_size=2), st.integers(0, 3), st.sampled_from([None, *dumps.FORMATS]))

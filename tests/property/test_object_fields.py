@@ -49,6 +49,7 @@ class Collections(zraft.Replicated):
         return results
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("seed", "level"), [(0, 1), (1, 1), (2, 1), (3, 1), (4, 5), (5, 6)])
 def test_fields_behave_like_the_builtins(seed, level, monkeypatch) -> None:
     monkeypatch.setattr(rows, "PAGE", 8)

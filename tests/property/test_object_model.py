@@ -21,6 +21,8 @@ import zraft
 from tests.support.objects import Logged, class_from
 from zraft.errors import ConfigError
 
+pytestmark = pytest.mark.slow
+
 
 class Type(NamedTuple):
     hint: str

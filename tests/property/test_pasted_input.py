@@ -86,6 +86,7 @@ def test_what_zraft_prints_is_read_back_as_it_is_pasted(paste):
     assert parse_access_file(paste(render_access_file(ACCESS)), "f") == ACCESS
 
 
+@pytest.mark.slow
 @quick
 @given(width=st.integers(1, 120), end=st.sampled_from(["\n", "\r\n  ", " \\\n", " ", "\n> "]))
 def test_a_join_code_may_be_wrapped_anywhere(width, end):
@@ -144,6 +145,7 @@ def test_hosts_obey_the_same_rules_everywhere(read):
             read(text)
 
 
+@pytest.mark.slow
 @quick
 @given(st.text("aB0129.:[]%- ") | st.from_regex(r"\[?[0-9a-f:]{2,12}\]?(:2[0-9]{4})?") | st.text())
 def test_a_host_is_refused_or_fit_for_the_log(text):
@@ -230,6 +232,7 @@ def edited(text):
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("parse", "render", "clean"),
     [

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from itertools import combinations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -80,6 +81,7 @@ def test_votes_decide_by_majorities_of_the_voters(members: int, votes: dict[int,
     assert vote_result(votes, Configuration(tuple(voters))) is result
 
 
+@pytest.mark.slow
 @given(configurations(), st.dictionaries(st.integers(1, 7), st.booleans(), max_size=7))
 def test_a_joint_configuration_needs_both_majorities(
     configuration: Configuration, votes: dict[int, bool]
@@ -96,6 +98,7 @@ def test_a_joint_configuration_needs_both_majorities(
     assert holds_quorum(yes, configuration) is won
 
 
+@pytest.mark.slow
 @given(configurations(), st.lists(st.integers(0, 5), min_size=6, max_size=6))
 def test_what_a_joint_quorum_reached_is_held_by_both_majorities(
     configuration: Configuration, numbers: list[int]
@@ -111,6 +114,7 @@ def test_what_a_joint_quorum_reached_is_held_by_both_majorities(
     assert reached_by_quorum(reached, configuration) == expected
 
 
+@pytest.mark.slow
 @given(configurations(), st.sets(st.integers(1, 6)), st.sets(st.integers(1, 6)))
 def test_a_joint_quorum_meets_every_quorum_of_the_old_and_of_the_new(
     configuration: Configuration, some: set[int], others: set[int]

@@ -246,6 +246,7 @@ class Walk:
         assert applied == {last_index}, "not everybody applied everything"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(WALKS))
 def test_a_random_walk_is_safe_and_ends_well(seed: int) -> None:
     """Figure 3: the five properties hold after every step; liveness returns with the network."""

@@ -101,6 +101,7 @@ def apply_in_runs(replica, payloads, rng):
         yield run
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "seed", [0, *(pytest.param(n, marks=pytest.mark.thorough) for n in (1, 2, 3))]
 )

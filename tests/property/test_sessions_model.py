@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -15,6 +16,8 @@ from zraft.machine.session_ops import SessionLimits, SessionOp, encode_op, encod
 from zraft.machine.sessions import _number
 from zraft.protocol.client import Code
 from zraft.protocol.entries import EntryCodec
+
+pytestmark = pytest.mark.slow
 
 Step = tuple[str, int, int, int, int, int]
 TERMS = (SessionLimits(500, 3, 10_000), SessionLimits(1500, 2, 10_000))

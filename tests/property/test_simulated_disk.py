@@ -5,10 +5,13 @@ from __future__ import annotations
 from pathlib import Path
 from random import Random
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from zraft.testing.sim.env.disk import SECTOR_BYTES, SimulatedDisk
+
+pytestmark = pytest.mark.slow
 
 PATH = Path("/file")
 WRITES = st.tuples(st.just("write"), st.integers(0, 2000), st.binary(max_size=1500))

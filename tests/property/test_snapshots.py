@@ -11,6 +11,7 @@ from __future__ import annotations
 import contextlib
 import random
 
+import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
@@ -32,6 +33,8 @@ from zraft.storage.snapshots.format import snapshot_name
 from zraft.storage.snapshots.store import SnapshotStore
 from zraft.storage.wal import Wal
 from zraft.testing.sim.env.disk import Stopped
+
+pytestmark = pytest.mark.slow
 
 STEPS = st.one_of(st.none(), st.integers(0, 25))
 TERM_ENTRIES = 7

@@ -254,6 +254,7 @@ def odd_requests(session: int) -> Iterator[Request]:
         yield row._replace(request_id=number)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("asks_leader", [True, False])
 def test_a_server_answers_whatever_request_there_is_and_serves_on(asks_leader: bool) -> None:
     """Each has one answer, from the leader and through a follower, and the states stay equal."""

@@ -9,6 +9,7 @@ import contextlib
 import random
 from pathlib import Path
 
+import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
@@ -17,6 +18,8 @@ from tests.support.wal_logs import CONFIGURATION, new_disk, open_log
 from zraft.core.model import Entries, EntryId, HardState, Recovered, SnapshotMeta
 from zraft.storage.wal import Wal
 from zraft.testing.sim.env.disk import Stopped
+
+pytestmark = pytest.mark.slow
 
 PAYLOAD = st.one_of(
     st.binary(max_size=40),
@@ -188,7 +191,7 @@ class WalAgainstModel(RuleBasedStateMachine):
         assert self.disk.open_count == 0
 
 
-TestWalAgainstModel = WalAgainstModel.TestCase
+TestWalAgainstModel = pytest.mark.slow(WalAgainstModel.TestCase)
 TestWalAgainstModel.settings = settings(
     max_examples=120,
     stateful_step_count=30,

@@ -15,6 +15,8 @@ from zraft.machine.levels import NEWEST
 from zraft.node.server.ports import Limits, SnapshotLimits
 from zraft.protocol.client import Code, Consistency, Flag
 
+pytestmark = pytest.mark.slow
+
 KEYS = [b"a", b"ab", b"abc", b"b", b"ba"]
 PREFIXES = ["", "a", "ab", "b"]
 

@@ -20,12 +20,7 @@ from tests.releases.programs import (
     unpack,
 )
 
-pytestmark = [
-    pytest.mark.cluster,
-    pytest.mark.slow,
-    pytest.mark.thorough,
-    pytest.mark.needs("history"),
-]
+pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("history")]
 
 FIRST = release("0.5.0")  # that has all these commands; test_stored_data.py covers earlier ones
 HISTORY = "{:process 0 :type :invoke :f :write :value 1}\n{:process 0 :type :ok :f :write :value 1}"

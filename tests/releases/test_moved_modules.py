@@ -131,7 +131,6 @@ def test_every_module_of_0_6_can_be_imported(tmp_path):
     assert json.loads(subprocess.check_output(words, input=json.dumps(paths).encode())) == []
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("module", ["zraft.etcd.export", "zraft.testing.sim.campaign"])
 def test_a_program_of_0_6_starts_under_its_name(module):
     printed = subprocess.check_output([sys.executable, "-m", module, "--help"], text=True)
@@ -188,5 +187,6 @@ assert old is new
 """
 
 
+@pytest.mark.slow
 def test_the_import_changes_nothing_for_other_modules_and_they_cannot_break_old_paths():
     subprocess.run([sys.executable, "-W", "ignore", "-c", BESIDE_OTHERS], check=True)

@@ -10,6 +10,8 @@ import pytest
 from tests.releases.programs import RELEASES, ROOT, python, unpack
 from tests.releases.spelled import FILES, documented_paths, spelled_words
 
+pytestmark = pytest.mark.slow
+
 POSITIONAL = {"POSITIONAL_ONLY", "POSITIONAL_OR_KEYWORD"}
 CANNOT_BE_UNDONE = (".session.state", ".repeat.state")
 """Lost before 0.4.3, and listed in docs/UPGRADING.md. Nothing may be added."""
@@ -85,7 +87,6 @@ def lost(old, new):
     return found
 
 
-@pytest.mark.slow
 @pytest.mark.needs("history")
 @pytest.mark.parametrize("release", RELEASES, ids=str)
 def test_what_a_release_offered_is_still_there(release, tmp_path):

@@ -118,8 +118,7 @@ def cases():
     for release in RELEASES:
         for kind in MACHINES:
             if release.level >= SINCE_LEVEL.get(kind, 1):
-                marks = () if (release, kind) == (RELEASES[-1], "store") else pytest.mark.thorough
-                yield pytest.param(release, kind, id=f"{release}-{kind}", marks=marks)
+                yield pytest.param(release, kind, id=f"{release}-{kind}")
 
 
 @pytest.mark.parametrize(("release", "kind"), [*cases()])

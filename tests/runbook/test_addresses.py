@@ -10,7 +10,7 @@ import zraft
 from tests.runbook.harness import empty_hosts, recipe, three_hosts
 from zraft.errors import Unavailable
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 
 def give_access(site):
@@ -58,7 +58,6 @@ def test_an_outdated_access_file_is_named_and_renewed():
         assert "was revoked" in site.e.sh("zraft cluster status -C prod")
 
 
-@pytest.mark.thorough
 def test_hosts_and_clients_find_each_other_after_all_have_moved_or_changed():
     with three_hosts() as site:
         give_access(site)

@@ -14,7 +14,7 @@ from tests.runbook.harness import DOCS, recipe, three_hosts
 from zraft.cluster.access.view import ClusterView
 from zraft.cluster.health.conditions import leader_status
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 _RULES = re.split(r"- alert: (\w+)", (DOCS.parent / "configs/observe/alerts.yaml").read_text())
 ALERTS = dict(zip(_RULES[1::2], _RULES[2::2], strict=True))
@@ -88,6 +88,7 @@ def site():
         yield found
 
 
+@pytest.mark.thorough
 def test_a_voter_that_gets_only_heartbeats_is_reported_until_it_catches_up(site):
     a, b, c = site.a, site.b, site.c
     a.sh("zraft fault drop --link '*:n3' --rate 100% --rpc snapshot")
@@ -146,6 +147,7 @@ def test_other_advice_runs_on_a_sound_cluster(site, alert):
         assert site.b.sh(command)
 
 
+@pytest.mark.thorough
 def test_the_advice_for_hosts_that_lost_power_brings_them_back(site):
     a, b, c = site.a, site.b, site.c
     status, up = advice("ZraftNoLeader")
@@ -161,12 +163,14 @@ def test_the_advice_for_hosts_that_lost_power_brings_them_back(site):
     assert c.sh("zraft kv get hello") == "world\n"
 
 
+@pytest.mark.thorough
 def test_a_machine_that_moves_is_found_by_the_others(site):
     site.run(recipe("Machines with new addresses"))
     assert site.b.sh("zraft kv get hello --at n1") == "world\n"
     assert site.a.new_address in site.b.sh("zraft cluster status")
 
 
+@pytest.mark.thorough
 def test_the_advice_for_a_silent_voter_works_whether_or_not_its_host_is_left(site):
     """It comes last, because it leaves two hosts."""
     a, c, d = site.a, site.c, site.d

@@ -6,7 +6,7 @@ import pytest
 
 from tests.runbook.harness import recipe, three_hosts
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 
 def test_emptied_small_files_are_rebuilt_and_a_shortened_log_is_replaced() -> None:

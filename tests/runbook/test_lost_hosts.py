@@ -8,7 +8,7 @@ import pytest
 
 from tests.runbook.harness import recipe, three_hosts
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 
 def test_one_survivor_of_three_makes_a_new_cluster() -> None:

@@ -20,7 +20,7 @@ from zraft.cluster.supervisors.record import find_supervisor
 from zraft.errors import ControlError, MembershipRefused, Unavailable
 from zraft.topology.keys import read_key_pair
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 
 class Interrupt(BaseException):

@@ -13,7 +13,7 @@ from zraft.storage.directory import open_member, read_retirement
 from zraft.storage.tokens import read_tokens
 from zraft.storage.watermarks import WatermarkFile
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 
 def take_image(host, name):

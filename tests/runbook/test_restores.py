@@ -15,7 +15,7 @@ from zraft.cluster.access.ports import can_bind
 from zraft.cluster.backup.last_backup import backup_age_ms
 from zraft.topology.paths import read_cluster_file
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 
 def file_of(host):

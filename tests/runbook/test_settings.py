@@ -6,7 +6,7 @@ import pytest
 
 from tests.runbook.harness import recipe, three_hosts
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 
 def test_a_setting_changes_host_by_host_and_the_others_stay() -> None:

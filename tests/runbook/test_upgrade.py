@@ -14,12 +14,7 @@ from zraft._version import __version__
 from zraft.cluster.access.view import ClusterView
 from zraft.machine.levels import NEWEST
 
-pytestmark = [
-    pytest.mark.cluster,
-    pytest.mark.slow,
-    pytest.mark.thorough,
-    pytest.mark.needs("history"),
-]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.needs("history")]
 
 
 def test_no_old_process_is_left_on_any_host(tmp_path):

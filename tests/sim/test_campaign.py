@@ -40,7 +40,6 @@ def test_the_seeds_of_ci_cover_every_kind_of_world() -> None:
         assert sum(bool(getattr(plan, kind)) for plan in plans) >= count, kind
 
 
-@pytest.mark.slow
 @pytest.mark.thorough
 @pytest.mark.timeout(1200)
 def test_sixty_seeds_hold_and_reach_every_situation() -> None:

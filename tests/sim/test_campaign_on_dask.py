@@ -18,6 +18,8 @@ import pytest
 import zraft
 from tests.cluster.harness import wait_until
 
+pytestmark = pytest.mark.slow
+
 Process = subprocess.Popen[bytes]
 
 
@@ -97,7 +99,6 @@ def outcomes(progress: Path) -> dict[int, dict[str, Any]]:
     }
 
 
-@pytest.mark.slow
 @pytest.mark.thorough
 def test_a_lost_worker_costs_no_seed(dask: Dask, tmp_path: Path) -> None:
     """Another worker runs what the lost one had, and the report is that of one machine."""
@@ -115,7 +116,6 @@ def test_a_lost_worker_costs_no_seed(dask: Dask, tmp_path: Path) -> None:
     assert outcomes(spread) == outcomes(alone)
 
 
-@pytest.mark.slow
 @pytest.mark.thorough
 def test_workers_need_the_same_zraft(dask: Dask, tmp_path: Path, monkeypatch) -> None:
     """Refused: another source under the same version, and none at all. The worker goes on."""
@@ -133,7 +133,6 @@ def test_workers_need_the_same_zraft(dask: Dask, tmp_path: Path, monkeypatch) ->
     assert worker.poll() is None
 
 
-@pytest.mark.slow
 def test_without_a_scheduler_it_says_how_to_start_one() -> None:
     """The error is for people: no traceback."""
     assert refusal("tcp://127.0.0.1:1").startswith("error: no Dask scheduler answers at tcp://127")

@@ -11,6 +11,8 @@ import pytest
 
 from zraft.testing.sim.runner import run_seed
 
+pytestmark = pytest.mark.slow
+
 TIME_S = 4.0
 SEEDS = (3, 8, 35, 11)  # the first goes without the codec, the last with it; 35 has hosts
 
@@ -46,6 +48,7 @@ def test_other_processes_and_hash_seeds_give_the_same_run() -> None:
     assert hashes_elsewhere(SEEDS[::-1], "4242") == here
 
 
+@pytest.mark.thorough
 def test_other_seeds_are_other_runs() -> None:
     """A hash that ignored what happens would pass every other test here."""
     hashes = [run_seed(seed, time_s=1.0).trace_hash for seed in range(8)]

@@ -20,11 +20,13 @@ from zraft.testing.zoo.patches import Patch, patched
 _on_replies, _take = HomeCore.on_replies, WitnessedReads.take
 
 
+@pytest.mark.slow
 def test_a_third_of_the_seeds_that_no_test_pins_have_gateways():
     seeds = [seed for seed in range(200) if draw_plan(seed).gateways]
     assert seeds == [*range(102, 200, 3)]
 
 
+@pytest.mark.slow
 def test_a_world_with_faults_holds_and_reaches_each_situation():
     faults = tuple((kind, 1.0) for kind in ("kill", "pause", "isolate", "transfer"))
     plan = make_plan(gateways=True, faults=faults, fault_us=100 * MS)
@@ -117,6 +119,7 @@ RULES = {
 """For each rule: how to remove it, a fault that shows the loss, and what the checks then say."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rule", RULES)
 def test_each_rule_is_needed(rule):
     patches, fault, complaint = RULES[rule]
@@ -125,6 +128,7 @@ def test_each_rule_is_needed(rule):
         hit_followers(fault)
 
 
+@pytest.mark.slow
 def test_an_older_node_would_read_in_spite_of_its_isolation():
     def isolate_the_leader():
         world = make_world(
@@ -158,6 +162,7 @@ def read_while_home_applies_its_log_again():
     run(world, 200)
 
 
+@pytest.mark.slow
 def test_what_an_earlier_process_of_home_applied_does_not_count():
     read_while_home_applies_its_log_again()
     remembering = Patch(HomeCore, "on_connected", ClientCore.on_connected)

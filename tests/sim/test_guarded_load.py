@@ -1,5 +1,7 @@
 """The simulator's guarded puts reach the store's plans."""
 
+import pytest
+
 from tests.support.sim_worlds import make_plan
 from zraft.machine.kv import guarded
 from zraft.testing.sim.plan import draw_plan
@@ -11,11 +13,13 @@ def violations():
     return Simulation(plan, time_s=3.0).run().violations
 
 
+@pytest.mark.slow
 def test_some_worlds_have_guarded_puts():
     plans = [draw_plan(seed) for seed in range(200)]
     assert sum(plan.guarded_puts and plan.watchers > 0 for plan in plans) >= 15
 
 
+@pytest.mark.slow
 def test_they_form_runs_and_meet_conflicts(monkeypatch):
     plan_puts, lengths = guarded.plan_puts, set()
 

@@ -16,6 +16,8 @@ from zraft.testing.sim.trace import Violation
 from zraft.testing.sim.world import World
 from zraft.testing.zoo.catalog import planted
 
+pytestmark = pytest.mark.slow
+
 SECOND_US = 1_000_000
 
 
@@ -117,6 +119,7 @@ def test_nodes_of_a_host_end_together_and_come_back_together() -> None:
     assert {"peer-down 1 2", "peer-down 1 3"} <= {*lines}
 
 
+@pytest.mark.thorough
 def test_a_cut_wire_carries_the_other_direction_until_the_window_is_full() -> None:
     """Then nothing goes either way, and after a second the connections are given up."""
     world = make_world((0, 1, 2))

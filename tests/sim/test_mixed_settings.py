@@ -37,10 +37,12 @@ def test_some_worlds_with_leases_mix_settings_and_no_others():
     assert kinds == {(False, False), (True, False), (True, True)}
 
 
+@pytest.mark.slow
 def test_every_lease_ends_before_its_promises():
     assert restart_in_turn() == {150, 210, 270}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("function", MISTAKES)
 def test_the_simulator_finds_a_lease_that_outlasts_a_promise(function, monkeypatch):
     monkeypatch.setattr(leases, function, MISTAKES[function])

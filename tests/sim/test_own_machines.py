@@ -16,11 +16,10 @@ from zraft.machine.levels import NEWEST, decode_class_version, decode_level
 from zraft.protocol.entries import decode_entry
 from zraft.testing.sim.runner import run_seed
 
-pytestmark = pytest.mark.slow
-
 SEED, TIME_S = 2, 2.0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "machine", ["tests.support.wrong_machines:ManyTypes", "examples.bank:Bank"]
 )
@@ -31,6 +30,7 @@ def test_a_sound_class_passes(machine: str) -> None:
     assert outcome.faults
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "said"),
     [
@@ -48,6 +48,7 @@ def test_a_mistake_is_found_and_named(kind: str, said: str) -> None:
     assert re.search(said, "".join(outcome.violations))
 
 
+@pytest.mark.slow
 def test_classes_beside_the_store_are_simulated_together(capsys):
     sound = "tests.support.shop:Shop tests.support.shop:Jobs"
     outcome = run_seed(SEED, time_s=TIME_S / 2, nodes=3, objects=sound)
@@ -59,6 +60,7 @@ def test_classes_beside_the_store_are_simulated_together(capsys):
     assert f"shop:Jobs --object {wrong}" in found["replay"]
 
 
+@pytest.mark.slow
 def test_the_printed_command_replays_the_failure(capsys: pytest.CaptureFixture[str]) -> None:
     machine = "tests.support.wrong_machines:DividesByZero"
     assert main(["sim", "run", "--state-machine", machine, "--json"]) == 8
@@ -68,6 +70,7 @@ def test_the_printed_command_replays_the_failure(capsys: pytest.CaptureFixture[s
     assert (again["violations"], again["trace_hash"]) == (first["violations"], first["trace_hash"])
 
 
+@pytest.mark.slow
 def test_an_upgrade_to_level_6_repeats_the_schema_and_holds_commands_for_it():
     """Seeds start a user's class at the newest level, so only this world runs the upgrade."""
     machine = "tests.support.wrong_machines:ManyTypes"

@@ -92,6 +92,7 @@ def test_members_lose_their_disks_only_where_a_spare_can_take_their_place() -> N
     assert 10 < len(wiped) < len(replaceable) - 10
 
 
+@pytest.mark.slow
 def test_a_member_that_lost_its_disk_is_refused_and_replaced() -> None:
     """The production code does not start on an empty disk; a spare gets the vote instead."""
     plan = draw_plan(WIPED)
@@ -165,6 +166,7 @@ def test_a_turn_takes_its_time_and_the_next_one_finds_what_came_meanwhile() -> N
     assert node.free_us >= through_us + 1_000
 
 
+@pytest.mark.slow
 def test_no_second_disk_is_lost_before_the_first_member_is_replaced() -> None:
     """One voter at a time; and no spare, whose loss would prove nothing."""
     world = quiet_world()
@@ -181,6 +183,7 @@ def lose_every_disk(world: World) -> None:
         world.wipes.inject(world.nodes[voter])
 
 
+@pytest.mark.slow
 def test_what_is_committed_must_be_on_the_disks_that_are_left() -> None:
     """A lost disk holds nothing: too many of them are found, whoever allowed that."""
     world = quiet_world()
@@ -189,6 +192,7 @@ def test_what_is_committed_must_be_on_the_disks_that_are_left() -> None:
         lose_every_disk(world)
 
 
+@pytest.mark.slow
 def test_a_lost_disk_counts_as_what_it_held_and_as_nothing_else() -> None:
     """An acknowledgement that is under way when its disk is lost was true; no later one is."""
     world = quiet_world()
@@ -202,6 +206,7 @@ def test_a_lost_disk_counts_as_what_it_held_and_as_nothing_else() -> None:
     assert node.shadow.terms == []
 
 
+@pytest.mark.slow
 def test_an_acknowledgement_under_way_commits_though_its_disk_is_lost() -> None:
     """One follower stored an entry and lost its disk; its answer arrives, and rightly counts."""
     world = quiet_world()
@@ -280,6 +285,7 @@ def test_a_violation_comes_with_a_line_to_replay_it_and_its_last_steps() -> None
     assert any(line.startswith("at ") for line in outcome.trace)
 
 
+@pytest.mark.slow
 def test_a_single_member_makes_progress_too() -> None:
     """One node is its own quorum, through every crash."""
     outcome = run_seed(2, time_s=3.0, nodes=1)
@@ -287,6 +293,7 @@ def test_a_single_member_makes_progress_too() -> None:
     assert outcome.statuses["ok"] > 0
 
 
+@pytest.mark.slow
 def test_campaign_goes_on_where_it_stopped(tmp_path: Path) -> None:
     """Finished seeds are not run again, and their numbers count."""
     path = tmp_path / "progress.jsonl"

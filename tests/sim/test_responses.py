@@ -46,6 +46,7 @@ class Wire(Listener):
             self.arrived.append((id(message), self.scheduler.now_us - self.sent[id(message)][1]))
 
 
+@pytest.mark.slow
 def test_a_backlog_keeps_the_order_and_loses_nothing_even_on_a_bad_link():
     wire = Wire()
     world = make_world(wire, fifo=False)
@@ -79,6 +80,7 @@ def lead_again_behind_a_backlog(*, slow_responses=False):
     return world.scene.marks.counts
 
 
+@pytest.mark.slow
 def test_an_old_refusal_is_found_although_its_round_would_not_fit(monkeypatch):
     """The leader's half of the fix is checked alone too: older followers lack the other half."""
     marks = lead_again_behind_a_backlog()
@@ -93,6 +95,7 @@ def test_an_old_refusal_is_found_although_its_round_would_not_fit(monkeypatch):
         lead_again_behind_a_backlog()
 
 
+@pytest.mark.slow
 def test_an_acknowledgement_of_an_earlier_term_is_found(monkeypatch):
     lead_again_behind_a_backlog(slow_responses=True)
     sound = replication.on_append_entries_response
@@ -136,6 +139,7 @@ def read_in_two_processes():
     run(world, 600)
 
 
+@pytest.mark.slow
 def test_a_read_id_of_an_earlier_process_is_found_without_a_late_answer():
     read_in_two_processes()
     with planted("read-ids-restart"), pytest.raises(Violation, match="uses read id 1 in process 2"):
@@ -176,6 +180,7 @@ def read_with_slow_witnesses():
     return world.scene.marks.counts
 
 
+@pytest.mark.slow
 def test_a_witness_of_an_earlier_read_is_found_without_a_stale_value():
     assert read_with_slow_witnesses()["witnessed_read"]
     with (
@@ -185,6 +190,7 @@ def test_a_witness_of_an_earlier_read_is_found_without_a_stale_value():
         read_with_slow_witnesses()
 
 
+@pytest.mark.slow
 def test_a_client_adopts_the_new_process_of_a_restarted_witness():
     world = make_world()
     known = world.clients[0]._core.witnesses._nodes.processes
@@ -197,6 +203,7 @@ def test_a_client_adopts_the_new_process_of_a_restarted_witness():
     assert world.scene.marks.counts["witness_restarted"]
 
 
+@pytest.mark.slow
 def test_slow_and_cut_clients_recover():
     faults = (("slow-client", 1.0), ("cut-client", 1.0))
     plan = make_plan(faults=faults, fault_gap_us=100 * MS, scatter=0.3, watchers=2)
@@ -220,6 +227,7 @@ def delete_many_under_faults():
     return Simulation(plan, time_s=2.0).run()
 
 
+@pytest.mark.slow
 def test_reads_and_crashes_meet_a_bulk_delete_and_half_of_one_is_found(monkeypatch):
     outcome = delete_many_under_faults()
     assert outcome.violations == []

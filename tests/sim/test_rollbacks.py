@@ -414,6 +414,7 @@ def test_the_error_names_the_peer_the_loss_and_the_remedy():
         assert raised.value.try_[0].startswith("zraft doctor")
 
 
+@pytest.mark.slow
 def test_writes_cost_no_syncs_and_a_failing_file_stops_nothing():
     world = guarded_world()
     leader, *_ = roles(world)

@@ -123,6 +123,7 @@ def test_a_session_that_is_over_resolves_nothing_and_executes_nothing(over: str)
         told.resolve(asked, Resolution(WriteOutcome.WITHDRAWN))
 
 
+@pytest.mark.slow
 def test_resolves_and_closes_are_drawn_only_where_there_are_sessions() -> None:
     """Some worlds with sessions ask, some close, some do neither; no other world does."""
     plans = [draw_plan(seed) for seed in range(200)]

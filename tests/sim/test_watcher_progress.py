@@ -1,6 +1,10 @@
 """The simulator demands progress only of watchers that are free to choose their node."""
 
+import pytest
+
 from zraft.testing.sim.runner import run_seed
+
+pytestmark = pytest.mark.slow
 
 
 def test_a_watcher_is_not_pinned_to_cut_off_nodes_in_the_end():

@@ -67,6 +67,7 @@ def test_a_slow_disk_is_read_once_in_a_turn(monkeypatch):
     assert len({*turns}) == len(turns) > 2
 
 
+@pytest.mark.slow
 def test_a_replay_uses_its_whole_time_slice(monkeypatch):
     """Under load each turn waits for a sync, so one short read per turn would be slow."""
     world, _, follower = world_with_a_lagging_follower()
@@ -85,6 +86,7 @@ def test_a_replay_uses_its_whole_time_slice(monkeypatch):
     assert len({*turns}) == 1
 
 
+@pytest.mark.slow
 def test_a_leader_that_cannot_read_its_log_says_so_and_sends_a_snapshot(monkeypatch):
     world, leader, follower = world_with_a_lagging_follower()
     events = fail_reads(leader, monkeypatch)
@@ -94,6 +96,7 @@ def test_a_leader_that_cannot_read_its_log_says_so_and_sends_a_snapshot(monkeypa
     assert world.nodes.leader() is leader
 
 
+@pytest.mark.slow
 def test_the_read_is_repeated_if_there_is_no_snapshot_either(monkeypatch):
     world, leader, follower = world_with_a_lagging_follower()
     monkeypatch.setattr("zraft.node.server.fetching.RETRY_MS", RETRY_MS // 10)
@@ -135,6 +138,7 @@ def overwrite_and_restart():
     assert bring_back(world, leader)
 
 
+@pytest.mark.slow
 def test_overwritten_entries_are_found_to_be_read_back():
     overwrite_and_restart()
     with planted("overwritten-entries-read-back"), pytest.raises(Violation, match="recovery gave"):

@@ -275,6 +275,7 @@ def test_directed_scene_finds_the_planted_bug(bug: str) -> None:
     assert repeat_behind_another() == [1, 2, 3, 2], "the bug was not taken out again"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bug", WITNESSED)
 def test_a_deposed_leader_shows_the_planted_bug(bug):
     """Only with the bug does the client accept a value that has been overwritten."""
@@ -406,6 +407,7 @@ def stall_a_follower(kind):
     return world.scene.marks.counts
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["full", "quick"])
 @pytest.mark.parametrize("bug", sorted(STALLS))
 def test_a_stalled_follower_shows_the_planted_bug(bug, kind):
@@ -429,6 +431,7 @@ def hint_at_a_leader_that_is_back():
     return world.scene.marks.counts
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("bug", sorted(HINTS))
 def test_an_outdated_hint_shows_the_planted_bug(bug):
     assert hint_at_a_leader_that_is_back()["hint_outdated"] == 1
@@ -459,6 +462,7 @@ def violations_of_the_store(seed: int) -> str:
 violations_without_a_bug = cache(violations_of_the_store)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "bug", [pytest.param(bug, marks=[] if bug in QUICK else pytest.mark.thorough) for bug in STORE]
 )
@@ -472,6 +476,7 @@ def test_the_judge_of_the_store_finds_the_planted_bug(bug: str) -> None:
     assert violations_without_a_bug(seed) == ""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "bug",
     [pytest.param(bug, marks=[] if bug in QUICK else pytest.mark.thorough) for bug in RECOVERY],

@@ -188,6 +188,7 @@ def test_a_lane_exists_only_while_it_is_open(
     assert second.drops == {}, "every lane has a later epoch than the one before"
 
 
+@pytest.mark.slow
 def test_a_full_bulk_lane_holds_up_no_heartbeat(net: Net, end: Callable[..., End]) -> None:
     """25 MiB wait for a peer that takes no chunk at all: votes pass them."""
     one, two = net.pair()
@@ -255,6 +256,7 @@ def test_a_renewed_lane_goes_on(net: Net, end: Callable[..., End]) -> None:
     assert first.counter("lanes_made_anew") == 1
 
 
+@pytest.mark.slow
 def test_without_a_handshake_the_lane_is_recreated(net: Net, end: Callable[..., End]) -> None:
     """A foreign program sits on the endpoint for a while: libzmq may have given up for good."""
     first = end(1)

@@ -66,6 +66,7 @@ def test_a_peer_that_takes_the_connection_id_of_a_member_gets_nothing_from_it(
     net.run(lambda: first.drops == {"dropped_key": 1})
 
 
+@pytest.mark.slow
 def test_an_unknown_key_gets_in_as_soon_as_it_is_known(
     net: Net, encode: Callable[..., bytes]
 ) -> None:

@@ -293,6 +293,7 @@ def test_a_data_directory_that_was_put_back_ends_its_process(
     assert first.inbox == [RequestVote(2, 1, 1, False, 1, 0, 0)]
 
 
+@pytest.mark.slow
 def test_a_process_on_a_restored_directory_ends(net: Net, encode: Callable[..., bytes]) -> None:
     """Its boot count is known already, from another process: it ends with exit code 75."""
     first = net.node(1)
@@ -324,6 +325,7 @@ def test_a_copy_somewhere_else_does_not_end_the_member(
     assert first.drops == {"dropped_copy": 1}
 
 
+@pytest.mark.slow
 def test_a_copy_somewhere_else_ends(net: Net) -> None:
     """It hears nobody, because all speak to the member; so it is told where it speaks."""
     first, second = net.pair()
@@ -360,7 +362,6 @@ def test_a_socket_file_is_closed_to_other_users(net: Net) -> None:
     assert path.stat().st_mode & 0o077 == 0
 
 
-@pytest.mark.slow
 def test_a_port_in_use_names_its_holder_after_a_second(net: Net) -> None:
     """Exit code 75, with the process that listens there."""
     net.use_tcp()

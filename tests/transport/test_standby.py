@@ -35,6 +35,7 @@ def is_called(listener: socket.socket) -> bool:
     return bool(select.select([listener], [], [], 0)[0])
 
 
+@pytest.mark.slow
 def test_a_request_leaves_no_socket_open(silent: socket.socket, port: int) -> None:
     """A host asks every second for as long as it waits, and libzmq allows 1,023 sockets."""
     keys = new_key_pair()

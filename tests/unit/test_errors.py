@@ -9,6 +9,8 @@ import re
 from importlib import import_module
 from pathlib import Path
 
+import pytest
+
 import zraft
 from zraft.cluster.lifecycle.up import UpResult
 
@@ -49,6 +51,7 @@ def example_of(kind):
     )
 
 
+@pytest.mark.slow
 def test_every_error_survives_pickle_and_copy():
     kinds = exception_classes()
     assert {*kinds} > {zraft.UpFailed, zraft.CommandError, zraft.CopiedDataError}

@@ -21,7 +21,7 @@ from tests.cluster.harness import LiveCluster, live_cluster, wait_until
 from tests.cluster.in_process import run_in_process
 from zraft import Client, clock
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+pytestmark = pytest.mark.cluster
 
 PROGRAM = str(Path(sys.executable).with_name("zraft"))
 
@@ -112,6 +112,7 @@ def zraft(shared: LiveCluster) -> Iterator[Shell]:
     shell.run("cluster", "wait", "--for", "up=3", "--for", "converged")
 
 
+@pytest.mark.slow
 def test_up_again_says_so_and_changes_nothing(zraft: Shell) -> None:
     """Idempotent: same pids, exit 0."""
     before = zraft.json("cluster", "status")
@@ -122,6 +123,7 @@ def test_up_again_says_so_and_changes_nothing(zraft: Shell) -> None:
     }
 
 
+@pytest.mark.slow
 def test_status_is_for_people_and_for_scripts(zraft: Shell) -> None:
     """The table names every node; --field prints one scalar; --exit-code is 0 when all is well."""
     text = zraft.run("cluster", "status", "--exit-code").stdout.decode()
@@ -133,6 +135,7 @@ def test_status_is_for_people_and_for_scripts(zraft: Shell) -> None:
     assert (entry["name"], entry["leader"], entry["up"]) == ("t", leader, 3)
 
 
+@pytest.mark.slow
 def test_logs_wait_sees_the_next_election(zraft: Shell) -> None:
     """It prints the event of a term that did not exist before, whoever was quicker."""
     term = zraft.json("cluster", "status")["term"]
@@ -146,6 +149,7 @@ def test_logs_wait_sees_the_next_election(zraft: Shell) -> None:
     assert zraft.error(*won, "--timeout", "10ms", expect=6)["code"] == "not_seen"
 
 
+@pytest.mark.slow
 def test_values_go_in_and_out_byte_for_byte(zraft: Shell) -> None:
     """Binary through stdin and stdout; the value only, and a newline unless raw."""
     value = bytes(range(256))
@@ -162,6 +166,7 @@ def test_values_go_in_and_out_byte_for_byte(zraft: Shell) -> None:
     assert {"rev", "version", "served_by", "consistency", "read_index"} <= document.keys()
 
 
+@pytest.mark.slow
 def test_keys_that_are_not_there_and_conditions_that_are_false(zraft: Shell) -> None:
     """Exit 4 and 5; a conflict carries the actual value."""
     assert zraft.error("kv", "get", "nope", expect=4)["code"] == "not_found"
@@ -178,6 +183,7 @@ def test_keys_that_are_not_there_and_conditions_that_are_false(zraft: Shell) -> 
     zraft.run("kv", "delete", "c")
 
 
+@pytest.mark.slow
 def test_changes_are_printed_and_handed_to_commands(zraft: Shell) -> None:
     """Ctrl-C ends a watch at once; a command that fails ends it where it can go on."""
     first = zraft.json("kv", "put", "watched/1", "one")["rev"]
@@ -197,6 +203,7 @@ def test_changes_are_printed_and_handed_to_commands(zraft: Shell) -> None:
     assert f"--from-revision {first + 1} -- sh -c ".encode() in failed.stderr
 
 
+@pytest.mark.slow
 def test_a_write_is_resolved_and_repeated_by_its_request_id(zraft: Shell) -> None:
     """Also by another process than its own, as long as its session lives."""
     with Client(zraft.live.cluster.name, environ=zraft.environ) as client:
@@ -231,6 +238,7 @@ def test_killed_leader_is_replaced_and_measured(zraft: Shell) -> None:
     assert "is a follower, caught up" in started
 
 
+@pytest.mark.slow
 def test_paused_leader_is_replaced_and_comes_back(zraft: Shell) -> None:
     """A hung process costs the election timeout; --for resumes it."""
     document = Shell(zraft.live).json("node", "pause", "leader", "--wait", "--for", "1s")
@@ -239,6 +247,7 @@ def test_paused_leader_is_replaced_and_comes_back(zraft: Shell) -> None:
     zraft.run("cluster", "wait", "--for", "up=3", "--for", "converged", "--timeout", "20s")
 
 
+@pytest.mark.slow
 def test_other_term_acts_on_nobody(zraft: Shell) -> None:
     """--expect-term: the leader may be another one than you saw."""
     term = zraft.json("cluster", "status")["term"]
@@ -247,6 +256,7 @@ def test_other_term_acts_on_nobody(zraft: Shell) -> None:
     assert zraft.json("cluster", "status")["quorum"]["have"] == 3
 
 
+@pytest.mark.slow
 def test_without_a_quorum_nothing_is_answered_and_the_reason_is_said(zraft: Shell) -> None:
     """Exit 6 and 11, and how many nodes answer; afterwards everything comes back."""
     zraft.run("node", "kill", "followers")
@@ -266,7 +276,7 @@ def test_without_a_quorum_nothing_is_answered_and_the_reason_is_said(zraft: Shel
     assert zraft.json("node", "start", "down")["ok"] is True
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_isolated_leader_disagrees_and_is_refused(zraft: Shell) -> None:
     """The effect is said in words; status shows both opinions; the old one never says ok."""
     old = zraft.json("cluster", "status")["leader"]
@@ -290,6 +300,7 @@ def test_isolated_leader_disagrees_and_is_refused(zraft: Shell) -> None:
     zraft.run("kv", "get", "lost", expect=4)
 
 
+@pytest.mark.slow
 def test_followed_logs_survive_a_restart_and_keep_the_order(zraft: Shell) -> None:
     """`logs tail -f --json`: valid lines, no receive before its send, the restarted node again."""
     with zraft.background("logs", "tail", "-f", "--json", "--heartbeats", "-n", "0") as tail:
@@ -305,6 +316,7 @@ def test_followed_logs_survive_a_restart_and_keep_the_order(zraft: Shell) -> Non
     check_causality(reader.events)
 
 
+@pytest.mark.slow
 def test_output_piped_to_head_ends_without_an_error(zraft: Shell) -> None:
     """A closed pipe ends the program at once, also while nothing is written; no complaint."""
     with zraft.background("logs", "tail", "-f", "-l", "error") as tail:
@@ -315,6 +327,7 @@ def test_output_piped_to_head_ends_without_an_error(zraft: Shell) -> None:
         assert tail.stderr.read() == b""
 
 
+@pytest.mark.slow
 def test_terminal_gets_colour_and_the_whole_table(zraft: Shell) -> None:
     """On a terminal of 80 columns nothing is cut off; with NO_COLOR there are no escapes."""
     coloured = on_terminal(zraft, {})
@@ -323,6 +336,7 @@ def test_terminal_gets_colour_and_the_whole_table(zraft: Shell) -> None:
     assert "\x1b[" not in on_terminal(zraft, {"NO_COLOR": "1"})
 
 
+@pytest.mark.slow
 def test_all_at_once_restart_keeps_what_was_acknowledged(zraft: Shell) -> None:
     """`cluster restart --all-at-once` (kill -9) comes back with the data and other pids."""
     zraft.run("kv", "put", "durable", "yes")
@@ -333,6 +347,7 @@ def test_all_at_once_restart_keeps_what_was_acknowledged(zraft: Shell) -> None:
     assert zraft.run("kv", "get", "durable").stdout == b"yes\n"
 
 
+@pytest.mark.slow
 def test_down_keeps_the_data_and_nothing_starts_by_reading(zraft: Shell) -> None:
     """Status is exit 3 with how to start; kv, logs and config start nothing; up brings it back."""
     zraft.run("kv", "put", "slept", "well")

@@ -23,7 +23,7 @@ from zraft.machine.kv.commands import MAX_KEY_BYTES
 from zraft.machine.kv.refusals import UNKNOWN_COMMAND
 from zraft.protocol.wire import MAX_LARGE_REQUEST_BYTES
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+pytestmark = pytest.mark.cluster
 
 
 @pytest.fixture(scope="module")
@@ -56,6 +56,7 @@ def contents(client):
     return {item.key: item.value for item in client.kv.scan()}
 
 
+@pytest.mark.slow
 def test_prefix_verbs_finish_the_job_or_say_that_more_is_left(zraft, client):
     zraft("kv", "import", stdin=many(4500) + many(1, "other/"))
     assert zraft("kv", "count", "k/").stdout == b"4500\n"
@@ -87,6 +88,7 @@ def test_an_empty_prefix_deletes_nothing_without_yes(zraft, client):
     assert contents(client) == {b"a": b"1"}
 
 
+@pytest.mark.slow
 def test_export_and_import_keep_every_byte(zraft, client, tmp_path):
     largest = MAX_LARGE_REQUEST_BYTES - 10
     data = {
@@ -117,6 +119,7 @@ def test_a_failed_export_leaves_the_old_file(zraft, tmp_path):
     assert "no/all: the export cannot be written" in failed.stderr
 
 
+@pytest.mark.slow
 def test_a_cut_export_imports_nothing(zraft, client):
     zraft("kv", "import", stdin=many(300))
     lines = zraft("kv", "export").stdout.splitlines(keepends=True)
@@ -171,6 +174,7 @@ def test_an_export_follows_a_key_whose_ttl_was_refreshed_meanwhile(zraft, client
     assert client.kv.get("refreshed") == b"old"
 
 
+@pytest.mark.slow
 def test_a_stale_export_needs_no_quorum():
     with (
         live_cluster(3, settings=STEADY) as live,
@@ -196,6 +200,7 @@ def test_a_lease_that_ends_during_an_import_costs_only_its_keys(zraft, client):
     assert list(contents(client)) == [b"c", b"d"]
 
 
+@pytest.mark.slow
 def test_the_lifecycle_of_a_lease(zraft, client):
     lease = zraft("lease", "grant", "10m").stdout.decode().strip()
     zraft("kv", "put", "a", "1", "--lease", lease)
@@ -237,6 +242,7 @@ def test_keep_alive_outlasts_an_outage_and_ends_with_the_lease(zraft, client, mo
     assert "still trying" in ended.stderr
 
 
+@pytest.mark.slow
 def test_a_watch_begins_with_the_present_values_and_misses_nothing(zraft, live, client):
     client.kv.put("w/a", "1")
     with Shell(live).background("kv", "watch", "w/", "--initial", "--once", "--json") as watch:
@@ -249,6 +255,7 @@ def test_a_watch_begins_with_the_present_values_and_misses_nothing(zraft, live, 
     assert zraft("kv", "watch", "--once", "--timeout", "0.3s", expect=6).stdout == b""
 
 
+@pytest.mark.slow
 def test_a_watch_ends_with_its_reader_although_nothing_changes(zraft, live, client):
     client.kv.put("w/a", "1")
     with Shell(live).background("kv", "watch", "w/", "--initial") as watch:
@@ -360,6 +367,7 @@ def test_a_mistake_is_named(zraft, line, cause):
     assert cause in zraft(*shlex.split(line), stdin=bytes(2 << 20), expect=2).stderr
 
 
+@pytest.mark.slow
 def test_get_loads_none_of_the_large_verbs(live):
     shell = Shell(live)
     shell.environ["PYTHONPROFILEIMPORTTIME"] = "1"

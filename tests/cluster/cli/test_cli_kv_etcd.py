@@ -13,7 +13,7 @@ from tests.cluster.in_process import InProcess
 from tests.support.etcd_server import etcd
 from zraft import Client
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.needs("etcd", "etcdctl")]
+pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("etcd", "etcdctl")]
 
 TRANSACTIONS = r"""mod("a") > "0"
 

@@ -28,7 +28,7 @@ from zraft import clock
 from zraft.system.processes import read_stat
 
 # ruff: noqa: F811
-pytestmark = [pytest.mark.cluster, pytest.mark.needs("linux")]
+pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("linux")]
 
 TELL_SIGNALS = """
 import os, signal
@@ -113,7 +113,6 @@ def test_name_and_owner_may_be_any_bytes_and_never_steer_the_terminal(environ):
     assert b"\x1b" not in done.stderr
 
 
-@pytest.mark.thorough
 def test_command_runs_although_zraft_cannot_say_that_it_waits(environ, client):
     reader, writer = os.pipe()
     os.close(reader)
@@ -150,13 +149,11 @@ def test_signal_ends_a_waiter_and_takes_it_out_of_the_line(environ, client, numb
         assert client.kv.count("zraft/lock/ended/") == 1
 
 
-@pytest.mark.thorough
 def test_command_that_ignores_sigterm_ends_when_zraft_is_killed(environ):
     wrapped = "zraft lock deaf -- sh -c 'echo $$; kill -9 $PPID; exec sleep 600'"
     wait_until_gone(int(bash(environ, f"trap '' TERM; {wrapped}").stdout))
 
 
-@pytest.mark.thorough
 def test_elect_starts_its_command_again_after_a_deleted_key_and_an_outage(environ, cluster, client):
     command = ["sh", "-c", "echo $$ $ZRAFT_LOCK_KEY; exec sleep 600"]
     with started(environ, "elect", "again", "--ttl", "2s", "--", *command) as candidate:
@@ -206,7 +203,6 @@ def test_elect_that_was_told_to_end_does_not_run_again(environ, client):
         assert candidate.wait(PATIENCE_S) == 7
 
 
-@pytest.mark.thorough
 def test_waiting_commands_outlast_an_outage(environ, cluster, client):
     with (
         client.lock("long", ttl=600),
@@ -280,7 +276,6 @@ def test_command_and_the_rest_of_its_pipeline_share_the_terminal(terminal):
     assert terminal.exit_code() == 0
 
 
-@pytest.mark.thorough
 def test_ctrl_c_arrives_once(terminal, tmp_path):
     (tmp_path / "tell.py").write_text(TELL_SIGNALS)
     terminal.type(f"zraft lock once -- {shlex.join([sys.executable, str(tmp_path / 'tell.py')])}\n")
@@ -326,7 +321,6 @@ def suspend(terminal, name, ttl):
     return int(pid), key
 
 
-@pytest.mark.thorough
 def test_suspended_command_keeps_its_lock_for_longer_than_the_ttl(terminal, client):
     _, key = suspend(terminal, "suspended", "3s")
     clock.pause(4500)
@@ -339,7 +333,6 @@ def test_suspended_command_keeps_its_lock_for_longer_than_the_ttl(terminal, clie
     assert client.lock("suspended").holder() is None
 
 
-@pytest.mark.thorough
 def test_suspended_command_is_killed_before_it_could_continue_without_its_lock(terminal, client):
     pid, key = suspend(terminal, "taken", "1m")
     client.kv.delete(key)
@@ -348,7 +341,6 @@ def test_suspended_command_is_killed_before_it_could_continue_without_its_lock(t
     assert terminal.exit_code() == 7
 
 
-@pytest.mark.thorough
 def test_background_job_stops_to_read_and_continues_in_the_foreground(terminal):
     terminal.type("zraft lock job -- sed 's/^/got-/;q' &\n")
     terminal.expect("Stopped")

@@ -17,7 +17,7 @@ from tests.cluster.bare_nodes import BareNodes
 from tests.cluster.harness import wait_until
 from zraft.system.processes import read_stat
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 PROGRAM = str(Path(sys.executable).with_name("zraft"))
 PATIENCE_S = 60

@@ -19,7 +19,7 @@ import pytest
 from zraft.storage.directory import lock_holder
 from zraft.system import processes
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 NODES = [f"n{i}" for i in range(1, 6)]
 

@@ -18,7 +18,7 @@ from tests.support.client_fake_nodes import FakeNodes
 from zraft.errors import NotFound, OutcomeUnknown, RequestError, Unavailable
 from zraft.machine.kv.commands import Compare, Get, Put, Relation, Target, Txn
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 
 @pytest.fixture(scope="module")

@@ -12,7 +12,7 @@ import zraft.client
 from zraft.machine.session_ops import WriteOutcome
 from zraft.protocol.client import Consistency, Flag
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+pytestmark = pytest.mark.cluster
 
 LIBRARY = str(Path(zraft.client.__file__).parent)
 MAX_SESSIONS = 4
@@ -47,6 +47,7 @@ def is_interrupted(call, step):
     return False
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_new", [False, pytest.param(True, marks=pytest.mark.thorough)])
 def test_an_interrupt_at_any_point_costs_no_later_call(cluster, is_new):
     """A new client is interrupted while it connects and opens its session."""

@@ -92,7 +92,6 @@ def test_an_asyncio_watch_ignores_an_outage_that_ends_while_its_program_is_busy(
     asyncio.run(scene())
 
 
-@pytest.mark.thorough
 def test_a_watch_survives_sigstop(cluster):
     environ = {**cluster.environ, "ZRAFT_CLUSTER": cluster.name}
     words = [sys.executable, "-c", WATCHER]
@@ -111,7 +110,6 @@ def test_a_watch_survives_sigstop(cluster):
             watcher.kill()
 
 
-@pytest.mark.thorough
 def test_a_watch_survives_a_blocked_event_loop(cluster):
     async def scene():
         async with cluster.async_client(timeout=1) as client:

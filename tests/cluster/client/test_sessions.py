@@ -21,7 +21,7 @@ from zraft.machine.kv.results import decode_put_result
 from zraft.machine.session_ops import WriteOutcome
 from zraft.protocol.client import Consistency, Reply
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 TTL_MS = 4000
 SETTINGS = {

@@ -73,6 +73,7 @@ def see_loss(client: Client, key: int) -> None:
 # The store
 
 
+@pytest.mark.slow
 def test_put_get_entry_delete_cas_scan(nodes: FakeNodes) -> None:
     """Texts go as UTF-8, answers are bytes, a missing key is None."""
     nodes.start(1)
@@ -98,6 +99,7 @@ def test_put_get_entry_delete_cas_scan(nodes: FakeNodes) -> None:
         assert kv.get("x", consistency="stale") == b"2"
 
 
+@pytest.mark.slow
 def test_a_result_tells_where_it_came_from(nodes: FakeNodes) -> None:
     """Who served it, through whom, term, index and the store's revision, and the request's id."""
     nodes.start(1, leader=1)
@@ -123,6 +125,7 @@ def test_a_result_tells_where_it_came_from(nodes: FakeNodes) -> None:
         assert client.noop(at="n1").index == 4
 
 
+@pytest.mark.slow
 def test_scan_reads_page_by_page(nodes: FakeNodes) -> None:
     """More keys than fit into one answer, in order, up to the limit; other prefixes not."""
     nodes.start(1)
@@ -201,6 +204,7 @@ def test_what_is_too_large_or_impossible_is_refused_before_sending(nodes: FakeNo
 # Failures
 
 
+@pytest.mark.slow
 def test_a_killed_node_is_left_at_once(nodes: FakeNodes) -> None:
     """A put after the kill goes to another node, long before any timeout."""
     nodes.start(1, leader=1)
@@ -214,6 +218,7 @@ def test_a_killed_node_is_left_at_once(nodes: FakeNodes) -> None:
         assert clock.now_ms() - started_ms < 5000
 
 
+@pytest.mark.slow
 def test_submitted_writes_leave_no_more_on_a_lost_connection(nodes: FakeNodes) -> None:
     """`wait` looks before it sends; sent there, their outcome would be unknown."""
     nodes.start(1, leader=1)
@@ -227,6 +232,7 @@ def test_submitted_writes_leave_no_more_on_a_lost_connection(nodes: FakeNodes) -
         assert isinstance(finished.outcome, Reply), finished
 
 
+@pytest.mark.slow
 def test_a_write_in_flight_to_a_killed_node_is_unknown_at_once(nodes: FakeNodes) -> None:
     """It was sent and may be applied: not sent again to the living node, and no waiting."""
     nodes.start(1, "ok,die", leader=1)
@@ -242,6 +248,7 @@ def test_a_write_in_flight_to_a_killed_node_is_unknown_at_once(nodes: FakeNodes)
     assert nodes.frames(2) == []
 
 
+@pytest.mark.slow
 def test_a_read_in_flight_to_a_killed_node_moves_on(nodes: FakeNodes) -> None:
     """Reads change nothing."""
     nodes.start(1, "ok,die", leader=1)
@@ -252,6 +259,7 @@ def test_a_read_in_flight_to_a_killed_node_moves_on(nodes: FakeNodes) -> None:
         assert (found.item, found.node) == (None, "n2")
 
 
+@pytest.mark.slow
 def test_answers_that_arrived_before_the_connection_was_lost_count(nodes: FakeNodes) -> None:
     """The node answers all and dies before the client reads: none of it is unknown."""
     for _ in range(8):
@@ -269,6 +277,7 @@ def test_answers_that_arrived_before_the_connection_was_lost_count(nodes: FakeNo
         nodes.output(1).close()
 
 
+@pytest.mark.slow
 def test_a_node_that_comes_back_serves_again(nodes: FakeNodes) -> None:
     """The same client goes on with the same node after its restart."""
     nodes.start(1)
@@ -283,6 +292,7 @@ def test_a_node_that_comes_back_serves_again(nodes: FakeNodes) -> None:
         assert client.kv.put("x", "3").revision == 2
 
 
+@pytest.mark.slow
 def test_a_hint_at_the_leader_is_followed(nodes: FakeNodes) -> None:
     """And remembered: the next request goes there directly."""
     nodes.start(1, "ok,not-leader", leader=2)
@@ -296,6 +306,7 @@ def test_a_hint_at_the_leader_is_followed(nodes: FakeNodes) -> None:
     assert nodes.frames(2) == [(1, 1), (1, 1)]
 
 
+@pytest.mark.slow
 def test_a_busy_node_is_asked_again(nodes: FakeNodes) -> None:
     """Busy means not applied; if it stays so, that is the error."""
     nodes.start(1, "busy,busy,ok")
@@ -320,6 +331,7 @@ def test_garbage_is_counted_and_changes_nothing(nodes: FakeNodes) -> None:
         assert client.core.counters["replies_late"] == 1
 
 
+@pytest.mark.slow
 def test_a_node_that_says_nothing_makes_writes_unknown_and_reads_unavailable(
     nodes: FakeNodes,
 ) -> None:
@@ -334,6 +346,7 @@ def test_a_node_that_says_nothing_makes_writes_unknown_and_reads_unavailable(
         assert 600 <= clock.now_ms() - started_ms < 5000
 
 
+@pytest.mark.slow
 def test_a_paused_node_is_passed_over(nodes: FakeNodes) -> None:
     """Its kernel accepts the connection, but there is no handshake: nothing is sent there."""
     for number in (1, 2):
@@ -346,6 +359,7 @@ def test_a_paused_node_is_passed_over(nodes: FakeNodes) -> None:
     assert nodes.frames(1) == []
 
 
+@pytest.mark.slow
 def test_one_node_only_means_no_fail_over(nodes: FakeNodes) -> None:
     """A dead one is Unavailable at once, though others live."""
     nodes.start(1)
@@ -360,6 +374,7 @@ def test_one_node_only_means_no_fail_over(nodes: FakeNodes) -> None:
 # Many requests
 
 
+@pytest.mark.slow
 def test_many_requests_share_few_frames(nodes: FakeNodes) -> None:
     """500 outstanding on one socket; each ends once, with its own answer."""
     nodes.start(1)
@@ -389,6 +404,7 @@ def test_many_requests_share_few_frames(nodes: FakeNodes) -> None:
     assert len(nodes.frames(1)) < 50
 
 
+@pytest.mark.slow
 def test_wait_comes_back_in_time_with_nothing(nodes: FakeNodes) -> None:
     """`timeout` bounds the waiting, not the request."""
     nodes.start(1, "silent")
@@ -412,6 +428,7 @@ def test_a_closed_client_says_so(nodes: FakeNodes) -> None:
 # Finding a cluster
 
 
+@pytest.mark.slow
 def test_a_cluster_is_found_by_name_by_environment_or_by_default(nodes: FakeNodes) -> None:
     """Also through a link, as for a cluster whose directory was chosen."""
     nodes.start(1)

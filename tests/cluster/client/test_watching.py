@@ -14,7 +14,7 @@ from tests.cluster.harness import wait_until
 from zraft.errors import Compacted, Unavailable
 from zraft.machine.kv.results import Event
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 PATIENCE_S = 120
 LAST = b"w/last"
@@ -90,6 +90,7 @@ class Writer:
                 self.done.append((gone.revision, "delete", keys[0].encode(), b""))
 
 
+@pytest.mark.thorough
 def test_no_change_is_lost_doubled_or_out_of_order_while_nodes_fail() -> None:
     """The node that serves is killed, then the leader; then the one that serves is paused."""
 

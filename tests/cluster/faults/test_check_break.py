@@ -48,7 +48,6 @@ def run(place, *words):
     return done
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("_number", RUNS)
 @pytest.mark.parametrize("bug", SCHEDULES)
 def test_the_bug_is_caught_and_the_recording_opens_there(place, bug, _number):
@@ -70,7 +69,6 @@ def test_the_bug_is_caught_and_the_recording_opens_there(place, bug, _number):
     assert elections[1] < recording.at
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("_number", RUNS)
 @pytest.mark.parametrize("bug", SCHEDULES)
 def test_the_control_passes(place, bug, _number):
@@ -82,6 +80,7 @@ def test_the_control_passes(place, bug, _number):
     assert [op.output or op.status for op in history] == SOUND_OUTCOMES[bug]
 
 
+@pytest.mark.thorough
 def test_the_verdict_names_the_operation_and_explains_the_bug(place):
     done = run(place, "--break", "reply-before-sync")
     assert done.returncode == 8, done.stdout + done.stderr
@@ -92,7 +91,6 @@ def test_the_verdict_names_the_operation_and_explains_the_bug(place):
     assert "n2 loses power" in done.stderr
 
 
-@pytest.mark.thorough
 def test_a_schedule_that_stops_early_exposes_nothing_and_says_so(place, monkeypatch):
     def wait_in_vain(stage):
         stage.put("old", at="n1")
@@ -107,7 +105,6 @@ def test_a_schedule_that_stops_early_exposes_nothing_and_says_so(place, monkeypa
     ]
 
 
-@pytest.mark.thorough
 def test_an_interrupt_during_a_stalled_sync_leaves_nothing(place):
     arguments, environ = command(place, "--break", "reply-before-sync", "--control")
     with subprocess.Popen(arguments, env=environ, stderr=subprocess.PIPE, text=True) as process:

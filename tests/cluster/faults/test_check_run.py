@@ -33,7 +33,7 @@ from zraft.testing.checker.store_history import (
 )
 from zraft.testing.live.faults.nemesis import NEMESES, parse_nemeses
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+pytestmark = pytest.mark.cluster
 
 
 @pytest.fixture
@@ -62,6 +62,7 @@ def command(place: Path, *words: str) -> tuple[list[str], dict[str, str]]:
     return arguments, {**os.environ, "TMPDIR": str(place)}
 
 
+@pytest.mark.thorough
 def test_a_run_gives_a_verdict_and_keeps_what_it_saw(place: Path) -> None:
     """Kills and pauses happen, the history is judged, saved, and judged the same again."""
     arguments, environ = command(
@@ -85,6 +86,7 @@ def test_a_run_gives_a_verdict_and_keeps_what_it_saw(place: Path) -> None:
     assert sorted(path.name for path in place.iterdir()) == ["runs"], "the cluster left files"
 
 
+@pytest.mark.thorough
 def test_transactions_watches_locks_and_queues_hold(place: Path) -> None:
     """While nodes are killed. Each judge finds an error planted afterwards."""
     words = "--workload mixed --clients 12 --nemesis kill --time 6s -n 3 --json"
@@ -181,7 +183,7 @@ def test_a_run_in_which_nothing_happened_proves_nothing(place: Path) -> None:
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGKILL])
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_an_interrupt_leaves_nothing_behind(place: Path, number: signal.Signals) -> None:
     """Ctrl-C, a time limit or a closed terminal amid the faults: no process, no directory.
 

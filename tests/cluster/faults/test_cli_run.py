@@ -20,7 +20,7 @@ from zraft.cluster.control import Cluster
 from zraft.config import Config, to_jsonable
 from zraft.errors import ConfigError
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+pytestmark = pytest.mark.cluster
 
 WAITS = [sys.executable, "-c", "import signal; print('ready', flush=True); signal.pause()"]
 OUTLIVES_FAULTS = """
@@ -66,6 +66,7 @@ def zraft_run(place):  # noqa: F811
     assert [*place.rglob("cluster.toml")] == []
 
 
+@pytest.mark.thorough
 def test_the_command_finds_the_cluster_and_keeps_its_streams_and_exit_code(zraft_run):
     words = "--nemesis kill --seed 5 --json --".split()
     process = zraft_run(*words, sys.executable, "-c", OUTLIVES_FAULTS)
@@ -80,6 +81,7 @@ def test_the_command_finds_the_cluster_and_keeps_its_streams_and_exit_code(zraft
     assert "said=hello" in {text for _, _, text in recording.events[0]["entries"]}
 
 
+@pytest.mark.thorough
 def test_faults_at_the_client_are_told_and_a_paused_command_still_gets_sigterm(zraft_run):
     words = "-n1 --etcd --nemesis lose-reply,pause-program --seed 1 --".split()
     process = zraft_run(*words, sys.executable, "-c", PUTS_BLINDLY)
@@ -103,6 +105,7 @@ def test_check_run_names_the_command_for_faults_at_the_client(tmp_path, capsys):
     assert "zraft run --nemesis client" in capsys.readouterr().err
 
 
+@pytest.mark.thorough
 def test_each_etcd_endpoint_serves(zraft_run):
     script = """
 import os, urllib.request
@@ -114,6 +117,7 @@ for url in os.environ["ETCDCTL_ENDPOINTS"].split(","):
     assert stdout.split() == ["200", "200"], stderr
 
 
+@pytest.mark.slow
 def test_sigterm_reaches_the_command_and_the_recording_is_kept(zraft_run):
     process = zraft_run("-n1", "--seed", "3", "--", *WAITS)
     assert process.stdout.readline() == "ready\n"
@@ -124,6 +128,7 @@ def test_sigterm_reaches_the_command_and_the_recording_is_kept(zraft_run):
     assert (Path(stderr.split()[-1]) / "logs" / "n1" / "log.jsonl").exists()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "script",
     [
@@ -143,7 +148,7 @@ def test_kill_9_leaves_nothing_running(zraft_run, place, script):  # noqa: F811
     wait_until("nothing runs", lambda: not processes_in(place) or None, timeout_ms=60_000)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.needs("linux")
 def test_the_command_reads_the_terminal_and_ctrl_c_ends_it(zraft_run):
     keyboard, terminal = pty.openpty()
@@ -160,7 +165,7 @@ def test_the_command_reads_the_terminal_and_ctrl_c_ends_it(zraft_run):
     assert "recording: " in stderr
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_command_that_cannot_be_started_gives_126(zraft_run, tmp_path):
     script = tmp_path / "script"
     script.write_text("#!/no/such/interpreter\n")

@@ -58,6 +58,7 @@ def other_leader(live: LiveCluster, old: str, among: list[str]) -> NodeStatus:
     return wait_until("another leader", look, timeout_ms=SOON_MS)
 
 
+@pytest.mark.thorough
 def test_the_majority_serves_the_minority_refuses_and_healing_converges() -> None:
     """The leader and one more against three: the three go on, the two never say ok."""
     with live_cluster(NODES) as live, client_of(live) as client:
@@ -84,6 +85,7 @@ def test_the_majority_serves_the_minority_refuses_and_healing_converges() -> Non
         assert found == [b"1", b"1", None]
 
 
+@pytest.mark.thorough
 def test_a_cut_off_follower_reaches_nobody_through_forwarding(borrow) -> None:
     """It believes in its leader for a while yet, and no request passes in its name."""
     with borrow(live_cluster, 3) as live, client_of(live) as client:
@@ -179,6 +181,7 @@ def test_a_fault_ends_at_its_time(borrow) -> None:
         live.converged()
 
 
+@pytest.mark.thorough
 def test_a_fault_ends_with_its_owner_and_with_the_supervisor() -> None:
     """A script's fault goes when the script is killed, and when the supervisor is; what the
     command line made stays in force, and the next supervisor holds it again."""

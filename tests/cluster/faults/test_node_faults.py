@@ -101,7 +101,6 @@ def test_a_node_that_a_fault_stops_advises_to_heal_it(live, client):
     live.cluster.faults.heal()
 
 
-@pytest.mark.thorough
 def test_a_start_that_a_slow_disk_blocks_names_the_fault(live):
     name = follower_of(live)
     live.cluster.act("kill", [name])
@@ -142,7 +141,6 @@ def test_a_node_with_a_failing_disk_stays_down_until_it_is_healed(live, client, 
     assert client.kv.get("failing", consistency="stale", at=name) == error.encode()
 
 
-@pytest.mark.thorough
 @pytest.mark.local_paths
 def test_the_next_supervisor_knows_a_disk_fault_and_ends_it_on_time(live, client):
     name = follower_of(live)
@@ -179,7 +177,6 @@ def test_a_clock_runs_fast_and_its_jump_makes_a_leader_end_leases_early(live, cl
     wait_until("the lease ends", is_gone, timeout_ms=WAIT_MS)
 
 
-@pytest.mark.thorough
 def test_a_jump_of_the_wall_clock_changes_nothing():
     """Timeouts are long here, so that no election can come from a busy machine."""
     timing = {"election_min_ms": 2_000, "election_max_ms": 2_500}
@@ -198,7 +195,6 @@ def test_a_jump_of_the_wall_clock_changes_nothing():
         cluster.assert_linearizable()
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("rate", "consistency", "is_stale"),
     [(0.05, "lease", True), (0.97, "lease", False), (0.05, "linearizable", False)],

@@ -256,6 +256,7 @@ def test_idle_nodes_cost_little(shared_three: BareNodes) -> None:
     assert max(woke.values()) < 120, woke
 
 
+@pytest.mark.thorough
 @pytest.mark.needs("linux")
 def test_requests_leave_nothing_behind(steady: BareNodes) -> None:
     """Descriptors are the same and memory hardly more after many clients came, wrote and went."""

@@ -11,7 +11,7 @@ import pytest
 from tests.cluster.supervised import NAME, home
 from tests.support.uptime import with_uptime
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("time-namespaces")]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.needs("time-namespaces")]
 
 SESSION = """
 cut -d. -f1 /proc/uptime

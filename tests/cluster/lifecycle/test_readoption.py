@@ -77,6 +77,7 @@ def test_a_node_killed_while_no_supervisor_ran_is_started_by_the_next() -> None:
         assert (after["n1"], after["n3"]) == (up.pids["n1"], up.pids["n3"])
 
 
+@pytest.mark.thorough
 def test_what_was_stopped_on_purpose_stays_down_across_supervisors() -> None:
     """Desired state is durable: killed and stopped nodes wait for a start, `up` is one."""
     with home() as place:
@@ -207,6 +208,7 @@ def _living(place: Home) -> dict[str, int | None]:
     return {name: row.pid for name, row in rows.items() if row.state == "running"}
 
 
+@pytest.mark.thorough
 def test_a_foreign_process_on_a_lock_is_reported_and_never_touched() -> None:
     """Exit 75 with its pid; the node is started by itself when the lock is free."""
     with home() as place:

@@ -33,7 +33,6 @@ def test_everything_finds_each_other_again():
         assert (live.run / "zraft").stat().st_mode & 0o777 == 0o700
 
 
-@pytest.mark.thorough
 def test_up_takes_over_nodes_that_lost_both_supervisor_and_sockets():
     with live_cluster(1) as live:
         pid, supervisor = live.status("n1").pid, live.cluster.supervisor().pid
@@ -44,7 +43,6 @@ def test_up_takes_over_nodes_that_lost_both_supervisor_and_sockets():
         assert Cluster.up(UpSpec(name=NAME), live.environ).pids == {"n1": pid}
 
 
-@pytest.mark.thorough
 def test_a_directory_that_others_could_write_is_not_used_until_it_is_private():
     with live_cluster(1) as live:
         sockets = live.run / "zraft"

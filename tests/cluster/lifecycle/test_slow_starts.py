@@ -68,7 +68,6 @@ def test_up_outlasts_every_timeout_while_the_node_advances(place, how):
         assert any(event.kind == "recovering" for event in events)
 
 
-@pytest.mark.thorough
 def test_a_restart_waits_for_the_load_unless_the_caller_set_a_timeout(place):
     with filled(place, snapshot=True) as cluster:
         plan(place, "reads slowly")
@@ -78,7 +77,6 @@ def test_a_restart_waits_for_the_load_unless_the_caller_set_a_timeout(place):
         assert result.failure.code == "supervisor.timeout"
 
 
-@pytest.mark.thorough
 def test_a_restore_that_neither_reads_nor_computes_counts_as_crashed(place):
     with filled(place, snapshot=True) as cluster:
         plan(place, "hangs")
@@ -87,7 +85,6 @@ def test_a_restore_that_neither_reads_nor_computes_counts_as_crashed(place):
         cluster.kill("n1")
 
 
-@pytest.mark.thorough
 def test_a_node_that_is_loading_says_so_and_stops_in_order(place):
     with filled(place, snapshot=True) as cluster:
         plan(place, "reads slowly")
@@ -138,7 +135,6 @@ def test_start_gives_the_reason_of_a_node_that_stops_during_its_replay(place):
     assert caught.value.exit_code == 65
 
 
-@pytest.mark.thorough
 def test_restart_returns_when_the_log_is_applied(place):
     with filled(place, snapshot=False) as cluster:
         plan(place, "replays slowly")
@@ -147,7 +143,6 @@ def test_restart_returns_when_the_log_is_applied(place):
         assert status.applied >= status.restored_index
 
 
-@pytest.mark.thorough
 def test_a_restart_of_all_nodes_at_once_returns_when_the_log_is_applied(place):
     with filled(place, snapshot=False) as cluster:
         plan(place, "replays slowly")
@@ -176,7 +171,6 @@ def test_restart_gives_the_reason_of_a_node_that_stops_during_its_replay(place):
             cluster.restart("n1")
 
 
-@pytest.mark.thorough
 def test_restart_returns_for_a_node_that_cannot_reach_a_majority(place):
     with zraft.start(nodes=3, environ=place.environ) as cluster:
         cluster.partition("n1")

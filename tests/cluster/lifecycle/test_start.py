@@ -66,6 +66,7 @@ def gone(place: Home) -> None:
     check_nothing_left(place.state, place.run)
 
 
+@pytest.mark.thorough
 def test_a_program_breaks_its_cluster_and_stops_it() -> None:
     """Nodes by role, as on the command line; afterwards there is no process and no file."""
     with home() as place, zraft.start(Bank, environ=place.environ) as cluster:
@@ -87,6 +88,7 @@ def test_a_program_breaks_its_cluster_and_stops_it() -> None:
         gone(place)
 
 
+@pytest.mark.thorough
 @pytest.mark.portable
 def test_it_ends_with_its_program_whatever_ends_that() -> None:
     """kill -9, SIGTERM, an end without `stop`; the thread that started it may end before."""

@@ -59,6 +59,7 @@ def test_what_died_on_a_full_disk_comes_back_when_there_is_room() -> None:
         assert stuck["reason"] == "File too large"
 
 
+@pytest.mark.thorough
 def test_a_command_on_a_full_disk_is_refused_and_never_takes_effect() -> None:
     """With and without something that waits already; the next supervisor starts what died."""
     with home() as place:

@@ -11,7 +11,7 @@ import pytest
 from tests.cluster.harness import LiveCluster, live_cluster, wait_until
 from tests.cluster.writers import writers_on
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 NODES = 5
 ROUNDS = 3

@@ -45,6 +45,7 @@ def run_up(place: Home, **wishes: object) -> subprocess.Popen[bytes]:
     return subprocess.Popen(words, env=place.environ, stdout=subprocess.PIPE)
 
 
+@pytest.mark.thorough
 def test_up_makes_a_cluster_and_a_second_up_finds_it() -> None:
     """Five processes with a leader, each step told; again: nothing done, same pids."""
     with home() as place:
@@ -63,6 +64,7 @@ def test_up_makes_a_cluster_and_a_second_up_finds_it() -> None:
         assert (summary.name, summary.nodes, summary.up, summary.state) == (NAME, 5, 5, "running")
 
 
+@pytest.mark.thorough
 def test_two_ups_at_once_both_succeed_with_the_same_processes() -> None:
     """The loser of the supervisors' start race talks to the winner."""
     with home() as place:
@@ -89,6 +91,7 @@ def test_another_size_is_refused_with_how_to_go_on() -> None:
             assert (find_supervisor(place.directory) is None) == stopped
 
 
+@pytest.mark.thorough
 def test_down_leaves_no_process_and_no_socket_even_with_a_paused_node() -> None:
     """A paused node ends as well, in order; the data stay, and `up` brings them back."""
     with home() as place:
@@ -210,6 +213,7 @@ def test_settings_change_only_when_nothing_runs() -> None:
         assert place.cluster().file.settings["timing"]["election_max_ms"] == 600
 
 
+@pytest.mark.thorough
 def test_a_wiped_directory_ends_with_65_and_the_others_serve() -> None:
     """A known member's directory is never made again: the node is given up, and it is shown."""
     with home() as place:
@@ -243,6 +247,7 @@ def test_a_cluster_file_that_is_none_is_refused_and_listed_as_broken() -> None:
         path.write_text(good)
 
 
+@pytest.mark.thorough
 def test_a_terminal_takes_its_cluster_along() -> None:
     """`--foreground`: Ctrl-C stops all in order; kill -9 of that process ends all, too."""
     with home() as place:

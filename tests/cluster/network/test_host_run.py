@@ -64,6 +64,7 @@ def end(service: subprocess.Popen[bytes], number: int) -> int:
     return service.returncode
 
 
+@pytest.mark.thorough
 def test_nodes_outlive_a_supervisor_that_is_killed_or_replaced(host: Machine) -> None:
     """The next one takes them over."""
     service = boot(host)
@@ -97,6 +98,7 @@ def test_a_boot_starts_what_was_not_stopped_by_name(host: Machine) -> None:
     host.zraft("cluster", "down")
 
 
+@pytest.mark.thorough
 def test_sighup_reopens_all_logs(host: Machine) -> None:
     """Whoever renames them finds new ones; no process ends."""
     service = boot(host)

@@ -12,7 +12,7 @@ import pytest
 from tests.cluster.harness import end_everything, wait_until
 from tests.cluster.machines import Machine, machines
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 
 class Fleet:
@@ -59,7 +59,6 @@ def cluster_id(host: Machine) -> str:
     return next((line for line in lines if line.startswith("cluster_id")), "")
 
 
-@pytest.mark.thorough
 def test_a_cluster_is_created_only_once(fleet: Fleet) -> None:
     """Whoever lost its disk is let in again, the first host included."""
     a, b, c = fleet.hosts
@@ -94,7 +93,6 @@ def test_a_host_that_is_silent_might_have_the_cluster(fleet: Fleet) -> None:
     assert cluster_id(b) == cluster_id(a) != ""
 
 
-@pytest.mark.thorough
 def test_the_first_host_needs_no_host_run_to_get_its_key():
     """The others expect the key of the file there, and would never join with another one."""
     with machines(2) as (a, b), ExitStack() as stack:

@@ -156,6 +156,7 @@ def test_a_host_behind_nat_listens_at_another_address(port: int) -> None:
         a.zraft("kv", "put", "hello", "world")
 
 
+@pytest.mark.thorough
 def test_a_host_gets_a_new_key_and_the_old_one_is_refused() -> None:
     """On the leader's host, too; interrupted, the same command goes on."""
     with machines(3, in_process=True) as (a, b, c):

@@ -20,7 +20,7 @@ from zraft.protocol.node import (
 )
 from zraft.topology.keys import new_key_pair, write_key_pair
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+pytestmark = pytest.mark.cluster
 
 
 def guest(hosts: BareHosts, *, uses: int) -> BareHost:
@@ -77,6 +77,7 @@ def test_a_member_that_slept_through_joins_finds_a_leader_that_it_never_knew() -
         assert "n5" in hosts.addresses(sleeper)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("slept", [False, True])
 def test_a_member_that_is_removed_hears_of_it_and_its_key_is_refused(slept: bool) -> None:
     """By all who are left. If it slept, they call it back when it calls."""
@@ -101,6 +102,7 @@ def test_a_member_that_is_removed_hears_of_it_and_its_key_is_refused(slept: bool
                 assert gone.ask(GetStatus(), of=host, timeout_ms=500) is None
 
 
+@pytest.mark.thorough
 @pytest.mark.needs("linux")
 def test_a_member_at_a_new_address_follows_again_and_the_log_has_it() -> None:
     """Its host got another number while it was down."""

@@ -46,6 +46,7 @@ def listens_only_on_loopback(port: int) -> bool:
     return "0100007F" in addresses and addresses == loopback
 
 
+@pytest.mark.thorough
 @pytest.mark.needs("linux")
 def test_a_tcp_cluster_serves_fails_over_and_comes_back_to_its_ports() -> None:
     """Writes survive kill -9 of the leader and of all; the ports are below the ephemeral range."""

@@ -79,7 +79,6 @@ def test_a_fault_is_in_force_on_all_hosts_until_it_is_healed(hosts: list[Machine
         leader(cluster)
 
 
-@pytest.mark.thorough
 def test_a_fault_ends_with_its_owner_on_another_host(hosts: list[Machine]) -> None:
     """As long as the program lives it stays, however busy it is; two seconds later it is over."""
     with seen_from(hosts[2]) as cluster:
@@ -156,6 +155,7 @@ def test_up_waits_for_a_host_that_comes_up_meanwhile(hosts, monkeypatch):
     assert (result.started, result.silent) == (["n3"], [])
 
 
+@pytest.mark.thorough
 def test_nodes_are_added_replaced_and_removed_on_any_host(hosts: list[Machine]) -> None:
     """A second node on this host; the data of another one is lost; a host leaves for good."""
     with seen_from(hosts[1]) as cluster:

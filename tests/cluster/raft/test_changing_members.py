@@ -19,7 +19,7 @@ from tests.cluster.storage.test_durability import check_states, check_writes
 from tests.cluster.writers import value_of, writers_on
 from zraft import Client
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 
 def kill_one(live: LiveCluster, rng: random.Random) -> None:
@@ -127,7 +127,6 @@ def session_on(live: LiveCluster) -> Iterator[subprocess.Popen[bytes]]:
         popen.communicate()
 
 
-@pytest.mark.thorough
 def test_a_rolling_restart_under_load_loses_nothing() -> None:
     """One after the other, the leader last and only after it handed over; no session sees it."""
     with live_cluster(3) as live, writers_on(live) as writers, session_on(live) as session:

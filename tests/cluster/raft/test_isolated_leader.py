@@ -12,7 +12,7 @@ from zraft.machine.kv.commands import encode_put
 from zraft.protocol.client import Consistency
 from zraft.protocol.node import Heal, Isolate, NodeStatus
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 NODES = 5
 CREDULOUS: Settings = {"timing": {"check_quorum": False}}

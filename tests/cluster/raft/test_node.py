@@ -22,7 +22,7 @@ from zraft.protocol.node import ControlDone, ControlFailure, Stop, Trace, Whoami
 from zraft.storage.directory import lock_holder
 from zraft.system import processes
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+pytestmark = pytest.mark.cluster
 
 
 def ended(run_pid: int) -> bool:
@@ -34,6 +34,7 @@ def ended(run_pid: int) -> bool:
 # ------------------------------------------------------------------------------- start and serve
 
 
+@pytest.mark.slow
 def test_a_single_node_leads_and_keeps_its_data_over_a_restart() -> None:
     """A cluster of one serves at once; after SIGTERM and after kill -9 every write is there."""
     with bare_nodes(1) as nodes:
@@ -60,6 +61,7 @@ def test_a_single_node_leads_and_keeps_its_data_over_a_restart() -> None:
         assert nodes.get("n1", b"a") == b"2"
 
 
+@pytest.mark.slow
 def test_messages_are_traced_as_long_as_requested() -> None:
     """It ends by itself, by the node's own clock. A follower's lines say when its timer ends."""
     with bare_nodes(3, {"logging": {"trace": "off"}}) as nodes:
@@ -84,6 +86,7 @@ def test_messages_are_traced_as_long_as_requested() -> None:
         assert 0 < heartbeat["due_ms"] <= 300
 
 
+@pytest.mark.slow
 def test_any_node_takes_any_request(steady: BareNodes) -> None:
     """A follower forwards writes and reads to the leader; a stale read it answers itself."""
     leader = steady.leader()
@@ -116,12 +119,14 @@ def test_acknowledged_writes_survive_kill_9_of_everything(shared_three: BareNode
         assert shared_three.get(shared_three.names[number % 3], b"k%d" % number) == b"v%d" % number
 
 
+@pytest.mark.slow
 def test_a_request_for_any_cluster_is_answered(shared_one: BareNodes) -> None:
     """A client that does not know the cluster's id says eight zero bytes, and learns the id."""
     reply = shared_one.request("n1", encode_put(b"a", b"1"), Consistency.WRITE, cluster=bytes(8))
     assert reply.code == Code.OK
 
 
+@pytest.mark.slow
 def test_whoami_says_who_holds_the_socket(shared_one: BareNodes) -> None:
     """Identity and pid come from the process itself."""
     who = shared_one.ask("n1", Whoami())
@@ -132,6 +137,7 @@ def test_whoami_says_who_holds_the_socket(shared_one: BareNodes) -> None:
     assert who.member_id == f"{shared_one.members[0].member_id:016x}"
 
 
+@pytest.mark.slow
 def test_node_json_names_the_process(shared_one: BareNodes) -> None:
     """pid, start ticks and boot id in node.json are those of the process that holds the lock."""
     node_dir = shared_one.directory / "n1"
@@ -147,6 +153,7 @@ def test_node_json_names_the_process(shared_one: BareNodes) -> None:
 # -------------------------------------------------------------------------------------- the end
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["SIGTERM", "SIGINT", "control"])
 def test_a_stop_is_orderly(one: BareNodes, how: str) -> None:
     """Asked by signal or by control socket, a node exits 0, says why, and leaves no socket."""
@@ -165,6 +172,7 @@ def test_a_stop_is_orderly(one: BareNodes, how: str) -> None:
     assert one.err("n1") == ""
 
 
+@pytest.mark.slow
 def test_a_leader_that_stops_is_replaced_at_once(shared_three: BareNodes) -> None:
     """The others need no election timeout: its endpoint refuses them."""
     leader = shared_three.leader()
@@ -176,6 +184,7 @@ def test_a_leader_that_stops_is_replaced_at_once(shared_three: BareNodes) -> Non
     assert reply.code == Code.OK
 
 
+@pytest.mark.slow
 def test_sigterm_works_although_it_was_blocked_when_the_node_was_started() -> None:
     """The mask of blocked signals is inherited; a node's first act is to clear it."""
     blocker = (
@@ -191,6 +200,7 @@ def test_sigterm_works_although_it_was_blocked_when_the_node_was_started() -> No
         assert run.end() == 0
 
 
+@pytest.mark.slow
 def test_sighup_reopens_the_logs(one: BareNodes) -> None:
     """After a log file was moved away, SIGHUP makes the node write to a new one."""
     log = one.directory / "n1" / "log.jsonl"
@@ -203,6 +213,7 @@ def test_sighup_reopens_the_logs(one: BareNodes) -> None:
     assert read_events(one.directory / "n1")[-1]["event"] == "node.stopped"
 
 
+@pytest.mark.slow
 def test_a_parent_that_does_not_listen_is_ignored() -> None:
     """EPIPE on the readiness pipe means nothing to a node."""
     read_fd, write_fd = os.pipe()
@@ -225,6 +236,7 @@ def test_a_parent_that_does_not_listen_is_ignored() -> None:
             process.wait()
 
 
+@pytest.mark.slow
 @pytest.mark.portable
 def test_a_node_needs_no_thread_to_watch_its_parent() -> None:
     without_threads = (
@@ -237,6 +249,7 @@ def test_a_node_needs_no_thread_to_watch_its_parent() -> None:
         assert nodes.start("n1", command=command, arguments=arguments).ready
 
 
+@pytest.mark.slow
 @pytest.mark.portable
 def test_a_node_ends_with_its_parent_when_told_so() -> None:
     """--parent: the node gets SIGTERM when the parent dies, whatever kills it."""
@@ -259,6 +272,7 @@ def test_a_node_ends_with_its_parent_when_told_so() -> None:
         assert nodes.exit_note("n1") == {"pid": pid, "code": 0, "reason": "SIGTERM"}
 
 
+@pytest.mark.slow
 @pytest.mark.portable
 def test_a_node_ends_with_its_parent_while_the_import_of_a_class_hangs() -> None:
     hanging = (
@@ -293,6 +307,7 @@ def test_a_node_whose_parent_is_gone_already_does_not_start() -> None:
         assert not (nodes.directory / "n1" / "boot.json").exists()
 
 
+@pytest.mark.slow
 def test_a_broken_invariant_ends_the_node_with_70() -> None:
     """An assert that fails is a defect: the traceback goes to stderr and to the log."""
     planted = (
@@ -320,6 +335,7 @@ def test_a_broken_invariant_ends_the_node_with_70() -> None:
 # -------------------------------------------------------------------------------------- refusals
 
 
+@pytest.mark.slow
 def test_a_second_start_is_refused_and_names_the_first(one: BareNodes) -> None:
     """Exit 75 with the pid; the running node and its files are not disturbed."""
     before = one.status("n1")
@@ -335,6 +351,7 @@ def test_a_second_start_is_refused_and_names_the_first(one: BareNodes) -> None:
     assert one.exit_note("n1") is None
 
 
+@pytest.mark.slow
 def test_a_paused_node_still_holds_its_directory(one: BareNodes) -> None:
     """SIGSTOP frees no lock: a second start is refused and names the paused process."""
     run = one.runs["n1"]
@@ -354,6 +371,7 @@ def test_python_without_asserts_is_refused() -> None:
         assert "why: " in nodes.err("n1")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("damage", "code", "words"),
     [
@@ -422,6 +440,7 @@ def harm(nodes: BareNodes, damage: str) -> None:
             raise AssertionError(damage)
 
 
+@pytest.mark.slow
 @pytest.mark.needs("linux")
 def test_a_disk_that_refuses_ends_the_node_with_74(one: BareNodes) -> None:
     """A write to the log that fails is not retried: the node stops, and says why."""
@@ -443,6 +462,7 @@ def test_a_disk_that_refuses_ends_the_node_with_74(one: BareNodes) -> None:
     assert (failed["event"], failed["exit_code"]) == ("node.failed", 74)
 
 
+@pytest.mark.slow
 @pytest.mark.needs("linux")
 def test_the_exit_code_says_the_reason_even_when_nothing_can_be_written() -> None:
     """stderr may be a file on a full disk; the code is then all that tells why."""

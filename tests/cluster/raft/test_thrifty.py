@@ -10,7 +10,7 @@ from tests.cluster.writers import writers_on
 from zraft import Client
 from zraft.protocol.node import Accepted, TransferLeadership
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 # On a busy machine, writes do not follow each other within 5 ms. So thrift runs in slow motion.
 SETTINGS = {"timing": {**STEADY["timing"], "heartbeat_ms": 300}}

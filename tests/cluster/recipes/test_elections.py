@@ -13,7 +13,7 @@ from zraft.client.holding.wait_queue import Participant
 from zraft.client.sync.elections import Election
 from zraft.errors import LockLost
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 PATIENCE_S = 60
 

@@ -18,7 +18,7 @@ from tests.cluster.bare_nodes import BareNodes
 from tests.cluster.harness import wait_until
 from zraft.errors import ControlError, LockBusy, LockLost
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 HOLDER = Path(__file__).parents[1] / "lock_holder.py"
 ROOT = Path(__file__).parents[3]

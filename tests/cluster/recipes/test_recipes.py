@@ -52,6 +52,7 @@ def test_cache_follows_the_store_one_whole_transaction_at_a_time(client: zraft.C
         assert before == {"gone": b"soon"}
 
 
+@pytest.mark.slow
 def test_cache_ages_while_the_cluster_is_away_and_then_catches_up(
     cluster: zraft.LocalCluster, client: zraft.Client
 ) -> None:
@@ -184,6 +185,7 @@ def test_readers_share_and_do_not_overtake_a_writer(cluster: zraft.LocalCluster)
 # Counters
 
 
+@pytest.mark.slow
 def test_counter_counts_each_add_once_although_the_node_is_killed(
     cluster: zraft.LocalCluster,
 ) -> None:

@@ -64,6 +64,7 @@ def running_in(directory: Path) -> list[str]:
     return found
 
 
+@pytest.mark.thorough
 def test_compare_prints_a_document_and_leaves_nothing(tmp_path: Path) -> None:
     """Both contenders, and what the machine could do in the same run."""
     with bench([*BARE, "--rounds", "1", "--seconds", "0.05", "--json"], tmp_path) as process:
@@ -76,6 +77,7 @@ def test_compare_prints_a_document_and_leaves_nothing(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.thorough
 def test_the_loads_of_kubernetes_write_as_often_as_they_report(tmp_path: Path) -> None:
     """They check guards, events and pages themselves. With no time, each makes one request."""
     count = PAGE_KEYS + 1
@@ -185,6 +187,7 @@ def test_many_writes_over_few_keys_keep_a_small_log(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.thorough
 def test_watch_times_every_event_of_every_watcher(tmp_path: Path) -> None:
     """Ten writes, each to a key with five watchers."""
     with open_place(str(tmp_path)) as place:

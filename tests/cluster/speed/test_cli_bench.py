@@ -64,6 +64,7 @@ def test_failover_asks_first_and_brings_every_node_back(live: LiveCluster) -> No
     assert live.converged()["n1"].term >= term + 2
 
 
+@pytest.mark.thorough
 def test_failover_does_not_need_a_pause_in_the_writes(live):
     with Helper(generator.__name__, [NAME], live.environ, end_ms=0) as writer:
         writer.wait_ready()

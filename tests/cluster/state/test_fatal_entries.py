@@ -9,7 +9,7 @@ import pytest
 import zraft
 from tests.cluster.supervised import NAME, home
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 MODULE = """
 import os, pathlib, resource, time, zraft
@@ -81,7 +81,6 @@ def test_a_cluster_that_crashes_at_each_start_is_recovered(jobs, tmp_path):
     command("cluster down -C rescued")
 
 
-@pytest.mark.thorough
 def test_each_way_to_stop_is_found_and_nothing_else_is_skipped(jobs, tmp_path):
     command, call, directory = jobs
     command("cluster up -n 1 --state-machine jobs:Jobs")

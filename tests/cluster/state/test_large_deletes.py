@@ -7,6 +7,8 @@ from tests.cluster.harness import STEADY
 from zraft.machine.kv import refusals
 from zraft.machine.kv.commands import DeleteAll, Set, Txn
 
+pytestmark = pytest.mark.slow
+
 KEYS = 200_000
 BATCH = 500
 

@@ -61,6 +61,7 @@ class Shop(zraft.Replicated):
 """
 
 
+@pytest.mark.thorough
 def test_no_request_stops_a_node_and_all_nodes_have_the_same_initial_value(tmp_path, monkeypatch):
     (tmp_path / "shop.py").write_text(DOCS)
     monkeypatch.chdir(tmp_path)

@@ -91,6 +91,7 @@ def test_a_cluster_without_the_store_says_so():
         assert client.proxy(Shop).add("apple") == 1
 
 
+@pytest.mark.thorough
 def test_classes_are_added_to_a_running_store_and_outlive_restarts_and_a_restore(tmp_path):
     def run(*words):
         command = [sys.executable, "-m", "zraft", *words, "--json"]

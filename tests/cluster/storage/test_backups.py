@@ -11,7 +11,7 @@ from tests.cluster.cli.test_cli import InProcessShell, Shell
 from tests.cluster.harness import STEADY, live_cluster
 from zraft import Client, Compacted
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 
 @pytest.mark.local_paths

@@ -17,7 +17,7 @@ from zraft.protocol.node import NodeStatus
 from zraft.storage.directory import open_member
 from zraft.storage.wal import Wal
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 NODES = 5
 KEYS = 1_000

@@ -13,7 +13,7 @@ from tests.cluster.harness import live_cluster, wait_until
 from zraft.protocol.client import Code
 from zraft.storage.watermarks import WatermarkFile
 
-pytestmark = [pytest.mark.cluster]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 
 def restore(nodes: BareNodes, name: str) -> None:
@@ -53,7 +53,6 @@ def test_a_restored_directory_with_the_same_boot_count_ends_permanently() -> Non
         assert nodes.put(nodes.leader(others), b"z", b"x").code == Code.OK
 
 
-@pytest.mark.slow
 @pytest.mark.local_paths
 def test_node_start_fails_if_the_node_ends_before_it_has_caught_up(tmp_path):
     with live_cluster(3) as live:
@@ -69,8 +68,6 @@ def test_node_start_fails_if_the_node_ends_before_it_has_caught_up(tmp_path):
         assert "node replace n1" in error["try"][0]
 
 
-@pytest.mark.slow
-@pytest.mark.thorough
 @pytest.mark.local_paths
 def test_refused_images_of_a_majority_cost_the_real_directories_nothing(tmp_path):
     with live_cluster(3) as live:

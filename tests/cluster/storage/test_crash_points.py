@@ -92,6 +92,7 @@ def die_at(live: LiveCluster, prodder: Prodder, name: str, point: str) -> None:
     assert f"crash point {point}:" in last.stderr_tail, (point, last.stderr_tail)
 
 
+@pytest.mark.thorough
 @pytest.mark.timeout(400)
 @pytest.mark.parametrize(
     "points",

@@ -21,7 +21,7 @@ from zraft import Client, clock
 from zraft.protocol.node import NodeStatus
 from zraft.protocol.supervisor import Action
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 NODES = 5
 ACKNOWLEDGED_PER_S = 80

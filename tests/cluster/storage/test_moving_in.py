@@ -13,7 +13,7 @@ from tests.support.etcd_server import etcd, text
 from zraft import Client, Compacted
 from zraft.machine.kv.commands import Delete, Put, Range, Set, Txn
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("etcd", "etcdctl")]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.needs("etcd", "etcdctl")]
 
 LEASES = {-5: 600, 2**63 - 1: 9 * 10**9, 7: 900}
 

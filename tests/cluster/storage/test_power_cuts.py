@@ -21,7 +21,7 @@ from zraft import Client
 from zraft.faults.power import surviving_share
 from zraft.protocol.node import CrashAt
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+pytestmark = pytest.mark.cluster
 
 CUTS = int(os.environ.get("ZRAFT_TEST_CUTS") or 4)
 CUTS_OF_A_CLUSTER = 20  # its store grows, and so would the time for each start
@@ -79,7 +79,7 @@ def check_power_cuts(live, cuts):
     return losses
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.timeout(120 + 20 * CUTS)
 def test_power_cuts_of_all_nodes_under_load_lose_no_acknowledged_write():
     for done in range(0, CUTS, CUTS_OF_A_CLUSTER):
@@ -88,7 +88,7 @@ def test_power_cuts_of_all_nodes_under_load_lose_no_acknowledged_write():
             assert any(loss.unsynced_bytes for loss in losses)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.local_paths
 def test_the_same_cuts_expose_nodes_that_do_not_sync(without_sync):
     with (

@@ -118,6 +118,7 @@ def test_the_log_is_cut_behind_snapshots_on_every_node(nodes: BareNodes) -> None
         wait_until(f"one snapshot of {name}", is_one, timeout_ms=10_000)
 
 
+@pytest.mark.slow
 def test_an_operator_takes_a_snapshot(nodes: BareNodes) -> None:
     """The answer names the index; the file has it in its name when it is there."""
     follower = nodes.follower()
@@ -137,6 +138,7 @@ def test_an_operator_takes_a_snapshot(nodes: BareNodes) -> None:
     assert (again.index, nodes.status(follower).snapshot_taking) == (index, False)
 
 
+@pytest.mark.slow
 def test_all_start_again_from_snapshot_and_log(nodes: BareNodes) -> None:
     """kill -9 for everybody: the states are what they were."""
     before = equal(nodes)[0]
@@ -150,6 +152,7 @@ def test_all_start_again_from_snapshot_and_log(nodes: BareNodes) -> None:
     assert all(nodes.status(name).snapshot_index > 0 for name in nodes.names)
 
 
+@pytest.mark.slow
 def test_a_node_that_was_down_gets_a_snapshot(nodes: BareNodes) -> None:
     """What it missed is cut away: it catches up by InstallSnapshot, over the bulk lane."""
     follower = nodes.follower()
@@ -186,6 +189,7 @@ def test_a_node_that_was_down_gets_a_snapshot(nodes: BareNodes) -> None:
     assert len(value) == VALUE_BYTES
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("point", [point for point in POINTS if point.startswith("install.")])
 def test_a_node_dies_while_it_installs_a_snapshot_and_catches_up(
     nodes: BareNodes, point: str

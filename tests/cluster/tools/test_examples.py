@@ -17,7 +17,7 @@ import pytest
 from tests.cluster.bare_nodes import BareNodes
 from tests.cluster.harness import wait_until
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 EXAMPLES = Path(__file__).parents[3] / "examples"
 Process = subprocess.Popen[str]

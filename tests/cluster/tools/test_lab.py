@@ -20,7 +20,7 @@ from zraft.lab.lesson import load, names, parse
 from zraft.lab.real_world import RealWorld
 from zraft.lab.runner import LessonRun
 
-pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.slow]
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 LESSONS = [name for name in names() if name != "figure-16"]  # that one crashes leaders for minutes
 ONE_WRITE = """
@@ -65,6 +65,7 @@ def environ(tmp_path: Path) -> dict[str, str]:
     return {**os.environ, **own}
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("name", LESSONS)
 def test_lesson_holds_on_processes(name: str, environ: dict[str, str]) -> None:
     """The same file as on the core."""

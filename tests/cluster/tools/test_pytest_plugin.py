@@ -88,6 +88,7 @@ def run(pytester: pytest.Pytester, place: Home, text: str, *words: str) -> pytes
     return result
 
 
+@pytest.mark.thorough
 def test_a_cluster_for_each_test_is_broken_judged_and_gone(pytester: pytest.Pytester) -> None:
     """Its size and state machine are the option's or the marker's."""
     with home() as place:

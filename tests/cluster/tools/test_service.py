@@ -18,7 +18,7 @@ from examples.service.shop import Shop
 from tests.cluster.harness import STEADY
 from tests.cluster.supervised import NAME, home
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 ROOT = Path(__file__).parents[3]
 CALLERS = 32

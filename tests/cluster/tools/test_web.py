@@ -23,7 +23,7 @@ from zraft.inputs.text import install_hint
 from zraft.web.export import packed_in
 from zraft.web.tokens import read_tokens
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 
 class Page:
@@ -206,6 +206,7 @@ def says(address: str, path: str = "/live") -> str | None:
         return None
 
 
+@pytest.mark.thorough
 def test_a_cluster_gets_a_page_when_somebody_asks_for_it() -> None:
     """`zraft dashboard` prints one link. Nodes that are down stay down, and `down` ends it all."""
     with home() as place:

@@ -19,11 +19,7 @@ from zraft.machine.kv.commands import (
 from zraft.machine.session_ops import Fate
 from zraft.protocol.client import Code, Consistency, Flag
 
-pytestmark = [
-    pytest.mark.cluster,
-    pytest.mark.slow,
-    pytest.mark.filterwarnings("ignore::DeprecationWarning"),
-]
+pytestmark = [pytest.mark.cluster, pytest.mark.filterwarnings("ignore::DeprecationWarning")]
 
 
 @pytest.fixture(scope="module")
@@ -38,6 +34,7 @@ def client(cluster):
         yield found
 
 
+@pytest.mark.slow
 def test_an_entry_is_its_key(client):
     revision = client.kv.put("entry", "v").revision
     assert not client.kv.entry("absent")
@@ -49,6 +46,7 @@ def test_an_entry_is_its_key(client):
     assert tuple(entry) == tuple(getattr(entry, name) for name in zraft.KeyValue._fields) == fields
 
 
+@pytest.mark.slow
 def test_results_unpack(client):
     (revision,) = written = client.kv.put("tuple", "v")
     assert written[0] == revision == written.revision
@@ -61,6 +59,7 @@ def test_results_unpack(client):
     assert (at, succeeded, items[0].value, total, more) == (revision + 1, True, b"w", 1, False)
 
 
+@pytest.mark.slow
 def test_info_is_about_the_last_answer(client):
     assert client.info is None
     written = client.kv.put("info", "v")
@@ -75,6 +74,7 @@ def test_info_is_about_the_last_answer(client):
     assert leading.index > index
 
 
+@pytest.mark.slow
 def test_sessions_and_raw_calls(client):
     body = encode_put(b"raw", b"v")
     with client.session() as session:
@@ -92,6 +92,7 @@ def test_sessions_and_raw_calls(client):
     assert reply.leader == reply.member_id == client.info.member_id
 
 
+@pytest.mark.slow
 def test_the_asyncio_client(cluster):
     from zraft.client.aio import AsyncClient
 

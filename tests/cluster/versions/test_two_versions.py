@@ -14,7 +14,7 @@ from zraft.node.server.digests import INTERVAL
 from zraft.protocol import wire
 from zraft.protocol.node import Accepted, Campaign, ControlDone, StepDown
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 ROOT = Path(__file__).parents[3]
 MACHINE: Settings = {"machine": {"name": "tests.cluster.first_version:Kv", "directory": str(ROOT)}}

@@ -17,12 +17,7 @@ from zraft._version import __version__
 from zraft.cluster.control import Cluster
 from zraft.machine.levels import NEWEST
 
-pytestmark = [
-    pytest.mark.cluster,
-    pytest.mark.slow,
-    pytest.mark.thorough,
-    pytest.mark.needs("history"),
-]
+pytestmark = [pytest.mark.cluster, pytest.mark.needs("history")]
 
 
 def test_a_rolling_upgrade_from_the_last_release_fails_no_write(tmp_path: Path) -> None:

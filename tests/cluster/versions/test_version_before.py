@@ -89,6 +89,7 @@ def agree(nodes: BareNodes) -> None:
     assert len(set(hashes)) == 1, hashes
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     "version", [*(pytest.param(one, marks=pytest.mark.thorough) for one in OLDER), LAST], ids=str
 )
@@ -202,7 +203,6 @@ with zraft.Client("c", timeout=30) as client:
 """
 
 
-@pytest.mark.thorough
 def test_a_watched_query_names_the_node_that_is_too_old(tmp_path):
     old = python(unpack(release("0.5.0"), tmp_path))
     with bare_nodes(1, STEADY) as nodes:

@@ -13,7 +13,7 @@ import pytest
 
 from zraft import __version__
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.timeout(300), pytest.mark.thorough]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.timeout(300)]
 
 ROOT = Path(__file__).parents[3]
 

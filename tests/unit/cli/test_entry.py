@@ -54,6 +54,7 @@ def test_flags_of_a_wrapped_command_do_not_shape_the_error(capsys):
     assert capsys.readouterr().err.startswith("error[usage]")
 
 
+@pytest.mark.slow
 def test_an_error_keeps_its_exit_code_if_stderr_has_no_reader():
     reader, writer = os.pipe()
     os.close(reader)

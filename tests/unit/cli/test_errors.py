@@ -346,6 +346,7 @@ def test_full_disk_behind_stdout_is_no_bug() -> None:
     assert done.stderr.startswith("error[os]: No space left on device")
 
 
+@pytest.mark.slow
 def test_bug_in_the_program_ends_with_1_and_a_report(tmp_path: Path) -> None:
     """No traceback reaches the user, unless --debug asks for it."""
     program = (

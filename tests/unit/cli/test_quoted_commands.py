@@ -89,6 +89,7 @@ def check(quote: Quote) -> None:
         assert hasattr(command, "callback")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", PAGES, ids=lambda path: str(path.relative_to(ROOT)))
 def test_commands_on_pages_are_understood(path: Path) -> None:
     """Nouns, verbs, flags and the number of arguments."""
@@ -103,6 +104,7 @@ def test_commands_on_pages_are_understood(path: Path) -> None:
     assert refused == []
 
 
+@pytest.mark.slow
 def test_examples_in_the_help_are_understood() -> None:
     """Of every verb, as it prints them."""
     commands = [make_program()]

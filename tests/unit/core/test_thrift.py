@@ -139,6 +139,7 @@ def test_a_small_write_does_not_shorten_the_gap_that_a_large_commit_allows():
     assert cluster.held() == [3]
 
 
+@pytest.mark.slow
 def test_a_held_follower_is_fed_in_time_however_rare_heartbeats_are():
     cluster = in_burst(election_min_ms=2000, election_max_ms=4000, heartbeat_ms=1000)
     lags = []
@@ -183,6 +184,7 @@ def test_distant_followers_are_not_taken_for_late():
     assert sum(message.dst == 3 for message in cluster.appends()) <= 15
 
 
+@pytest.mark.slow
 def test_the_leader_leaves_a_prompt_follower_that_has_become_slower():
     cluster = in_burst()
     cluster.delays_ms[2] = 1
@@ -190,6 +192,7 @@ def test_the_leader_leaves_a_prompt_follower_that_has_become_slower():
     assert cluster.held() == [2]
 
 
+@pytest.mark.slow
 def test_in_a_long_burst_all_followers_compete_again_for_several_commits():
     cluster = in_burst()
     holds = ""
@@ -200,6 +203,7 @@ def test_in_a_long_burst_all_followers_compete_again_for_several_commits():
     assert "h" + "-" * cluster.settings.burst_commits + "h" in holds
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("follower", [2, 3])
 def test_a_follower_that_reads_gets_everything_at_once_for_a_while(follower):
     cluster = in_burst()
@@ -315,6 +319,7 @@ def failover_ms(members, seed, *, thrifty):
     return cluster.now_ms - began_ms
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("members", [3, 5])
 def test_a_lagging_survivor_costs_a_failover_little_and_no_write(members):
     """It cannot win, so its rank is lost; and it needs one more round trip before a commit."""

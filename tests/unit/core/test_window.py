@@ -60,6 +60,7 @@ def test_the_newest_applied_entries_stay(entries, released_index):
     assert cluster.raft(1).state.log.released_index == released_index
 
 
+@pytest.mark.slow
 def test_a_large_window_moves_in_steps():
     """Each step copies the list of payloads, which takes as long as a good part of a write."""
     log = RaftLog(Entries(1, [1] * 30_000, [bytes(50)] * 30_000))

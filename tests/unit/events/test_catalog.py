@@ -80,6 +80,7 @@ def found() -> list[Emission]:
     return [e for path in SOURCES if path not in OWN_FILES for e in emissions(path)]
 
 
+@pytest.mark.thorough
 def test_emitters_are_called_with_literal_names() -> None:
     """A name that is computed could be outside the list; so every name stands in the call."""
     assert [e.place for e in found() if e.event is None] == []

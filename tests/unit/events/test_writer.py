@@ -406,6 +406,7 @@ def test_import_is_cheap(module: str) -> None:
     assert subprocess.run([sys.executable, "-c", code], check=False, timeout=60).returncode == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("preloads", [True, False])
 def test_only_a_preload_keeps_rich_and_asyncio_from_structlog(tmp_path: Path, preloads) -> None:
     """They would slow down the start of every node, but a user's code may want them."""

@@ -140,6 +140,7 @@ def test_what_has_no_reading_or_two_is_refused(parse, text):
         parse(text)
 
 
+@pytest.mark.slow
 @given(st.sampled_from(list(MEANINGS)), st.text("0123456789.,_-+e kmgibsh%²٣", max_size=12))
 def test_any_text_gives_a_number_or_a_reason(parse, text):
     try:

@@ -38,6 +38,7 @@ def checked(capsys, *words):
     return answer
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [0, pytest.param(1, marks=pytest.mark.thorough)])
 @pytest.mark.parametrize("name", EXERCISES)
 def test_a_right_answer_passes(name, number, capsys):
@@ -47,7 +48,7 @@ def test_a_right_answer_passes(name, number, capsys):
     assert not [*Path().glob("*.html")]
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "piece", "instead", "verdict", "words"), WRONG)
 def test_a_wrong_answer_is_shown_what_it_does(name, piece, instead, verdict, words, capsys):
     Path("mine.py").write_text(RIGHT[name][0].replace(piece, instead))
@@ -58,6 +59,7 @@ def test_a_wrong_answer_is_shown_what_it_does(name, piece, instead, verdict, wor
     assert [one["text"] for one in events if one["event"] == "run.failed"] == [answer["reason"]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "no"),
     [("vote", False), ("append", None), ("commit", 0), ("sync", False), ("read", False)],
@@ -67,6 +69,7 @@ def test_an_answer_that_never_agrees_fails(name, no):
     assert judge(EXERCISES[name], text, "mine.py").verdict == "stuck"
 
 
+@pytest.mark.slow
 def test_the_shortest_run_is_told_in_both_languages(capsys):
     Path("vote.py").write_text(ALWAYS)
     assert main(["lab", "check"]) == 8
@@ -87,6 +90,7 @@ def told_about(capsys, name, piece, instead):
     return capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_a_table_from_before_the_last_decision_says_so(capsys):
     told = told_about(capsys, "append", "return log", "return log[:prev] + request.entries")
     assert "n3 deletes the entry 2/1" in told

@@ -58,6 +58,7 @@ def test_the_course_has_every_lesson_once() -> None:
     assert sorted(names()) == sorted(path.stem for path in LESSONS.iterdir())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", names())
 def test_lesson_holds_on_the_core(name: str) -> None:
     """Each step does what the lesson says."""
@@ -118,6 +119,7 @@ def test_a_page_takes_one_step_after_the_other() -> None:
     assert steps[0]["names"] == ["n1", "n2", "n3", "n4", "n5"]
 
 
+@pytest.mark.slow
 def test_a_curve_grows_while_somebody_watches() -> None:
     """A crash after the other, until the curve is done; all of it lies within the axes."""
     stage = LessonStepper(trials=3)
@@ -195,6 +197,7 @@ def test_the_seed_of_the_lesson_on_syncs_loses_everything() -> None:
     assert all(surviving_share(random.Random(f"{seed}:n{member}")) <= 0 for member in (1, 2, 3))
 
 
+@pytest.mark.slow
 def test_events_of_the_core_are_those_of_the_logs() -> None:
     """With all their fields, so that the page and `expect` need only one vocabulary."""
     worlds = []
@@ -257,6 +260,7 @@ def test_explanations_come_from_where_things_are_written(
     assert "try: zraft explain candidate" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_everything_that_zraft_says_is_explained(capsys: pytest.CaptureFixture[str]) -> None:
     """All pages, events, error codes and exit codes, wherever they are in the source."""
     topics = {topic.name: topic for topic in all_topics()}
@@ -290,6 +294,7 @@ def test_lab_at_the_command_line(
     assert "zraft lab run two-leaders" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_what_lessons_do_can_be_typed() -> None:
     """Each `do` line is a command of the program, with options that it has."""
     for lesson in map(load, names()):

@@ -41,12 +41,14 @@ def kinds(events: list[Event]) -> set[str]:
     return {event["event"] for event in events}
 
 
+@pytest.mark.slow
 def test_equal_seeds_and_clicks_give_equal_events() -> None:
     """And another seed gives others."""
     assert story(4) == story(4)
     assert story(4) != story(5)
 
 
+@pytest.mark.slow
 def test_the_way_in_which_time_passes_changes_nothing() -> None:
     """The page asks for a little at a time, and never for the same little."""
     whole, steps = Playground(), Playground()
@@ -57,6 +59,7 @@ def test_the_way_in_which_time_passes_changes_nothing() -> None:
     assert read == [e for e in whole.run(1498).events if e["event"] != "entries.read"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("back_ms", [LEADER_MS, LEADER_MS + 3, LEADER_MS + COPY_EVERY_MS])
 def test_going_back_and_running_again_gives_the_same_events(
     playground: Playground, back_ms: int
@@ -68,6 +71,7 @@ def test_going_back_and_running_again_gives_the_same_events(
     assert playground.run(back_ms + 900).events == first
 
 
+@pytest.mark.slow
 def test_a_moment_in_the_past_begins_another_future(playground: Playground) -> None:
     """What was done later is undone; what was done before is kept."""
     playground.act(1100, "kv put x 1")
@@ -84,6 +88,7 @@ def test_a_moment_in_the_past_begins_another_future(playground: Playground) -> N
     assert playground.act(3000, "kv get x --at n2 --consistency stale").ok
 
 
+@pytest.mark.slow
 def test_a_command_of_long_ago_is_not_forgotten(
     playground: Playground, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -110,6 +110,7 @@ def mixed_bench(monkeypatch: pytest.MonkeyPatch, old: MemberId) -> ServerBench:
     return bench
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("old", [1, 2, 3])
 def test_a_cluster_of_two_versions_keeps_working(
     monkeypatch: pytest.MonkeyPatch, old: MemberId

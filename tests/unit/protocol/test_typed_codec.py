@@ -38,6 +38,7 @@ leaves = (
 values = st.recursive(leaves, lambda inner: st.lists(inner, max_size=20) | st.tuples(inner, inner))
 
 
+@pytest.mark.slow
 @given(values)
 def test_the_encoder_makes_the_bytes_that_msgpack_makes(value: object) -> None:
     """Entries, results and digests are compared between nodes, whichever encoder made them."""
@@ -163,6 +164,7 @@ def outcome(decode: Callable[[bytes, int], object], data: bytes, level: int) -> 
         return str(error)
 
 
+@pytest.mark.slow
 def test_a_command_that_its_type_refuses_is_refused_in_the_words_of_the_checks() -> None:
     """Both ways say the same of every command, sound or not: nodes would part otherwise."""
     cases = [

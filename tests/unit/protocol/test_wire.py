@@ -208,6 +208,7 @@ def test_a_field_that_is_newer_has_a_default() -> None:
     assert decode(pack(fields[:16])) == older._replace(level=1)
 
 
+@pytest.mark.slow
 @given(messages, naturals, naturals, naturals, naturals)
 def test_every_message_comes_back_as_it_was(
     message: Message, incarnation: int, epoch: int, seq: int, heard: int
@@ -376,6 +377,7 @@ requests = st.builds(Request, *[naturals] * 7, st.binary(), naturals)
 replies = st.builds(Reply, *[naturals] * 6, st.binary(), naturals, naturals)
 
 
+@pytest.mark.slow
 @given(st.lists(requests, max_size=5), st.lists(replies, max_size=5))
 def test_requests_and_replies_come_back_as_they_were(
     some_requests: list[Request], some_replies: list[Reply]
@@ -436,6 +438,7 @@ values = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(values)
 def test_arbitrary_values_raise_protocol_errors_or_nothing(value: object) -> None:
     """Well-formed MessagePack of any shape raises nothing else either."""
@@ -454,6 +457,7 @@ def configurations(draw: st.DrawFn) -> Configuration:
     return Configuration(voters, 0, outgoing, learners, joining, infos)
 
 
+@pytest.mark.slow
 @given(configurations(), st.integers(0, 3))
 def test_configurations_are_found_among_other_entries(made: Configuration, before: int) -> None:
     """The core learns of a configuration by its entry, wherever it stands in a batch."""
@@ -483,6 +487,7 @@ def test_a_configuration_that_contradicts_itself_is_refused(fields: list[Any]) -
         wire_entry.decode_configuration(pack(fields))
 
 
+@pytest.mark.slow
 @given(st.sampled_from(EXAMPLES), st.data())
 def test_a_real_frame_with_one_changed_field_raises_protocol_errors_or_nothing(
     message: Message, data: st.DataObject

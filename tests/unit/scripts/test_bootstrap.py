@@ -113,6 +113,7 @@ def test_old_or_missing_python_is_refused(
     assert "try: install" in done.stderr
 
 
+@pytest.mark.slow
 def test_environment_that_cannot_be_made_is_explained(checkout: Path) -> None:
     """When venv fails (Debian without python3-venv, a full or read-only disk) the error says so."""
     (checkout / ".venv").write_text("in the way")
@@ -123,7 +124,6 @@ def test_environment_that_cannot_be_made_is_explained(checkout: Path) -> None:
     assert "  try: install venv" in done.stderr
 
 
-@pytest.mark.slow
 @pytest.mark.thorough
 def test_packages_that_cannot_be_installed_are_explained(checkout: Path) -> None:
     """When pip fails the error shows pip's last words, and the next start tries again."""

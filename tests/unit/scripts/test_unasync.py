@@ -7,6 +7,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 ROOT = Path(__file__).parents[3]
 
 
@@ -21,6 +23,7 @@ def test_the_generated_files_are_up_to_date() -> None:
     assert (done.returncode, done.stderr) == (0, "")
 
 
+@pytest.mark.slow
 def test_a_file_that_does_not_match_is_named_and_written(tmp_path: Path) -> None:
     """Edited, missing or left over: `--check` names it and changes nothing, a run puts it right."""
     shutil.copytree(ROOT / "scripts", tmp_path / "scripts")

@@ -257,6 +257,7 @@ def assert_opens(disk):
     Node(disk).stop()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", ["power", "kill", "error"])
 def test_no_crash_at_any_step_makes_a_directory_refused(end, monkeypatch):
     """The next start crashes too, at a random step, and then the power fails."""
@@ -279,6 +280,7 @@ def test_no_crash_at_any_step_makes_a_directory_refused(end, monkeypatch):
     assert count > 80
 
 
+@pytest.mark.slow
 def test_no_failed_sync_makes_a_directory_refused():
     for count in itertools.count():
         disk = new_disk(ForgetfulDisk())

@@ -346,6 +346,7 @@ def test_another_snapshot_starts_over(position: int) -> None:
     assert store.receive(*other).next_offset == 0
 
 
+@pytest.mark.slow
 def test_every_flipped_byte_of_a_transfer_is_refused() -> None:
     """What comes from a peer is checked as our own; the node lives on, the transfer ends."""
     data, key = sent()
@@ -459,6 +460,7 @@ def test_what_is_no_snapshot_is_damage(data: bytes) -> None:
     assert len(store.damaged) == 1
 
 
+@pytest.mark.slow
 def test_every_flipped_byte_is_found() -> None:
     """Any damage to one byte is refused, with the file and an offset in it (pitfall 54)."""
     disk = new_snapshot_disk()

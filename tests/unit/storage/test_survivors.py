@@ -143,6 +143,7 @@ def test_during_a_change_either_majority_can_have_committed_more(left, may_be_lo
     assert finding.may_be_lost == may_be_lost
 
 
+@pytest.mark.slow
 def test_nothing_committed_is_lost_when_it_is_said_so() -> None:
     """Random clusters of bare cores, every set of survivors: the verdict holds."""
     judged = contradicted = 0

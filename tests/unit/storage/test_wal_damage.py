@@ -91,6 +91,7 @@ def last_batch(*payloads: bytes) -> LastBatch:
 # -------------------------------------------------------------------------------------------- torn
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("zeros_follow", [True, False], ids=["zeros", "end of file"])
 def test_cut_at_every_byte_of_the_last_batch_is_repaired(zeros_follow: bool) -> None:
     """Wherever the last batch is cut, the log before it is whole and the batch is gone."""
@@ -213,7 +214,6 @@ def look(path: Path, data: bytes, *, is_last: bool) -> Segment | tuple[str, int]
         return error.path, error.offset
 
 
-@pytest.mark.slow
 @pytest.mark.thorough
 def test_every_flipped_bit_is_refused_where_it_is() -> None:
     """One flipped bit in any batch of any segment: CorruptLogError with its file and offset.
@@ -246,6 +246,7 @@ def test_every_flipped_bit_is_refused_where_it_is() -> None:
                 flipped[at] ^= 1 << bit
 
 
+@pytest.mark.thorough
 def test_one_changed_byte_of_the_last_batch_is_rot() -> None:
     """Whatever one byte of an acknowledged batch becomes, zero too, the batch is not dropped.
 

@@ -67,6 +67,7 @@ def test_only_whole_synced_pages_of_large_batches_leave_the_cache():
     wal.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_a_power_cut_at_any_step_loses_no_acknowledged_batch(seed):
     """The batches extend a file, start a segment, and straddle the end of zeros."""

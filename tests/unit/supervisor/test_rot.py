@@ -43,6 +43,7 @@ def member(tmp_path):
     return member
 
 
+@pytest.mark.slow
 def test_every_flipped_bit_is_damage_and_a_seed_chooses_it_again(member):
     paths = set()
     for seed in range(1, 200):

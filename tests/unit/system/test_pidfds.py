@@ -41,6 +41,7 @@ def test_a_pidfd_signals_its_process_and_tells_of_its_end():
         open_pidfd(child.pid)
 
 
+@pytest.mark.slow
 def test_no_other_module_uses_the_calls_that_some_builds_lack():
     call = re.compile(r"\bos\.(pidfd_open|P_PIDFD)\b|\bsignal\.pidfd_send_signal\b")
     files = [path for top in ("zraft", "supervisor") for path in (ROOT / top).rglob("*.py")]

@@ -57,6 +57,7 @@ def test_signals_wake_the_poll_and_are_taken_once(signals: Signals) -> None:
     assert signals.take() == set()
 
 
+@pytest.mark.slow
 def test_a_flood_of_signals_loses_none(signals: Signals) -> None:
     """When the pipe is full its bytes are lost, but which signals came is still known."""
     for _ in range(70_000):  # a pipe holds 65,536
@@ -98,6 +99,7 @@ def test_generation_2_is_never_collected_on_its_own(collector: Collector) -> Non
     assert gc.get_stats()[2]["collections"] == before
 
 
+@pytest.mark.slow
 def test_values_that_replace_others_do_not_gather(collector: Collector) -> None:
     """As many are freed as are made, so the interpreter never looks: each turn does, if due."""
     collector.on_turn(0)
@@ -112,6 +114,7 @@ def test_values_that_replace_others_do_not_gather(collector: Collector) -> None:
     assert not any(gc.is_tracked(item) for item in store.values())
 
 
+@pytest.mark.slow
 def test_survivors_are_old_within_a_second(collector: Collector) -> None:
     """They are visited once more while they are small, and then by full collections only."""
     collector.freeze()
@@ -121,6 +124,7 @@ def test_survivors_are_old_within_a_second(collector: Collector) -> None:
     assert any(found is kept for found in gc.get_objects(generation=2))
 
 
+@pytest.mark.slow
 def test_frozen_objects_are_not_visited_again(collector: Collector) -> None:
     """What recovery read back is out of every later collection."""
     kept = [[] for _ in range(50_000)]  # type: ignore[var-annotated]  # any containers
@@ -129,6 +133,7 @@ def test_frozen_objects_are_not_visited_again(collector: Collector) -> None:
     assert len(gc.get_objects(generation=2)) < len(kept)
 
 
+@pytest.mark.slow
 def test_an_idle_node_collects_what_was_made_since(collector: Collector, report: Report) -> None:
     """Cycles that lived long and died are freed; then there is a pause until the next time."""
     collector.freeze()
@@ -145,6 +150,7 @@ def test_an_idle_node_collects_what_was_made_since(collector: Collector, report:
     assert len(report) == 1  # nothing has grown old since
 
 
+@pytest.mark.slow
 def test_a_collection_that_would_take_too_long_is_not_run(
     collector: Collector, report: Report
 ) -> None:
@@ -159,6 +165,7 @@ def test_a_collection_that_would_take_too_long_is_not_run(
     assert report == []  # they count no more
 
 
+@pytest.mark.slow
 def test_a_large_store_is_no_short_collection(collector: Collector, report: Report) -> None:
     """A few containers may hold a million items: those count that were put into them."""
     collector.freeze()
@@ -172,6 +179,7 @@ def test_a_large_store_is_no_short_collection(collector: Collector, report: Repo
     assert report == []
 
 
+@pytest.mark.slow
 def test_one_slow_collection_is_not_the_last_one(
     collector: Collector, report: Report, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -69,6 +69,7 @@ async def is_closed(reader):
     return True
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sent", [b"", b"GET /live HTTP/1.1\r\nHo", get("/events")])
 def test_a_probe_is_answered_despite_many_open_connections(sent):
     """Of connections that are silent, stuck in a request, or streaming."""

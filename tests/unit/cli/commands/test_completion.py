@@ -89,6 +89,7 @@ def test_there_is_a_script_for_each_shell(shell: str, capsys: pytest.CaptureFixt
     assert json.loads(capsys.readouterr().out)["script"].strip() == script.strip()
 
 
+@pytest.mark.slow
 def test_bash_completes_with_its_script(environ: dict[str, str]) -> None:
     """As readline calls it: words, the place among them, and the function's answer."""
     program = str(Path(sys.executable).parent)

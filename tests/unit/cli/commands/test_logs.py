@@ -318,6 +318,7 @@ def test_story_is_aligned(cluster: Path, capsys: pytest.CaptureFixture[str]) -> 
     assert second[12:] == " n1  CAND t2   election.won         election.won 2"
 
 
+@pytest.mark.slow
 def test_many_lines_are_read_as_far_as_needed(
     cluster: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -87,6 +87,7 @@ def test_a_seed_says_how_to_run_it_again(tmp_path: Path) -> None:
     assert told["at"] == told["events"][-1]["t"]
 
 
+@pytest.mark.slow
 def test_without_values_no_text_of_a_client_is_left(tmp_path: Path) -> None:
     """Clients of the simulator write texts such as k1=c2.1."""
     plain = export(tmp_path, "--from", "3", "--time", "1s")

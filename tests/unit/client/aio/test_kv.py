@@ -95,6 +95,7 @@ def test_scan_and_count_show_one_revision(node):
     assert node.kv.count("k/") == 2101
 
 
+@pytest.mark.slow
 def test_pages_show_the_present_unless_they_are_pinned(node):
     move = with_token(node)
     node.after_read = lambda: node.reads in {1, 4} and move()

@@ -165,6 +165,7 @@ def test_a_deposed_leader_and_home_confirm_nothing():
     assert bench.read() is None
 
 
+@pytest.mark.slow
 def test_a_learner_reads_for_itself():
     bench = HomeBench(5)
     bench.change(bench.leader(), ChangeKind.DEMOTE, [bench.home])

@@ -135,6 +135,7 @@ def test_idle_watches_share_one_keep_alive_even_on_a_full_node(timeout_ms):
     assert [watcher.revisions for watcher in watchers if watcher.heard_ms] == [[revision]]
 
 
+@pytest.mark.slow
 def test_progress_comes_every_two_seconds_and_does_not_pile_up():
     world = World()
     watcher, start_ms = world.watch(), world.bench.now_ms

@@ -170,6 +170,7 @@ def test_a_deposed_leader_does_not_even_refuse_a_query():
     assert waiting not in bench.ended
 
 
+@pytest.mark.slow
 def test_paused_witnesses_cost_one_delay_each_and_return_later():
     bench = WitnessBench().warm_up()
     bench.deaf = set(bench.ids) - {bench.leader()}

@@ -65,6 +65,7 @@ def client() -> Iterator[Client]:
         yield client
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("program", [FORGETFUL, FORGETFUL_ASYNC], ids=["client", "async"])
 def test_a_client_that_was_never_closed_can_be_collected(tmp_path: Path, program: str) -> None:
     """ZeroMQ waits for sockets that are still open; in a garbage collection, that was for good."""

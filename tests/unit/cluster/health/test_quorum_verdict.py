@@ -90,6 +90,7 @@ def test_a_line_explains_what_the_table_cannot():
     assert "quorum  the leader has no contact with n2" in shown(deaf)
 
 
+@pytest.mark.slow
 @settings(derandomize=True, max_examples=200, deadline=None)
 @given(
     cuts=st.sets(st.sampled_from(list(permutations(NAMES, 2))), max_size=14),

@@ -78,6 +78,7 @@ def rotate(path):
     path.rename(path.with_name(f"{path.name}.1"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_a_search_finds_what_reading_everything_finds(cluster, capsys, monkeypatch, seed):
     monkeypatch.setattr("zraft.cli.render.logs.HELD_LINES", 30)
@@ -131,6 +132,7 @@ def test_a_plain_tail_says_where_it_stopped(cluster, capsys, monkeypatch):
     assert (seqs_of(printed.out.splitlines()), printed.err) == ([1, 2, 3, 4, 5], "")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "words",
     [
@@ -226,6 +228,7 @@ def test_long_and_unfinished_lines_stay_whole(cluster):
         assert [line.position for line in files.read_new()] == [(3, 0)]
 
 
+@pytest.mark.slow
 def test_another_host_is_read_only_as_far_as_needed(tmp_path):
     traffic = Traffic(tmp_path)
     traffic.rounds(300, heartbeat=False)

@@ -4,6 +4,8 @@ import json
 import subprocess
 import sys
 
+import pytest
+
 from zraft.etcd.rpc.messages import FIELDS, pb
 
 # In a process of its own, because the library imports grpcio, which starts threads.
@@ -26,6 +28,7 @@ print(json.dumps({d.name: {f.name: describe(f) for f in d.fields} for d in found
 OF_OTHER_PACKAGES = ("Lock", "Unlock", "Leader", "Campaign", "Proclaim", "Resign", "Health")
 
 
+@pytest.mark.slow
 def test_every_message_has_the_fields_that_etcd_gives_it():
     ours, theirs = (
         json.loads(subprocess.check_output([sys.executable, "-c", DESCRIBE, whose]))

@@ -10,6 +10,8 @@ import pytest
 
 from tests.bench.gateway_bytecodes import count
 
+pytestmark = pytest.mark.slow
+
 BUDGETS = {"put": 3_750, "get": 3_800, "guarded put": 3_900, "listed key": 275}  # on Python 3.11
 SLACK = 1 if sys.version_info[:2] == (3, 11) else 1.3  # each version has its own instructions
 

@@ -55,6 +55,7 @@ class SmallRequests(Requests):
         return super().value()[:20_000]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
 def test_answers_and_state_are_those_of_the_general_code(tmp_path, monkeypatch, seed):
     async def outcomes(directory, has_shortcut):
@@ -196,6 +197,7 @@ def test_a_call_that_is_cut_anywhere_is_applied_once(tmp_path):
     asyncio.run(scene())
 
 
+@pytest.mark.slow
 def test_requests_return_their_share_of_the_window(run):
     async def scene(port, peer):
         for _ in range(10):

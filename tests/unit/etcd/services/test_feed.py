@@ -185,6 +185,7 @@ def test_all_feeds_share_one_limit_for_bursts():
     asyncio.run(run())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("prev_kv", [False, True])
 @pytest.mark.parametrize(("answers", "events"), [(500, 1), (10, 100)])
 def test_a_feed_counts_the_memory_that_small_events_take(answers, events, prev_kv):

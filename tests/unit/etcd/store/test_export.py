@@ -119,6 +119,7 @@ def test_a_table_is_sorted_across_runs(tmp_path, monkeypatch):
             assert found == [(key, key * 2) for key in sorted(keys)]
 
 
+@pytest.mark.slow
 def test_memory_holds_neither_all_values_nor_all_keys(tmp_path, monkeypatch):
     monkeypatch.setattr(spool, "RUN_ROWS", 500)
     monkeypatch.setattr(spool, "BLOCK_ROWS", 20)

@@ -28,6 +28,7 @@ def restored(count):
     return run_steps(Keyspace.restored(items))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("build", [written, restored])
 @pytest.mark.parametrize("count", [18_000, 24_000])  # the dicts are nearly full; they just grew
 def test_a_key_with_a_value_of_100_bytes_takes_at_most_300(build, count):

@@ -253,6 +253,7 @@ def put_for(bench: ServerBench, key: bytes, ttl_ms: int) -> None:
     assert bench.only_answer(request).code == Code.OK
 
 
+@pytest.mark.slow
 def test_a_key_ends_although_nobody_writes(bench: ServerBench) -> None:
     """Not a millisecond early, and right after its time."""
     put_for(bench, b"k", 20_000)
@@ -326,6 +327,7 @@ def test_leases_expire_although_leaders_change_all_the_time(bench, term_ms):
     assert bench.now_ms - began_ms >= 2000
 
 
+@pytest.mark.slow
 def test_expiry_keeps_pace_with_clients_that_never_pause():
     """Each round trip of the leader brings many more leases than one entry ends."""
     bench = ServerBench(1, settings=Settings(level=NEWEST.number), thorough=False)

@@ -210,6 +210,7 @@ def test_reads_alone_free_the_pins_that_they_displace(monkeypatch):
     assert len(read_many_revisions(monkeypatch)._garbage) < 5 * PARTS
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", ["create", "replace", "delete"])
 def test_a_pin_counts_the_memory_that_it_holds(change):
     with traced_memory() as traced_bytes:

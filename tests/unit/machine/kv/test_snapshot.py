@@ -71,6 +71,7 @@ def test_a_snapshot_is_frozen_while_the_store_goes_on(store: Store) -> None:
     assert copy.digest() == before
 
 
+@pytest.mark.slow
 def test_a_snapshots_bytes_do_not_tell_what_was_written_meanwhile(store: Store) -> None:
     """Chunks are cut at the same places: equal states give equal files on all nodes."""
     for number in range(5000):
@@ -87,6 +88,7 @@ def test_a_snapshots_bytes_do_not_tell_what_was_written_meanwhile(store: Store) 
     assert chunks == undisturbed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_keys_may_change_go_and_return_in_any_order_during_a_snapshot(store: Store, seed) -> None:
     rng, keys = random.Random(seed), [b"key%04d" % number for number in range(3000)]
@@ -173,6 +175,7 @@ def test_a_view_outlives_a_restore(store: Store) -> None:
     assert copy.digest() == digest
 
 
+@pytest.mark.slow
 def test_a_damaged_snapshot_changes_nothing(store: Store) -> None:
     """Cut anywhere, or with a flipped bit: DecodeError, and the state is as before."""
     other = Store()

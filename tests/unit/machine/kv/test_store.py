@@ -288,6 +288,7 @@ print(kv.revision, kv.digest(), b"".join(kv.snapshot()).hex())
 """
 
 
+@pytest.mark.slow
 def test_the_digest_is_the_same_in_every_process() -> None:
     """Nothing in the store depends on PYTHONHASHSEED."""
     outputs = {

@@ -137,6 +137,7 @@ def test_all_of_a_large_revision_arrives_together(key_bytes: int, answers: list[
     assert store.kv.changes(Watch(b"k", b"l", revision + 1)) is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(20))
 def test_watchers_hear_everything_once_and_in_order(
     seed: int, monkeypatch: pytest.MonkeyPatch

@@ -25,6 +25,7 @@ def shop(hint, initial, level=6):
     return Logged(shop_class(hint, initial), level)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("row", rows_of(EQUAL), ids=str)
 def test_it_comes_back_equal_from_every_place_and_from_a_snapshot(row):
     answers, nodes = try_everywhere(row, 6)

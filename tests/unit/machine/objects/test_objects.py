@@ -272,7 +272,7 @@ def add_to_each(machine, numbers):
     return time.thread_time() - began
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_a_million_items_slow_down_neither_commands_nor_snapshots() -> None:
     """Only ratios count, in alternating rounds, so the speed of the machine does not matter."""
     small, large = inventory_of(1_000), inventory_of(1_000_000)

@@ -28,6 +28,7 @@ def old(tmp_path_factory):
     return rest
 
 
+@pytest.mark.slow
 def test_its_log_gives_the_same_digests_and_snapshot(old):
     log, applied, _ = old
     assert old_object.apply_all(log) == applied

@@ -314,6 +314,7 @@ def test_log_time_goes_on_in_the_log_while_a_key_waits_for_its_end() -> None:
     assert bench.servers[1].replica.keys.is_revoked(GUEST.key)
 
 
+@pytest.mark.slow
 def test_a_lost_tick_does_not_delay_those_of_the_next_leadership() -> None:
     """The next leader counts on from the last entry that it has, so log time comes round again."""
     bench = Bench(3)

@@ -59,6 +59,7 @@ def about(duration_ms):
     return pytest.approx(duration_ms, abs=2 * SAMPLE_MS)
 
 
+@pytest.mark.slow
 def test_one_missing_entry_counts_from_the_write_until_it_arrives():
     cluster = Cluster()
     victim = cluster.follower()
@@ -96,6 +97,7 @@ def test_only_the_leader_knows_that_a_majority_is_stuck():
     assert [cluster.stuck(me) for me in followers] == [(0, about(5000))] * 2
 
 
+@pytest.mark.slow
 def test_steady_load_on_a_thrifty_leader_counts_nothing():
     cluster = Cluster(thrifty=True)
     cluster.run(3000, writing=True)
@@ -113,6 +115,7 @@ def test_a_member_that_was_down_is_not_stuck_when_it_returns():
     assert cluster.stuck(victim) == (0, about(0))
 
 
+@pytest.mark.slow
 def test_time_without_a_leader_does_not_count_and_a_new_leader_starts_over():
     cluster = Cluster()
     first, victim = cluster.leader(), cluster.follower()
@@ -129,6 +132,7 @@ def test_time_without_a_leader_does_not_count_and_a_new_leader_starts_over():
     assert seen_ms <= 1000
 
 
+@pytest.mark.slow
 def test_a_pause_of_the_process_counts_for_one_step_at_most():
     cluster = Cluster(election_min_ms=400, election_max_ms=500)
     victim = cluster.follower()

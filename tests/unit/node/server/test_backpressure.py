@@ -50,6 +50,7 @@ def log_bytes(server):
     return log.size_bytes(log.first_index, log.last_index)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("nodes", [1, 3])
 def test_writes_that_outrun_the_snapshots_succeed_and_pile_nothing_up(monkeypatch, nodes):
     monkeypatch.setattr("zraft.core.snapshots.TRIM_ENTRIES", 4)
@@ -133,6 +134,7 @@ def put_many(bench, leader, count):
     return writes
 
 
+@pytest.mark.slow
 def test_a_slow_follower_takes_no_more_than_its_bound_and_catches_up_later(slow_follower):
     bench, leader, slow, stuck = slow_follower
     writes = put_many(bench, leader, 150)
@@ -224,6 +226,7 @@ def test_a_follower_that_withholds_compacted_entries_is_not_probed_without_a_pau
     assert len({server.replica.digest() for server in bench.servers.values()}) == 1
 
 
+@pytest.mark.slow
 def test_snapshots_do_not_pile_up_on_a_follower_that_never_finishes_a_restore(monkeypatch):
     """It withholds its acknowledgements meanwhile, so the leader sends one after the other."""
     snapshots = SnapshotLimits(min_log_bytes=LOG_BYTES, size_percent=1)

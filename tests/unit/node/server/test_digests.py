@@ -303,6 +303,7 @@ def test_learners_are_told_and_do_not_decide() -> None:
     assert set(bench.stopped) == {3, 4, 5}
 
 
+@pytest.mark.slow
 def test_a_diverged_node_is_found_whatever_is_lost_doubled_or_late() -> None:
     """Random weather, random victims: only they stop, all of them, with the exact index."""
     for seed in range(60):

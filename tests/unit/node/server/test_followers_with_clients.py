@@ -9,6 +9,8 @@ from zraft.machine.kv.commands import Watch, encode_get, encode_put, encode_watc
 from zraft.machine.levels import NEWEST
 from zraft.protocol.client import Consistency, Flag
 
+pytestmark = pytest.mark.slow
+
 REQUESTS = {
     "forwarded write": (encode_put(b"k", b"v"), Consistency.WRITE, Flag.NONE),
     "stale read": (encode_get(b"k"), Consistency.STALE, Flag.NONE),

@@ -247,6 +247,7 @@ def replies_under_faults(seed):
     return replies, [(server.replica.digest(), server.routing.counters()) for server in servers]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(8))
 def test_runs_get_the_replies_of_single_writes_under_faults(seed, monkeypatch):
     replies, nodes = replies_under_faults(seed)

@@ -63,6 +63,7 @@ def test_follower_that_lags_waits_until_it_has_applied_the_index() -> None:
     assert reply.index == server.applied_index
 
 
+@pytest.mark.slow
 def test_follower_that_cannot_catch_up_forgets_reads_that_have_timed_out(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

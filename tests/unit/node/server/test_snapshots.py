@@ -61,6 +61,7 @@ def test_a_log_that_grew_while_a_snapshot_was_written_is_cut_without_one_more_wr
         assert server.raft.first_index == snapshot.index + 1, "what it covers is cut away"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("slow_us", "pause_ms"), [(100, EVERY_MS), (5_000, REST * 10)])
 def test_a_slice_that_took_long_is_followed_by_a_long_pause(slow_us: int, pause_ms: int) -> None:
     """Whoever wants the processor or the disk meanwhile gets most of it. A slice looks twice."""

@@ -317,6 +317,7 @@ def test_a_watch_leaves_a_node_that_is_cut_off(world):
     assert seen == [0, 1]
 
 
+@pytest.mark.slow
 def test_an_outage_ends_a_watch_unless_it_keeps_waiting(world):
     brief = world.follow(world.client.watch(Shop, timeout=1).count("apple"))
     patient = world.follow(world.client.watch(Shop, timeout=1, keep_waiting=True).count("apple"))
@@ -330,6 +331,7 @@ def test_an_outage_ends_a_watch_unless_it_keeps_waiting(world):
     assert patient == [0, 1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("seed", "options"), [(1, {}), (2, {"machine": KV})], ids=["alone", "beside the store"]
 )

@@ -198,6 +198,7 @@ def test_a_search_that_takes_too_long_is_undecided() -> None:
     assert check_history(hard_history(24), timeout_ms=30).verdict == "undecided"
 
 
+@pytest.mark.slow
 def test_a_hard_key_hides_no_violation() -> None:
     """One key that cannot be decided leaves the others to be judged, and "no" is the verdict."""
     easy = [put(1, 2, 7, key="z"), get(3, 4, None, key="z")]
@@ -205,6 +206,7 @@ def test_a_hard_key_hides_no_violation() -> None:
     assert (result.verdict, result.undecided, result.not_linearizable) == (BAD, ["k"], ["z"])
 
 
+@pytest.mark.slow
 def test_a_value_that_nobody_can_have_written_needs_no_search() -> None:
     """However hard the rest is, it is found at once, and the right read is named."""
     nowhere = get(300, 301, "nowhere")

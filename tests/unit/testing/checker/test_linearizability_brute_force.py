@@ -26,6 +26,7 @@ def told(history: list[Operation]) -> str:
     return "\n".join(str(op) for op in sorted(history, key=lambda op: op.invoke_ns))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("part", range(PARTS))
 def test_the_search_agrees_with_all_orders(part: int) -> None:
     """Same verdict on every history, and both verdicts, all operations, all outcomes occur."""
@@ -46,6 +47,7 @@ def test_the_search_agrees_with_all_orders(part: int) -> None:
     assert min(seen.values()) >= 5, seen
 
 
+@pytest.mark.slow
 def test_the_counterexample_is_the_first_answer_that_no_order_explains() -> None:
     """Without its operation there is an order, with it there is none, by the other checker too."""
     checked = 0
@@ -85,6 +87,7 @@ def believing(operations: list[Operation], believed: list[Operation]) -> list[Op
     return kept
 
 
+@pytest.mark.slow
 def test_an_order_that_the_log_proves_exists() -> None:
     """With random indices: where the log explains everything, some order does."""
     proved = refused = 0

@@ -12,6 +12,8 @@ from zraft import clock
 from zraft.testing.checker.history import Kind, Operation, Value, decode_operation, encode_operation
 from zraft.testing.checker.linearizability import check_history
 
+pytestmark = pytest.mark.slow
+
 OPERATIONS = 100_000
 KEYS = 500
 CLIENTS = 10
@@ -75,8 +77,6 @@ def act(
             return {"op": "incr", "value": 1, "output": (state or 0) + 1}, (state or 0) + 1
 
 
-@pytest.mark.slow
-@pytest.mark.thorough
 def test_a_hundred_thousand_operations_are_judged_in_seconds() -> None:
     """All six operations, unknown outcomes among them: read, judged, right, and nothing open."""
     lines = [encode_operation(op) for op in big_history(1)]
@@ -88,8 +88,6 @@ def test_a_hundred_thousand_operations_are_judged_in_seconds() -> None:
     assert elapsed_ms < LIMIT_MS, f"{elapsed_ms} ms for {OPERATIONS} operations"
 
 
-@pytest.mark.slow
-@pytest.mark.thorough
 def test_one_wrong_answer_among_a_hundred_thousand_is_found() -> None:
     """A single stale read of one key is found, and it is the one that is named."""
     history = big_history(2)

@@ -268,6 +268,7 @@ def test_histories_survive_a_file(tmp_path: Path) -> None:
         read_store_history(path)
 
 
+@pytest.mark.slow
 def test_time_grows_with_the_length_only() -> None:
     """Fifty watchers of 20,000 revisions: what a search could not do before the test times out."""
     count = 20_000

@@ -81,6 +81,7 @@ def test_only_nodes_in_the_temporary_directory_get_the_bug(tmp_path):
     assert start_like("zraft_supervisor", base / "n1", environ).stdout == "zraft.core.outbox\n"
 
 
+@pytest.mark.slow
 def test_a_node_does_not_start_if_its_bug_cannot_be_planted(tmp_path):
     done = start_like("zraft.node", tmp_path / "n1", with_bug("none", tmp_path, os.environ))
     assert (done.returncode, done.stdout) == (1, "")

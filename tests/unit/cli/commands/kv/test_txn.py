@@ -206,10 +206,12 @@ def test_an_empty_transaction_runs_with_a_warning(text):
     assert "is empty" in warning
 
 
+@pytest.mark.slow
 def test_comments_of_any_number_of_lines_are_skipped():
     assert parse_txn("#\n" * 100_001 + "put a 1") == parse_txn("put a 1")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("format_", ["zraft", "etcdctl"])
 @pytest.mark.parametrize("filler", ["x", r"\"", " "])
 def test_a_value_of_a_megabyte_is_read(format_, filler):

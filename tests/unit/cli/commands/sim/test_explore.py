@@ -23,6 +23,7 @@ def _own_directory(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 
 
+@pytest.mark.slow
 def test_a_clean_search_names_its_bounds_and_leaves_no_file(capsys):
     assert main(["sim", "explore", "reads-crashes", "-n", "2"]) == 0
     out, err = capsys.readouterr()
@@ -33,6 +34,7 @@ def test_a_clean_search_names_its_bounds_and_leaves_no_file(capsys):
     assert list(Path().iterdir()) == []
 
 
+@pytest.mark.slow
 def test_the_printed_commands_replay_a_counterexample_and_export_it(capsys):
     assert main(["sim", "explore", "log-leaders", "--break", BUG]) == 8
     first, *lines, replay, page = capsys.readouterr().out.splitlines()

@@ -10,6 +10,7 @@ import pytest
 from zraft.cli.main import main
 
 
+@pytest.mark.slow
 @pytest.mark.portable
 def test_run_prints_one_document_that_a_replay_repeats(capsys: pytest.CaptureFixture[str]) -> None:
     """Hash, events, simulated time and violations are there, and the same seed gives them again."""
@@ -24,6 +25,7 @@ def test_run_prints_one_document_that_a_replay_repeats(capsys: pytest.CaptureFix
     assert 0 < len(again["trace"]) <= 50
 
 
+@pytest.mark.slow
 def test_a_planted_bug_exits_with_8_and_says_how_to_see_it_again(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
@@ -36,6 +38,7 @@ def test_a_planted_bug_exits_with_8_and_says_how_to_see_it_again(
     assert main(["sim", "run", "3", "--time", "2s", "-q"]) == 0, "the bug was not taken out again"
 
 
+@pytest.mark.slow
 def test_replay_writes_the_steps_into_a_file(tmp_path: Path) -> None:
     """A trace can be kept and compared."""
     path = tmp_path / "3.txt"

@@ -111,6 +111,7 @@ def test_a_seed_pauses_at_the_same_calls_at_any_speed(command, world):
     assert planned(1, 1) == planned(1, 50) != planned(2, 1)
 
 
+@pytest.mark.slow
 def test_a_paused_process_continues_when_zraft_is_killed(command):
     _, child = command  # it lacks the reaper's variable, so it is not ended
     os.kill(child, signal.SIGSTOP)
