@@ -21,7 +21,6 @@ from zraft.protocol.node import FaultRule
 from zraft.protocol.supervisor import FlippedBit, HeldFault, RotFile, RottingFile
 from zraft.storage.directory import SNAPSHOT_DIRECTORY, WAL_DIRECTORY, lock
 from zraft.storage.files import OS_FILES, DiskStep, replace_file
-from zraft.storage.inspection import inspect_log
 from zraft.storage.snapshots.format import parse_snapshot_name
 
 RECORD = "rot.json"
@@ -137,6 +136,8 @@ def still_running(name: str) -> Conflict:
 
 def _log_sizes(directory: Path) -> dict[Path, int]:
     log = directory / WAL_DIRECTORY
+    from zraft.storage.inspection import inspect_log  # rarely needed, and it slows a start
+
     return {log / segment.name: segment.used_bytes for segment in inspect_log(log).segments}
 
 

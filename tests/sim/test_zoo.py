@@ -157,14 +157,6 @@ watchers of a quiet cluster wait. For the fourth, a leader must step down within
 fetch. For the fifth, a deposed leader must still reach two learners.
 """
 
-QUICK = {
-    "quorum-off-by-one",
-    "old-refusal-confirms-round",
-    "watch-repeats-a-revision",
-    "only-leaders-free-leases",
-}
-"""Found soon: by the invariants, by the checker of the store, and by the last phase."""
-
 FOUND_BY = {
     "vote-before-sync": 2,
     "overwritten-entries-read-back": 6,
@@ -223,7 +215,7 @@ def first_violation(bug: str) -> str | None:
 @pytest.mark.parametrize(
     "bug",
     [
-        pytest.param(bug, marks=[] if bug in QUICK else pytest.mark.thorough)
+        bug
         for bug in ZOO
         if bug
         not in {*RARE, *FRAMES, *WITNESSED, *HINTS, *DROPPED, *STORE, *RECOVERY, *ANCHORS}
@@ -463,9 +455,7 @@ violations_without_a_bug = cache(violations_of_the_store)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "bug", [pytest.param(bug, marks=[] if bug in QUICK else pytest.mark.thorough) for bug in STORE]
-)
+@pytest.mark.parametrize("bug", STORE)
 def test_the_judge_of_the_store_finds_the_planted_bug(bug: str) -> None:
     """It names the rule that the bug breaks, in a world that is sound without it."""
     rule = re.compile(f"the store:.* ({STORE[bug]}), revision")
@@ -477,10 +467,7 @@ def test_the_judge_of_the_store_finds_the_planted_bug(bug: str) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "bug",
-    [pytest.param(bug, marks=[] if bug in QUICK else pytest.mark.thorough) for bug in RECOVERY],
-)
+@pytest.mark.parametrize("bug", RECOVERY)
 def test_the_last_phase_finds_the_planted_bug(bug):
     """It names what does not recover, in a world that is sound without the bug."""
     with planted(bug):

@@ -12,12 +12,17 @@ keeps in a file.
 
 from __future__ import annotations
 
-import argparse
 import gc
+
+if __name__ == "__main__":
+    gc.disable()  # the imports create no garbage worth collecting
+
+import argparse
 import os
 import sys
 import traceback
 from contextlib import nullcontext, suppress
+from functools import partial
 from pathlib import Path
 
 from zraft.errors import EXIT_CONFIG, EXIT_SOFTWARE, ZraftError, say_last_words
@@ -51,8 +56,11 @@ def main() -> int:
 
 
 def _parse() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(prog="python -m zraft.node", description=__doc__)
-    parser.formatter_class = argparse.RawDescriptionHelpFormatter
+    # Without a width, argparse imports shutil and its compressors to ask the terminal for one.
+    formatter = partial(argparse.RawDescriptionHelpFormatter, width=100)
+    parser = argparse.ArgumentParser(
+        prog="python -m zraft.node", description=__doc__, formatter_class=formatter
+    )
     parser.add_argument("--dir", type=Path, required=True, help=argparse.SUPPRESS)
     parser.add_argument("--ready-fd", type=int, help=argparse.SUPPRESS)
     parser.add_argument("--parent", type=int, help=argparse.SUPPRESS)
@@ -60,7 +68,6 @@ def _parse() -> argparse.Namespace:
 
 
 def _run(directory: Path, ready_fd: int | None, parent: ParentWatch | None) -> int:
-    gc.disable()  # imports create no garbage worth collecting
     from zraft.config import Machine
     from zraft.events.preload import preload_structlog
     from zraft.node.process import NodeProcess

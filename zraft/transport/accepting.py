@@ -31,6 +31,7 @@ _EPOLL_CTL_MOD = 3
 _EPOLLIN, _EPOLLONESHOT = 1, 1 << 30  # `select` has these only on Linux
 # Packed on all of x86. Under `setarch`, uname gives another member of the same family.
 _EPOLL_EVENT = struct.Struct("=IQ" if re.match(r"x86|i\d86", os.uname().machine) else "@IQ")
+_ENTRY = re.compile(r"^tfd:\s+(\d+) events:\s+(\w+) data:\s+(\w+)", re.MULTILINE)
 
 
 class AcceptSwitch(NamedTuple):
@@ -82,14 +83,13 @@ def find_switch(listening_fd: int) -> AcceptSwitch | None:
     """
     if find_spec("_ctypes") is None:
         return None
-    entry = re.compile(rf"^tfd:\s+{listening_fd} events:\s+(\w+) data:\s+(\w+)", re.MULTILINE)
     deadline_ms = clock.now_ms() + REGISTER_TIMEOUT_MS
     while True:
         sets = dict(_epoll_sets())
         for epoll_fd, text in sets.items():
-            match = entry.search(text)
-            if match is not None and int(match[1], 16) & _EPOLLIN:
-                return AcceptSwitch(epoll_fd, listening_fd, int(match[2], 16))
+            for fd, events, data in _ENTRY.findall(text):
+                if int(fd) == listening_fd and int(events, 16) & _EPOLLIN:
+                    return AcceptSwitch(epoll_fd, listening_fd, int(data, 16))
         if not any("tfd:" in text for text in sets.values()) or clock.now_ms() >= deadline_ms:
             return None
         clock.pause(1)

@@ -18,6 +18,7 @@ import signal
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -35,11 +36,13 @@ from zraft.faults.node_faults import (
     check_node_fault,
     describe,
 )
-from zraft.faults.power import TrackedFiles, lose_content
 from zraft.node.process_files import NODE_FILE, PROGRESS_FILE, write_exit_file
 from zraft.protocol.node import DISK_FAULTS, POWER_CUT, FaultRule, FaultStatus
 from zraft.storage.files import Files
 from zraft.system.signals import POWER_SIGNAL
+
+if TYPE_CHECKING:
+    from zraft.faults.power import TrackedFiles
 
 
 class _Record(msgspec.Struct, frozen=True):
@@ -138,6 +141,8 @@ class NodeFaults:
     def _apply_to_disk(self) -> None:
         is_tracked = bool(self._of_kind("track-writes"))
         if is_tracked and self._tracked is None:
+            from zraft.faults.power import TrackedFiles  # few nodes need it, and it slows a start
+
             tracked = self._tracked = TrackedFiles(self._real)
             signal.signal(POWER_SIGNAL, lambda *_: tracked.between_changes(self._cut_power))
             crashpoints.instead_of_kill = self._cut_power
@@ -158,6 +163,8 @@ class NodeFaults:
         return fault_id in record.healed
 
     def _cut_power(self) -> None:
+        from zraft.faults.power import lose_content  # loaded since the tracking began
+
         signal.signal(POWER_SIGNAL, signal.SIG_IGN)  # a second cut must not interrupt this one
         try:
             assert self._tracked is not None, "only then is this a handler"
