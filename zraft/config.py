@@ -15,8 +15,6 @@ Keys are `section.name`. The environment variable for `timing.election_min_ms` i
 carry its own unit, such as "64 MiB" or "2min".
 """
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Callable, Iterator, Mapping

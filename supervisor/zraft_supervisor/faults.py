@@ -21,8 +21,6 @@ Faults of calls are not in the list. Nodes and gateways read them from `faults.j
 their hits in files (`zraft.calls`).
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import random

@@ -9,8 +9,6 @@ Before a graceful stop of its node, and when its settings change, a gateway gets
 it answers the calls that have begun. Once its node has ended, it is simply killed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import select
 import signal

@@ -1,7 +1,5 @@
 """A call of a program, whichever API it came by."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Literal, NamedTuple

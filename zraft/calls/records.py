@@ -4,8 +4,6 @@ Each process appends lines of JSON to files of its own. It keeps its first calls
 and those that a fault touched, so the files are bounded however long a program runs.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 

@@ -6,8 +6,6 @@ is a separate field, which the answer repeats. Otherwise a node cut off behind a
 never count its answers (etcd-io/raft d4471b2).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from enum import IntEnum
 from typing import NamedTuple, TypeAlias

@@ -9,8 +9,6 @@ payloads, through that codec.
 Indices count from 1. Index 0 with term 0 is before the first entry.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from enum import Enum, IntEnum, StrEnum
 from itertools import repeat
@@ -140,14 +138,14 @@ class EntryCodec(Protocol):
         """Return the log time that a payload carries."""
         ...
 
-    def configurations(self, payloads: Sequence[bytes]) -> list[tuple[int, Configuration]]:
+    def configurations(self, payloads: Sequence[bytes]) -> "list[tuple[int, Configuration]]":
         """Return position and configuration of each CONFIG entry, with `index` still 0.
 
         This is on the path of every append: for a payload of another type, it looks at one byte.
         """
         ...
 
-    def encode_configuration(self, configuration: Configuration) -> bytes:
+    def encode_configuration(self, configuration: "Configuration") -> bytes:
         """Return the body of a CONFIG entry, which does not include `index`."""
         ...
 

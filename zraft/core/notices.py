@@ -5,8 +5,6 @@ fields are the event's fields, in order. The core decides what happened; the nod
 write.
 """
 
-from __future__ import annotations
-
 from dataclasses import Field, dataclass
 from typing import ClassVar, dataclass_transform
 

@@ -13,8 +13,6 @@ The window is limited in messages *and* in bytes. `match_index` never decreases:
 answer cannot undo what is durable (raftos#25).
 """
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass, field
 from enum import Enum

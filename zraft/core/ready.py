@@ -26,8 +26,6 @@ order (in a node, `Server._process` takes the first eight, and `Server.send_comm
 9. Send `news`, the commit notifications, after the replies to clients: no client waits for them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple

@@ -5,8 +5,6 @@ on leaders. Only some modules may write them: only `roles` writes `role`, `leade
 depends on them; only `replication` writes `commit_index`; only `say` writes the outbox.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import NamedTuple
 

@@ -26,8 +26,6 @@ To add something replicated: give it the next level here if the newest one has b
 branch on the level in force where it is applied.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple, Protocol, runtime_checkable
 
 import msgspec

@@ -4,8 +4,6 @@ They are positional tuples, which `zraft.protocol.wire` encodes as MessagePack. 
 them create those of a whole run by position, so a new field has to be added there too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from enum import IntEnum, IntFlag
 from itertools import repeat

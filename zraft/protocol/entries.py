@@ -6,8 +6,6 @@
 The rules for arrays and for untrusted bytes are those of `zraft.protocol.wire`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from operator import attrgetter, itemgetter
 from typing import Annotated, Any, NamedTuple, TypeVar, get_type_hints

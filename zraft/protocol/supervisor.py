@@ -12,8 +12,6 @@ A request that does not decode is answered with a `ControlFailure`. Unknown fiel
 that either side can be newer. `Hello` and its reply carry the versions.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 import msgspec

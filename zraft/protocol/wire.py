@@ -17,8 +17,6 @@ The header of a peer frame is followed by the fields of its message (`zraft.core
 `src`, `dst` and `term`, in order. To add a field, append it there, with a default.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import cache
 from typing import Annotated, Any, NamedTuple, TypedDict, Unpack, cast

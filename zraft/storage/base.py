@@ -12,8 +12,6 @@ So a crash cannot separate the term, the vote and the entries of one turn of the
 batch that was written but not known to be synced.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple, Protocol
 
 from zraft.core.model import (

@@ -47,8 +47,6 @@ Except for a segment's first batch, the header CRC starts from a seed made of cl
 segment number. So a log that a user stored as a value inside the log is never mistaken for batches.
 """
 
-from __future__ import annotations
-
 import struct
 import zlib
 from collections.abc import Iterator

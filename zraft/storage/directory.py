@@ -26,8 +26,6 @@ The lock is a flock, not the content of a file. It is released however its proce
 `lock_holder` names the holder even if the process is paused and cannot answer.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

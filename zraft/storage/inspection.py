@@ -10,8 +10,6 @@ written, or bytes of a later batch that the reader saw after it had passed the e
 damage in a log that is in use counts only if a second read finds the same bytes.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import NamedTuple
 

@@ -14,8 +14,6 @@ share. They do in format 1, the only one that 0.6.0 reads. In format 2 each has 
 `boot.json` and the mark vouch for each other: see `storage.directory`.
 """
 
-from __future__ import annotations
-
 import os
 import zlib
 from pathlib import Path

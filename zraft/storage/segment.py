@@ -22,8 +22,6 @@ because recovery needs the terms but must not decode a million payloads. Arrays 
 end; a reader ignores extra fields.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path

@@ -15,8 +15,6 @@ them, plus the authorized client keys. Nodes write it. They read it to find thei
 restart; the supervisor and the CLI read it to reach and authenticate other hosts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Annotated, Literal, NamedTuple, Self, get_args

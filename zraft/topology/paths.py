@@ -20,8 +20,6 @@ still finds it.
 This module only computes paths; the supervisor creates the directories.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

@@ -14,8 +14,6 @@ Each turn, the loop
 - calls `receive(limit)`, then `on_timer(now_ms)`.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection
 from typing import ClassVar, Generic, NotRequired, TypedDict, TypeVar, Unpack

@@ -7,8 +7,6 @@ command line runs our node program on this directory. Any other process is forei
 alone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Literal, NamedTuple, TypeVar

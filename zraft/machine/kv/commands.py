@@ -32,8 +32,6 @@ CommandError (see `refusals`) before anything has changed. Limits are checked tw
 sends (TooLargeError, InvalidCommand), and on decoding.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, insort
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
@@ -334,8 +332,8 @@ class Txn(NamedTuple):
     """If all compares are true then `then`, else `otherwise`; all of it at one revision."""
 
     compares: Sequence[Compare]
-    then: Sequence[Operation]
-    otherwise: Sequence[Operation] = ()
+    then: "Sequence[Operation]"
+    otherwise: "Sequence[Operation]" = ()
 
 
 Operation = Step | Txn

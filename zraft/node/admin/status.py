@@ -5,8 +5,6 @@ disagree, which `cluster status` shows. Member ids are converted to names. Point
 reported as the host's CLOCK_MONOTONIC, which all its processes share.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path

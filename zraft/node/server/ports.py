@@ -3,8 +3,6 @@
 In a node these are sockets and telemetry; in the simulator they are queues.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple, Protocol
 
 from zraft.core.model import MemberId

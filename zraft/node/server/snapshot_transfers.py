@@ -16,8 +16,6 @@ heartbeats do not queue behind them. `SnapshotReceiver` writes chunks in order a
 offset. Only the core decides that a snapshot is needed, and that it is installed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from zlib import crc32
