@@ -17,6 +17,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[1]
 PROGRAM = ("zraft", "supervisor")
 
@@ -139,7 +141,6 @@ def within(name: str, banned: Iterable[str]) -> bool:
 EVERYTHING = sources(*PROGRAM, "tests", "scripts")
 
 
-@pytest.mark.slow
 def test_nothing_is_left_to_do() -> None:
     """Work that is not done is an issue, not a comment or an exception."""
     words = re.compile(r"\b(TO" r"DO|FIX" r"ME|X" r"XX|Not" r"ImplementedError)\b")
@@ -153,7 +154,6 @@ def test_nothing_is_left_to_do() -> None:
     assert left == []
 
 
-@pytest.mark.slow
 def test_docstrings_stand_on_their_own() -> None:
     """An editor shows only the docstring, so it must say what the thing is."""
     found = [
@@ -181,7 +181,6 @@ def test_each_package_lists_its_files() -> None:
     assert missing == []
 
 
-@pytest.mark.slow
 def test_no_threads_and_no_pickle() -> None:
     """One thread per process; bytes are decoded, never executed; fakes instead of mocks."""
     found = [
@@ -194,7 +193,6 @@ def test_no_threads_and_no_pickle() -> None:
     assert found == []
 
 
-@pytest.mark.slow
 def test_only_the_clock_module_reads_a_clock() -> None:
     """Time comes from zraft.clock, so that everybody means the same clock and tests can set it."""
     found = [
@@ -224,7 +222,6 @@ def run_at_import(node: ast.AST) -> Iterator[ast.AST]:
                     yield from run_at_import(child)
 
 
-@pytest.mark.slow
 def test_no_test_is_shaped_by_the_uptime_or_the_date() -> None:
     """A test may measure a duration. Its constants and cases come from no clock or calendar."""
     found = [
@@ -331,7 +328,6 @@ def test_supervisor_directory_is_not_a_package() -> None:
     assert not (ROOT / "supervisor" / "__init__.py").exists()
 
 
-@pytest.mark.slow
 def test_randomness_is_seeded() -> None:
     """The functions of the module `random` share one generator that nobody seeded."""
     drawn = {"random", "randint", "randrange", "choice", "choices", "shuffle", "sample", "uniform"}
@@ -371,7 +367,6 @@ def test_no_folder_of_a_split_package_is_a_long_list() -> None:
     assert [folder for folder, count in modules.items() if count > 25] == []
 
 
-@pytest.mark.slow
 def test_every_module_has_its_layer(project: dict[str, dict[str, object]]) -> None:
     """A module that no contract names could import upwards unseen."""
     tool = project["tool"]["importlinter"]

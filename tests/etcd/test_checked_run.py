@@ -6,7 +6,7 @@ import pytest
 
 from zraft.testing.live.runner import RunSpec, run_check
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 BREAKS_SHORT_CALLS = """
 import sys

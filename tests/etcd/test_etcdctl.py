@@ -118,6 +118,7 @@ def test_leases(etcdctl):
     assert refusal == "Error: etcdserver: requested lease not found"
 
 
+@pytest.mark.thorough
 def test_a_lease_expires_when_its_keep_alive_ends(etcdctl):
     lease = etcdctl.grant(4)
     with etcdctl.background("lease", "keep-alive", lease) as keeper:
@@ -192,6 +193,7 @@ def test_a_value_of_1_4_mb(etcdctl):
     assert etcdctl("del", "large") == ["1"]
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("how", ["range", "lease"])
 def test_5000_keys_are_deleted_at_one_revision(etcdctl, how):
     prefix, lease = f"many-{how}/", etcdctl.grant(600)

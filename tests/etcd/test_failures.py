@@ -143,6 +143,7 @@ def read_until_witnessed(cluster, client):
     wait_until("a read that witnesses confirm", look, timeout_ms=90_000)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("role", ["leader", "follower"])
 def test_no_read_succeeds_from_the_moment_that_its_node_is_isolated(borrow, role):
     """The others still follow the same leader then, so their word would confirm a read."""

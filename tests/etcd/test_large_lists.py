@@ -12,7 +12,7 @@ from tests.etcd.json_client import b64, opened
 from zraft.config import KIB
 from zraft.etcd.rpc.messages import pb
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 VALUES = [bytes([number]) * 1_400_000 for number in range(13)]
 IN_JSON = {"key": b64("k"), "range_end": b64("l")}

@@ -263,7 +263,7 @@ def peak_bytes(pid):
     return int(re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{pid}/status").read_text())[1]) * KIB
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 @pytest.mark.parametrize("ask", [grpc_ranges, grpc_watches, json_ranges, json_watches])
 @pytest.mark.needs("linux")
 def test_a_client_that_never_reads_costs_bounded_memory_and_starves_nobody(ask):

@@ -13,7 +13,7 @@ from tests.etcd.json_client import b64, opened, post, with_error
 from tests.support.etcd_server import etcd
 from zraft.etcd.rpc.messages import pb
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 _numbers = count()
 
@@ -49,7 +49,6 @@ def line_up(client, name, number):
     return contenders
 
 
-@pytest.mark.slow
 def test_waiters_get_the_lock_in_order_and_only_after_its_release(client, name):
     released = 0
     for lease, call in line_up(client, name, 4):
@@ -103,7 +102,7 @@ def test_a_waiter_whose_lease_has_ended_never_gets_the_lock(client, name):
     assert last.result().header.revision >= released
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_a_waiter_and_an_observer_outlast_the_leader():
     with etcd_cluster(3) as (cluster, urls):
         leader = cluster.leader()
@@ -189,7 +188,6 @@ def story(url):
     return answers
 
 
-@pytest.mark.slow
 @pytest.mark.needs("etcd")
 def test_answers_and_errors_are_those_of_etcd():
     with etcd() as real, etcd_cluster() as (_, urls):

@@ -90,6 +90,7 @@ def test_plain_routes_of_a_healthy_node(three):
     assert post(url, "maintenance/defragment")[0] == 200
 
 
+@pytest.mark.thorough
 def test_a_node_without_a_leader_is_alive_and_lists_members_but_is_not_ready():
     with etcd_cluster(3) as (cluster, urls):
         url = urls["n1"]

@@ -150,7 +150,7 @@ def test_up_turns_it_on_and_off_while_the_nodes_run():
         assert "format = 1" in (live.directory / "cluster.toml").read_text()
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_a_gateway_that_cannot_start_fails_the_start_of_its_node():
     with etcd_cluster() as (live, urls):
         act(live, "stop", "n1")

@@ -256,6 +256,7 @@ def test_a_swap_of_a_link_renews_the_certificate_and_the_authority(files, tmp_pa
     asyncio.run(run())
 
 
+@pytest.mark.slow
 def test_a_refused_client_is_told_and_logged_a_few_times_for_each_reason(files, monkeypatch):
     async def refuse(port, times):
         for _ in range(times):

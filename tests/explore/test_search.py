@@ -152,6 +152,7 @@ def test_a_long_run_gives_the_same_members_in_a_cluster_of_cores(seed):
     assert rewritten(example.script) == example.script
 
 
+@pytest.mark.slow
 def test_the_shortest_counterexample_of_all_profiles_is_reported():
     """The first profile finds the bug first, but needs a move more."""
     narrow = Profile("narrow", 2, budget(2, elections=1, writes=1))
@@ -166,6 +167,7 @@ def test_the_shortest_counterexample_of_all_profiles_is_reported():
     assert [one.depth for one in report.progress] == [1, 1]
 
 
+@pytest.mark.slow
 def test_a_finding_of_a_wide_level_is_replaced_by_a_shorter_one(monkeypatch):
     """Wide levels are searched one profile after another, so the longer run is found first."""
     monkeypatch.setattr(runner, "NARROW", 1)

@@ -264,6 +264,7 @@ def is_a_use(node):
     return False
 
 
+@pytest.mark.slow
 def test_each_place_that_counts_a_quorum_has_planted_bugs():
     found = Counter()
     for path in sorted({*CORE.rglob("*.py")} - {CORE / "quorum.py"}):

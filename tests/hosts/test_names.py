@@ -20,7 +20,7 @@ from zraft.topology.addresses import read_known
 from zraft.topology.hostnames import read_cached_ips
 from zraft.topology.paths import read_cluster_file
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("namespaces")]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.needs("namespaces")]
 
 HEARTBEAT_MS = 50
 
@@ -99,7 +99,6 @@ def test_a_silent_name_server_stops_nothing(three: HostCluster) -> None:
     host.zraft("cluster up -C other --host nowhere.test", exits=Unavailable.exit_code)
 
 
-@pytest.mark.thorough
 def test_all_hosts_find_each_other_at_new_addresses() -> None:
     """As after a power failure of a data centre, while the name server does not answer at first.
 

@@ -77,6 +77,7 @@ def test_each_direction_has_its_own_delay(pair: list[Host]) -> None:
         assert min(took_ms(here, there) for _ in range(5)) < 50
 
 
+@pytest.mark.slow
 def test_loss_takes_its_share_and_a_cut_everything(pair: list[Host]) -> None:
     """Both act in one direction only."""
     a, b = pair

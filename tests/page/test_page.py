@@ -30,7 +30,7 @@ def node(*words: str | Path) -> str:
     return done.stdout
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 @pytest.mark.needs("node")
 def test_the_page_without_a_browser() -> None:
     """State, time, causes, and drawings as text."""
@@ -54,7 +54,7 @@ def runs(seeds: int, tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.mark.needs("node")
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_the_picture_cannot_lie(runs: Path, seeds: int) -> None:
     """After each step of random runs, the page says of every member what the member is."""
     assert node(HERE / "truth.mjs", runs) == f"{seeds} runs\n"
@@ -78,7 +78,7 @@ def without_messages(run: dict[str, Any]) -> dict[str, Any]:
 
 
 @pytest.mark.needs("node")
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_the_picture_cannot_lie_when_messages_are_left_out(
     runs: Path, seeds: int, tmp_path: Path
 ) -> None:
@@ -108,7 +108,7 @@ def test_what_lessons_see_has_its_chinese(tmp_path: Path) -> None:
 
 
 @pytest.mark.needs("node")
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_every_leader_has_a_first_cause(runs: Path, seeds: int) -> None:
     """The causes end at a timer, or at the death of the leader before: not of anybody else."""
     ends = json.loads(node(HERE / "causes.mjs", runs))
@@ -116,7 +116,7 @@ def test_every_leader_has_a_first_cause(runs: Path, seeds: int) -> None:
 
 
 @pytest.mark.needs("chromium")
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_a_recording_opens_at_the_moment_in_its_link(tmp_path: Path) -> None:
     """One file, without a server, and what it contains stays text."""
     file = tmp_path / "run.html"

@@ -154,6 +154,7 @@ def test_a_new_leader_notifies_all_peers_at_once() -> None:
     assert [(type(m), m.dst) for m in later] == [(AppendEntries, peer) for peer in (2, 3, 4, 5)]
 
 
+@pytest.mark.slow
 def test_election_timeouts_are_redrawn_from_the_whole_range() -> None:
     """§5.2, §9.3: 150–300 ms by default, chosen again for every election, every value possible."""
     solo = Solo()

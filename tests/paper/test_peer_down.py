@@ -309,6 +309,7 @@ def test_a_single_wrong_hint_changes_no_term_and_no_leader() -> None:
     assert {cluster.raft(m).leader_id for m in cluster.up()} == {1}
 
 
+@pytest.mark.slow
 def test_wrong_hints_again_and_again_change_no_term() -> None:
     """A flapping connection of one follower is its own affair."""
     cluster = CoreCluster(3)

@@ -33,6 +33,7 @@ def run(python, program, environ):
     return subprocess.run(words, env=environ, capture_output=True, text=True, check=False)
 
 
+@pytest.mark.slow
 @pytest.mark.needs("linux")
 def test_linux_is_hidden_from_zraft_alone_even_without_variables(tmp_path):
     done = run(environment.make(tmp_path), HIDDEN, {})

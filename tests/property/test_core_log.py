@@ -236,6 +236,7 @@ def test_a_slice_never_has_more_than_its_upper_bound_of_entries() -> None:
     assert (part.first_index, part.last_index) == (1, MAX_SLICE_ENTRIES)
 
 
+@pytest.mark.slow
 @given(sorted_terms, small, small)
 def test_a_log_is_up_to_date_by_last_term_then_by_length(
     terms: list[int], last_index: int, last_term: int

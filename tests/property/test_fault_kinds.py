@@ -119,6 +119,7 @@ def test_drop_loses_about_its_rate_and_counts_it(seed: int, rate: float) -> None
     assert abs(drop.hits - count * rate) <= spread + 5
 
 
+@pytest.mark.slow
 @given(SEEDS)
 def test_a_seed_repeats_what_a_rule_does(seed: int) -> None:
     """The same seed loses the same frames of the same traffic."""

@@ -200,6 +200,7 @@ def test_what_is_nearly_a_guarded_put_keeps_its_outcome(level):
         twins.compare()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("level", [WITH_HISTORY, NEWEST.number])
 @pytest.mark.parametrize(("key_bytes", "value_bytes"), [(2, 0), (1000, 0), (2, 1000)])
 def test_the_quota_may_be_reached_at_any_guarded_put(level, key_bytes, value_bytes):

@@ -36,7 +36,7 @@ from zraft.machine.kv.commands import (
 )
 from zraft.machine.kv.results import decode_changes_result, decode_range_result, decode_txn_result
 
-pytestmark = [pytest.mark.slow, pytest.mark.needs("etcd")]
+pytestmark = [pytest.mark.thorough, pytest.mark.needs("etcd")]
 
 TTL_MS = 3_600_000
 """No lease ends by itself here: moments of expiry are different on purpose."""

@@ -18,6 +18,8 @@ from zraft.cli.commands.kv.txn_words import split_words
 from zraft.errors import ControlError
 from zraft.machine.kv.commands import Put, decode_command, encode_txn
 
+pytestmark = pytest.mark.slow
+
 QUICK = settings(max_examples=200, database=None)
 
 TRICKY = st.text(" \t'\"\\#ab/{=é\u2028", max_size=12)
@@ -50,7 +52,6 @@ DOCUMENTS = st.recursive(
 )
 
 
-@pytest.mark.slow
 @seed(1)
 @QUICK
 @given(
@@ -72,7 +73,6 @@ def test_words_that_are_accepted_are_those_of_a_shell(line):
         assert [word.text for word in split_words(line)] == shlex.split(line)
 
 
-@pytest.mark.slow
 @seed(3)
 @QUICK
 @given(TRICKY | st.text(st.characters(codec="utf-8", exclude_characters="\r\n")))
@@ -97,7 +97,6 @@ def outcome(pieces, format_):
         return error.what
 
 
-@pytest.mark.slow
 @seed(5)
 @QUICK
 @given(st.lists(DOCUMENTS, max_size=2), st.integers(0, 3), st.sampled_from([None, *dumps.FORMATS]))

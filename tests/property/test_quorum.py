@@ -47,6 +47,7 @@ def test_a_majority_reached_the_largest_number_that_more_than_half_reached(
     assert reached_by_majority(numbers) == reached
 
 
+@pytest.mark.slow
 @given(values)
 def test_the_order_of_the_values_does_not_matter(numbers: list[int]) -> None:
     """A scan over unsorted progress commits too much."""
@@ -65,6 +66,7 @@ def test_two_quorums_always_share_a_member(members: int) -> None:
     assert smaller * 2 <= members
 
 
+@pytest.mark.slow
 @given(
     st.integers(1, 7),
     st.dictionaries(st.integers(1, 9), st.booleans(), max_size=9),

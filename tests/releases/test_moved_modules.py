@@ -131,6 +131,7 @@ def test_every_module_of_0_6_can_be_imported(tmp_path):
     assert json.loads(subprocess.check_output(words, input=json.dumps(paths).encode())) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("module", ["zraft.etcd.export", "zraft.testing.sim.campaign"])
 def test_a_program_of_0_6_starts_under_its_name(module):
     printed = subprocess.check_output([sys.executable, "-m", module, "--help"], text=True)

@@ -100,6 +100,7 @@ def test_a_share_of_the_worlds_has_hosts() -> None:
     assert any(len({*plan.hosts}) < len(plan.hosts) for plan in spread)
 
 
+@pytest.mark.thorough
 def test_nodes_of_a_host_end_together_and_come_back_together() -> None:
     """Nobody is told that they ended, before the host is back and refuses their connections."""
     world = make_world((0, 1, 1))
@@ -156,6 +157,7 @@ def wall_off_leader(world: World) -> None:
     run(world, 2 * SECOND_US)
 
 
+@pytest.mark.thorough
 def test_a_refused_connection_proves_nothing_between_hosts(monkeypatch) -> None:
     """The leader lives and holds its lease: the others wait until it is over.
 

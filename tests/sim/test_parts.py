@@ -72,6 +72,7 @@ def test_streams_of_one_seed_are_independent_and_repeatable() -> None:
     assert [again.random() for _ in range(5)] == drawn
 
 
+@pytest.mark.slow
 def test_swarm_switches_faults_on_and_off() -> None:
     """Over many seeds every kind of fault is on in some and off in others."""
     plans = [draw_plan(seed) for seed in range(200)]
@@ -293,7 +294,7 @@ def test_a_single_member_makes_progress_too() -> None:
     assert outcome.statuses["ok"] > 0
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_campaign_goes_on_where_it_stopped(tmp_path: Path) -> None:
     """Finished seeds are not run again, and their numbers count."""
     path = tmp_path / "progress.jsonl"

@@ -22,6 +22,7 @@ from zraft.testing.sim.trace import Violation
 from zraft.testing.zoo.catalog import planted
 
 
+@pytest.mark.slow
 def test_each_group_of_faults_is_on_in_some_worlds():
     kinds = [dict(draw_plan(seed).faults).keys() for seed in range(200)]
     for group, _, _ in FAULT_GROUPS:

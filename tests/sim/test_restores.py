@@ -141,6 +141,7 @@ def with_a_second_leader_of_the_term():
     bring_back(world, holder)
 
 
+@pytest.mark.slow
 def test_a_member_takes_no_entries_before_it_has_compared_the_term_starts():
     """The later leader's append matches the holder's last entry, in a term that was led twice."""
 

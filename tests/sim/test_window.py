@@ -46,6 +46,7 @@ def fail_reads(node, monkeypatch):
     return events
 
 
+@pytest.mark.slow
 def test_a_follower_replays_its_disk_and_catches_up_from_the_leaders():
     world, _, follower = world_with_a_lagging_follower()
     assert bring_back(world, follower)
@@ -55,6 +56,7 @@ def test_a_follower_replays_its_disk_and_catches_up_from_the_leaders():
     assert not marks["snapshot_installed"]
 
 
+@pytest.mark.slow
 def test_a_slow_disk_is_read_once_in_a_turn(monkeypatch):
     world, leader, follower = world_with_a_lagging_follower()
     turns, read = [], leader.storage.read_entries

@@ -322,6 +322,7 @@ COMPARED = {
 """Bugs that no core shows, only servers that compare their states; and how they come to do so."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bug", sorted(COMPARED))
 def test_comparing_states_finds_the_planted_bug(bug: str) -> None:
     """Sound replicas are found equal; with the bug one of them stops."""
@@ -423,7 +424,7 @@ def hint_at_a_leader_that_is_back():
     return world.scene.marks.counts
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.parametrize("bug", sorted(HINTS))
 def test_an_outdated_hint_shows_the_planted_bug(bug):
     assert hint_at_a_leader_that_is_back()["hint_outdated"] == 1

@@ -9,13 +9,23 @@ from pathlib import Path
 import pytest
 
 TIERS = ("quick", "slow", "thorough")
-PARTS = 6  # CI runs one such part of the thorough tests
+PARTS = 8  # CI runs one such part of the thorough tests
 ROOT = Path(__file__).parents[2]
 
 
 def tier_of(item: pytest.Item) -> str:
     """Return the highest tier that a test is marked with; one without a mark is quick."""
     return next((tier for tier in TIERS[:0:-1] if item.get_closest_marker(tier)), TIERS[0])
+
+
+def group_of(item: pytest.Item) -> str:
+    """Return what a test is chosen by: its id, or its file if it shares a fixture with others.
+
+    So those that share a cluster start it in one part only, and keep their order.
+    """
+    definitions = item._fixtureinfo.name2fixturedefs
+    shares = any(found[-1].scope == "module" for found in definitions.values())
+    return item.nodeid.partition("::")[0] if shares else item.nodeid
 
 
 def part_of(text: str) -> int:
@@ -41,7 +51,7 @@ class Tiers:
     def takes(self, item: pytest.Item) -> bool:
         """Return whether a test belongs to this run."""
         tier = tier_of(item)
-        return tier in self._tiers or (tier == TIERS[-1] and part_of(item.nodeid) == self._part)
+        return tier in self._tiers or (tier == TIERS[-1] and part_of(group_of(item)) == self._part)
 
     def pytest_collection_modifyitems(
         self, config: pytest.Config, items: list[pytest.Item]

@@ -131,6 +131,7 @@ def test_an_oversize_frame_costs_the_sender_its_connection_and_nobody_else(
     assert first.drops == {}
 
 
+@pytest.mark.slow
 def test_a_publisher_on_a_peers_endpoint_is_outlived(net: Net) -> None:
     """libzmq gives up on a wrong socket type for good; the lane is made anew and recovers."""
     squatter = net.stranger(zmq.PUB)

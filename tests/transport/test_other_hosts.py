@@ -69,6 +69,7 @@ def ask(sockets: ControlSockets, hosts: list[Host], timeout_ms: int) -> dict[str
     return {host.name: reply for host, reply in asked.finish(timeout_ms).items()}
 
 
+@pytest.mark.slow
 def test_silence_before_and_after_the_request_are_two_things(hosts: list[Host]) -> None:
     """Whoever returns no greeting was asked nothing; whoever fell silent later may have done it."""
     with ControlSockets() as sockets:
@@ -81,6 +82,7 @@ def test_silence_before_and_after_the_request_are_two_things(hosts: list[Host]) 
     assert (silent.code, silent.exit_code) == (UNKNOWN, 7)
 
 
+@pytest.mark.slow
 def test_moments_of_another_clock_become_ours(hosts: list[Host]) -> None:
     """Its clock is an hour ahead or so; what it did was done just now."""
     with ControlSockets() as sockets:

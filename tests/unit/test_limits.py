@@ -243,6 +243,7 @@ def test_a_script_cannot_ask_for_a_longer_log(entries):
         play(f"nodes 1\ndisk 1 term=1 log=1x{entries}")
 
 
+@pytest.mark.slow
 def test_an_entry_of_an_import_is_read_to_10_mib_and_never_much_beyond_20():
     def read(size):
         pieces = itertools.repeat("x" * 256 * KIB, size // (256 * KIB))

@@ -8,6 +8,8 @@ import textwrap
 from collections.abc import Iterator
 from pathlib import Path
 
+import pytest
+
 from zraft import errors
 from zraft.cli.errors import OTHER_EXIT_CODES
 
@@ -35,6 +37,7 @@ def anchors(page: Path) -> set[str]:
     return {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
 
 
+@pytest.mark.slow
 def test_links_lead_to_existing_pages_and_headings() -> None:
     dead = []
     for page, link in mentions(LINK):

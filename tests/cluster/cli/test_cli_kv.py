@@ -82,6 +82,7 @@ def test_prefix_verbs_finish_the_job_or_say_that_more_is_left(zraft, client):
     assert list(contents(client)) == [b"other/00000"]
 
 
+@pytest.mark.slow
 def test_an_empty_prefix_deletes_nothing_without_yes(zraft, client):
     zraft("kv", "put", "a", "1")
     assert "--yes" in zraft("kv", "delete", "--prefix", "", expect=2).stderr

@@ -68,6 +68,7 @@ def is_alive(pid: int) -> bool:
     return (stat := read_stat(pid)) is not None and not stat.ended
 
 
+@pytest.mark.thorough
 @pytest.mark.portable
 def test_command_has_the_lock_and_its_token_and_decides_the_exit_code(one: BareNodes) -> None:
     """Others hear who has it. Signals reach the command, which decides how it ends."""

@@ -10,7 +10,7 @@ from tests.cluster.harness import wait_until
 from tests.cluster.machines import CODE, PROGRAM, machines
 from zraft.topology.addresses import read_known
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 
 def test_idle_clients_follow_the_members():
@@ -45,7 +45,6 @@ def test_idle_clients_follow_the_members():
         asyncio.run(scene(cluster))
 
 
-@pytest.mark.thorough
 def test_an_idle_client_with_an_access_file_follows_the_cluster_to_another_host():
     """Nothing else runs on its machine, and the next program finds the cluster, too."""
     with machines(3) as (old, new, laptop):

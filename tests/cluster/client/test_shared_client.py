@@ -119,6 +119,7 @@ def test_threads_read_their_own_writes_and_share_a_session(client):
     assert not client.once()._state.wanted
 
 
+@pytest.mark.slow
 def test_wait_returns_what_its_own_thread_submitted(client):
     def work(number):
         body = encode_incr(b"submitted/%d" % number, 1)
@@ -246,6 +247,7 @@ def test_the_workload_of_threads_records_a_linearizable_history(cluster, tmp_pat
     assert workload.judge(path).verdict == "linearizable"
 
 
+@pytest.mark.slow
 def test_a_dropped_watch_disturbs_no_step_and_waits_for_no_thread(client):
     """The garbage collector closes it anywhere, perhaps in a thread that another one waits for."""
 

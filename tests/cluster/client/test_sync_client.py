@@ -149,6 +149,7 @@ def test_scan_reads_page_by_page(nodes: FakeNodes) -> None:
         assert len(client.kv.scan()) == count + 1
 
 
+@pytest.mark.slow
 def test_a_transaction_over_the_wire(nodes: FakeNodes) -> None:
     """Compares, a branch, and a response for each of its operations."""
     nodes.start(1)
@@ -161,6 +162,7 @@ def test_a_transaction_over_the_wire(nodes: FakeNodes) -> None:
         assert (second.revision, second.succeeded, second.responses) == (2, False, [item])
 
 
+@pytest.mark.slow
 def test_what_the_machine_refuses_is_invalid(nodes: FakeNodes) -> None:
     """Its own words are in the error."""
     nodes.start(1)
@@ -319,6 +321,7 @@ def test_a_busy_node_is_asked_again(nodes: FakeNodes) -> None:
         assert caught.value.retryable
 
 
+@pytest.mark.slow
 def test_garbage_is_counted_and_changes_nothing(nodes: FakeNodes) -> None:
     """Junk, frames of another cluster, answers to nobody: the right answer still counts."""
     nodes.start(1, "ok,garbage,ok")

@@ -48,6 +48,7 @@ def run(place, *words):
     return done
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("_number", RUNS)
 @pytest.mark.parametrize("bug", SCHEDULES)
 def test_the_bug_is_caught_and_the_recording_opens_there(place, bug, _number):
@@ -69,6 +70,7 @@ def test_the_bug_is_caught_and_the_recording_opens_there(place, bug, _number):
     assert elections[1] < recording.at
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("_number", RUNS)
 @pytest.mark.parametrize("bug", SCHEDULES)
 def test_the_control_passes(place, bug, _number):

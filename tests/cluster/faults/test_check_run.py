@@ -183,7 +183,7 @@ def test_a_run_in_which_nothing_happened_proves_nothing(place: Path) -> None:
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGKILL])
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_an_interrupt_leaves_nothing_behind(place: Path, number: signal.Signals) -> None:
     """Ctrl-C, a time limit or a closed terminal amid the faults: no process, no directory.
 

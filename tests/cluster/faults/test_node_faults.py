@@ -177,6 +177,7 @@ def test_a_clock_runs_fast_and_its_jump_makes_a_leader_end_leases_early(live, cl
     wait_until("the lease ends", is_gone, timeout_ms=WAIT_MS)
 
 
+@pytest.mark.thorough
 def test_a_jump_of_the_wall_clock_changes_nothing():
     """Timeouts are long here, so that no election can come from a busy machine."""
     timing = {"election_min_ms": 2_000, "election_max_ms": 2_500}
@@ -195,6 +196,7 @@ def test_a_jump_of_the_wall_clock_changes_nothing():
         cluster.assert_linearizable()
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("rate", "consistency", "is_stale"),
     [(0.05, "lease", True), (0.97, "lease", False), (0.05, "linearizable", False)],

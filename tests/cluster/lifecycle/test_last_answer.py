@@ -13,7 +13,7 @@ from zraft.protocol.supervisor import Down
 from zraft.transport import control
 from zraft.transport.control import ControlSockets, RunningSupervisor, SupervisorGone
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 ANSWERS = """
 import sys, msgspec, zmq

@@ -22,6 +22,7 @@ def pids(cluster: Cluster) -> dict[str, int | None]:
     return {name: row.pid for name, row in cluster.table().items()}
 
 
+@pytest.mark.thorough
 @pytest.mark.portable
 def test_nodes_outlive_the_supervisor_and_the_next_verb_finds_the_same_pids() -> None:
     """Kill -9 of the supervisor: a leader all the time, same pids, also of a paused node."""
@@ -45,6 +46,7 @@ def test_nodes_outlive_the_supervisor_and_the_next_verb_finds_the_same_pids() ->
         cluster.wait_for(["converged"])
 
 
+@pytest.mark.thorough
 def test_a_pause_whose_time_passed_without_a_supervisor_is_ended_by_the_next() -> None:
     """`--for` is kept: the next supervisor sends SIGCONT to a node stopped past its time."""
     with home() as place:
@@ -59,6 +61,7 @@ def test_a_pause_whose_time_passed_without_a_supervisor_is_ended_by_the_next() -
         assert pids(cluster) == up.pids
 
 
+@pytest.mark.thorough
 def test_a_node_killed_while_no_supervisor_ran_is_started_by_the_next() -> None:
     """Wanted up and gone: the record says so, whoever killed it."""
     with home() as place:
@@ -129,6 +132,7 @@ def test_an_unreadable_record_is_rebuilt_from_the_locks() -> None:
         assert record.with_name("state.json.broken").read_bytes() == b"\x00 not a record"
 
 
+@pytest.mark.thorough
 def test_an_older_supervisor_is_replaced_without_touching_a_node() -> None:
     """`hello` carries versions: the older one retires, the new one takes its nodes over."""
     with home() as place, place.drive(version="0.0.1") as old:

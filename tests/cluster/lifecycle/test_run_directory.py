@@ -16,6 +16,7 @@ from zraft.node.setup import read_plan
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 
+@pytest.mark.thorough
 def test_everything_finds_each_other_again():
     with live_cluster(3, settings=STEADY) as live, zraft.Client(NAME, environ=live.environ) as old:
         old.kv.put("a", "1")

@@ -171,6 +171,7 @@ def test_restart_gives_the_reason_of_a_node_that_stops_during_its_replay(place):
             cluster.restart("n1")
 
 
+@pytest.mark.thorough
 def test_restart_returns_for_a_node_that_cannot_reach_a_majority(place):
     with zraft.start(nodes=3, environ=place.environ) as cluster:
         cluster.partition("n1")

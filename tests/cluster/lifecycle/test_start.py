@@ -117,6 +117,7 @@ def test_a_program_that_every_node_would_start_again_is_refused() -> None:
         gone(place)
 
 
+@pytest.mark.thorough
 def test_a_directory_keeps_the_data_for_the_next_start() -> None:
     """Also when the supervisor was killed in between: the next one is ours, too."""
     with home() as place:

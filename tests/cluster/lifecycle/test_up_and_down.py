@@ -134,6 +134,7 @@ def test_down_now_kills_and_down_stops_what_an_earlier_supervisor_started() -> N
         check_nothing_left(place.state, place.run)
 
 
+@pytest.mark.thorough
 def test_purge_deletes_the_data_and_the_name_is_free() -> None:
     """After `down --purge` there is no such cluster, and another size can be made."""
     with home() as place:
@@ -305,6 +306,7 @@ def test_queries_go_to_the_nodes_and_start_nothing() -> None:
         assert find_supervisor(place.directory) is None
 
 
+@pytest.mark.thorough
 def test_a_rolling_restart_gives_every_node_a_new_process_one_at_a_time() -> None:
     """All nodes restarted, the leader last, with a converged cluster in between."""
     with home() as place:

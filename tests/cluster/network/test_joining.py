@@ -100,6 +100,7 @@ def test_mistakes_are_refused_before_anything_changes() -> None:
         assert voters(a) == ["n1"]
 
 
+@pytest.mark.thorough
 def test_a_laptop_gets_a_key_and_loses_it() -> None:
     """It reads and writes, and does nothing else; revoked, it is out at once."""
     with machines(2) as (a, laptop):

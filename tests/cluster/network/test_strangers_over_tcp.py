@@ -25,7 +25,7 @@ from zraft.topology.keys import KeyPair, new_key_pair, read_key_pair
 from zraft.transport.probe import tcp_address
 from zraft.transport.tcp import connect
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 RAW_CONNECTIONS = 1000  # of each kind
 REFUSED_KEYS = 1000
@@ -111,7 +111,6 @@ def record(endpoint: str, keys: KeyPair, request: bytes) -> bytes:
     return recorded
 
 
-@pytest.mark.thorough
 def test_thousands_of_bad_connections_end_no_member_and_change_no_leader() -> None:
     """Forged, replayed, unencrypted and wrongly keyed ones, on all ports of a node."""
     with live_cluster(3, transport="tcp", settings=CALM) as live:

@@ -127,6 +127,7 @@ def test_a_supervisor_that_is_killed_listens_again(place: Home) -> None:
     assert reply.rows[0].pid == pid
 
 
+@pytest.mark.thorough
 def test_a_port_that_is_taken_stops_no_command_that_ends_nodes(place: Home) -> None:
     """`down` works all the same; `up` names who has the port."""
     file = place.cluster().file

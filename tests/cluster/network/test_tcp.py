@@ -67,6 +67,7 @@ def test_a_tcp_cluster_serves_fails_over_and_comes_back_to_its_ports() -> None:
             assert [client.kv.get("a"), client.kv.get("b")] == [b"1", b"2"]
 
 
+@pytest.mark.thorough
 def test_a_port_in_use_is_named_with_exit_code_75() -> None:
     """A recorded port that another program has taken meanwhile is an error that says which."""
     with live_cluster(1, transport="tcp") as live:
@@ -83,6 +84,7 @@ def test_a_port_in_use_is_named_with_exit_code_75() -> None:
         live.bring_up()
 
 
+@pytest.mark.thorough
 def test_a_cluster_from_before_there_were_keys_gets_them_at_its_next_start() -> None:
     """It moves to other ports and keeps its data. While it runs, nodes cannot be restarted."""
     with live_cluster(1, transport="tcp") as live:

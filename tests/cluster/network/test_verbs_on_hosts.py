@@ -20,7 +20,7 @@ from zraft.cluster.supervisors.remote import SILENT, HostRequests
 from zraft.errors import Unavailable
 from zraft.protocol.node import ControlFailure
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 NAMES = ["n1", "n2", "n3"]
 SCRIPT = """
@@ -125,7 +125,6 @@ def test_nodes_of_a_silent_supervisor_are_not_known(hosts: list[Machine]) -> Non
         leader(cluster)
 
 
-@pytest.mark.thorough
 def test_everything_stops_and_starts_from_one_host(hosts: list[Machine]) -> None:
     """`down` ends the supervisors, too; then each host needs one to begin."""
     with seen_from(hosts[0]) as cluster:
@@ -155,7 +154,6 @@ def test_up_waits_for_a_host_that_comes_up_meanwhile(hosts, monkeypatch):
     assert (result.started, result.silent) == (["n3"], [])
 
 
-@pytest.mark.thorough
 def test_nodes_are_added_replaced_and_removed_on_any_host(hosts: list[Machine]) -> None:
     """A second node on this host; the data of another one is lost; a host leaves for good."""
     with seen_from(hosts[1]) as cluster:

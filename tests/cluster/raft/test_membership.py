@@ -43,7 +43,6 @@ def settled(nodes: BareNodes, voters: list[str], among: list[str]) -> None:
     wait_until(f"voters {voters}", is_so, timeout_ms=10_000)
 
 
-@pytest.mark.slow
 def test_only_the_leader_changes_the_membership(nodes: BareNodes) -> None:
     """A refusal says why and what to try; nothing changes."""
     follower = nodes.follower()
@@ -59,7 +58,6 @@ def test_only_the_leader_changes_the_membership(nodes: BareNodes) -> None:
     assert unknown.code == "usage"
 
 
-@pytest.mark.slow
 def test_a_node_joins_as_a_learner_and_is_promoted_by_itself(nodes: BareNodes) -> None:
     """It gets the log from processes that had never heard of it, and then votes (thesis §4.2.1)."""
     assert nodes.put("n1", b"before", b"1").code == Code.OK
@@ -73,7 +71,6 @@ def test_a_node_joins_as_a_learner_and_is_promoted_by_itself(nodes: BareNodes) -
     assert nodes.get("n4", b"before") == b"1"
 
 
-@pytest.mark.slow
 def test_the_leader_is_removed_and_says_so(nodes: BareNodes) -> None:
     """It manages the change, does not count itself, steps down; the others go on (Raft §6)."""
     leader = nodes.leader()

@@ -12,7 +12,7 @@ from zraft.errors import Unavailable
 from zraft.protocol.node import Isolate
 from zraft.protocol.voters import incarnation_of
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
 
 def read_until_witnessed(client, value):

@@ -12,7 +12,7 @@ from tests.cluster.recipe_fixtures import PATIENCE_S, client, cluster, shared  #
 from zraft.errors import DecodeError
 
 # ruff: noqa: F811
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 
 @dataclass(frozen=True)
@@ -31,7 +31,6 @@ def work(queue, count):
     return values
 
 
-@pytest.mark.slow
 def test_job_that_no_worker_could_decode_is_refused(client):
     queue = client.queue("refused")
     with pytest.raises(TypeError, match="could not decode"):
@@ -60,7 +59,6 @@ def test_failing_job_goes_behind_the_others_and_is_still_tried(client):
     assert work(queue, 4) == ["b", "bad", "c", "bad"]
 
 
-@pytest.mark.slow
 def test_many_failing_jobs_block_nothing_and_take_turns(client):
     queue = client.queue("many")
     bad = [f"bad {number}" for number in range(10)]
@@ -69,7 +67,6 @@ def test_many_failing_jobs_block_nothing_and_take_turns(client):
     assert work(queue, 41)[30:] == ["good", *bad]
 
 
-@pytest.mark.slow
 def test_workers_empty_a_full_store(tmp_path, monkeypatch):
     monkeypatch.setenv("ZRAFT_HOME", str(tmp_path))
     settings = {"store": {"max_bytes": 1 << 20}}

@@ -83,6 +83,7 @@ def test_an_occasional_write_goes_to_all_before_its_commit(environ: dict[str, st
     assert [played.text for played in run if not played.ok] == []
 
 
+@pytest.mark.thorough
 def test_figure_16_is_measured_on_processes(environ: dict[str, str]) -> None:
     """By the function that the lesson uses on the core."""
     *_, curve = measure(partial(RealWorld, environ=environ), 150, 300, hint=False, trials=2)

@@ -98,6 +98,7 @@ def test_a_cluster_for_each_test_is_broken_judged_and_gone(pytester: pytest.Pyte
         assert not any(place.state.iterdir())
 
 
+@pytest.mark.thorough
 def test_a_failure_shows_what_happened_and_keeps_the_data_if_told_to(
     pytester: pytest.Pytester,
 ) -> None:

@@ -72,6 +72,7 @@ def served(live: LiveCluster) -> Iterator[tuple[Page, subprocess.Popen[str]]]:
             process.terminate()
 
 
+@pytest.mark.thorough
 @pytest.mark.local_paths
 def test_numbers_follow_the_cluster() -> None:
     """A killed leader is down and another one leads, alive and ready are told apart."""
@@ -111,6 +112,7 @@ def test_numbers_follow_the_cluster() -> None:
         assert clock.now_ms() - began_ms < 1000
 
 
+@pytest.mark.thorough
 @pytest.mark.portable
 def test_the_page_tells_what_happens_and_does_what_its_key_allows() -> None:
     """Another origin, another host or no key gets nothing; open streams do not delay the end."""
@@ -166,6 +168,7 @@ def wake_ups(pid: int) -> int:
     return sum(int(text.partition("\nvoluntary_ctxt_switches:")[2].split()[0]) for text in texts)
 
 
+@pytest.mark.thorough
 @pytest.mark.local_paths
 @pytest.mark.needs("linux")
 def test_messages_are_logged_while_a_viewer_watches() -> None:
@@ -280,6 +283,7 @@ def test_clusters_over_tcp_have_it_by_default(host: str, port: int) -> None:
         wait_until("it serves", lambda: says(file.http_address), timeout_ms=20_000)
 
 
+@pytest.mark.thorough
 def test_a_host_that_stays_answers_while_its_node_is_down(port: int) -> None:
     """It is alive and not ready: whoever watches it must not start it anew for that."""
     with home() as place:

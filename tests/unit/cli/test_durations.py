@@ -52,6 +52,7 @@ def test_durations_are_shown_short(value_ms: int, text: str) -> None:
     assert format_ms(value_ms) == text
 
 
+@pytest.mark.slow
 @given(st.integers(min_value=0, max_value=10**9))
 def test_milliseconds_survive_the_round_trip(value_ms: int) -> None:
     """What is written in ms is read back exactly."""

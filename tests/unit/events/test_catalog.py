@@ -15,6 +15,8 @@ import pytest
 from zraft.events.catalog import EVENTS, render_events_markdown
 from zraft.events.spec import CONTEXT_FIELDS, RESERVED_FIELDS
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[3]
 SOURCES = sorted(p for top in ("zraft", "supervisor") for p in (ROOT / top).rglob("*.py"))
 EMITTERS = {"emit", "trace", "_emit", "_trace", "_report"}
@@ -86,6 +88,7 @@ def test_emitters_are_called_with_literal_names() -> None:
     assert [e.place for e in found() if e.event is None] == []
 
 
+@pytest.mark.thorough
 def test_every_emitted_event_is_in_the_list() -> None:
     """The list is closed: nothing else may stand in a log."""
     assert [(e.place, e.event) for e in found() if e.event and e.event not in EVENTS] == []

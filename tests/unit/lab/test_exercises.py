@@ -98,6 +98,7 @@ def test_a_table_from_before_the_last_decision_says_so(capsys):
     assert "earlier calls, not shown: 2" in told
 
 
+@pytest.mark.slow
 def test_votes_and_identical_calls_are_shown(capsys):
     told = told_about(capsys, "vote", ">=", ">")
     assert re.findall(r"voted for (\S+)", told) == ["n1", "–", "–"]
@@ -120,6 +121,7 @@ def test_an_idea_leads_to_each_exercise():
 SWALLOWS = "    while True:\n        try:\n            while True: id(0)\n        except: pass"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "words", "lines"),
     [

@@ -240,6 +240,7 @@ def test_an_idea_names_its_lessons() -> None:
         assert topic.see[0].startswith("zraft lab run "), topic.name
 
 
+@pytest.mark.slow
 def test_explanations_come_from_where_things_are_written(
     capsys: pytest.CaptureFixture[str],
 ) -> None:

@@ -100,6 +100,7 @@ def test_a_command_of_long_ago_is_not_forgotten(
     assert [event["node"] for event in started if event["event"] == "node.ready"] == ["n2"]
 
 
+@pytest.mark.slow
 def test_two_commands_at_one_moment(playground: Playground) -> None:
     """The second one does not undo the first."""
     playground.act(1000, "node kill n1")
@@ -108,6 +109,7 @@ def test_two_commands_at_one_moment(playground: Playground) -> None:
     assert [event["node"] for event in started if event["event"] == "node.ready"] == ["n1", "n2"]
 
 
+@pytest.mark.slow
 def test_a_leader_that_is_restarted_transfers_leadership_first(playground: Playground) -> None:
     """And comes back as a follower."""
     playground.act(LEADER_MS, "node restart leader")

@@ -31,6 +31,7 @@ def run(bank: Bank, order: dict[str, Any]) -> tuple[bool, bytes]:
     return apply_safely(bank, Ctx(1, 1, 0), msgspec.json.encode(order))
 
 
+@pytest.mark.slow
 @settings(max_examples=50, deadline=None)
 @given(st.lists(deposits | transfers, max_size=40))
 def test_money_is_conserved_and_a_restored_bank_goes_on_like_the_first(

@@ -407,6 +407,7 @@ def check_only_protocol_errors(data: bytes) -> None:
             continue
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=300))
 @example(b"")
 @example(b"\xc1")

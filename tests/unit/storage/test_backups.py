@@ -109,6 +109,7 @@ def test_what_the_disk_does_not_hold_is_not_saved(cluster: DiskCluster) -> None:
     assert [one.name for one in cluster.place.directory.parent.glob("*zbak*")] == []
 
 
+@pytest.mark.slow
 def test_every_flipped_byte_is_found(cluster: DiskCluster) -> None:
     """Each byte of the file is inside a checksum; the error says what to do about a backup."""
     path = save(cluster, 4).path

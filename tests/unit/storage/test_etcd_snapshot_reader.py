@@ -174,6 +174,7 @@ def test_a_file_that_changes_between_two_passes_is_refused(read, path):
         [*snapshot.items()]
 
 
+@pytest.mark.slow
 def test_the_values_are_never_all_in_memory(path):
     path.write_bytes(with_hash(database(key=[put(n, b"%d" % n, LARGE) for n in range(2, 102)])))
     tracemalloc.start()

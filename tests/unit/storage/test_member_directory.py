@@ -120,6 +120,7 @@ def test_an_empty_directory_is_filled_and_another_is_left_alone(tmp_path: Path) 
         )
 
 
+@pytest.mark.slow
 def test_interrupted_at_any_step_it_can_be_repeated() -> None:
     """After a crash at each step, with and without power loss, the next call succeeds."""
     parent = Path("/cluster")

@@ -232,6 +232,7 @@ def test_a_large_batch_is_read_once_for_many_fetches(monkeypatch):
     assert len(sizes) == 1
 
 
+@pytest.mark.slow
 def test_a_start_never_holds_the_whole_log():
     disk, wal = new_log(64 << 10)
     for index in range(1, 401):

@@ -155,6 +155,7 @@ def _small_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(files, "FREE_BYTES", 2000)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("case", CASES, ids=lambda case: case.name)
 def test_a_crash_at_any_step_leaves_the_old_or_the_new(case: Case, seed: int) -> None:
@@ -244,6 +245,7 @@ def test_a_crash_while_the_directory_is_made(seed: int) -> None:
     raise AssertionError("it never ended")
 
 
+@pytest.mark.slow
 def test_a_disk_that_refuses_any_step_leaves_the_old_or_the_new() -> None:
     """EIO at each step of taking one: a StorageError that names the step; the node may go on."""
     whys: list[str] = []

@@ -16,6 +16,8 @@ import pytest
 from tests.support.wal_logs import CONFIGURATION, IDENTITY
 from zraft.storage.wal import Wal
 
+pytestmark = pytest.mark.slow
+
 WRITER = """
 import random, sys
 from pathlib import Path
@@ -60,7 +62,6 @@ def run_writer(directory: Path, seed: int, lines: int) -> tuple[int, int]:
 
 
 @pytest.mark.cluster
-@pytest.mark.slow
 def test_kill_9_loses_nothing_that_was_announced(tmp_path: Path) -> None:
     """Writers are killed in a row at random moments; each finds all of the one before."""
     directory = tmp_path / "wal"

@@ -5,6 +5,8 @@ from __future__ import annotations
 import random
 from pathlib import Path
 
+import pytest
+
 from zraft.core.messages import TermStart, Watermark
 from zraft.core.model import MAX_MEMBERS, MAX_TERM_STARTS
 from zraft.storage.watermarks import SLOT_BYTES, WatermarkFile
@@ -33,6 +35,7 @@ def test_a_kill_loses_nothing():
         assert reopen(disk)[1] == marks_at(index)
 
 
+@pytest.mark.slow
 def test_no_mix_of_kills_and_power_cuts_loses_what_was_synced():
     draws, disk = random.Random(1), SimulatedDisk()
 

@@ -373,6 +373,7 @@ def test_a_record_holds_everything_that_the_next_supervisor_needs() -> None:
     assert (record.attempts, record.crashes_ms) == (1, [NOW])
 
 
+@pytest.mark.slow
 def test_random_commands_and_events_never_leave_a_node_stuck() -> None:
     """A wanted node is alive, or has a deadline, or was given up with a reason."""
     for seed in range(300):

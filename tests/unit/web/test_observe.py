@@ -61,7 +61,7 @@ def test_queries_of_the_dashboard_are_valid(tmp_path: Path) -> None:
     promtool("check", "rules", path)
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 @pytest.mark.needs("promtool")
 def test_alerts_fire_when_they_should() -> None:
     """The cases are in tests/observe/alerts.yaml."""

@@ -65,6 +65,7 @@ def append(node: Node, index: int) -> None:
     node.say("entries.appended", first_index=index, last_index=index, peer="n1", terms=[[1, 1]])
 
 
+@pytest.mark.slow
 def test_of_messages_that_nobody_sees_the_newest_are_enough(node: Node) -> None:
     """One of each kind, to and from each peer: they say how far everybody is."""
     node.send(1, 2, 3)

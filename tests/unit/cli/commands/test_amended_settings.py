@@ -171,6 +171,7 @@ def test_status_names_each_key_that_differs_and_the_nodes_that_cannot_say():
     assert "config " not in shown(document({name: answer(name, settings=usual) for name in NAMES}))
 
 
+@pytest.mark.slow
 def test_classes_stay_whatever_a_later_up_leaves_out(dirs):
     shop, jobs = "tests.support.shop:Shop", "tests.support.shop:Jobs"
     Path("jobs.toml").write_text(f'[machine]\nobjects = "{jobs}"')

@@ -36,6 +36,7 @@ def texts(environ: dict[str, str], *typed: str) -> list[str]:
     return [word.text for word in suggest(make_program(), typed, environ)]
 
 
+@pytest.mark.slow
 def test_nouns_verbs_and_flags_come_from_the_command_tree(environ: dict[str, str]) -> None:
     """All of them, by their beginnings."""
     verbs = ["lock", "elect", "run", "trace", "explain", "doctor", "version"]

@@ -61,6 +61,7 @@ def test_all_other_requests_stay_at_home_even_if_it_is_silent():
     assert bench.served() == [bench.home] * 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("nodes", [3, 5])
 @pytest.mark.parametrize("leads", [True, False])
 @pytest.mark.parametrize("fault", ["home is isolated", "the leader is isolated", "home hangs"])

@@ -122,6 +122,7 @@ class World:
         return sum(bool(ticket.request.flags & Flag.SUBSCRIBE) for ticket in tickets)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("timeout_ms", [1000, 60_000])
 def test_idle_watches_share_one_keep_alive_even_on_a_full_node(timeout_ms):
     world = World(Limits(max_waiting_requests=50))
@@ -151,6 +152,7 @@ def test_progress_comes_every_two_seconds_and_does_not_pile_up():
     assert len(watcher.subscription.news) == 1
 
 
+@pytest.mark.slow
 def test_subscription_ends_in_time():
     world = World()
     subscription = world.watch(wait_ms=6000).subscription
@@ -161,6 +163,7 @@ def test_subscription_ends_in_time():
     assert world.watchers[0].error is None
 
 
+@pytest.mark.slow
 def test_node_frees_what_was_cancelled_and_what_a_departed_client_had():
     world = World()
     first, _ = world.watch(), world.watch()
@@ -176,6 +179,7 @@ def test_node_frees_what_was_cancelled_and_what_a_departed_client_had():
     assert not any(vars(registry._subscriptions).values())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("trouble", ["paused", "isolated", "lost"])
 @pytest.mark.parametrize("after_ms", [4000, 4900, 5700])
 def test_watch_moves_within_three_seconds_and_resumes_after_its_progress(trouble, after_ms):
@@ -200,6 +204,7 @@ def test_watch_moves_within_three_seconds_and_resumes_after_its_progress(trouble
     assert world.node != node
 
 
+@pytest.mark.slow
 def test_timeout_counts_from_the_last_confirmation_and_leaves_a_recent_position():
     world = World()
     watcher = world.watch(timeout_ms=1000, progress=False)
@@ -227,6 +232,7 @@ def revisions_after_a_dropped_reply():
     return written, watcher.revisions
 
 
+@pytest.mark.slow
 def test_progress_does_not_hide_a_dropped_reply():
     written, heard = revisions_after_a_dropped_reply()
     assert heard == written
@@ -246,6 +252,7 @@ def test_subscription_that_the_node_does_not_have_is_sent_again():
     assert watcher.revisions == [revision]
 
 
+@pytest.mark.slow
 def test_node_without_keep_alives_gets_one_and_then_short_subscriptions():
     world = World()
     world.alter = lambda request: request._replace(flags=request.flags & ~int(Flag.KEEP_ALIVE))

@@ -122,6 +122,7 @@ def test_names_need_no_answers() -> None:
     assert needs_roles(["n1", "leader"], names)
 
 
+@pytest.mark.thorough
 @given(st.text(max_size=12), st.integers(0, 100))
 def test_any_text_gives_names_or_a_named_error(word: str, seed: int) -> None:
     """No text raises anything but our errors, and names are of the cluster."""

@@ -180,6 +180,7 @@ def check_order(lines: Sequence[Line]) -> None:
             assert link in shown or link not in all_sends, f"{link} received before it was sent"
 
 
+@pytest.mark.slow
 @given(st.integers(0, 2**32), st.integers(1, 200))
 def test_no_receive_before_its_send(seed: int, steps: int) -> None:
     """Whatever the delays, merged files never show a receive before its send."""
@@ -193,6 +194,7 @@ def test_no_receive_before_its_send(seed: int, steps: int) -> None:
     check_order(merged)
 
 
+@pytest.mark.slow
 @given(st.integers(0, 2**32), st.integers(1, 150), st.floats(0, 0.3))
 def test_no_receive_before_its_send_while_following(seed: int, steps: int, lost: float) -> None:
     """Read bit by bit, with lines that never come and lines that come late: the order holds."""

@@ -112,6 +112,7 @@ async def turns(count):
         await asyncio.sleep(0)
 
 
+@pytest.mark.slow
 def test_a_thousand_watches_cost_the_node_no_more_than_a_few():
     async def run():
         node = Node()

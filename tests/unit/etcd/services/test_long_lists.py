@@ -38,6 +38,8 @@ from zraft.machine.kv.commands import (
 )
 from zraft.machine.kv.history import Bounds
 
+pytestmark = pytest.mark.slow
+
 ALL = {"key": b"k/", "range_end": b"k0"}
 TINY_PAGES = {
     "machine.kv.txn.MAX_PAGE_ITEMS": 3,
@@ -163,7 +165,6 @@ def test_leases_are_listed_in_the_order_of_their_expiry(tmp_path, monkeypatch):
     assert [one.ID for one in listed.leases] == [LEASE, 11, 15, 19, 10, 14, 18, 13, 17, 12, 16]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("order", [{}, {"sort_order": SortOrder.DESCEND}], ids=["plain", "sorted"])
 def test_a_list_holds_little_more_than_its_encoding(tmp_path, monkeypatch, order):
     """Its pages are a hundredth of it, as with 100,000 keys."""
@@ -294,7 +295,6 @@ def test_lists_wait_their_turn_and_small_calls_do_not(tmp_path):
     assert (budget.used_bytes, budget.lists.waiting) == (0, 0)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("fields", [{}, {"min_mod_revision": 1}])
 @pytest.mark.parametrize("later", [b"v", bytes(400)], ids=["equal", "larger"])
 def test_a_list_reserves_memory_for_each_page_that_it_holds(tmp_path, monkeypatch, fields, later):

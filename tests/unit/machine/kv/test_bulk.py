@@ -68,6 +68,7 @@ def changes(store, watch):
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "command",
     [
@@ -87,11 +88,13 @@ def test_many_keys_are_deleted_at_one_revision_in_many_steps(command):
     assert changes(store, Watch(b"", b"", before)) == expected
 
 
+@pytest.mark.slow
 def test_a_revocation_leaves_nothing():
     result = decode_revoke_result(filled(lease=7).apply(encode_revoke(7)))
     assert (result.deleted, result.more) == (MANY, False)
 
 
+@pytest.mark.slow
 def test_a_delete_returns_the_first_page_of_its_items():
     store = filled()
     one, rest = store.txn(
@@ -102,6 +105,7 @@ def test_a_delete_returns_the_first_page_of_its_items():
     assert (rest.total, rest.more) == (MANY - 1, True)
 
 
+@pytest.mark.slow
 def test_a_delete_beyond_the_retention_is_watched_whole_or_not_at_all():
     store = filled(bytes(1000))
     store.apply(encode_bounds(Bounds(history_bytes=1 << 20)))

@@ -284,6 +284,7 @@ def test_an_expiry_is_proposed_once_however_long_its_commit_takes(bench):
     assert leader.raft.last_id.index == before + 1
 
 
+@pytest.mark.slow
 def test_a_new_leader_counts_on_from_the_last_second(bench: ServerBench) -> None:
     """A lease lasts a second and an election too long, at most, however idle the cluster was."""
     put_for(bench, b"k", 20_000)

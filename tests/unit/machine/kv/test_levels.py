@@ -26,6 +26,7 @@ RELEASED = {
 EVERYTHING = Range(b"", b"")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("level", "seed"), RELEASED)
 def test_a_log_of_an_old_level_gives_the_bytes_of_the_release(level, seed):
     assert fingerprint(level, seed) == RELEASED[level, seed]

@@ -208,6 +208,7 @@ def upgraded(old):
     return store
 
 
+@pytest.mark.slow
 def test_a_store_that_level_4_filled_with_leases_recovers():
     """No lease ends early for that: a client may still need one that has no key."""
     old = small_store(WITH_HISTORY)

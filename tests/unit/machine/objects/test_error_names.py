@@ -38,6 +38,7 @@ def declared():
     return {pair for pair in pairs if pair[0] in names}
 
 
+@pytest.mark.slow
 def test_the_table_has_each_exception_of_zraft_and_its_bases():
     """If this fails, read the docstring of `error_names`.
 

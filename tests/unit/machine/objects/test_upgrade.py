@@ -12,7 +12,7 @@ from tests.support import old_object
 from tests.support.objects import Logged
 from zraft.protocol.entries import pack
 
-pytestmark = pytest.mark.needs("history")
+pytestmark = [pytest.mark.slow, pytest.mark.needs("history")]
 
 Applied = tuple[list[int], list[tuple[str, bytes]]]
 
@@ -28,7 +28,6 @@ def old(tmp_path_factory):
     return rest
 
 
-@pytest.mark.slow
 def test_its_log_gives_the_same_digests_and_snapshot(old):
     log, applied, _ = old
     assert old_object.apply_all(log) == applied

@@ -105,6 +105,7 @@ def call(bench: ServerBench, kind: type, name: str, *arguments: object) -> objec
     return decode_result(kind, method, bench.only_answer(request).body)
 
 
+@pytest.mark.slow
 def test_the_old_code_runs_until_every_node_has_the_new() -> None:
     bench = cluster_of(Old)
     for member in bench.ids:

@@ -206,6 +206,7 @@ def test_a_lease_outlives_writers_that_keep_the_leader_full(monkeypatch, limit):
     assert not decode_renew_result(answer.body).over
 
 
+@pytest.mark.slow
 def test_a_follower_that_withholds_compacted_entries_is_not_probed_without_a_pause(slow_follower):
     """It has the entry at which the leader's log starts, so it accepts each probe."""
     bench, leader, slow, stuck = slow_follower

@@ -187,6 +187,7 @@ def test_a_backlog_is_applied_in_shorter_slices_once_the_leader_is_gone():
     assert applied_in_a_turn() == 5
 
 
+@pytest.mark.slow
 def test_a_snapshot_begins_at_the_same_entry_wherever_the_runs_end():
     def snapshot_indices(frame_size):
         bench, requests = started(Limits(snapshots=SnapshotLimits(1500))), writes(100)

@@ -20,6 +20,7 @@ NO_MERCY = Settings(trailing_entries=0, trailing_bytes=0, held_bytes=0)
 SMALL = Limits(snapshots=SnapshotLimits(min_log_bytes=2_000, chunk_bytes=100))
 
 
+@pytest.mark.slow
 def test_a_write_whose_place_a_snapshot_took_is_answered_as_unknown() -> None:
     """Nobody can say what stood there, and nobody waits until a deadline (pitfall 33)."""
     bench = ServerBench(3, SMALL, settings=NO_MERCY)
@@ -84,6 +85,7 @@ def test_a_slice_that_took_long_is_followed_by_a_long_pause(slow_us: int, pause_
     assert not server.snapshots.is_taking
 
 
+@pytest.mark.slow
 def test_a_machine_that_gives_no_snapshot_ends_the_snapshot_and_not_the_node(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -151,6 +153,7 @@ def leave_behind(bench: ServerBench, leader: MemberId, late: MemberId, *, keys: 
         bench.run_for(1)
 
 
+@pytest.mark.slow
 def test_a_follower_serves_while_it_restores(restoring: Restoring) -> None:
     """It counts for the majority. Only stale reads see its old state; the others wait."""
     bench, leader, late = restoring
@@ -168,6 +171,7 @@ def test_a_follower_serves_while_it_restores(restoring: Restoring) -> None:
     assert b"newest" in bench.only_answer(fresh).body
 
 
+@pytest.mark.slow
 def test_a_newer_snapshot_replaces_the_one_that_is_being_restored(restoring: Restoring) -> None:
     """The first one never shows."""
     bench, leader, late = restoring
@@ -179,6 +183,7 @@ def test_a_newer_snapshot_replaces_the_one_that_is_being_restored(restoring: Res
     assert bench.servers[late].replica.digest() == bench.servers[leader].replica.digest()
 
 
+@pytest.mark.slow
 def test_the_file_that_is_being_restored_is_freed_only_afterwards(restoring: Restoring) -> None:
     """A newer file replaces it on disk, even one that the core then finds it does not need."""
     bench, _, late = restoring
@@ -195,6 +200,7 @@ def test_the_file_that_is_being_restored_is_freed_only_afterwards(restoring: Res
     assert not store.has_replaced
 
 
+@pytest.mark.slow
 def test_a_node_that_is_elected_while_it_restores_answers_afterwards(restoring: Restoring) -> None:
     """Its log is complete, so it may lead; its state is not, so clients wait."""
     bench, leader, late = restoring

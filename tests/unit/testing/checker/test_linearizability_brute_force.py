@@ -17,6 +17,8 @@ from zraft.testing.checker.log_order import follows_index, is_indexed
 from zraft.testing.checker.problem import compile_key, fit_of, happened
 from zraft.testing.checker.search import search
 
+pytestmark = pytest.mark.slow
+
 SEEDS = 4_000
 PARTS = 4
 
@@ -26,7 +28,6 @@ def told(history: list[Operation]) -> str:
     return "\n".join(str(op) for op in sorted(history, key=lambda op: op.invoke_ns))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("part", range(PARTS))
 def test_the_search_agrees_with_all_orders(part: int) -> None:
     """Same verdict on every history, and both verdicts, all operations, all outcomes occur."""
@@ -47,7 +48,6 @@ def test_the_search_agrees_with_all_orders(part: int) -> None:
     assert min(seen.values()) >= 5, seen
 
 
-@pytest.mark.slow
 def test_the_counterexample_is_the_first_answer_that_no_order_explains() -> None:
     """Without its operation there is an order, with it there is none, by the other checker too."""
     checked = 0
@@ -87,7 +87,6 @@ def believing(operations: list[Operation], believed: list[Operation]) -> list[Op
     return kept
 
 
-@pytest.mark.slow
 def test_an_order_that_the_log_proves_exists() -> None:
     """With random indices: where the log explains everything, some order does."""
     proved = refused = 0

@@ -12,7 +12,7 @@ from zraft import clock
 from zraft.testing.checker.history import Kind, Operation, Value, decode_operation, encode_operation
 from zraft.testing.checker.linearizability import check_history
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.thorough
 
 OPERATIONS = 100_000
 KEYS = 500
