@@ -9,7 +9,7 @@ import pytest
 
 from tests.cluster.bare_nodes import BareNodes, bare_nodes
 from tests.cluster.cli.test_cli import Shell
-from tests.cluster.harness import live_cluster, wait_until
+from tests.cluster.harness import STEADY, live_cluster, wait_until
 from zraft.protocol.client import Code
 from zraft.storage.watermarks import WatermarkFile
 
@@ -70,7 +70,7 @@ def test_node_start_fails_if_the_node_ends_before_it_has_caught_up(tmp_path):
 
 @pytest.mark.local_paths
 def test_refused_images_of_a_majority_cost_the_real_directories_nothing(tmp_path):
-    with live_cluster(3) as live:
+    with live_cluster(3, settings=STEADY) as live:  # an image waits a second for n1's answer
         zraft, names = Shell(live), ("n2", "n3")
         for name in names:
             zraft.run("node", "pause", name)

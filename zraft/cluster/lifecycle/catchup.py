@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
+from zraft import clock
 from zraft.cluster.health.failures import lost_data_advice, why_not_serving
 from zraft.errors import EXIT_DATA, EXIT_LOCKED, Unavailable
 from zraft.protocol.node import ControlFailure, NodeStatus
@@ -16,6 +17,9 @@ if TYPE_CHECKING:
     from zraft.cluster.control import Cluster
     from zraft.cluster.health.conditions import Statuses
     from zraft.protocol.supervisor import ActionResult, NodeRow
+
+EXIT_MS = 2_000  # from a node's last answer until its supervisor has seen it exit
+POLL_MS = 20
 
 
 class CatchUpResult(NamedTuple):
@@ -119,7 +123,7 @@ def with_late_failures(
     class only when it replays its log. Both happen after it has started.
     """
     silent = {one.name for one in caught if not one.done and one.role is None}
-    rows = cluster.table() if silent else {}
+    rows = _table_after_exits(cluster, silent) if silent else {}
     failures = {
         name: _failure(cluster, rows[name])
         for name in silent & rows.keys()
@@ -131,6 +135,17 @@ def with_late_failures(
         else result
         for result in results
     ]
+
+
+def _table_after_exits(cluster: Cluster, silent: set[str]) -> dict[str, NodeRow]:
+    """Return the supervisor's table. A node that exits falls silent before the table shows it."""
+    deadline_ms = clock.now_ms() + EXIT_MS
+    while True:
+        rows = cluster.table()
+        is_known = all(rows[name].state != "running" for name in silent & rows.keys())
+        if is_known or clock.now_ms() >= deadline_ms:
+            return rows
+        clock.pause(POLL_MS)
 
 
 def _failure(cluster: Cluster, row: NodeRow) -> ControlFailure:
