@@ -1139,6 +1139,9 @@ NAMES: dict[str, dict[str, str]] = {
         "OWED_MS": "ACK_DELAY_MS",
         "UNHEARD_MS": "ACK_TIMEOUT_MS",
     },
+    "zraft.transport.rejections": {
+        "REPLACE": "_ADVICE",
+    },
     "zraft.transport.reports": {
         "Allowance": "TokenBucket",
         "Frame": "FrameInfo",
