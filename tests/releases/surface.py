@@ -19,6 +19,7 @@ import textwrap
 import warnings
 from functools import cache
 from pathlib import Path
+from typing import get_args
 
 import zraft
 import zraft.errors
@@ -62,7 +63,11 @@ def imported_names(module):
 
 
 def classes_in(annotation, module):
-    """Return zraft's classes that an annotation mentions."""
+    """Return zraft's classes that an annotation mentions, as a text or as an object."""
+    if arguments := get_args(annotation):
+        return [one for argument in arguments for one in classes_in(argument, module)]
+    if inspect.isclass(annotation):
+        return [annotation] if is_ours(annotation) else []
     found = []
     for name in re.findall(r"\w+", str(getattr(annotation, "__forward_arg__", annotation))):
         value = vars(sys.modules[module]).get(name)
