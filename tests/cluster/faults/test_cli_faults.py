@@ -76,7 +76,11 @@ def test_a_partition_is_said_shown_listed_replaced_and_healed(zraft: Shell) -> N
     assert (fault["id"], fault["kind"], fault["expires_s"]) == (first, "partition", None)
     (listed,) = zraft.json("fault", "list")["faults"]
     assert listed["groups"][0] == sorted(listed["groups"][0])
-    assert listed["hits"] > 0
+
+    def has_hits() -> bool | None:  # the supervisor learns of them at its next renewal
+        return zraft.json("fault", "list")["faults"][0]["hits"] > 0 or None
+
+    wait_until("the partition has dropped a message", has_hits, timeout_ms=15_000)
     assert listed["by"] == "cli"
     table = zraft.run("fault", "list").stdout.decode().splitlines()
     assert table[0].split() == ["ID", "KIND", "WHERE", "PARAMS", "BY", "AGE", "LEFT", "HITS"]
