@@ -185,7 +185,7 @@ def variants(value):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("level", [WITH_HISTORY, NEWEST.number])
+@pytest.mark.parametrize("level", [WITH_HISTORY, 6, NEWEST.number])
 def test_what_is_nearly_a_guarded_put_keeps_its_outcome(level):
     fields = [4, [[4, 1, b"k", 2]], [[11, b"k", b"v", 0, False, 0]], [[7, b"k", None, 0, 0]]]
     usual = guarded_put(b"k", 2, b"v")
@@ -201,7 +201,7 @@ def test_what_is_nearly_a_guarded_put_keeps_its_outcome(level):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("level", [WITH_HISTORY, NEWEST.number])
+@pytest.mark.parametrize("level", [WITH_HISTORY, 6, NEWEST.number])
 @pytest.mark.parametrize(("key_bytes", "value_bytes"), [(2, 0), (1000, 0), (2, 1000)])
 def test_the_quota_may_be_reached_at_any_guarded_put(level, key_bytes, value_bytes):
     for max_bytes in range(500, 25_000, 700):

@@ -155,7 +155,7 @@ def test_a_defect_of_the_store_is_the_result_of_its_own_entry(monkeypatch):
     ],
     ids=lambda odd: odd[:8].hex(),
 )
-@pytest.mark.parametrize("level", [4, NEWEST.number])
+@pytest.mark.parametrize("level", [4, 6, NEWEST.number])
 def test_an_odd_put_among_plain_ones_has_the_outcome_that_it_has_alone(level, odd):
     plain = [Command(pack([1, b"k", b"%d" % number])) for number in range(2 * MIN_PUTS)]
     commands = [Command(encode_level(level), EntryType.LEVEL), *plain, Command(odd), *plain]
@@ -183,7 +183,7 @@ def check_runs_of_puts(level, bounds, puts, most=100):
     return whole.machine
 
 
-@pytest.mark.parametrize("level", [4, NEWEST.number])
+@pytest.mark.parametrize("level", [4, 6, NEWEST.number])
 @pytest.mark.parametrize("keys", [1, 12], ids=["one-key", "new-keys"])
 @pytest.mark.parametrize(("key_bytes", "value_bytes"), [(2, 0), (1000, 0), (2, 1000)])
 def test_the_quota_may_be_reached_at_any_put_of_a_run(level, keys, key_bytes, value_bytes):

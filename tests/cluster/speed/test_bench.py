@@ -133,7 +133,7 @@ def test_no_process_outlives_a_killed_run(tmp_path: Path) -> None:
 
 
 @pytest.mark.thorough
-def test_a_bar_judges_what_its_part_measured(tmp_path: Path) -> None:
+def test_a_former_bar_still_runs(tmp_path: Path) -> None:
     with bench(["bars", "--only", "1", "--rounds", "2", "--json"], tmp_path) as process:
         out, err = process.communicate(timeout=RUN_S)
     assert out, err.decode()

@@ -36,6 +36,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("history"
 OLD = "n2"
 *OLDER, LAST = [*PREVIEWS, *RELEASES]
 WITHOUT_WITNESSES = release("0.4.3")  # it also lacks the keep-alives of watches
+WITH_WITNESSES = release("0.5.0")
 INCR_LEVEL = 2
 OPERATIONS = 5_000
 BATCH = 100
@@ -167,7 +168,7 @@ print(changes.events[0].value.decode())
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("version", [WITHOUT_WITNESSES, LAST], ids=str)
+@pytest.mark.parametrize("version", [WITHOUT_WITNESSES, WITH_WITNESSES, LAST], ids=str)
 def test_idle_watches_work_between_clients_and_nodes_of_both_versions(version, tmp_path):
     """Each reports progress for longer than a short subscription lasts, and then a change."""
     old = python(unpack(version, tmp_path))
@@ -234,7 +235,9 @@ with zraft.Client("c", timeout=30) as client:
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize(("version", "reads"), [(WITHOUT_WITNESSES, 0), (LAST, 20)], ids=str)
+@pytest.mark.parametrize(
+    ("version", "reads"), [(WITHOUT_WITNESSES, 0), (WITH_WITNESSES, 20), (LAST, 20)], ids=str
+)
 def test_reads_use_witnesses_only_where_client_and_leader_know_them(version, reads, tmp_path):
     old, new = python(unpack(version, tmp_path)), (sys.executable,)
     with bare_nodes(3, STEADY) as nodes:

@@ -7,7 +7,9 @@ from pathlib import Path
 import pytest
 
 from tests.bench import bounded, snapshots
+from tests.bench.bars import BARS
 from tests.bench.command import run
+from tests.bench.compare.command import PARTS
 from tests.bench.place import find_disk
 from zraft.bench.latency import Latencies, median, percentile
 from zraft.errors import ConfigError
@@ -107,3 +109,7 @@ def test_only_stalls_during_the_snapshots_count() -> None:
     assert (found.long_turns, found.longer_turns, found.long_silences) == (2, 0, 0)
     assert found.turns == 1_999
     assert "10 writes; of 200 slices 0 over 10 ms" in found.line()
+
+
+def test_each_former_bar_is_a_part() -> None:
+    assert {bar.part for bar in BARS.values()} <= PARTS.keys()
