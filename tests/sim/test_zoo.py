@@ -105,7 +105,7 @@ RESTORED = {
     "lost-record-disowns-its-tokens",
     "refused-copy-makes-a-token",
     "refused-start-keeps-its-count",
-    "copy-withdraws-after-voting",
+    "copy-provisional-after-voting",
     "found-damage-only-logged",
     "replace-advised-without-quorum",
 }

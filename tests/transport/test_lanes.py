@@ -117,7 +117,7 @@ def test_a_peer_that_restarted_is_tried_again_at_once(lane: OutgoingLane) -> Non
     for _ in range(5):
         now_ms = lane.renewal_deadline_ms() or 0
         lane.reopen(now_ms)
-    lane.on_peer_started(8)
+    lane.on_peer_started()
     assert lane.renewal_deadline_ms() == now_ms + 1000
 
 

@@ -1,4 +1,4 @@
-"""Tokens and withdrawals on real sockets: who stops, and above all who does not."""
+"""Tokens and provisional processes on real sockets: who stops, and above all who does not."""
 
 from __future__ import annotations
 
@@ -7,14 +7,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.transport.conftest import CLUSTER
 from zraft import clock
-from zraft.core.messages import RequestVote, Watermarks
+from zraft.core.messages import RequestVote, RequestVoteResponse, Watermarks
 from zraft.core.model import NOBODY, MemberInfo
 from zraft.errors import CopiedDataError, OutdatedDataError
-from zraft.faults.links import Cut
 from zraft.node.discovery.tokens import TokenExchange, TokenLedger
-from zraft.protocol.wire import Token, encode_withdrawn, first_epoch
+from zraft.protocol.wire import Token, first_epoch
 from zraft.testing.zoo.catalog import planted
 from zraft.topology.keys import new_key_pair
 from zraft.transport import gate
@@ -95,11 +93,10 @@ def node_without_a_leader_makes_no_token(net):
 
 
 def is_next_process_heard(net, messages):
-    """Let a copy of member 2 send these and end; then the real one starts with the same count."""
+    """Let a copy of member 2 send these and die; then the real one starts with the same count."""
     first, copy = net.pair()
     copy.sockets.send(messages)
     net.run(lambda: len(first.inbox) == len(messages))
-    copy.sockets.withdraw(1000)
     net.kill(copy)
     net.run(lambda: bool(first.downs))
     real = net.node(2, process=99)
@@ -114,7 +111,7 @@ def is_next_process_heard(net, messages):
 
 def refused_copy_costs_nothing(net):
     asks = [Watermarks(2, 1, 1, 5, 0, []), RequestVote(2, 1, 1, True, 2, 0, 0)]
-    return is_next_process_heard(net, asks)
+    return is_next_process_heard(net, [*asks, RequestVoteResponse(2, 1, 1, True, 2, True)])
 
 
 def copy_that_voted_retires_the_other(net):
@@ -127,7 +124,7 @@ RULES = {
     "lost-record-disowns-its-tokens": lost_record_stops_nobody,
     "refused-copy-makes-a-token": node_without_a_leader_makes_no_token,
     "refused-start-keeps-its-count": refused_copy_costs_nothing,
-    "copy-withdraws-after-voting": copy_that_voted_retires_the_other,
+    "copy-provisional-after-voting": copy_that_voted_retires_the_other,
 }
 
 
@@ -142,40 +139,37 @@ def test_the_planted_bug_breaks_it(net, bug):
         assert not RULES[bug](net)
 
 
-def test_a_withdrawal_leaves_the_earlier_process_on_record(net):
-    first, earlier = net.node(1), net.node(2, 5)
-    net.run(lambda: earlier.sockets.connected(1))
-    earlier.vote(1, 1)
-    net.run(lambda: first.numbers(2) == [1])
-    net.kill(earlier)
-    copy = net.node(2, 6)
-    net.run(lambda: copy.sockets.connected(1))
-    copy.sockets.send([Watermarks(2, 1, 1, 5, 0, [])])
-    net.run(lambda: first.sockets.incarnation(2) == 6)
-    copy.sockets.withdraw(1000)
-    net.kill(copy)
-    net.run(lambda: first.sockets.incarnation(2) == 5)
+def test_a_copy_beside_the_running_member_displaces_it_only_once_it_takes_part(net, encode):
+    (first, real), copy = net.pair(), net.dealer(1)
+    head = {"incarnation": 2, "epoch": first_epoch(99)}
+    real.vote(1, 1)
+    copy.send(encode(Watermarks(2, 1, 1, 5, 0, []), seq=(2 << 32) - 5, **head))
+    net.run(lambda: len(first.inbox) == 2)
+    real.vote(1, 2)
+    net.run(lambda: first.numbers(2) == [1, 2])
+    copy.send(encode(RequestVote(2, 1, 1, False, 1, 3, 1), seq=2 << 32, **head))
+    net.run(lambda: first.numbers(2) == [1, 2, 3])
+    real.vote(1, 4)
+    with pytest.raises(OutdatedDataError):
+        net.run(lambda: 4 in first.numbers(2))
 
 
-def test_a_late_frame_does_not_bring_a_withdrawn_process_back(net, encode):
-    """It may have waited on an earlier connection of the lane."""
-    first, dealer = net.node(1), net.dealer(1)
-    head = {"lane": 0, "cluster": CLUSTER, "incarnation": 1, "seq": 1, "heard": 0}
-    dealer.send(encode_withdrawn(src=2, dst=1, epoch=first_epoch(7) + 1, **head))
-    dealer.send(encode(Watermarks(2, 1, 1, 5, 0, []), epoch=first_epoch(7)))
-    dealer.send(encode(RequestVote(2, 1, 1, False, 1, 7, 1), epoch=first_epoch(99)))
-    net.run(lambda: bool(first.numbers(2) or first.told("peer.copied")))
-    assert first.numbers(2) == [7]
-
-
-def test_a_fault_rule_hides_the_end_of_a_process_no_more_than_its_start(net):
+def test_the_end_of_a_provisional_process_does_not_pass_for_that_of_the_next(net):
+    """The next has the same incarnation, and may hold a lease by the time that the hint is read."""
     first, copy = net.pair()
-    first.links.add(Cut("f1", to=[], from_=[2]))
     copy.sockets.send([Watermarks(2, 1, 1, 5, 0, [])])
     net.run(lambda: first.sockets.incarnation(2) == 1)
-    copy.sockets.withdraw(1000)
     net.kill(copy)
-    net.run(lambda: first.sockets.incarnation(2) == 0, deadline_ms=5000)
+    net.run(lambda: bool(first.downs))
+    assert [down.incarnation for down in first.downs] == [0]
+
+
+def test_a_peer_learns_that_a_process_has_voted_for_another(net):
+    first, copy = net.pair()
+    first.vote(2, 1)
+    net.run(lambda: copy.numbers(1) == [1])
+    copy.vote(3, 1)
+    net.run(lambda: first.sockets._filter.recorded_incarnation(2) == 1)
 
 
 def test_only_a_stranger_that_insists_is_reported_and_only_for_a_while(net, monkeypatch):

@@ -642,7 +642,6 @@ class NodeProcess:
             trust=self._trust,
         )
         self._stack.callback(peers.close)
-        self._stack.callback(peers.withdraw, LINGER_MS)
         peers.trace = PeerTrace(self.telemetry, self.plan.name_of)
         return peers
 

@@ -71,6 +71,7 @@ MAX_LARGE_FRAME_BYTES = 2 << 20  # for one large request; nodes before 0.5.0 cut
 MAX_LARGE_REQUEST_BYTES = (1536 + 64) << 10  # of the key-value store, from level 5 on
 MAX_RESULT_BYTES = MAX_FRAME_BYTES - 4096  # a bigger frame would only cut the connection
 MAX_COUNT = 1 << 62  # for terms and indices: leaves room to increment them within 64 bits
+PROVISIONAL_SEQS = 1 << 31
 
 KIND_REQUEST_VOTE = 1
 KIND_REQUEST_VOTE_RESPONSE = 2
@@ -87,8 +88,7 @@ KIND_STATE_DIGEST = 12
 KIND_HERE = 13
 KIND_CLOCK = 14
 KIND_WATERMARKS = 15
-KIND_WITHDRAWN = 16
-KIND_TOKEN = 17
+KIND_TOKEN = 16
 KIND_CLIENT_REQUESTS = 32
 KIND_CLIENT_REPLIES = 33
 
@@ -111,7 +111,6 @@ KIND_NAMES = {kind: message.__name__ for message, kind in KINDS.items()} | {
     KIND_HEARD: "Heard",
     KIND_HERE: "Here",
     KIND_CLOCK: "Clock",
-    KIND_WITHDRAWN: "Withdrawn",
     KIND_TOKEN: "Token",
 }
 
@@ -161,6 +160,15 @@ def process_of(epoch: int) -> int:
 def first_epoch(process: int) -> int:
     """Return the epoch of the first socket of a process on a lane."""
     return process << 32 | 1
+
+
+def is_provisional(header: PeerHeader) -> bool:
+    """Return whether the sender has taken no part in Raft yet.
+
+    Such a process counts from `PROVISIONAL_SEQS` below the start of `seq`. Older releases never do,
+    and see no difference.
+    """
+    return 0 < (header.incarnation << 32) - header.seq <= PROVISIONAL_SEQS
 
 
 class FrameHead(TypedDict):
@@ -261,11 +269,6 @@ class Heard(NamedTuple):
 def encode_heard(*, src: int, dst: int, arriving: int = 0, **head: Unpack[FrameHead]) -> bytes:
     """Return the frame of a `Heard`; the term is 0, because Raft has no part in it."""
     return _encode_transport(KIND_HEARD, src, dst, head, [arriving] if arriving else [])
-
-
-def encode_withdrawn(*, src: int, dst: int, **head: Unpack[FrameHead]) -> bytes:
-    """Return the last frame of a process that ends without having taken part in Raft."""
-    return _encode_transport(KIND_WITHDRAWN, src, dst, head, [])
 
 
 class Here(NamedTuple):

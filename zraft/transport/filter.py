@@ -13,19 +13,22 @@ incarnation seen: only in the second case is it higher than the sender's own.
 
 Two processes of a member never have the same incarnation, unless one of them runs on a copied or
 restored data directory. The random id in `epoch` distinguishes them, and the one that was seen
-first is accepted. A process that ends before it has taken part in Raft withdraws, and then counts
-as never seen: it may have been a copy, and the member's real directory lacks nothing.
+first is accepted.
+
+A process goes on record only once it takes part in Raft. Until then it is *provisional*: its frames
+are checked against the record, and do not change it. It may run on a copy, and however it ends, the
+member's real directory lacks nothing.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from typing import NamedTuple
 
 from zraft.core.model import MemberId
 from zraft.errors import DecodeError, VersionError
 from zraft.protocol.entries import MAX_FRAME_BYTES
-from zraft.protocol.wire import PeerHeader, decode_header, process_of
+from zraft.protocol.wire import PeerHeader, decode_header, is_provisional, process_of
 from zraft.topology.keys import Role
 from zraft.transport.gate import Access
 
@@ -97,8 +100,9 @@ class HeaderFilter:
         self._newest = dict.fromkeys(peers, (0, 0))
         self._heard = dict.fromkeys(peers, 0)
         self._removed: dict[MemberId, tuple[int, int]] = {}
-        self._previous: dict[MemberId, tuple[int, int]] = {}  # the process before the newest
-        self._withdrawn: dict[MemberId, tuple[int, int]] = {}  # its incarnation and random id
+        self._provisional: dict[MemberId, tuple[int, int]] = {}  # if it sent the last frame
+        self.on_process: Callable[[MemberId], None] = lambda _peer: None
+        """Called when another process of a peer is heard, and when one goes on record."""
 
     def add(self, peer: MemberId) -> None:
         """Accept frames from a member; an incarnation seen before its removal still counts."""
@@ -109,20 +113,19 @@ class HeaderFilter:
         """Refuse the frames of a member from now on."""
         self._removed[peer] = self._newest.pop(peer)
         del self._heard[peer]
-
-    def forget(self, header: PeerHeader) -> None:
-        """Go back to the process before the sender of the frame that has just passed."""
-        assert self._newest[header.src] == (header.incarnation, header.epoch)
-        self._withdrawn[header.src] = header.incarnation, process_of(header.epoch)
-        previous = self._previous.get(header.src, (0, 0))
-        self._newest[header.src], self._heard[header.src] = previous, 0
+        self._provisional.pop(peer, None)
 
     def heard(self, peer: MemberId) -> int:
         """Return the highest seq received from `peer`, 0 for none: our header's `heard`."""
         return self._heard[peer]
 
     def incarnation(self, peer: MemberId) -> int:
-        """Return the highest incarnation seen from `peer`, 0 for none."""
+        """Return the incarnation of the last accepted frame of `peer`, 0 for none."""
+        provisional = self._provisional.get(peer)
+        return self.recorded_incarnation(peer) if provisional is None else provisional[0]
+
+    def recorded_incarnation(self, peer: MemberId) -> int:
+        """Return the highest incarnation of `peer` that has taken part in Raft, 0 for none."""
         return (self._newest.get(peer) or self._removed.get(peer, (0, 0)))[0]
 
     def check(
@@ -159,20 +162,30 @@ class HeaderFilter:
         if header.lane != self._lane:
             return DroppedFrame(DROPPED_LANE, src)
         generation = (header.incarnation, header.epoch)
-        if generation != newest:
+        if generation != newest or src in self._provisional:
             process = process_of(header.epoch)
-            if self._withdrawn.get(src) == (header.incarnation, process):
-                return DroppedFrame(DROPPED_STALE, src)
             if header.incarnation == newest[0] and process != process_of(newest[1]):
                 return DroppedFrame(DROPPED_COPY, src, process=process)
             if generation < newest:
                 old_incarnation = header.incarnation if header.incarnation < newest[0] else 0
                 return DroppedFrame(DROPPED_STALE, src, old_incarnation)
-            self._newest[src] = generation
-            if header.incarnation > newest[0]:
-                self._previous[src], self._heard[src] = newest, 0
+            self._note_sender(header)
         self._heard[src] = max(self._heard[src], header.seq)
         return header, frame
+
+    def _note_sender(self, header: PeerHeader) -> None:
+        src, recorded = header.src, self._newest[header.src]
+        last_incarnation, last_epoch = self._provisional.pop(src, recorded)
+        # A late frame does not take a process off the record.
+        is_unrecorded = header.incarnation > recorded[0]
+        table = self._provisional if is_unrecorded and is_provisional(header) else self._newest
+        table[src] = header.incarnation, header.epoch
+        sender = header.incarnation, process_of(header.epoch)
+        is_another = sender != (last_incarnation, process_of(last_epoch))
+        if is_another:
+            self._heard[src] = 0
+        if is_another or self._newest[src][0] > recorded[0]:
+            self.on_process(src)
 
 
 def _may_send_as(access: Access, key: bytes, src: MemberId, is_known: bool) -> bool:

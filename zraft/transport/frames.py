@@ -127,6 +127,7 @@ class FrameSocket(ABC, Generic[M]):
         self._arriving = DelayedFrames()
         trust = owner.get("trust")
         self._keys = None if trust is None else trust.keys
+        self._first_seq = self._incarnation << 32
         self._filter = HeaderFilter(
             me=self._me,
             cluster=self._cluster,
@@ -164,7 +165,7 @@ class FrameSocket(ABC, Generic[M]):
             epoch=first_epoch(self._process) if closed is None else closed.epoch + 1,
             keys=self._keys,
         )
-        lane.seq = lane.seq if closed is None else closed.seq
+        lane.seq = self._first_seq if closed is None else max(self._first_seq, closed.seq)
         self.pollables_version += 1
 
     def _disconnect(self, peer: MemberId) -> None:

@@ -106,7 +106,6 @@ class OutgoingLane:
         self.seq = incarnation << 32
         self.connected = False
         self.backoff_ms = MIN_BACKOFF_MS
-        self.peer_incarnation = 0  # the highest seen
         self.excused_ms = 0
         """When large frames last arrived from the peer, ahead of its acknowledgements."""
         self._context = context
@@ -221,9 +220,8 @@ class OutgoingLane:
             self._unacked_since_ms = now_ms
         return epoch == self.epoch
 
-    def on_peer_started(self, incarnation: int) -> None:
+    def on_peer_started(self) -> None:
         """Reset the back-off, because the peer has restarted."""
-        self.peer_incarnation = incarnation
         self.backoff_ms = MIN_BACKOFF_MS
 
     def read_monitor(self, now_ms: int) -> list[bool]:
@@ -284,10 +282,10 @@ class OutgoingLane:
         self._open(now_ms)
         return reason
 
-    def close(self, linger_ms: int = 0) -> None:
-        """Close socket and monitor; what is not sent within `linger_ms` is lost."""
+    def close(self) -> None:
+        """Close socket and monitor; what was not sent is lost."""
         if not self.socket.closed:
             self.socket.monitor(None, 0)
         self._stop_presenting()
         self.monitor.close(0)
-        self.socket.close(linger_ms)
+        self.socket.close(0)

@@ -18,7 +18,7 @@ from typing import Unpack
 import zmq
 
 from zraft import clock
-from zraft.core.messages import Message, RequestVote, Watermarks
+from zraft.core.messages import Message, RequestVote, RequestVoteResponse, Watermarks
 from zraft.core.model import MemberId
 from zraft.errors import DecodeError, VersionError
 from zraft.protocol.entries import MAX_FRAME_BYTES
@@ -29,7 +29,7 @@ from zraft.protocol.wire import (
     KIND_REJECTED,
     KIND_REQUEST_VOTE,
     KIND_TOKEN,
-    KIND_WITHDRAWN,
+    PROVISIONAL_SEQS,
     Clock,
     Here,
     PeerHeader,
@@ -47,7 +47,6 @@ from zraft.protocol.wire import (
     encode_here,
     encode_rejected,
     encode_token,
-    encode_withdrawn,
 )
 from zraft.topology.addresses import split_endpoint
 from zraft.transport import filter as rules
@@ -79,8 +78,8 @@ def _hex(member: MemberId) -> str:
 
 
 def _takes_part(message: Message) -> bool:
-    """Return whether a peer may rely on a message. These two only ask, and promise nothing."""
-    is_pre_vote = type(message) is RequestVote and message.pre_vote
+    """Return whether a peer may rely on a message. Pre-votes and marks promise nothing."""
+    is_pre_vote = isinstance(message, RequestVote | RequestVoteResponse) and message.pre_vote
     return not is_pre_vote and type(message) is not Watermarks
 
 
@@ -120,6 +119,8 @@ class PeerSockets(FrameSocket[Message]):
         )
         self._label = label
         self._has_taken_part = False
+        self._first_seq -= PROVISIONAL_SEQS
+        self._filter.on_process = self._on_process
         self.distances = PeerLatencies(self._now_ms())
         self._downs: list[PeerDown] = []
         self._bind = owner["bind"]
@@ -176,10 +177,11 @@ class PeerSockets(FrameSocket[Message]):
         """With ipc, remember where a peer that has just connected or started is listening."""
         if lane.endpoint.startswith("ipc://"):
             file = self._socket_files.setdefault(lane.peer, SocketFile(lane.endpoint))
-            file.hold(self._filter.incarnation(lane.peer))
+            # A provisional incarnation may be used again, so its end must not count for the next.
+            file.hold(self._filter.recorded_incarnation(lane.peer))
 
     def incarnation(self, peer: MemberId) -> int:
-        """Return the highest incarnation seen from `peer`, 0 for none."""
+        """Return the incarnation of the last accepted frame of `peer`, 0 for none."""
         return self._filter.incarnation(peer)
 
     def downs(self) -> list[PeerDown]:
@@ -193,23 +195,20 @@ class PeerSockets(FrameSocket[Message]):
 
     def send(self, messages: Sequence[Message]) -> None:
         """Send each message on the lane of its `dst`; drop and count those that would block."""
-        if not self._has_taken_part:
-            self._has_taken_part = any(map(_takes_part, messages))
         now_ms = self._now_ms()
+        if not self._has_taken_part and any(map(_takes_part, messages)):
+            self._go_on_record(now_ms)
         for message in messages:
             self._send(message, now_ms)
 
-    def withdraw(self, linger_ms: int) -> None:
-        """If this process has taken no part in Raft, ask the peers to forget it. Then `close`.
-
-        It may run on a copy, and have used the incarnation that the real directory uses next.
-        """
-        if self._has_taken_part:
-            return
+    def _go_on_record(self, now_ms: int) -> None:
+        """Stop being provisional. From now on, peers refuse another directory of this member."""
+        self._has_taken_part = True
+        self._first_seq += PROVISIONAL_SEQS
         for lane in self._lanes.values():
-            frame = encode_withdrawn(src=self._me, dst=lane.peer, **self._next_head(lane))
-            self._send_frame(lane, KIND_WITHDRAWN, frame, self._now_ms())
-            lane.close(linger_ms)
+            lane.seq = max(lane.seq, self._first_seq)
+            if self._filter.heard(lane.peer):  # one follower has nothing else to say to another
+                lane.schedule_ack(now_ms)
 
     def tell(self, here: Here, now_ms: int) -> bool:
         """Send a `Here`; return False if the connection is not ready yet and it must be retried."""
@@ -293,13 +292,7 @@ class PeerSockets(FrameSocket[Message]):
             self._on_flow(lane.peer)
 
     def _on_accepted(self, header: PeerHeader, now_ms: int) -> bool:
-        if header.kind == KIND_WITHDRAWN:  # before the fault rules, like the filter that it undoes
-            self._on_withdrawn(header)
-            return False
         lane = self._lanes[header.src]
-        if header.incarnation > lane.peer_incarnation:
-            lane.on_peer_started(header.incarnation)
-            self._hold_socket_file(lane)
         lane.on_ack(header.heard, now_ms)
         if header.kind == KIND_HEARD:
             return False
@@ -312,7 +305,7 @@ class PeerSockets(FrameSocket[Message]):
         if refused.counter == rules.DROPPED_SRC and self.strangers is not None:
             self.strangers.on_unknown(refused.src, now_ms)
         if refused.old_incarnation:
-            seen = self._filter.incarnation(refused.src)
+            seen = self._filter.recorded_incarnation(refused.src)
             self.rejections.reject_rolled_back(refused.src, refused.old_incarnation, seen, now_ms)
         if refused.counter == rules.DROPPED_COPY:
 
@@ -353,11 +346,9 @@ class PeerSockets(FrameSocket[Message]):
             self.strangers.on_candidate(header.src, self._now_ms())
         return message
 
-    def _on_withdrawn(self, header: PeerHeader) -> None:
-        self._filter.forget(header)
-        self._lanes[header.src].on_peer_started(self._filter.incarnation(header.src))
-        self._stop_probing(header.src)  # or its end would pass for that of the next process
-        self.pollables_version += 1
+    def _on_process(self, peer: MemberId) -> None:
+        self._lanes[peer].on_peer_started()
+        self._hold_socket_file(self._lanes[peer])
 
     def _on_clock(self, sample: Clock) -> None:
         wall_us = clock.wall_time_ns() // 1000

@@ -121,6 +121,30 @@ def test_of_two_processes_with_one_boot_count_the_first_is_heard() -> None:
         assert check(filter_, frame(incarnation=6, epoch=copy)) == "accepted", "a new process"
 
 
+def provisional(incarnation, process):
+    epoch = wire.first_epoch(process)
+    return frame(incarnation=incarnation, epoch=epoch, seq=(incarnation << 32) - 9)
+
+
+def test_a_provisional_process_is_checked_against_the_record_and_does_not_change_it():
+    filter_ = make_filter()
+    check(filter_, frame(incarnation=5))
+    for incarnation, process in ((7, 1), (6, 3), (6, 5)):
+        assert check(filter_, provisional(incarnation, process)) == "accepted"
+        assert (filter_.incarnation(PEER), filter_.recorded_incarnation(PEER)) == (incarnation, 5)
+    assert check(filter_, provisional(5, 7)) == "dropped_copy"
+    assert check(filter_, provisional(4, 7)) == "dropped_stale"
+    assert check(filter_, frame(incarnation=5, seq=101)) == "accepted"
+    assert (filter_.incarnation(PEER), filter_.heard(PEER)) == (5, 101)
+
+
+def test_a_late_provisional_frame_leaves_its_process_on_record():
+    filter_ = make_filter()
+    check(filter_, frame(incarnation=5, epoch=wire.first_epoch(7), seq=5 << 32))
+    assert check(filter_, provisional(5, 7)) == "accepted"
+    assert check(filter_, provisional(5, 9)) == "dropped_copy"
+
+
 def test_what_was_heard_of_a_process_says_nothing_about_the_next_one() -> None:
     """Our header acknowledges what the present process has sent, even if its count is lower."""
     filter_ = make_filter()

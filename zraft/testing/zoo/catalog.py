@@ -642,9 +642,9 @@ ZOO = {
     "refused-start-keeps-its-count": Bug(
         "after a copy was refused, the member's real directory is retired as a copy",
         "zraft 0.6.0",
-        (Patch(peer_sockets.PeerSockets, "withdraw", restore_bugs.do_nothing),),
+        (Patch(peer_sockets, "_takes_part", restore_bugs.always),),
     ),
-    "copy-withdraws-after-voting": Bug(
+    "copy-provisional-after-voting": Bug(
         "a copy that has voted is forgotten, so the real directory may vote again",
         "a member that comes back without its vote",
         (Patch(peer_sockets, "_takes_part", restore_bugs.never),),
