@@ -21,6 +21,8 @@ from tests.bench.compare.rounds import Result
 from tests.bench.compare.servers import revision, start_zraft
 from tests.bench.place import open_cluster, open_place
 from tests.cluster.harness import wait_until
+from tests.releases.programs import RELEASES, python, unpack
+from zraft.bench import generator
 from zraft.bench.cluster_load import ClusterLoad
 from zraft.errors import Unavailable
 
@@ -143,6 +145,14 @@ def test_a_former_bar_still_runs(tmp_path: Path) -> None:
     assert bar["rounds"] == document["up"]["times_ms"]["cluster up"]
     assert len(bar["rounds"]) == 2
     assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.needs("history")
+@pytest.mark.parametrize("version", RELEASES[2:], ids=str)
+def test_the_generator_imports_only_what_the_releases_have(version, tmp_path):
+    """`scripts/compare` runs it with their clients."""
+    program = f"import runpy; runpy.run_path({generator.__file__!r})"
+    subprocess.run([*python(unpack(version, tmp_path)), "-c", program], check=True)
 
 
 def test_put_measures_the_load_that_its_flags_name(tmp_path: Path) -> None:
