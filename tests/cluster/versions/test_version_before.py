@@ -176,7 +176,11 @@ def test_idle_watches_work_between_clients_and_nodes_of_both_versions(version, t
         for name in nodes.names:
             command = {"command": (*old, "-m", "zraft.node")} if name == OLD else {}
             assert nodes.start(name, **command).ready, nodes.err(name)
-        nodes.leader()
+        wait_until(  # a new cluster starts at level 1, which refuses watches
+            "the level rises",
+            lambda: {nodes.status(name).level for name in nodes.names} == {version.level} or None,
+            timeout_ms=30_000,
+        )
         environ = {**os.environ, "ZRAFT_HOME": str(nodes.base)}
 
         async def watch(program, node):
