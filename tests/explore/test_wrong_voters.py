@@ -234,7 +234,7 @@ DECIDE_NOTHING = {
     # They are checks themselves.
     "invariants.check_configuration": 2,
     "invariants.check_full": 1,
-    # They count nobody.
+    # They count no members.
     "election.ask_for_votes": 1,  # goes through `voting_peers`
     "hints.on_peer_down": 1,  # staggers the timers
     "replication.advance_commit": 1,  # asks whether the configuration is joint

@@ -35,6 +35,7 @@ from typing import NamedTuple
 
 from zraft.core.messages import TermStart, Watermark
 from zraft.core.model import NOBODY, Configuration, EntryId, MemberId, SnapshotMeta, quorum_size
+from zraft.core.quorum import holds_quorum, reached_by_quorum
 from zraft.storage.audit import RETIRED
 from zraft.storage.directory import Member
 from zraft.storage.inspection import LogDamage, LogSummary, newest_configuration
@@ -156,14 +157,13 @@ def compare(survivors: Sequence[Survivor]) -> SurvivorComparison:
     there = {one.member.member_id for one in ordered}
     missing = [member for member in configuration.electorate if member not in there]
     unsure = [member for member in configuration.electorate if member not in present]
-    groups = [configuration.voters, *([configuration.outgoing] if configuration.outgoing else [])]
     return SurvivorComparison(
         best=best,
         survivors=ordered,
         configuration=configuration,
         missing=missing,
-        has_quorum=not is_short and all(_is_majority(present, group) for group in groups),
-        may_be_lost=is_short or any(_is_majority(set(unsure), group) for group in groups),
+        has_quorum=not is_short and holds_quorum(present, configuration),
+        may_be_lost=is_short or _could_go_on(unsure, configuration),
         certain_index=min(certain_index, best.last_id.index),
         shared_index=_shared_index(ordered, configuration),
         contradictions=[
@@ -258,16 +258,16 @@ def _judged(one: Survivor, survivors: Sequence[Survivor]) -> Survivor:
     return one
 
 
-def _is_majority(members: set[MemberId], group: Sequence[MemberId]) -> bool:
-    return len(members.intersection(group)) >= quorum_size(group)
+def _could_go_on(members: Sequence[MemberId], configuration: Configuration) -> bool:
+    """Return whether these could commit alone: before a change of the voters, or after it."""
+    groups = configuration.voters, configuration.outgoing
+    return any(len({*members} & {*group}) >= quorum_size(group) for group in groups if group)
 
 
 def _shared_index(ordered: Sequence[Survivor], configuration: Configuration) -> int:
     """Return the last index of the best log up to which enough survivors for a quorum agree."""
-    voters = [one for one in ordered if one.member.member_id in configuration.voters]
-    need = quorum_size(configuration.voters)
-    agreed = sorted((_agreed_index(ordered[0], one) for one in voters), reverse=True)
-    return agreed[need - 1] if len(agreed) >= need else 0
+    agreed = {one.member.member_id: _agreed_index(ordered[0], one) for one in ordered}
+    return reached_by_quorum(dict.fromkeys(configuration.electorate, 0) | agreed, configuration)
 
 
 def _agreed_index(best: Survivor, other: Survivor) -> int:

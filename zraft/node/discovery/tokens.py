@@ -11,7 +11,7 @@ No sound node stops:
     a token leaves only once its number is durable    so a crash forgets none
     numbers stay on record for ever                   so a removed member proves nothing
     a lost or damaged record starts a new series      so the tokens that it listed prove nothing
-    nobody else can derive a token                    and after a rekey, not with the old key either
+    no other host can derive a token                  and after a rekey, not with the old key either
 """
 
 from __future__ import annotations

@@ -31,11 +31,12 @@ sends what `flush` returns.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from zraft.core.messages import DigestPurpose, StateDigest
-from zraft.core.model import NOBODY, Configuration, MemberId, Reason, quorum_size
+from zraft.core.model import NOBODY, Configuration, MemberId, Reason
+from zraft.core.quorum import holds_quorum
 from zraft.core.raft import Raft
 from zraft.core.state import FAR_MS
 from zraft.errors import DivergedError
@@ -212,7 +213,7 @@ class DigestChecker:
                 self._drop_checkpoint(index)
             return
         groups = _groups(reports)
-        right = next((g for g in groups.values() if _is_majority(g, configuration)), None)
+        right = next((g for g in groups.values() if holds_quorum(g, configuration)), None)
         since_ms = self._since_ms.setdefault(index, now_ms)
         if right is None and (complete or now_ms >= since_ms + WAIT_MS):
             right = max(groups.values(), key=lambda group: (len(group), self._me in group))
@@ -264,11 +265,6 @@ def _groups(reports: dict[MemberId, int]) -> dict[int, list[MemberId]]:
     for member, digest in sorted(reports.items()):
         groups.setdefault(digest, []).append(member)
     return groups
-
-
-def _is_majority(members: Collection[MemberId], configuration: Configuration) -> bool:
-    voters = configuration.voters
-    return len(set(members).intersection(voters)) >= quorum_size(voters)
 
 
 def compare_states(

@@ -15,7 +15,7 @@ A member that is rolled back must stop before it does harm:
     everyone else    drops a message that shows less than the sender's mark, and tells it the marks.
                      If the message was only late, that is no worse than its loss
 
-If nobody was there to stop it, it may have helped elect a leader that lacks committed entries:
+If no member was there to stop it, it may have helped elect a leader that lacks committed entries:
 
     who has them     stops before that leader can replace them (`zraft.node.server.anchor`). It
                      takes nothing from a new leader until that has named its term starts

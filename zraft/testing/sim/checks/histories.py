@@ -8,7 +8,7 @@ follow each member's whole log instead, also through its snapshots:
     no false alarm   a member stops for a contradiction only if a leader really lacks such an entry,
                      and as rolled back only if it was restored or has lost a committed entry
     no other loss    a leader lacks a committed entry, or a term has two leaders, only after a
-                     restored member took part with nobody in reach who knew better (`Rollbacks`)
+                     restored member took part while none in reach knew better (`Rollbacks`)
 
 So a write is destroyed only if every member that had recorded its commit was itself restored. The
 runbook lists one exception: a term that was led twice, whose entries look alike.

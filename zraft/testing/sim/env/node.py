@@ -141,7 +141,7 @@ class SimNode:
         self.has_power = True  # its host runs
         self.is_kept_down = False  # it is kept down, to become a stale member
         self.discovery: SimDiscovery | None = None  # with several hosts
-        self.has_failed = False  # it has stopped with an exit code after which nobody restarts it
+        self.has_failed = False  # it has stopped with an exit code after which it stays down
         self.incarnation = 0  # counts its processes
         self.boot = 0  # the incarnation that its disk gave the last one: lower after a restore
         self.read_faults = plan.read_faults
