@@ -487,6 +487,10 @@ class Replica:
             [MARK] if self._has_moved else [],
         )
 
+    def frozen_pieces(self) -> list[object]:
+        """Before you drop an unfinished snapshot, take these containers, and free them in steps."""
+        return self._machine.frozen_pieces() if isinstance(self._machine, KV) else []
+
     def restore(self, applied: Ctx, sections: Iterable[Section]) -> None:
         """Run all steps of `restore_in_steps`."""
         run_steps(self.restore_in_steps(applied, sections))
@@ -547,6 +551,11 @@ class _Parts:
                 return
             self._next = next(self._rest, None)
             yield chunk
+
+
+def level_in(head: bytes) -> Level:
+    """Return the level in force in a snapshot, from its first chunk; DecodeError, VersionError."""
+    return _decode_head(head)[1]
 
 
 def _encode_head(running: int, level: Level) -> bytes:

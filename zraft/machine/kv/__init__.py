@@ -17,6 +17,7 @@ leases      the lease table
 watch       the changes of a key range after a revision
 quota       the size limit, `store.max_bytes`
 snapshot    the snapshot format, and copy-on-write views
+sharing     what a restore reuses of the state that it replaces
 streamed    a snapshot of items that come from elsewhere
 describe    short labels for log entries
 """

@@ -135,9 +135,10 @@ class Block:
         self.hashes = 0  # the sum of the hashes of the replaced items
         self.before: Undo | None = None  # once it is finished
 
-    def add(self, key: bytes, old: Stored | None, revision: int) -> None:
+    def add(self, change: Change, revision: int) -> None:
         """Add a change."""
-        self.changes.append((key, old))
+        key, old = change
+        self.changes.append(change)
         self.revisions.append(revision)
         item = to_item(old)
         if item is None:
@@ -374,7 +375,7 @@ class History:
         rest = Block(old.began_ms)
         for at in range(bisect_left(old.revisions, first), len(old.changes)):
             (key, item), changed = old.changes[at], old.revisions[at]
-            rest.add(key, item if keeps_replaced or changed > first else None, changed)
+            rest.add((key, item if keeps_replaced or changed > first else None), changed)
             if at % CHANGES_PER_STEP == 0 and old.is_bulk:
                 yield
         if old.before is not None:

@@ -57,9 +57,6 @@ class Items:
         found = self.parts[hash(key) % PARTS][key]
         return unpack_item(found) if isinstance(found, bytes) else found
 
-    def __setitem__(self, key: bytes, item: Item) -> None:
-        self.parts[hash(key) % PARTS][key] = to_stored(item)
-
     def pop(self, key: bytes) -> Stored:
         """Remove a key that exists; return its item as it was stored."""
         return self.parts[hash(key) % PARTS].pop(key)

@@ -14,25 +14,18 @@ import weakref
 from collections import deque
 from collections.abc import Iterable, Iterator
 from heapq import merge
-from itertools import chain, islice
+from itertools import islice
 from zlib import crc32
 
 from zraft.errors import DecodeError
 from zraft.machine.base import Steps
 from zraft.machine.hashing import MASK, MULTIPLIER
 from zraft.machine.kv.history import CHANGE_BYTES, MOD, Block, History, RevisionView
-from zraft.machine.kv.items import MAX_PACKED_BYTES, Item, Items, pack_item, unpack_item
+from zraft.machine.kv.items import MAX_PACKED_BYTES, Item, Items, pack_item, to_stored, unpack_item
 from zraft.machine.kv.key_order import KeyOrder
 from zraft.machine.kv.leases import LEASE_BYTES, LeaseKind, Leases
-from zraft.machine.kv.snapshot import (
-    Fields,
-    FrozenView,
-    Header,
-    Row,
-    StepCounter,
-    history_values,
-    lease_values,
-)
+from zraft.machine.kv.sharing import OldState
+from zraft.machine.kv.snapshot import FrozenView, Header, Row, StepCounter
 from zraft.machine.table import PARTS, Table
 
 KEY_BYTES = 450  # what the quota counts for a key beside itself and its value
@@ -90,12 +83,17 @@ class Keyspace:
         return self.size_bytes + history_bytes + self.leases.count * LEASE_BYTES
 
     @classmethod
-    def restored(cls, rows: Iterable[Row]) -> Steps[Keyspace]:
+    def restored(cls, rows: Iterable[Row], shared: OldState | None = None) -> Steps[Keyspace]:
         """Return the keys of a snapshot, which come in order."""
         found, pace = cls(), StepCounter()
-        for key, value, create, mod, version, lease in rows:
+        parts = found.items.parts
+        for row in rows:
+            key, value, create, mod, version, lease = row
             hashed = item_hash(key, value, mod, lease)
-            found.items[key] = (value, create, mod, version, lease, hashed)
+            stored = to_stored((value, create, mod, version, lease, hashed))
+            if shared is not None:
+                key, stored = shared.item(key, stored)
+            parts[hash(key) % PARTS][key] = stored
             found.sum += hashed
             found.size_bytes += len(key) + len(value) + KEY_BYTES
             found.order.append(key)
@@ -128,9 +126,23 @@ class Keyspace:
                 if pace.ends_step():
                     yield
 
+    def to_share(self) -> OldState | None:
+        """Return what a restore can reuse of this state; None if it is empty, as at a start."""
+        is_empty = not self.order and not self._gone_order
+        return None if is_empty else OldState(self.items, self.order, self.history)
+
+    @property
+    def _is_small(self) -> bool:
+        return max(self.size_bytes, self.total_bytes) < MIN_PIECEWISE_BYTES
+
+    def frozen_pieces(self) -> list[object]:
+        """Do what `pieces` does, for the memory that open views hold."""
+        views = [] if self._is_small else self._open_views()
+        return [piece for view in views for piece in view.pieces()]
+
     def pieces(self) -> list[object]:
         """Return containers that hold nearly all the memory, and are each quick to free."""
-        if max(self.size_bytes, self.total_bytes) < MIN_PIECEWISE_BYTES:
+        if self._is_small:
             return []
         pieces: list[object] = [*self.leases.pieces()]
         for whole in (self.items, self.order, self._gone, self._gone_order):
@@ -147,10 +159,7 @@ class Keyspace:
 
     def freeze(self, header: Header) -> FrozenView:
         """Return a view of the current state for a snapshot. Later writes do not affect it."""
-        others: Iterator[Fields] = iter(())
-        if self.history is not None:
-            others = chain(history_values(self.history), lease_values(self.leases))
-        view = FrozenView(header, self.items, self.order, others)
+        view = FrozenView(header, self.items, self.order, self.history, self.leases)
         self._views.append(weakref.ref(view, self._views.remove))
         return view
 
@@ -289,7 +298,7 @@ class Keyspace:
         if self.history is not None:
             deleted, add = _deleted(revision), self.history.open.add
             for key, one in zip(keys, stored, strict=True):
-                add(key, one, revision)
+                add((key, one), revision)
                 self._gone[key] = deleted
             self._gone_order.merge(keys)
 

@@ -17,13 +17,14 @@ middle of a value, and a reader accepts chunks of any size.
 Creating the view freezes it at no cost. The store may change in any way between two chunks: the
 first time that a key changes, the store passes the old item to the view (`keep`), unless the view
 has already written that key. So a view only uses memory for what changes while it is read. The
-history's blocks are append-only.
+history's blocks are append-only, and the view lets go of each one once it has written it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import chain, islice
+from collections import deque
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from itertools import chain
 from typing import Any, NamedTuple
 
 import msgpack
@@ -31,10 +32,11 @@ import msgspec
 
 from zraft.errors import DecodeError, VersionError
 from zraft.machine.base import Steps
-from zraft.machine.kv.history import VERSION, Bounds, History
+from zraft.machine.kv.history import MAX_CHANGES, VERSION, Block, Bounds, Change, History
 from zraft.machine.kv.items import Items, Stored, to_item, to_stored
 from zraft.machine.kv.key_order import KeyOrder
 from zraft.machine.kv.leases import LeaseKind, Leases
+from zraft.machine.kv.sharing import OldState
 from zraft.machine.table import Table
 from zraft.protocol.entries import MAX_FRAME_BYTES, MAX_U64
 
@@ -51,7 +53,11 @@ Row = tuple[bytes, bytes, int, int, int, int]
 Fields = Sequence[object]
 """One value of a snapshot, before it is packed."""
 
+END_OF_STEP: Fields = ()
+"""Not a value: it follows work that has used up a step."""
+
 _pack_into = msgspec.msgpack.Encoder().encode_into
+_NOT_NATURAL = "a snapshot holds something that is not a natural number"
 _END = -1  # as an offset: append to the buffer
 
 
@@ -72,12 +78,14 @@ class FrozenView:
     """
 
     def __init__(
-        self, header: Header, items: Items, keys: KeyOrder, others: Iterator[Fields]
+        self, header: Header, items: Items, keys: KeyOrder, history: History | None, leases: Leases
     ) -> None:
-        """`others`: what follows the items, frozen already."""
         self._items = items
         self._keys = keys
-        self._others = others
+        self._blocks = deque[Block]()  # of the history, until they are written
+        self._others: Iterator[Fields] = iter(())  # what follows the items
+        if history is not None:
+            self._others = chain(_history_values(history, self._blocks), lease_values(leases))
         self._kept: Table[Stored | None] = Table()  # old items; None: the key did not exist
         self._deleted = KeyOrder()  # those of their keys that may be gone from `keys`
         self._written = b""  # every key up to here is in a chunk; no key is empty
@@ -104,6 +112,10 @@ class FrozenView:
                     new.append(key)
                 kept.setdefault(key, old)
         self._deleted.merge(new)
+
+    def pieces(self) -> list[object]:
+        """Return the containers of what is not written yet, to free them one by one."""
+        return [*self._blocks, *self._kept.pieces(), *self._deleted.pieces()]
 
     def __iter__(self) -> Iterator[bytes]:
         return self
@@ -145,8 +157,8 @@ class FrozenView:
         """Pack the history and the leases: enough for a chunk, or one step's worth."""
         for _ in range(KEYS_PER_STEP):
             part = next(self._others, None)
-            if part is None:
-                self._done = True
+            if not part:
+                self._done = part is None
                 return
             _pack_into(part, self._buffer, _END)
             if len(self._buffer) >= CHUNK_BYTES:
@@ -161,22 +173,42 @@ class FrozenView:
 
 def history_values(history: History) -> Iterator[Fields]:
     """Freeze a history, and return its values one by one."""
-    blocks = [
-        (history.first(position), block.began_ms, block, len(block.changes))
-        for position, block in enumerate(history.blocks)
-    ]
+    return filter(None, _history_values(history, deque()))
+
+
+def _history_values(history: History, blocks: deque[Block]) -> Iterator[Fields]:
+    """Do what `history_values` does, in steps. Only `blocks` holds those that are still to come.
+
+    The store may compact them meanwhile, so that dropping one here frees all its items.
+    """
+    blocks += history.blocks
+    heads = [(history.first(at), one.began_ms, len(one.changes)) for at, one in enumerate(blocks)]
     head = (history.compacted, len(blocks), *history.bounds.recorded)
 
     def values() -> Iterator[Fields]:
         yield head
-        for first, began_ms, block, count in blocks:
+        for first, began_ms, count in heads:
             yield first, began_ms, count
-            changes = zip(block.revisions, block.changes, strict=True)
-            for revision, (key, stored) in islice(changes, count):
-                old = to_item(stored)
-                yield (revision, key) if old is None else (revision, key, *old[:5])
+            parts = yield from _block_values(blocks[0], count)
+            blocks.popleft()
+            while len(parts) > 1:  # a bulk block has any number of changes
+                yield END_OF_STEP
+                parts.pop()
+            parts.clear()
 
     return values()
+
+
+def _block_values(block: Block, count: int) -> Generator[Fields, None, list[list[Change]]]:
+    """Yield a block's first changes; return them in parts that are each quick to free."""
+    parts = []
+    for begin in range(0, count, MAX_CHANGES):
+        span = slice(begin, min(begin + MAX_CHANGES, count))
+        parts.append(block.changes[span])
+        for revision, (key, stored) in zip(block.revisions[span], parts[-1], strict=True):
+            old = to_item(stored)
+            yield (revision, key) if old is None else (revision, key, *old[:5])
+    return parts
 
 
 def lease_values(leases: Leases) -> Iterator[Fields]:
@@ -231,7 +263,9 @@ class SnapshotDecoder:
             yield row
             last = row[0]
 
-    def history(self, hash_of: Callable[[bytes, bytes, int, int], int]) -> Steps[History]:
+    def history(
+        self, hash_of: Callable[[bytes, bytes, int, int], int], shared: OldState | None
+    ) -> Steps[History]:
         """Return the history, which comes after the items; `hash_of`: see `keyspace.item_hash`."""
         compacted, blocks, *bounds = self._numbers(7 if self.header.format >= FORMAT else 6)
         history, pace = None, StepCounter()
@@ -253,7 +287,8 @@ class SnapshotDecoder:
                     hashed = hash_of(key, value, mod, lease) if version else 0
                     old = value, create, mod, version, lease, hashed
                 stored = to_stored(old) if old and old[VERSION] else old  # as `Keyspace` has it
-                history.open.add(fields[1], stored, fields[0])
+                change = (fields[1], stored), fields[0]
+                history.open.add(*(change if shared is None else shared.change(*change)))
                 if pace.ends_step(0 if old is None else len(old[0])):
                     yield
         if history is None:
@@ -305,8 +340,11 @@ def _row(fields: list[Any]) -> Row:
     """Return a key and its item; DecodeError."""
     if len(fields) < 6 or type(fields[0]) is not bytes or type(fields[1]) is not bytes:
         raise DecodeError("a snapshot's key or value is not bytes")
-    _naturals(fields[2:6])
-    return fields[0], fields[1], fields[2], fields[3], fields[4], fields[5]
+    key, value, create, mod, version, lease = fields[:6]
+    are_integers = type(create) is type(mod) is type(version) is type(lease) is int
+    if not are_integers or create | mod | version | lease < 0:  # MessagePack has none too large
+        raise DecodeError(_NOT_NATURAL)
+    return key, value, create, mod, version, lease
 
 
 def _values(chunks: Iterable[bytes]) -> Iterator[Any]:
@@ -341,4 +379,4 @@ def _header(fields: object) -> Header:
 def _naturals(values: list[Any]) -> None:
     for value in values:
         if type(value) is not int or not 0 <= value <= MAX_U64:
-            raise DecodeError("a snapshot holds something that is not a natural number")
+            raise DecodeError(_NOT_NATURAL)

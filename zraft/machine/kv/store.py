@@ -345,6 +345,10 @@ class KV:
         """Return the current state in chunks; commands may be applied between two of them."""
         return self._keys.freeze(self._header())
 
+    def frozen_pieces(self) -> list[object]:
+        """Return the containers of unfinished snapshots. Hold them to free a dropped one slowly."""
+        return self._keys.frozen_pieces()
+
     def _header(self) -> Header:
         keys = self._keys
         version = WITHOUT_HISTORY if keys.history is None else WITHOUT_KINDS
@@ -360,10 +364,10 @@ class KV:
 
     def restore_in_steps(self, chunks: Iterable[bytes]) -> Steps[list[object]]:
         """Restore a few keys at a time; see `RestoresInSteps`."""
-        reader = SnapshotDecoder(chunks)
-        keys = yield from Keyspace.restored(reader.items())
+        reader, shared = SnapshotDecoder(chunks), self._keys.to_share()
+        keys = yield from Keyspace.restored(reader.items(), shared)
         if reader.header.format > WITHOUT_HISTORY:
-            history = yield from reader.history(item_hash)
+            history = yield from reader.history(item_hash, shared)
             leases = yield from reader.leases()
             yield from keys.adopt_history(history, leases)
         reader.end()

@@ -202,13 +202,16 @@ class Server:
         elif type(message) is InstallSnapshotResponse:
             self._steady.has_ended = True
             self.snapshots.sending.on_answer(message, now_ms)
+        elif self.snapshots.wants_messages:
+            self.snapshots.on_message(message, now_ms)
 
     def on_requests(self, client: bytes, requests: list[Request], *, now_ms: int) -> None:
         """Handle the requests of one client frame, in order."""
-        self.routing.on_frames([RequestBatch(client, requests)], now_ms=now_ms)
+        self.on_frames([RequestBatch(client, requests)], now_ms=now_ms)
 
     def on_frames(self, frames: list[RequestBatch], *, now_ms: int) -> None:
         """Handle the client frames of one turn, in order; their writes share one proposal."""
+        self.snapshots.request_ms = now_ms
         self.routing.on_frames(frames, now_ms=now_ms)
 
     def on_forward_replies(self, leader: MemberId, replies: list[Reply], *, now_ms: int) -> None:

@@ -2,7 +2,7 @@
 
     taking      the log has outgrown the last snapshot, or an operator asked: freeze the replica at
                 its applied index, then write the chunks in slices of a millisecond, between turns
-                that apply entries as usual
+                that apply entries as usual. It rests between slices, unless the node is quiet
     saved       the file is durable: the core decides which entries stay; the log in memory and the
                 log on disk are then compacted, and old files freed, in separate steps. The next
                 snapshot is not written before that is done
@@ -24,6 +24,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
+from zraft.core.messages import AppendEntries, Message, ReadIndex
 from zraft.core.model import MemberId, SnapshotMeta
 from zraft.core.raft import Raft
 from zraft.core.ready import Ready
@@ -50,6 +51,9 @@ A slice that had to wait for the CPU or the disk shows that other work needs the
 keys on two cores).
 """
 
+QUIET_MS = 100
+"""After this long without a client's request, here or through a peer, slices need no pause."""
+
 PACE = 2
 """How many bytes of an outrun snapshot are written for each byte of entries that is applied.
 
@@ -73,6 +77,7 @@ class PendingSnapshot:
     sealed: bool = False  # and so is its end; all of it is durable
     published: SnapshotMeta | None = None  # it has its final name; not yet reported to the core
     was_outrun: bool = False
+    first_slice_ms: int = FAR_MS
     slices: int = 0
     longest_ns: int = 0
 
@@ -117,6 +122,12 @@ class Snapshotter:
         self._trims = False
         self._to_send: list[MemberId] = []  # followers that wait for their transfer to begin
         self._retake_ms = 0
+        self._abandoned: list[object] = []  # pieces of a snapshot that was not finished
+        self._round = 0  # the leader's last confirmation of reads
+        self.request_ms = 0
+        """When a client's request last reached this node."""
+        self.wants_messages = False
+        """Whether to call `on_message`."""
         self.owed_bytes = 0
         """If positive, `work` has to write this much before more entries may be applied."""
         self.taken = 0
@@ -194,6 +205,16 @@ class Snapshotter:
             taking.was_outrun = True
             self._report("snapshot.outrun", index=taking.meta.index)
 
+    def on_message(self, message: Message, now_ms: int) -> None:
+        """Note whether a client of another node may be waiting for this one."""
+        self.wants_messages = self._taking is not None
+        if type(message) is ReadIndex:
+            self.request_ms = now_ms
+        elif type(message) is AppendEntries and (
+            message.entries.terms or message.round != self._round
+        ):
+            self.request_ms, self._round = now_ms, message.round
+
     def _is_due(self) -> bool:
         """Return whether enough was applied since the last snapshot to need a new one."""
         return self._log_bytes >= self.limit_bytes
@@ -270,6 +291,7 @@ class Snapshotter:
         self._taking = PendingSnapshot(meta, sections, writer, started_ns)
         self._log_bytes = 0
         self._due_ms = 0
+        self.wants_messages = True
         self._report("snapshot.begun", index=meta.index, snapshot_term=meta.term)
         crashpoints.reach("snapshot.begun")
         return meta.index
@@ -322,6 +344,11 @@ class Snapshotter:
         """Free a piece of what the last snapshot made obsolete; return whether there was any."""
         if self._trims:
             self._trims = self._raft.trim_log()
+        elif self._abandoned:
+            ends_ns = self._clock_ns() + self._limits.slice_ms * 1_000_000
+            self._abandoned.pop()
+            while self._abandoned and self._clock_ns() < ends_ns:
+                self._abandoned.pop()
         elif self._store.has_replaced:
             try:
                 self._store.clean_up()
@@ -346,14 +373,17 @@ class Snapshotter:
             else:
                 self._write(taking, started_ns + self._limits.slice_ms * 1_000_000)
         except (StorageError, MachineError) as error:
-            taking.writer.abort()
-            self._taking = None
+            self._abandon(taking)
             self._fail(taking.meta.index, error)
             return
         elapsed_ns = self._clock_ns() - started_ns
         if taking.was_outrun:
             self.owed_bytes -= taking.writer.size_bytes - size_bytes
-        self._due_ms = max(self._due_ms, now_ms + REST * elapsed_ns // 1_000_000)
+        taking.first_slice_ms = min(taking.first_slice_ms, now_ms)  # earlier messages are unknown
+        if now_ms - max(self.request_ms, taking.first_slice_ms) >= QUIET_MS:
+            self._due_ms = now_ms
+        else:
+            self._due_ms = max(self._due_ms, now_ms + REST * elapsed_ns // 1_000_000)
         taking.slices += 1
         taking.longest_ns = max(taking.longest_ns, elapsed_ns)
         self.longest_slice_us = max(self.longest_slice_us, elapsed_ns // 1000)
@@ -390,6 +420,11 @@ class Snapshotter:
         self.taken += 1
         self.failure = ""
 
+    def _abandon(self, taking: PendingSnapshot) -> None:
+        taking.writer.abort()
+        self._abandoned += self._replica.frozen_pieces()
+        self._taking = None
+
     def _fail(self, index: int, error: StorageError | MachineError) -> None:
         self._log_bytes = self.owed_bytes = 0
         self.failure = f"{error.what}: {error.why}" if error.why else error.what
@@ -401,8 +436,7 @@ class Snapshotter:
         """Start to restore a received snapshot; drop one that is being written or restored."""
         crashpoints.reach("install.persisted")
         if self._taking is not None:
-            self._taking.writer.abort()
-            self._taking = None
+            self._abandon(self._taking)
         self._is_requested = False  # the received one covers more
         self._log_bytes = self._to_compact = self._due_ms = self.owed_bytes = 0
         self._restoring, self._restoring_index = self._install(meta), meta.index

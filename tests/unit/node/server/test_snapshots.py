@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from itertools import repeat
 from pathlib import Path
 
 import pytest
@@ -12,7 +13,7 @@ from zraft.core.model import MemberId, Settings
 from zraft.machine.kv.commands import encode_get, encode_put
 from zraft.machine.kv.store import KV
 from zraft.node.server.ports import Limits, SnapshotLimits
-from zraft.node.server.snapshots import EVERY_MS, REST, RETAKE_MS
+from zraft.node.server.snapshots import EVERY_MS, QUIET_MS, REST, RETAKE_MS
 from zraft.protocol.client import Code, Consistency
 from zraft.storage.snapshots.reader import verify_snapshot
 
@@ -119,6 +120,47 @@ def test_a_machine_that_gives_no_snapshot_ends_the_snapshot_and_not_the_node(
         assert server.raft.snapshot is not None
         assert server.snapshots.failure == ""
     assert {answer.code for (answer,) in bench.answers.values()} == {Code.OK}
+
+
+@pytest.mark.parametrize("consistency", [Consistency.WRITE, Consistency.LINEARIZABLE])
+@pytest.mark.parametrize("asked", [ServerBench.leader, ServerBench.follower])
+def test_a_snapshot_rests_only_while_clients_use_the_cluster(monkeypatch, consistency, asked):
+    monkeypatch.setattr(KV, "snapshot", lambda _: repeat(b""))
+    bench = ServerBench(2, Limits(snapshots=SnapshotLimits(slice_ms=0)))
+    bench.run_for(1_000)
+    nodes = [server.snapshots for server in bench.servers.values()]
+    body = encode_put(b"k", b"v") if consistency == Consistency.WRITE else encode_get(b"k")
+
+    def slices_within(duration_ms: int) -> list[int]:
+        before = [node.counters()["snapshot.slices"] for node in nodes]
+        bench.run_for(duration_ms)
+        return [n.counters()["snapshot.slices"] - b for n, b in zip(nodes, before, strict=True)]
+
+    for node in nodes:
+        node.begin()
+    bench.run_for(2 * QUIET_MS)
+    assert min(slices_within(50)) >= 50
+    for _ in range(4):
+        bench.request(asked(bench), body, consistency=consistency)
+        bench.settle()
+        assert max(slices_within(50)) <= 50 // EVERY_MS
+
+
+def test_what_a_failed_snapshot_held_is_freed_in_steps(monkeypatch) -> None:
+    freed_ms = []
+
+    class Piece:
+        def __del__(self) -> None:
+            freed_ms.append(bench.now_ms)
+
+    monkeypatch.setattr(KV, "snapshot", lambda _: ["not bytes"])
+    monkeypatch.setattr(KV, "frozen_pieces", lambda _: [Piece(), Piece(), Piece()])
+    bench = ServerBench(1)
+    bench.run_for(1_000)
+    bench.slow_us = 1_000
+    bench.servers[1].snapshots.begin()
+    bench.run_for(1_000)
+    assert len({*freed_ms}) == 3
 
 
 Restoring = tuple[ServerBench, MemberId, MemberId]
