@@ -61,6 +61,14 @@ class Backup(NamedTuple):
     note: BackupOrigin
 
 
+def check_unused(path: Path) -> None:
+    """Raise StorageError if a backup with this name would replace a file."""
+    if path.exists():
+        raise StorageError(
+            f"{path} exists", why="a backup never replaces a file", try_="another name"
+        )
+
+
 def write_backup(
     path: Path,
     cluster_id: int,
@@ -75,10 +83,7 @@ def write_backup(
     Raises:
         StorageError: an I/O error, or a file with that name exists.
     """
-    if path.exists():
-        raise StorageError(
-            f"{path} exists", why="a backup never replaces a file", try_="another name"
-        )
+    check_unused(path)
     directory = SnapshotDirectory(path.parent, files)
     file = GrowingFile(directory, f".{path.name}.tmp")
     with contextlib.ExitStack() as on_failure:

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import shutil
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from tests.cluster.cli.test_cli import InProcessShell, Shell
 from tests.cluster.harness import STEADY, live_cluster
 from zraft import Client, Compacted
+from zraft.cluster.backup import backups
+from zraft.storage.snapshots.store import WRITING_NAME
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
@@ -60,3 +63,18 @@ def test_a_cluster_is_restored_and_another_is_made_of_one_survivor(tmp_path: Pat
         assert [node["name"] for node in rescued["nodes"]] == ["n1", "n2", "n3"]
         assert get("late", "rescued") == b"not in the backup"
         zraft.run("cluster", "down", "--purge", "--yes", "-C", "rescued")
+
+
+@pytest.mark.local_paths
+def test_the_state_is_loaded_only_if_the_node_cannot_take_a_snapshot(tmp_path, monkeypatch) -> None:
+    loads = Mock(wraps=backups.replay)
+    monkeypatch.setattr(backups, "replay", loads)
+    with live_cluster(1, settings=STEADY) as live:
+        zraft = InProcessShell(live)
+        for failures in range(2):
+            written = zraft.json("kv", "put", "k", "v")
+            path = tmp_path / f"{failures}.zbak"
+            zraft.run("backup", "save", str(path))
+            assert backups.verify_backup(path).meta.index > written["index"]
+            assert loads.call_count == failures
+            (live.directory / "n1" / "snap" / WRITING_NAME).mkdir(exist_ok=True)

@@ -9,7 +9,7 @@ import msgpack
 import pytest
 
 from tests.support.data_directories import DiskCluster, append, make_cluster, noop, put
-from zraft.cluster.backup.backups import save_backup, verify_backup
+from zraft.cluster.backup.backups import copy_snapshot, save_backup, verify_backup
 from zraft.cluster.checks.refusals import check_same
 from zraft.core.model import EntryId, SnapshotMeta
 from zraft.errors import ControlError, CorruptLogError, ForeignDataError, StorageError
@@ -94,6 +94,46 @@ def test_equal_states_are_equal_backups(cluster: DiskCluster) -> None:
     assert save(cluster, 4, "second.zbak").path.read_bytes() == first
     with pytest.raises(StorageError, match="exists"):
         save(cluster, 4, "second.zbak")
+
+
+def copy(cluster: DiskCluster, index: int, progress=lambda _: None) -> Backup | None:
+    """Copy n1's snapshot, with settings that its level must leave out."""
+    directory, note = cluster.place.directory, NOTE._replace(settings={"store": {"max_bytes": 1}})
+    path = directory.parent / "copy.zbak"
+    return copy_snapshot(directory / "n1", path, note, index=index, progress=progress)
+
+
+def test_a_copied_snapshot_equals_the_backup_from_the_log(cluster: DiskCluster) -> None:
+    """Only one that has the entry will do."""
+    replayed = save(cluster, 4)
+    assert copy(cluster, 3) is None
+    take(cluster, 2)
+    assert copy(cluster, 3) is None
+    take(cluster, 4)
+    copied = copy(cluster, 3)
+    assert copied == verify_backup(copied.path)
+    assert copied.path.read_bytes() == replayed.path.read_bytes()
+
+
+@pytest.mark.parametrize("is_replaced", [True, False])
+def test_a_snapshot_that_ends_early_is_never_copied(cluster, monkeypatch, is_replaced) -> None:
+    """A node frees a replaced file by truncating it. Otherwise it is damage."""
+    monkeypatch.setattr("zraft.storage.snapshots.reader.READ_BYTES", 16)
+    take(cluster, 3)
+    (source,) = cluster.member("n1").snapshot_directory.iterdir()
+
+    def truncate(_text: str) -> None:
+        if source.exists():
+            source.write_bytes(b"")
+            if is_replaced:
+                take(cluster, 4)
+
+    if is_replaced:
+        assert verify_backup(copy(cluster, 3, truncate).path).meta.index == 4
+    else:
+        with pytest.raises(CorruptLogError):
+            copy(cluster, 3, truncate)
+        assert not [*cluster.place.directory.parent.glob("*zbak*")]
 
 
 def test_what_the_disk_does_not_hold_is_not_saved(cluster: DiskCluster) -> None:

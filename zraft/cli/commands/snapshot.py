@@ -103,7 +103,12 @@ def _resolve(cluster: Cluster, target: str) -> list[str]:
     return names
 
 
-def _begin(cluster: Cluster, name: str) -> Accepted:
+def take_snapshot(cluster: ClusterView, name: str, deadline: Deadline) -> None:
+    """Have a node save all that it has applied. Raises as `ClusterView.ask` and `_wait`."""
+    _wait(cluster, name, _begin(cluster, name).index, deadline)
+
+
+def _begin(cluster: ClusterView, name: str) -> Accepted:
     from zraft.protocol.node import Accepted, TakeSnapshot
 
     reply = cluster.ask(name, TakeSnapshot())
@@ -111,7 +116,7 @@ def _begin(cluster: Cluster, name: str) -> Accepted:
     return reply
 
 
-def _wait(cluster: Cluster, name: str, index: int, deadline: Deadline) -> SnapshotListing:
+def _wait(cluster: ClusterView, name: str, index: int, deadline: Deadline) -> SnapshotListing:
     """Return the node's snapshot that covers the index, once it is there.
 
     Raises:

@@ -17,6 +17,7 @@ from zraft.cluster.supervisors.files import HostFiles
 from zraft.errors import Unavailable
 from zraft.protocol.supervisor import MAX_PIECES_BYTES, FileEntry, Piece, ReadFiles
 from zraft.storage.directory import BOOT_FILE, MEMBER_FILE, SNAPSHOT_DIRECTORY, WAL_DIRECTORY
+from zraft.storage.files import SUFFIX_TEMPORARY
 from zraft.storage.snapshots.format import END_BYTES, MAX_START_BYTES
 
 Part = Literal["heads", "snapshots", "everything"]
@@ -66,7 +67,7 @@ def _copy(files: HostFiles, name: str, directory: Path, part: Part) -> bool:
         wanted = folder in folders and (folder != name or file in {MEMBER_FILE, BOOT_FILE})
         if folder == folders[1]:
             wanted = part == "everything"
-        if wanted:
+        if wanted and not file.endswith(SUFFIX_TEMPORARY):  # those grow, shrink and vanish
             heads = part == "heads" and folder == folders[0]
             if not _copy_file(files, entry, directory.parent / entry.name, heads=heads):
                 return False

@@ -1,9 +1,8 @@
 """Saving a backup from a member's disk, and verifying one by loading it.
 
-    save     commits a barrier first, so the backup contains every acknowledged write. It then
-             reads the leader's disk, and loads the newest snapshot and the log up to the barrier
-             into a fresh state machine in this process. The node keeps serving; its only extra
-             work is the barrier.
+    copy     turns a member's snapshot into a backup, chunk by chunk, and checks every byte.
+    save     needs no help from the node, but memory for its whole state: it loads the newest
+             snapshot and the log up to an index into a fresh state machine in this process.
     verify   checks every byte, loads all of it into a fresh state machine, and compares the digest
              with the one in the backup.
 
@@ -15,6 +14,7 @@ again.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
+from itertools import chain
 from pathlib import Path
 from typing import Any, cast
 
@@ -23,10 +23,10 @@ from zraft.core.model import Configuration, SnapshotMeta
 from zraft.errors import CorruptLogError, DecodeError, StorageError
 from zraft.machine.access import KeyTable
 from zraft.machine.base import CommandError, Ctx, StateMachine
-from zraft.machine.levels import WITH_BACKUP_SETTINGS
+from zraft.machine.levels import WITH_BACKUP_SETTINGS, Level
 from zraft.machine.load import load_machine
 from zraft.machine.object_settings import load_objects
-from zraft.machine.replica import ACCESS, MACHINE, Replica, Section
+from zraft.machine.replica import ACCESS, MACHINE, Replica, Section, level_in
 from zraft.protocol.entries import EntryCodec
 from zraft.storage.audit import newest_whole_snapshot
 from zraft.storage.backups import (
@@ -40,8 +40,8 @@ from zraft.storage.backups import (
 from zraft.storage.directory import Member, open_member
 from zraft.storage.inspection import LogSummary, inspect_log
 from zraft.storage.segment import corrupt
-from zraft.storage.snapshots.format import snapshot_name
-from zraft.storage.snapshots.reader import read_chunks
+from zraft.storage.snapshots.format import parse_snapshot_name, snapshot_name
+from zraft.storage.snapshots.reader import read_chunks, read_snapshot_meta
 from zraft.topology.addresses import KnownKey
 
 READ_ATTEMPTS = 5  # snapshots may be replaced while they are read
@@ -52,6 +52,33 @@ Progress = Callable[[str], None]
 
 def _silent(text: str) -> None:
     pass
+
+
+def copy_snapshot(
+    directory: Path, path: Path, note: BackupOrigin, *, index: int, progress: Progress = _silent
+) -> Backup | None:
+    """Write a member's newest snapshot as a backup; return None if it lacks the entry `index`.
+
+    Raises:
+        StorageError: the snapshot is damaged, a disk operation failed, or `path` exists.
+    """
+    member = open_member(directory, needs_log=False)
+    for _ in range(READ_ATTEMPTS):
+        found = (parse_snapshot_name(one.name) for one in member.snapshot_directory.glob("*"))
+        newest = max(filter(None, found), default=None)
+        if newest is None or newest[0] < index:
+            return None
+        source = member.snapshot_directory / snapshot_name(*newest)
+        try:
+            meta = read_snapshot_meta(source, member.identity)
+            sections = _counted(read_chunks(source, meta), "copied", progress)
+            head = next(sections, ("", b""))
+            noted = _for_level(note, level_in(head[1]))
+            return write_backup(path, member.cluster_id, meta, noted, chain([head], sections))
+        except StorageError:
+            if source.exists():  # otherwise a newer snapshot has replaced it
+                raise
+    raise _outrun(member)
 
 
 def save_backup(
@@ -84,8 +111,7 @@ def save_backup(
     replica, configuration = replay(
         member, note, index=index, writing=writing, skip=skip, before=before, progress=progress
     )
-    if replica.level.number < WITH_BACKUP_SETTINGS:
-        note = note._replace(settings=None)  # the release of that level must be able to restore it
+    note = _for_level(note, replica.level)
     applied = replica.applied
     meta = SnapshotMeta(
         applied.index, applied.term, configuration, applied.log_time_ms, replica.digest()
@@ -93,6 +119,11 @@ def save_backup(
     return write_backup(
         path, member.cluster_id, meta, note, _counted(replica.snapshot(), "written", progress)
     )
+
+
+def _for_level(note: BackupOrigin, level: Level) -> BackupOrigin:
+    """Return a note that the release of that level can restore."""
+    return note._replace(settings=None) if level.number < WITH_BACKUP_SETTINGS else note
 
 
 def verify_backup(path: Path, progress: Progress = _silent) -> Backup:
@@ -182,7 +213,11 @@ def replay(
             raise damaged[0]
         if attempt == READ_ATTEMPTS - 1 or not writing:
             raise _hole(member, replica.applied.index, log)
-    raise StorageError(
+    raise _outrun(member)
+
+
+def _outrun(member: Member) -> StorageError:
+    return StorageError(
         f"{member.directory} cannot be read consistently",
         why="snapshots came faster than they could be read",
         try_=f"pause the node for it: zraft node pause {member.name}",

@@ -17,10 +17,12 @@ from zraft.cli.output import join_and
 from zraft.cli.render.backups import backup_document, key_documents, print_backup, print_rows
 from zraft.cli.render.etcd_snapshots import etcd_document, etcd_rows, etcd_warnings
 from zraft.cli.shared.etcd_flags import Etcd, EtcdCa, EtcdCert, EtcdInsecure, EtcdKey
+from zraft.errors import ZraftError
 from zraft.inputs.text import quoted
 
 if TYPE_CHECKING:
-    from zraft.storage.backups import BackupOrigin
+    from zraft.cluster.access.view import ClusterView
+    from zraft.storage.backups import Backup, BackupOrigin
     from zraft.topology.paths import ClusterFile
 
 app = noun(
@@ -49,10 +51,7 @@ def save(run: Run, path: File) -> int:
     The backup holds every write that was acknowledged before the command started.
     """
     from zraft.client.sync.client import Client
-    from zraft.cluster.access.disks import disk_of
-    from zraft.cluster.access.host_settings import with_host_settings
     from zraft.cluster.access.view import ClusterView
-    from zraft.cluster.backup.backups import save_backup
     from zraft.cluster.backup.last_backup import announce_backup
     from zraft.protocol.supervisor import RecordBackup
 
@@ -63,16 +62,8 @@ def save(run: Run, path: File) -> int:
         timeout_s = run.timeout_ms(UP_TIMEOUT_MS) / 1000
         with Client(run.cluster, environ=run.environ, timeout=timeout_s) as client:
             where = client.noop()
-        with disk_of(view, where.node, "everything") as directory:
-            backup = save_backup(
-                directory,
-                path,
-                note_of(with_host_settings(view, where.node)),
-                index=where.index,
-                writing=True,
-                progress=run.out.progress,
-            )
-        finished = RecordBackup(index=where.index, age_ms=clock.now_ms() - begun_ms)
+        backup = _save_from(run, view, where.node, where.index, path)
+        finished = RecordBackup(index=backup.meta.index, age_ms=clock.now_ms() - begun_ms)
         uninformed = announce_backup(view.directory, view.file, finished)
     document = {
         "schema": "zraft.backup.save/1",
@@ -97,6 +88,32 @@ def save(run: Run, path: File) -> int:
 
     run.out.result(document, human)
     return EXIT_OK
+
+
+def _save_from(run: Run, view: ClusterView, node: str, index: int, path: Path) -> Backup:
+    """Write a backup with the entry `index`, which the node has applied."""
+    from zraft.cli.commands.snapshot import TAKE_TIMEOUT_MS, take_snapshot
+    from zraft.cluster.access.disks import disk_of
+    from zraft.cluster.access.host_settings import with_host_settings
+    from zraft.cluster.backup.backups import copy_snapshot, save_backup
+    from zraft.storage.backups import check_unused
+    from zraft.transport.deadlines import Deadline
+
+    check_unused(path)
+    note, progress = note_of(with_host_settings(view, node)), run.out.progress
+    failure = None
+    try:
+        progress(f"{node} takes a snapshot")
+        take_snapshot(view, node, Deadline(TAKE_TIMEOUT_MS))
+    except ZraftError as error:  # with a full disk, a backup is needed all the more
+        failure = error
+    with disk_of(view, node, "everything" if failure else "snapshots") as directory:
+        if backup := copy_snapshot(directory, path, note, index=index, progress=progress):
+            return backup
+        if failure:
+            why = f" ({failure.why})" if failure.why else ""
+            run.out.warning(f"{failure.what}{why}; this command loads the whole state instead")
+        return save_backup(directory, path, note, index=index, writing=True, progress=progress)
 
 
 def note_of(cluster: ClusterFile) -> BackupOrigin:
