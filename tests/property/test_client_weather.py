@@ -23,7 +23,8 @@ pytestmark = pytest.mark.slow
 class Server:
     """A node in a world that loses, doubles, delays, refuses and dies. Knows what it applied."""
 
-    def __init__(self, rng: random.Random) -> None:
+    def __init__(self, rng: random.Random, slowest_ms: int) -> None:
+        self.slowest_ms = slowest_ms
         self.rng = rng
         self.applied: list[bytes] = []
 
@@ -41,17 +42,21 @@ class Server:
         if roll > 0.85 and reply.code == Code.OK:
             reply = reply._replace(code=Code.UNKNOWN)
         copies = 2 if self.rng.random() < 0.2 else 1
-        return [(self.rng.randrange(200), reply) for _ in range(copies)]
+        return [(self.rng.randrange(self.slowest_ms), reply) for _ in range(copies)]
 
 
 @pytest.mark.parametrize("seed", range(25))
 def test_under_random_faults_every_request_ends_once_and_no_write_is_applied_twice(
     seed: int,
 ) -> None:
-    """ok: applied once; Unavailable and Busy: not applied; unknown: once or not at all."""
+    """ok: applied once; Unavailable and Busy: not applied; unknown: once or not at all.
+
+    An idempotent write may be applied more often. With slow replies, its attempts overlap.
+    """
     rng = random.Random(seed)
     shell = Shell(seed=seed)
-    server = Server(rng)
+    server = Server(rng, 3000 if seed % 2 else 200)
+    idempotent: set[int] = set()
     mail: list[tuple[int, int, Reply]] = []
     bodies: dict[int, bytes] = {}
     kinds: dict[int, Consistency] = {}
@@ -62,8 +67,12 @@ def test_under_random_faults_every_request_ends_once_and_no_write_is_applied_twi
             for _ in range(rng.randrange(4)):
                 kind = rng.choice([WRITE, WRITE, READ])
                 body = b"%d" % len(bodies)
-                timeout_ms = rng.choice([50, 500, 3000])
-                request_id = shell.submit(kind, body=body, timeout_ms=timeout_ms)
+                timeout_ms = rng.choice([50, 500, 3000, 9000])
+                repeats = rng.random() < 0.5
+                request_id = shell.submit(
+                    kind, body=body, timeout_ms=timeout_ms, idempotent=repeats
+                )
+                idempotent |= {request_id} if repeats else set()
                 bodies[request_id], kinds[request_id] = body, kind
         for key, request in shell.turn():
             if rng.random() < 0.05:
@@ -73,7 +82,7 @@ def test_under_random_faults_every_request_ends_once_and_no_write_is_applied_twi
                     (shell.now_ms + delay_ms, key, reply)
                     for delay_ms, reply in server.take(request, key)
                 ]
-        if rng.random() < 0.02:
+        if rng.random() < 4 / server.slowest_ms:
             shell.core.on_disconnected(rng.randrange(1, 4), shell.now_ms)
         shell.now_ms += rng.randrange(20)
         for item in [item for item in mail if item[0] <= shell.now_ms]:
@@ -84,9 +93,11 @@ def test_under_random_faults_every_request_ends_once_and_no_write_is_applied_twi
             ended[finished.request_id] = finished
     assert ended.keys() == bodies.keys()
     assert shell.core.outstanding == 0
+    assert not any(node.is_awaited for node in shell.core.nodes.ring)
     outcomes = set()
     for request_id, finished in ended.items():
         times = server.applied.count(bodies[request_id])
+        times = min(times, 1) if request_id in idempotent else times
         outcome = finished.outcome
         outcomes.add(type(outcome))
         if kinds[request_id] == READ:

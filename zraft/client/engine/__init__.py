@@ -3,11 +3,11 @@
 core            request routing, retries and timeouts, without I/O
 home            a client that shares the fate of one node, as a gateway does
 pending         records of pending requests and of nodes
-timers          deadlines, retries, and pauses of this process
+timers          deadlines, retries, overdue attempts, and pauses of this process
 attempts        the wire form of requests, and their frames
 subscriptions   the keep-alives that prolong subscriptions
 nodes           connection states and node selection
-transfers       telling a slow transfer from a silent node
+transfers       telling a slow transfer from an overdue request
 witnesses       confirming reads without ReadIndex
 witness_choice  which witnesses to ask
 sessions        request ids, and the results that are still needed

@@ -5,7 +5,7 @@
 
     submit()  ──▶ queued ──outgoing()──▶ in flight ──on_replies()──▶ results()
                     ▲                        │
-                    └── later ◀── refused, or a read whose node was lost or fell silent
+                    └── later ◀── refused; or repeatable, and overdue or its node lost
 
 A shell opens the connections that `take_connects` lists, reports their events, sends what
 `outgoing` returns and passes in the replies. Every submitted request appears exactly once in
@@ -14,9 +14,12 @@ A shell opens the connections that `take_connects` lists, reports their events, 
 Reads, idempotent writes and writes in a session (thesis §6.3) can be retried at any time. Any other
 write is retried only if it was certainly not applied: it was refused as UNAVAILABLE, NOT_LEADER or
 BUSY, or could not be sent. If its connection is lost after it was sent, it fails with
-OutcomeUnknown immediately; retryable writes do so only at their deadline. Every attempt has its own
-id, so a late or duplicate reply to an earlier attempt is not mistaken for the current one. The
-first write that needs a session opens it, and waits until it is open.
+OutcomeUnknown immediately; retryable writes do so only at their deadline. The first write that
+needs a session opens it, and waits until it is open.
+
+Every attempt has its own id. An overdue one (`zraft.client.engine.timers`) stays alive beside the
+next, unless it is large or a subscription. The first result ends the request, and a refusal ends
+only its own attempt: a write has failed only if all its attempts have (docs/adr/0037).
 
 The client follows at most three leader hints in a row; then it tries the next node in the ring,
 after a backoff of 20 to 500 ms (full jitter).
@@ -43,8 +46,8 @@ from zraft.client.engine.nodes import SILENCE_MS, WATCH_MS, Member, NodeTable, R
 from zraft.client.engine.pending import FinishedRequest, Inbox, Node, Pending, State, Subscription
 from zraft.client.engine.sessions import ClientSession
 from zraft.client.engine.subscriptions import MIN_TIMEOUT_MS, KeepAlives, resume
-from zraft.client.engine.timers import NEVER_MS, STALL_MS, Timers
-from zraft.client.engine.transfers import LOOK_MS, Transfers
+from zraft.client.engine.timers import NEVER_MS, STALL_MS, Timers, reply_due_ms
+from zraft.client.engine.transfers import LOOK_MS, Transfers, note_slow_reply
 from zraft.client.engine.witnesses import Witnesses
 from zraft.core.records import new_record
 from zraft.errors import ControlError, DecodeError, OutcomeUnknown, Withdrawn, ZraftError
@@ -53,6 +56,7 @@ from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
 from zraft.protocol.request_ids import NO_WRITE_ID, WITHOUT_SESSION, WriteId
 from zraft.protocol.wire import MAX_LARGE_REQUEST_BYTES, decode_part
 from zraft.transport.deadlines import IdleTimeout
+from zraft.transport.pacing import LARGE_BYTES
 from zraft.transport.traffic import Traffic
 
 ANY_CLUSTER = bytes(8)  # in a request frame: a node of any cluster may reply
@@ -104,7 +108,7 @@ class ClientCore:
         self._openings: dict[ClientSession, _Opening] = {}
         self._sessions: WeakValueDictionary[int, ClientSession] = WeakValueDictionary()  # open ones
         self._transfers: Transfers | None = None
-        self._check_ms = SILENCE_MS  # from a request or reply until its node is looked at
+        self._check_ms = SILENCE_MS  # from a request until its node is looked at
 
     def watch_transfers(self, traffic_of: Callable[[int], Traffic | None]) -> None:
         """Allow for slow links; see `transfers`. `traffic_of` takes a node's key."""
@@ -298,15 +302,13 @@ class ClientCore:
                     frames.append((node.key, frame))
                 if inquiry is not None:
                     frames += inquiry.frames
-            self._timers.wake_at(now_ms + self._check_ms)
+            self._timers.expect_replies(now_ms + self._check_ms)
         return frames
 
     def _run_timers(self, now_ms: int) -> Frames:
         """Do what is due, which is often nothing; return the keep-alives to send."""
         timers, transfers, ring = self._timers, self._transfers, self.nodes.ring
         frames = [] if transfers is None else [*transfers.look(ring, now_ms)]
-        for node in timers.overdue(now_ms):
-            node.waiting_since_ms = min(node.waiting_since_ms, now_ms - SILENCE_MS - WATCH_MS)
         for pending in timers.expired(self._table.values(), now_ms):
             self._expire(pending, now_ms)
         for pending in timers.retries(now_ms):
@@ -314,9 +316,10 @@ class ClientCore:
                 self._queue.append(pending)
             else:  # it ends as refused, unless its deadline is postponed
                 timers.add_retry(pending, max(pending.deadline_ms, now_ms + 1))
-        for node in self.nodes.newly_silent(now_ms):
-            self.counters["nodes_silent"] += 1
-            self._move_repeatable(node)
+        if silent := self.nodes.newly_silent(now_ms):
+            self.counters["nodes_silent"] += len(silent)
+        for pending, node in timers.overdue(ring, now_ms):
+            self._on_overdue(pending, node, now_ms)
         frames += self._keep_alives.take_due(ring, now_ms)
         timers.recompute(self.nodes.next_silence_ms() or NEVER_MS, self._keep_alives.next_ms)
         if transfers is not None:
@@ -331,7 +334,7 @@ class ClientCore:
     def _route_queued(self, now_ms: int) -> dict[Node, list[Pending]]:
         """Take the requests that can be sent now off the queue, and return them by node."""
         queue, self._queue = self._queue, []
-        routes: dict[bool, Node | None] = {}
+        routes: dict[int, Node | None] = {}
         by_node: dict[Node, list[Pending]] = {}
         for pending in queue:
             if pending.done or (pending.attempts and self._end_started_subscription(pending)):
@@ -341,12 +344,14 @@ class ClientCore:
                 self._finish(pending, outcomes.too_large(len(pending.body)), "")
                 continue
             node = pending.target
-            if node is None:
-                waits = pending.wait_ms > 0
-                if waits not in routes:
-                    routes[waits] = self.nodes.route(now_ms, spread=waits)
-                node = routes[waits]
-            elif node.state is not _UP or (node.silent and not node.in_flight):
+            if pending.overdue_at:
+                node = self.nodes.route_again(pending, now_ms)
+            elif node is None:
+                wait_ms = pending.wait_ms
+                if wait_ms not in routes:
+                    routes[wait_ms] = self.nodes.route(now_ms, spread=wait_ms > 0)
+                node = routes[wait_ms]
+            elif node.state is not _UP or node.silent:
                 self.nodes.want(node, now_ms)
             if node in by_node:
                 by_node[node].append(pending)
@@ -366,15 +371,12 @@ class ClientCore:
         pending.attempts += 1
         pending.sent_ms = now_ms
         node.give(pending, now_ms)
-        request = wire_form(pending, now_ms)
         if pending.wait_ms:
-            if pending.deadline_ms - now_ms < WATCH_MS + 2 * SILENCE_MS:
-                # Silence would be noticed too late.
-                self._timers.expect_reply(pending, now_ms + request.deadline_ms)
+            self._timers.expect_replies(reply_due_ms(pending, node))
             if pending.subscription is not None and pending.subscription.ends_ms:
                 self._keep_alives.start(now_ms)
                 self._timers.wake_at(self._keep_alives.next_ms)
-        return request
+        return wire_form(pending, now_ms)
 
     def take_connects(self) -> list[int]:
         """Return the nodes to connect to now; the shell closes an older socket first."""
@@ -422,6 +424,8 @@ class ClientCore:
         node = self.nodes[key]
         was, node.problem = node.state, problem
         self.nodes.on_disconnected(node, now_ms)
+        for pending in map(node.take_earlier, [*node.earlier]):
+            pending.unsure = pending.unsure or pending.is_write
         lost = node.take_all()
         self.counters["connections_lost"] += was is State.UP
         for pending in lost:
@@ -455,8 +459,7 @@ class ClientCore:
                 return
             self.cluster = cluster
         node = self.nodes[key]
-        self._timers.wake_at(now_ms + self._check_ms)
-        node.traffic, testimonies = None, 0
+        node.has_replied, testimonies = True, 0
         hint = None  # of several successes in a row, the last one's is enough
         for reply in replies:
             pending = node.take(reply.request_id)
@@ -484,14 +487,21 @@ class ClientCore:
                 self._settle(pending, node, reply, now_ms)
         if hint is not None:
             self.nodes.learn_leader(hint.leader, hint.term)
+            if node.in_flight and pending is not None and now_ms - pending.sent_ms >= LOOK_MS:
+                note_slow_reply(node, pending, hint, now_ms)
         if not testimonies or testimonies < len(replies):  # a node that is cut off testifies too
-            node.waiting_since_ms, node.failures, node.silent = now_ms, 0, False
-            node.lossy_until_ms = 0
+            node.waiting_since_ms, node.failures, node.lossy_until_ms = now_ms, 0, 0
+            if node.silent:
+                node.silent = False
+                self._timers.wake_at(now_ms + SILENCE_MS)
         if self.witnesses.holding:
             self._settle_held(now_ms)
 
     def _on_other_reply(self, node: Node, reply: Reply, now_ms: int) -> None:
-        """Handle a reply to no request in flight: one to a keep-alive, or a late one."""
+        """Handle a reply to an earlier attempt or to a keep-alive, or a late one."""
+        if reply.request_id in node.earlier:
+            self._on_earlier_reply(node, reply, now_ms)
+            return
         broken = self._keep_alives.on_reply(node, reply, now_ms)
         if broken is None:
             self.counters["replies_late"] += 1
@@ -500,6 +510,22 @@ class ClientCore:
         for pending in broken:
             node.take(pending.wire_id)
             self._delay(pending, now_ms)
+
+    def _on_earlier_reply(self, node: Node, reply: Reply, now_ms: int) -> None:
+        """Finish a request with the result of an overdue attempt, or else end only that attempt.
+
+        An unconfirmed answer is no result: its inquiry has been given up.
+        """
+        pending = node.take_earlier(reply.request_id)
+        self.nodes.learn_leader(reply.leader, reply.term)
+        if reply.code == _OK:
+            note_slow_reply(node, pending, reply, now_ms)
+            self._finish(pending, reply, node.name)
+        elif _is_result(pending, reply):
+            self._refuse(pending, node, reply)
+        elif pending.is_write and reply.code not in _RETRIED | _REFUSED:
+            pending.unsure = True
+        pending.note_reply(node)
 
     def results(self) -> list[FinishedRequest]:
         """Return the requests that ended since the last call."""
@@ -519,7 +545,7 @@ class ClientCore:
         self._queue, self._timers, self._keep_alives = [], Timers(), KeepAlives(self._new_id)
         for pending in requests:
             self._enter(pending)
-            node, pending.node = pending.node, None
+            node, pending.node, pending.earlier = pending.node, None, ()
             pending.unsure = pending.unsure or (pending.is_write and pending.attempts > 0)
             if pending.unsure and not pending.repeatable:
                 name = "a node" if node is None else node.name
@@ -576,6 +602,7 @@ class ClientCore:
         if part.is_last:
             self._close(pending)
         else:
+            pending.sent_ms = now_ms  # its timer starts again
             node.give(pending, now_ms)
             subscription.on_news()
 
@@ -596,24 +623,38 @@ class ClientCore:
         is_last = pending.target is not None or now_ms >= retry_cutoff_ms(pending)
         if is_last and reply.code in _RETRIED and self._end_started_subscription(pending):
             return
-        if reply.code == Code.SESSION_EXPIRED and pending.session is not None:
-            pending.session.expire(pending.name[0])
-            if pending.session.is_managed and not pending.unsure:  # so it was never applied
-                pending.name, pending.attempts, pending.refusal = NO_WRITE_ID, 0, None
-                pending.wire_id = self._new_id()
-                self._begin(pending, now_ms)
-                return
+        pending.unsure = pending.unsure or not (certain or reply.code in _REFUSED)
+        pending.refusal = name, reply
+        pending.note_reply(node)
+        session = pending.session if reply.code == Code.SESSION_EXPIRED else None
+        if session is not None:
+            session.expire(pending.name[0])
+        if (
+            pending.earlier
+            and (is_last or reply.code in _REFUSED)
+            and not _is_result(pending, reply)
+        ):
+            self._fall_back(pending, now_ms)
+            return
+        if session is not None and session.is_managed and not pending.unsure:  # never applied
+            pending.name, pending.attempts, pending.refusal = NO_WRITE_ID, 0, None
+            pending.wire_id, pending.overdue = self._new_id(), 0
+            self._begin(pending, now_ms)
+            return
         if reply.code in _REFUSED or (certain and is_last):
-            error = outcomes.refused(self._case(pending), name, reply)
+            self._refuse(pending, node, reply)
+            return
+        if not certain and (is_last or not pending.repeatable):  # UNKNOWN, or a newer node's code
+            error = outcomes.unknown_by_reply(self._case(pending), name, reply)
             self._finish(pending, error, node.name)
             return
-        if not certain:  # UNKNOWN, or a code of a newer node
-            pending.unsure = True
-            if is_last or not pending.repeatable:
-                error = outcomes.unknown_by_reply(self._case(pending), name, reply)
-                self._finish(pending, error, node.name)
-                return
-        pending.refusal = name, reply
+        least_ms = 0 if is_full else reply.delay_ms  # another node may have room
+        self._retry(pending, node, reply, now_ms, least_ms)
+
+    def _retry(
+        self, pending: Pending, node: Node, reply: Reply, now_ms: int, least_ms: int
+    ) -> None:
+        """Follow the hint of a refusal, or try again after at least `least_ms`."""
         pending.refusals += 1
         if reply.code == Code.NOT_LEADER and not pending.wait_ms:
             hinted = self.nodes.of_member(reply.leader)
@@ -624,7 +665,11 @@ class ClientCore:
             pending.hints = 0
         if reply.code != Code.BUSY:
             self.nodes.leave(node)
-        self._delay(pending, now_ms, 0 if is_full else reply.delay_ms)  # another may have room
+        self._delay(pending, now_ms, least_ms)
+
+    def _refuse(self, pending: Pending, node: Node, reply: Reply) -> None:
+        error = outcomes.refused(self._case(pending), self._responder(node, reply), reply)
+        self._finish(pending, error, node.name)
 
     def _responder(self, node: Node, reply: Reply) -> str:
         """Return the node that produced a reply: this one, or the one that it forwarded to."""
@@ -637,15 +682,28 @@ class ClientCore:
         due_ms = now_ms + 1 + least_ms + int(self._rng.random() * ceiling_ms)
         self._timers.add_retry(pending, due_ms)
 
-    def _move_repeatable(self, node: Node) -> None:
-        """Send a silent node's requests elsewhere, except writes that may not be repeated."""
-        if len(self.nodes.ring) == 1:
-            return
-        for wire_id, pending in list(node.in_flight.items()):
-            if pending.repeatable and pending.target is None:
-                pending.unsure = pending.unsure or pending.is_write
-                node.take(wire_id)
-                self._queue.append(pending)
+    def _on_overdue(self, pending: Pending, node: Node, now_ms: int) -> None:
+        """Queue another attempt of a repeatable request, for another node if there is one."""
+        self.nodes.on_unanswered(node, pending.sent_ms, now_ms)
+        self.nodes.leave(node)
+        if pending.subscription is None and len(pending.body) < LARGE_BYTES:
+            node.set_aside(pending)
+        elif self.nodes.has_choice:
+            pending.unsure = pending.unsure or pending.is_write
+            node.take(pending.wire_id)
+        else:
+            return  # it would only lose its place
+        if pending.refusal is not None and pending.refusal[1].code in _REFUSED:  # see `_fall_back`
+            self._refuse(pending, node, pending.refusal[1])
+        else:
+            pending.note_overdue(node, now_ms)
+            self._queue.append(pending)
+
+    def _fall_back(self, pending: Pending, now_ms: int) -> None:
+        """Make an earlier attempt the current one again, since a new one would be of no use."""
+        node, pending.wire_id = pending.earlier[-1]
+        node.give(node.take_earlier(pending.wire_id), now_ms)
+        self._timers.expect_replies(max(reply_due_ms(pending, node), now_ms + 1))
 
     def _expire(self, pending: Pending, now_ms: int) -> None:
         """End a request that ran out of time."""
@@ -703,7 +761,7 @@ class ClientCore:
             except DecodeError as malformed:
                 outcome = malformed
             else:
-                session.open(outcome.index, ttl_ms, opening.request.sent_ms)
+                session.open(outcome.index, ttl_ms, opening.request.submitted_ms)
                 self._sessions[session.session_id] = session
                 for write in writes:
                     write.name = session.next_name()
@@ -721,3 +779,14 @@ class ClientCore:
         self._table.pop(pending.request_id, None)
         if pending.node is not None:
             pending.node.take(pending.wire_id)
+        for node, wire_id in pending.earlier:
+            node.earlier.pop(wire_id, None)
+
+
+def _is_result(pending: Pending, reply: Reply) -> bool:
+    """Return whether an error is the state machine's answer to the request, not to one attempt.
+
+    Without a session, each attempt of a write is run, and another one may succeed.
+    """
+    is_answer = reply.code in {Code.INVALID, Code.WITHDRAWN}
+    return is_answer and (pending.name != NO_WRITE_ID or not pending.is_write)

@@ -19,7 +19,7 @@ def context_of(pending: Pending, nodes: NodeTable) -> outcomes.RequestContext:
         request_id=pending.shown_id,
         leader_hint=None if nodes.leader is None else nodes.leader.name,
         named=pending.name != NO_WRITE_ID,
-        unsure=pending.unsure,
+        unsure=pending.maybe_applied,
         body=pending.body,
     )
 
@@ -29,7 +29,7 @@ def timed_out(
 ) -> ZraftError:
     """Return the error for a request that has timed out. `opening` would open its session."""
     if nodes.is_replaced:
-        was_sent = pending.unsure or (pending.is_write and pending.node is not None)
+        was_sent = pending.maybe_applied or (pending.is_write and pending.node is not None)
         return outcomes.replaced(context_of(pending, nodes), maybe_applied=was_sent)
     case, node = context_of(pending, nodes), pending.node
     waited_ms = now_ms - pending.submitted_ms

@@ -16,6 +16,7 @@ from collections.abc import Sequence
 from zraft.client.engine.core import ClientCore, Frames
 from zraft.client.engine.nodes import Member, NodeTable, Random
 from zraft.client.engine.pending import Node, Pending, State
+from zraft.client.engine.timers import NEVER_MS
 from zraft.client.engine.witness_choice import WitnessChoice
 from zraft.client.engine.witnesses import Verdict, Witnesses
 from zraft.protocol.client import Code, Consistency, Flag, Reply
@@ -100,18 +101,18 @@ class HomeCore(ClientCore):
             self.counters["reads_recalled"] += 1
 
     def _run_timers(self, now_ms: int) -> Frames:
-        frames = super()._run_timers(now_ms)
+        # First: a read that became overdue at the leader could be answered without `_recall`.
+        next_ms = NEVER_MS
         for node in self.nodes.ring:
             for read in [*node.in_flight.values()] if node is not self._home else ():
                 if now_ms < read.sent_ms + RECALL_MS:
-                    self._timers.wake_at(read.sent_ms + RECALL_MS)
+                    next_ms = min(next_ms, read.sent_ms + RECALL_MS)
                 else:
                     self._recall(node, read.wire_id)
                     self.witnesses.choice.drop(node)
+        frames = super()._run_timers(now_ms)
+        self._timers.wake_at(next_ms)
         return frames
-
-    def _move_repeatable(self, node: Node) -> None:
-        """Do nothing: home's requests have nowhere to go, and all others are recalled."""
 
 
 class _HomeTable(NodeTable):
@@ -124,6 +125,15 @@ class _HomeTable(NodeTable):
         if self.home.state is not _UP or self.home.silent:
             self.want(self.home, now_ms)
         return self.home
+
+    def route_again(self, pending: Pending, now_ms: int) -> Node | None:
+        """Return home: it may have forwarded the earlier attempt to a leader that hangs."""
+        del pending
+        return self.route(now_ms)
+
+    @property
+    def has_choice(self) -> bool:
+        return False
 
 
 class _HomeWitnesses(Witnesses):

@@ -11,8 +11,8 @@ handshake, so it knows for certain when a request could not be sent. A node is
     DOWN        refused, or lost; tried again after a pause that doubles from 50 to 500 ms
 
 A node that is UP but sends no reply for a second while it has requests in flight is `silent`: it
-hangs, is paused, or has no leader to forward to. From then on the client prefers other nodes, and
-reconnects once nothing is in flight there.
+hangs, is paused, or has no leader to forward to. New requests then prefer other nodes, and the
+client reconnects once it awaits nothing there. Requests in flight have their own timers.
 
 A path may drop only large packets, as one with a wrong MTU does. A new connection then looks
 healthy, and the next large request is lost too. So a node that falls silent on more than a small
@@ -29,10 +29,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple, Protocol
 
-from zraft.client.engine.pending import Node, State
+from zraft.client.engine.pending import Node, Pending, State
 
 SLOW_CONNECT_MS = 150  # to wait for a connection before trying others
 SILENCE_MS = 1000  # without a reply to requests in flight, before preferring other nodes
+MAX_WAIT_MS = 8000  # for an attempt's reply, before the next attempt
 WATCH_MS = 2000  # the longest that a node holds a watch request without replying
 RECREATE_MS = 2000  # to wait for a connection before recreating its socket
 FULL_MS = 30_000  # to prefer others to a node with too many clients, even if it leads
@@ -99,13 +100,13 @@ class NodeTable:
         return self._by_member.get(member_id)
 
     def update(self, members: Sequence[Member]) -> list[Node]:
-        """Add new members; remove and return the former ones that have no request in flight."""
+        """Add new members; remove and return the former ones from which nothing is awaited."""
         for member in members:
             if member.key not in self._by_key:
                 node = Node(member.key, member.name)
                 self._by_key[node.key] = self._by_member[node.key] = node
         keys = {member.key for member in members}
-        former = [n for n in self._by_key.values() if n.key not in keys and not n.in_flight]
+        former = [n for n in self._by_key.values() if n.key not in keys and not n.is_awaited]
         self.has_former = len(self._by_key) > len(keys) + len(former)
         current = self.ring[self._current]
         for node in former:
@@ -124,6 +125,7 @@ class NodeTable:
         self.ring, self._current, self._connects = list(self._by_key.values()), 0, []
         for node in self.ring:
             node.take_all()
+            node.earlier.clear()
             node.state, node.slow, node.silent = State.IDLE, False, False
 
     def learn_member(self, node: Node, member_id: int) -> None:
@@ -175,6 +177,25 @@ class NodeTable:
                 return node
         return None
 
+    def route_again(self, pending: Pending, now_ms: int) -> Node | None:
+        """Like `route`, for a request that was overdue: the nodes where it was come last.
+
+        It does not matter that they answer other requests, as a node that is cut off does with
+        stale reads. But if the other nodes only refuse it, their turn comes again.
+        """
+        tried = [node for node in pending.overdue_at if node in self.ring]
+        others = [one for one in self._preferred(pending.wait_ms > 0, now_ms) if one not in tried]
+        is_recent = now_ms < pending.overdue_ms + MAX_WAIT_MS
+        for node in [*others, *tried] if is_recent else [*tried, *others]:
+            if self.want(node, now_ms) or node.state is _UP:
+                return node
+        return None
+
+    @property
+    def has_choice(self) -> bool:
+        """Whether requests can go to more than one node."""
+        return len(self.ring) > 1
+
     def _preferred(self, spread: bool, now_ms: int) -> Iterator[Node]:
         first = None if spread else self.leader
         if first is not None and first.avoided_until_ms <= now_ms:
@@ -188,7 +209,7 @@ class NodeTable:
 
     def want(self, node: Node, now_ms: int) -> bool:
         """Request a connection if there is none; return whether it is worth waiting for."""
-        if node.state is State.UP and node.silent and not node.in_flight:
+        if node.state is State.UP and node.silent and not node.is_awaited:
             node.state = State.IDLE  # this connection carries no answers
         if node.state is State.IDLE or (node.state is State.DOWN and now_ms >= node.retry_ms):
             node.state, node.since_ms, node.slow = State.CONNECTING, now_ms, False
@@ -236,11 +257,11 @@ class NodeTable:
         return found
 
     def on_unanswered(self, node: Node, sent_ms: int, now_ms: int) -> None:
-        """Handle a request timeout: avoid the node if it has sent no reply since `sent_ms`."""
+        """Avoid the node of an unanswered request, if it has sent no reply since `sent_ms`."""
         if node.waiting_since_ms <= sent_ms:
             self.leave(node)
-            node.silent = node.silent or now_ms - sent_ms >= SLOW_CONNECT_MS
-            if node.silent:
+            if not node.silent and now_ms - sent_ms >= SLOW_CONNECT_MS:
+                node.silent = True
                 self._suspect_path(node, now_ms)
 
     def _suspect_path(self, node: Node, now_ms: int) -> None:

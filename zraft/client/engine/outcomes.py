@@ -70,6 +70,15 @@ def _tries(case: RequestContext) -> tuple[str, ...]:
 
 def refused(case: RequestContext, node: str, reply: Reply) -> ZraftError:
     """Return the error for a final reply that says "not applied"."""
+    error = _refused(case, node, reply)
+    if reply.code == Code.INVALID and case.unsure and not case.named:
+        # Only a session gives every attempt the same result. Programs catch the refusal's class.
+        error.what = "the write was refused, but another attempt of it may have been applied"
+        error.args = (error.what,)
+    return error
+
+
+def _refused(case: RequestContext, node: str, reply: Reply) -> ZraftError:
     what = _NOTHING_CHANGED if case.is_write else _NOT_READ
     why = f"{node} says: {_text(reply)}"
     rest = {"leader_hint": case.leader_hint, "request_id": case.request_id}

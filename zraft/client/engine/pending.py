@@ -37,7 +37,10 @@ class State(Enum):
 
 @dataclass(slots=True, eq=False)
 class Node:
-    """One node. `in_flight` holds the requests sent there and not answered yet, by wire id."""
+    """One node, and the attempts that it has not answered yet, by wire id.
+
+    `in_flight` holds the current attempts of requests, and `earlier` those that were overdue.
+    """
 
     key: int
     name: str
@@ -54,7 +57,15 @@ class Node:
     waiting_since_ms: int = 0  # no answer since this, while something is in flight
     in_flight: dict[int, Pending] = field(default_factory=dict)
     watches: int = 0  # how many of those in flight are watch requests
-    traffic: Traffic | None = None  # of its connection at the last look, if no reply came since
+    traffic: Traffic | None = None  # of its connection at the last look
+    has_replied: bool = False  # since that look
+    progress_ms: int = 0  # when a large transfer last advanced
+    earlier: dict[int, Pending] = field(default_factory=dict)
+
+    @property
+    def is_awaited(self) -> bool:
+        """Whether a reply from it could still end a request."""
+        return bool(self.in_flight or self.earlier)
 
     @property
     def condition(self) -> str:
@@ -92,6 +103,18 @@ class Node:
                 self.watches -= 1
         return pending
 
+    def set_aside(self, pending: Pending) -> None:
+        """Make a request's current attempt an earlier one, whose result still counts."""
+        self.take(pending.wire_id)
+        self.earlier[pending.wire_id] = pending
+        pending.earlier += ((self, pending.wire_id),)
+
+    def take_earlier(self, wire_id: int) -> Pending:
+        """Remove an earlier attempt, and return its request."""
+        pending = self.earlier.pop(wire_id)
+        pending.earlier = tuple(one for one in pending.earlier if one[1] != wire_id)
+        return pending
+
     def take_all(self) -> list[Pending]:
         """Remove and return all requests in flight."""
         lost, self.in_flight, self.watches = list(self.in_flight.values()), {}, 0
@@ -99,7 +122,7 @@ class Node:
 
 
 class Pending(msgspec.Struct, eq=False):
-    """A pending request. `node` is where it is in flight; `wire_id` identifies that attempt."""
+    """A pending request. `wire_id` identifies its current attempt, in flight at `node`."""
 
     request_id: int
     body: bytes
@@ -118,7 +141,6 @@ class Pending(msgspec.Struct, eq=False):
     wait_ms: int = 0  # of a watch request: how long a healthy node may take to reply
     wait_ends_ms: int = 0  # a later attempt waits only for the rest
     idle_ms: int = 0  # a default timeout, which restarts while a transfer makes progress
-    was_renewed: bool = False  # a keep-alive has postponed `wait_ends_ms`
     stalls: int = 0  # how often a pause of this process postponed the deadline
     opens: ClientSession | None = None
     subscription: Subscription | None = None
@@ -126,10 +148,14 @@ class Pending(msgspec.Struct, eq=False):
     node: Node | None = None
     sent_ms: int = 0
     attempts: int = 0
+    earlier: tuple[tuple[Node, int], ...] = ()  # its other live attempts: node and wire id
+    overdue: int = 0  # how many attempts were
+    overdue_ms: int = 0  # when the last of them was
+    overdue_at: tuple[Node, ...] = ()  # their nodes, each once, the latest last
     hints: int = 0  # followed in a row
     refusals: int = 0
     refusal: tuple[str, Reply] | None = None  # the last one, and the node that sent it
-    unsure: bool = False  # an attempt of this write may have been applied
+    unsure: bool = False  # an attempt of this write has ended, but may have been applied
     done: bool = False
 
     @property
@@ -138,9 +164,23 @@ class Pending(msgspec.Struct, eq=False):
         return self.idempotent or self.name != NO_WRITE_ID or not self.is_write
 
     @property
+    def maybe_applied(self) -> bool:
+        """Whether an attempt other than the current one has been applied, or may yet be."""
+        return self.unsure or (self.is_write and bool(self.earlier))
+
+    @property
     def shown_id(self) -> str:
         """The request id as it is printed."""
         return display_id(self.name, self.wire_id)
+
+    def note_overdue(self, node: Node, now_ms: int) -> None:
+        """Let the next attempt wait longer, and prefer other nodes."""
+        self.overdue, self.overdue_ms = self.overdue + 1, now_ms
+        self.overdue_at = (*(one for one in self.overdue_at if one is not node), node)
+
+    def note_reply(self, node: Node) -> None:
+        """Stop avoiding a node, which has answered an attempt after all."""
+        self.overdue_at = tuple(one for one in self.overdue_at if one is not node)
 
 
 class Inquiry:

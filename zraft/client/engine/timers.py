@@ -1,4 +1,8 @@
-"""The client's timers: deadlines, retries, and watch requests whose reply is overdue.
+"""The client's timers: deadlines, retries, and attempts whose reply is overdue.
+
+Each repeatable request has a timer of its own (docs/adr/0037). It waits a second for its first
+attempt, and twice as long after each one that was overdue, up to eight seconds. Only a large
+transfer on its connection restarts that time (`zraft.client.engine.transfers`).
 
 Almost every request ends long before any of its timers, so setting one must cost next to nothing,
 and nothing is removed when a request ends. `due_ms` is a lower bound of all timers. Only once it
@@ -15,12 +19,13 @@ from collections.abc import Collection, Iterable, Iterator
 from heapq import heappop, heappush
 from operator import attrgetter
 
-from zraft.client.engine.nodes import SILENCE_MS
+from zraft.client.engine.nodes import MAX_WAIT_MS, SILENCE_MS, WATCH_MS
 from zraft.client.engine.pending import Node, Pending
 
 NEVER_MS = 1 << 62
 STALL_MS = 50  # waking this late means that this process was paused
 OVERDUE_MS = 500  # grace after `wait_ms` before a watch near its deadline tries another node
+SEARCHED_PER_MS = 100  # attempts, so that the search for overdue ones takes little of the time
 
 _deadline_of = attrgetter("deadline_ms")
 
@@ -33,7 +38,7 @@ class Timers:
         """No timer is due before this."""
         self._expiry_ms = NEVER_MS  # no deadline is before this
         self._retries: list[tuple[int, int, Pending]] = []  # (when, request id, …)
-        self._overdue: list[tuple[int, int, Pending]] = []  # (when, wire id, …)
+        self._search_ms = NEVER_MS  # when `overdue` looks at the attempts in flight
 
     def wake_at(self, when_ms: int) -> None:
         """Have the core look at its timers at this time, or earlier."""
@@ -51,10 +56,11 @@ class Timers:
         heappush(self._retries, (when_ms, pending.request_id, pending))
         self.wake_at(when_ms)
 
-    def expect_reply(self, pending: Pending, when_ms: int) -> None:
-        """Have `overdue` yield the node of a watch request, unless it replies by this time."""
-        heappush(self._overdue, (when_ms + OVERDUE_MS, pending.wire_id, pending))
-        self.wake_at(when_ms + OVERDUE_MS)
+    def expect_replies(self, when_ms: int) -> None:
+        """Note that attempts were sent, none of which is overdue before this time."""
+        if when_ms < self._search_ms:
+            self._search_ms = when_ms
+            self.wake_at(when_ms)
 
     def expired(self, requests: Collection[Pending], now_ms: int) -> list[Pending]:
         """Return the requests whose deadline has passed, the earliest first."""
@@ -71,25 +77,30 @@ class Timers:
             if not pending.done:
                 yield pending
 
-    def overdue(self, now_ms: int) -> Iterator[Node]:
-        """Yield the nodes that should have replied to a watch request by now."""
-        while self._overdue and self._overdue[0][0] <= now_ms:
-            _, wire_id, pending = heappop(self._overdue)
-            if pending.node is None or pending.wire_id != wire_id:
-                continue
-            if pending.wait_ends_ms > now_ms - OVERDUE_MS and pending.was_renewed:
-                self.expect_reply(pending, pending.wait_ends_ms)
-            else:
-                yield pending.node
+    def overdue(self, nodes: Iterable[Node], now_ms: int) -> list[tuple[Pending, Node]]:
+        """Return the repeatable requests whose current attempt is overdue, and its node."""
+        if now_ms < self._search_ms:
+            return []
+        found, next_ms, searched = [], NEVER_MS, 0
+        for node in nodes:
+            searched += len(node.in_flight)
+            for pending in node.in_flight.values():
+                if pending.repeatable and pending.target is None:
+                    due_ms = reply_due_ms(pending, node)
+                    if due_ms <= now_ms:
+                        found.append((pending, node))
+                    elif due_ms < next_ms:
+                        next_ms = due_ms
+        self._search_ms = max(next_ms, now_ms + searched // SEARCHED_PER_MS)
+        return found
 
     def recompute(self, *others_ms: int) -> None:
         """Set `due_ms` to the earliest of these timers and some others."""
-        self.due_ms = min(self._expiry_ms, *others_ms)
-        for heap in (self._retries, self._overdue):
-            while heap and heap[0][2].done:
-                heappop(heap)
-            if heap:
-                self.wake_at(heap[0][0])
+        self.due_ms = min(self._expiry_ms, self._search_ms, *others_ms)
+        while self._retries and self._retries[0][2].done:
+            heappop(self._retries)
+        if self._retries:
+            self.wake_at(self._retries[0][0])
 
     def forgive_stall(self, requests: Iterable[Pending], ran_ms: int, now_ms: int) -> None:
         """Postpone deadlines after a pause of this process, which last ran at `ran_ms`.
@@ -104,3 +115,14 @@ class Timers:
             deadline_ms = now_ms + (min(left_ms, 4 * late_ms) >> pending.stalls)
             if pending.deadline_ms < min(deadline_ms, now_ms + SILENCE_MS) and late_ms >= STALL_MS:
                 pending.deadline_ms, pending.stalls = deadline_ms, pending.stalls + 1
+
+
+def reply_due_ms(pending: Pending, node: Node) -> int:
+    """Return when the current attempt of a request, in flight at `node`, becomes overdue."""
+    since_ms, first_ms = pending.sent_ms, SILENCE_MS
+    if pending.wait_ms:
+        if pending.deadline_ms - since_ms >= WATCH_MS + 2 * SILENCE_MS:
+            since_ms += WATCH_MS
+        else:  # that would leave another node too little time
+            since_ms, first_ms = max(since_ms, pending.wait_ends_ms), OVERDUE_MS
+    return max(since_ms, node.progress_ms) + min(first_ms << pending.overdue, MAX_WAIT_MS)

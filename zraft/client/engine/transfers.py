@@ -1,7 +1,7 @@
-"""Tells a slow transfer over tcp from a silent node.
+"""Tells a slow transfer from an overdue request.
 
-A client leaves a node that sends no reply for a second, and sends its requests elsewhere. On a slow
-link, that would only start a large transfer again. So the second restarts while
+A client repeats a request that has had no reply for a second. On a slow link, that would only start
+a large transfer again. So over tcp, the second restarts while
 
     a reply is arriving        the kernel has received more of it
     requests are leaving       some had to wait in the kernel, and the node has taken more
@@ -9,6 +9,9 @@ link, that would only start a large transfer again. So the second restarts while
                                counts only for as long as their size can explain
 
 The same progress extends a default timeout. None of it is a result: only a reply ends a request.
+
+A long pipeline of small requests is a large transfer too, also over ipc. It advances while the node
+answers them in order. A reply that overtakes an older request says nothing about that one.
 """
 
 from __future__ import annotations
@@ -16,8 +19,9 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterator
 
-from zraft.client.engine.nodes import SILENCE_MS, silence_ms
-from zraft.client.engine.pending import Node
+from zraft.client.engine.attempts import REQUEST_OVERHEAD_BYTES
+from zraft.client.engine.nodes import SILENCE_MS, WATCH_MS
+from zraft.client.engine.pending import Node, Pending
 from zraft.protocol.client import Consistency, Reply, Request
 from zraft.protocol.entries import MAX_FRAME_BYTES
 from zraft.transport.pacing import LARGE_BYTES, transfer_ms
@@ -41,16 +45,16 @@ class Transfers:
         self._questions: deque[int] = deque(maxlen=MAX_QUESTIONS)
 
     def look(self, nodes: list[Node], now_ms: int) -> Iterator[tuple[int, list[Request]]]:
-        """Note the progress of nodes that will soon be silent; yield questions for them."""
+        """Note the progress of nodes whose replies are late; yield questions for them."""
         if now_ms < self.due_ms:
             return
         for node in nodes:
-            if not node.in_flight or node.silent or now_ms < _first_look_ms(node):
+            if not node.in_flight or now_ms < _first_look_ms(node):
                 continue
             self.due_ms = now_ms + LOOK_MS
             before, now = node.traffic, self._traffic_of(node.key)
-            node.traffic = now
-            if before is not None and now is not None and _has_flowed(before, now):
+            has_replied, node.has_replied, node.traffic = node.has_replied, False, now
+            if before and now and _has_flowed(before, now, has_replied=has_replied):
                 _on_progress(node, now_ms)
             elif now_ms < _replicated_by_ms(node) and not (now and now.unsent_bytes):
                 self._questions.append(self._new_id())
@@ -59,7 +63,7 @@ class Transfers:
 
     def next_look_ms(self, nodes: list[Node]) -> int | None:
         """Return when `look` has something to do; None if no reply is awaited."""
-        looks = [_first_look_ms(node) for node in nodes if node.in_flight and not node.silent]
+        looks = [_first_look_ms(node) for node in nodes if node.in_flight]
         return max(self.due_ms, min(looks)) if looks else None
 
     def on_answer(self, node: Node, reply: Reply, now_ms: int) -> bool:
@@ -74,13 +78,30 @@ class Transfers:
         return True
 
 
+def note_slow_reply(node: Node, answered: Pending, reply: Reply, now_ms: int) -> None:
+    """Count a result as progress if it is the next one of a long pipeline."""
+    oldest = _oldest(node)
+    if oldest is not None and answered.sent_ms <= oldest.sent_ms:
+        each_bytes = len(oldest.body) + len(reply.body) + REQUEST_OVERHEAD_BYTES  # a sample
+        if node.urgent * each_bytes >= LARGE_BYTES:
+            node.progress_ms = now_ms
+
+
+def _oldest(node: Node) -> Pending | None:
+    """Return the first request in flight that is no watch request."""
+    return next(one for one in node.in_flight.values() if not one.wait_ms) if node.urgent else None
+
+
 def _first_look_ms(node: Node) -> int:
-    return silence_ms(node) - SILENCE_MS + LOOK_MS
+    oldest = _oldest(node)
+    if oldest is not None:
+        return oldest.sent_ms + LOOK_MS
+    return next(iter(node.in_flight.values())).sent_ms + WATCH_MS + LOOK_MS
 
 
-def _has_flowed(before: Traffic, now: Traffic) -> bool:
+def _has_flowed(before: Traffic, now: Traffic, *, has_replied: bool) -> bool:
     """The kernel of a paused node takes requests too, so those that left at once prove nothing."""
-    if now.received_bytes - before.received_bytes >= FLOW_BYTES:
+    if not has_replied and now.received_bytes - before.received_bytes >= FLOW_BYTES:
         return True
     return before.unsent_bytes > 0 and now.acked_bytes - before.acked_bytes >= FLOW_BYTES
 
@@ -95,7 +116,7 @@ def _replicated_by_ms(node: Node) -> int:
 
 
 def _on_progress(node: Node, now_ms: int) -> None:
-    node.waiting_since_ms = now_ms
+    node.waiting_since_ms = node.progress_ms = now_ms
     for pending in node.in_flight.values():
         if pending.idle_ms:
             until_ms = min(now_ms, pending.submitted_ms + MAX_EXTENSION_MS) + pending.idle_ms

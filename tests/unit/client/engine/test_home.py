@@ -58,7 +58,7 @@ def test_all_other_requests_stay_at_home_even_if_it_is_silent():
         bench.client.submit(body, consistency, timeout_ms=5000, now_ms=bench.client_ms)
     for _ in range(10):
         bench.exchange(400)
-    assert bench.served() == [bench.home] * 3
+    assert bench.served() == [bench.home] * (3 + 2 + 2), "both reads are repeated twice"
 
 
 @pytest.mark.slow
@@ -180,3 +180,15 @@ def test_a_home_from_before_0_6_0_uses_read_index(leads):
     bench = HomeBench(leads=leads, is_old=True)
     bench.side = {bench.home}
     assert bench.read() is None
+
+
+def test_a_read_at_the_leader_is_recalled_and_not_kept_alive_after_a_pause():
+    bench = HomeBench()
+    bench.servers[bench.leader()].routing.witnessed.links.isolate([bench.home])
+    bench.side, bench.mute = {bench.home}, {bench.leader()}
+    read = bench.submit()
+    bench.exchange()
+    bench.exchange(1500)
+    bench.mute = set()
+    bench.exchange()
+    assert bench.value(read) is None

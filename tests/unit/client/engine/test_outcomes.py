@@ -408,8 +408,7 @@ def test_finished_requests_leave_nothing_behind() -> None:
     assert not core._table
     assert not core._queue
     assert not core._timers._retries
-    assert not core._timers._overdue
-    assert all(not node.in_flight for node in core.nodes.ring)
+    assert all(not node.is_awaited for node in core.nodes.ring)
 
 
 def test_a_read_that_was_repeated_just_before_its_deadline_fails_with_the_refusal() -> None:

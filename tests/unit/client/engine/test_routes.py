@@ -204,7 +204,7 @@ def test_a_connection_without_handshake_is_recreated() -> None:
 # Silence
 
 
-def test_a_silent_node_loses_its_reads_and_keeps_its_writes() -> None:
+def test_a_silent_nodes_reads_are_repeated_and_its_writes_are_not() -> None:
     """After a second without any answer; the writes may still be answered."""
     shell = Shell()
     write, read = shell.submit(WRITE), shell.submit(READ)
@@ -223,13 +223,14 @@ def test_a_silent_node_loses_its_reads_and_keeps_its_writes() -> None:
 
 
 def test_a_node_that_answers_others_is_not_silent() -> None:
-    """Any answer shows that it lives: a slow read stays where it is."""
+    """Any answer shows that it lives: new requests go there, although one is slow."""
     shell = Shell()
-    shell.submit(READ)
-    shell.turn()
+    shell.submit(WRITE)
+    ((key, _),) = shell.turn()
     for _ in range(5):
         shell.submit(WRITE)
         (other,) = shell.turn(SILENCE_MS // 2)
+        assert other[0] == key
         shell.answer(other)
     assert len(shell.results()) == 5
     assert shell.core.outstanding == 1

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.client_shell import READ, Shell
+from tests.support.client_shell import READ, STALE, Shell
 from zraft.client.engine.nodes import SILENCE_MS
 from zraft.client.engine.transfers import LOOK_MS
 from zraft.client.values.arguments import DEFAULT_TIMEOUT_S, to_timeout_ms
@@ -107,3 +107,51 @@ def test_progress_extends_the_default_timeout_by_about_four_minutes():
     shell.run_for(3_600_000)
     assert isinstance(shell.result(), ZraftError)
     assert shell.now_ms - began_ms < 270_000
+
+
+def run_beside_stale_reads(shell, duration_ms):
+    """Return the attempts of writes, while their node answers a stale read ten times a second."""
+    for _ in range(duration_ms // 100):
+        shell.submit(STALE)
+        for sent in shell.turn(100):
+            if sent[1].consistency != Consistency.WRITE:
+                shell.answer(sent, leader=shell.leader or 0)
+    return [sent for sent in shell.sent if sent[1].consistency == Consistency.WRITE]
+
+
+@pytest.mark.parametrize("name", ["request-leaves", "write-is-replicated"])
+def test_other_calls_do_not_restart_a_transfer(name):
+    link, request = ADVANCING[name]
+    shell = SlowShell(**link)
+    shell.submit(timeout_ms=60_000, **request)
+    shell.submit(READ, timeout_ms=200)
+    shell.run_for(3000)
+    assert len(run_beside_stale_reads(shell, 3000)) == 1
+
+
+def test_the_bytes_of_other_replies_are_no_progress():
+    shell = SlowShell(received=100)
+    shell.submit(idempotent=True)
+    assert len(run_beside_stale_reads(shell, SILENCE_MS + 200)) == 2
+
+
+@pytest.mark.parametrize(("count", "size_bytes"), [(1000, 10), (50, 10_000)])
+def test_a_long_pipeline_is_not_repeated_while_it_is_answered_in_order(count, size_bytes):
+    shell = Shell()
+    for _ in range(count):
+        shell.submit(body=bytes(size_bytes), idempotent=True, timeout_ms=60_000)
+    for sent in shell.turn():
+        assert shell.turn(5000 // count) == []
+        shell.answer(sent)
+
+
+def test_a_request_that_a_pipeline_overtakes_is_repeated_on_time():
+    shell = Shell()
+    shell.submit(READ)
+    shell.turn()
+    for _ in range(1000):
+        shell.submit()
+    for sent in shell.turn(1)[: SILENCE_MS - 2]:
+        assert shell.turn(1) == []
+        shell.answer(sent)
+    assert len(shell.turn(1)) == 1

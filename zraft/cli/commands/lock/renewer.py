@@ -22,7 +22,7 @@ from contextlib import suppress
 import msgspec
 
 from zraft import clock
-from zraft.client.holding.keepalive import POLL_S
+from zraft.client.holding.keepalive import POLL_S, HeldLease
 from zraft.client.sync.client import Client
 from zraft.client.sync.locks import Lock
 from zraft.client.values.arguments import to_ttl_ms
@@ -88,15 +88,14 @@ def _is_readable(descriptor: int, within_s: float) -> bool:
 
 def _renew_until_eof(client: Client, order: RenewalRequest, ends_ms: int) -> int:
     """Renew until stdin is closed; return the lease's expiry, or 0 as soon as it is lost."""
-    while (left_s := (ends_ms - clock.now_ms()) / 1000) > 0:
-        if _is_readable(sys.stdin.fileno(), min(POLL_S, left_s / 3)):
-            return ends_ms
-        sent_ms, timeout = clock.now_ms(), min(POLL_S, left_s / 3)
+    hold = HeldLease(order.lease, order.ttl_ms, ends_ms - order.ttl_ms, client.make_event())
+    client.run_in_background(hold.renew)
+    while left_ms := hold.left_ms():
+        timeout_s = min(POLL_S, left_ms / 3000)
+        if _is_readable(sys.stdin.fileno(), timeout_s):
+            return clock.now_ms() + hold.left_ms()
         with suppress(RequestError):
-            if client.idempotent().kv.renew(order.lease, timeout=timeout).over:
-                break
-            ends_ms = sent_ms + order.ttl_ms
-            if client.kv.get(order.key, timeout=timeout) is None:
+            if client.kv.get(order.key, timeout=timeout_s) is None:
                 break
     return 0
 
