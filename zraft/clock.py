@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from types import SimpleNamespace
+from types import BuiltinFunctionType, SimpleNamespace
 from typing import Protocol
 
 
@@ -49,6 +49,11 @@ It also ends time slices. That takes a reading after each applied entry, so it h
 def monotonic_ms() -> int:
     """Return CLOCK_MONOTONIC in whole milliseconds."""
     return time.monotonic_ns() // 1_000_000
+
+
+def is_mocked() -> bool:
+    """Return whether a test has replaced `time.monotonic`. That leaves `now_ms` true."""
+    return type(time.monotonic) is not BuiltinFunctionType
 
 
 def wall_time_ns() -> int:

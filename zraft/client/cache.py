@@ -16,7 +16,8 @@ from typing import TYPE_CHECKING, NamedTuple, Self
 from zraft import clock
 from zraft.client.aio.prefixes import read_all
 from zraft.client.engine.nodes import WATCH_MS
-from zraft.client.net.threads import Process
+from zraft.client.net import alarms
+from zraft.client.net.threads import NO_PROCESS, Process
 from zraft.errors import Busy, Compacted, ControlError, RequestError, Unavailable
 from zraft.machine.kv.results import ChangesResult, KeyValue
 
@@ -197,14 +198,14 @@ class _Follower:
 
     def __init__(self, cache: Cache, prefix: bytes, copy: _Copy) -> None:
         self.copy = copy
-        self._process: object = Process.current  # None once the work has ended
+        self._process = Process.current  # none once the work has ended
         self._loop: asyncio.AbstractEventLoop | None = None
         self._cache = weakref.ref(cache)
         self._prefix = prefix
 
     def is_running(self) -> bool:
         """Return whether the copy is kept up to date in this process."""
-        return self._process is Process.current and not (self._loop and self._loop.is_closed())
+        return self._process.is_current[0] == 1 and not (self._loop and self._loop.is_closed())
 
     async def run(self, client: AsyncBaseClient) -> None:
         self._loop = asyncio.get_running_loop()
@@ -212,9 +213,9 @@ class _Follower:
             while self._is_needed():
                 with suppress(RequestError):  # the program sees the outage in `age`
                     await self._watch(client.kv)
-                await asyncio.sleep(RETRY_S)
+                await alarms.sleep(RETRY_S)
         finally:
-            self._process = None
+            self._process = NO_PROCESS
 
     def _is_needed(self) -> bool:
         cache = self._cache()

@@ -29,8 +29,10 @@ from zraft.client.engine.pending import FinishedRequest
 from zraft.client.engine.sessions import ClientSession
 from zraft.client.engine.timers import NEVER_MS
 from zraft.client.holding.keepalive import Job, Work
+from zraft.client.net import alarms
 from zraft.client.net.discovery import DiscoveredCluster, finder
-from zraft.client.net.sockets import FRAMES_PER_TURN, Connection, Process, Sockets
+from zraft.client.net.sockets import FRAMES_PER_TURN, Connection, Sockets
+from zraft.client.net.threads import NO_PROCESS, Process
 from zraft.client.values.arguments import DEFAULT_TIMEOUT_S, to_timeout_ms
 from zraft.client.values.deprecated import old_timeout
 from zraft.client.values.results import CallResult, call_result
@@ -63,7 +65,8 @@ class AsyncClient(AsyncFactories):
         super().__init__()
         self.timeout = timeout if timeout_s is None else old_timeout(timeout_s)
         self._find = finder(cluster, endpoints, environ, lazy=lazy)
-        self._process: object = None  # that has opened the sockets
+        self._process = NO_PROCESS  # that has opened the sockets
+        self._has_sockets = False
         self._jobs: set[asyncio.Task[None]] = set()
         self._loop: asyncio.AbstractEventLoop | None = None
         self._thread = 0  # in which that loop was last seen to run
@@ -78,9 +81,9 @@ class AsyncClient(AsyncFactories):
         self.core = self._sockets.core
         self._waiting: dict[int, asyncio.Future[FinishedRequest]] = {}
         self._next_pump: asyncio.Handle | None = None  # in this turn of the loop
-        self._alarm: asyncio.TimerHandle | None = None  # at the core's next deadline, or before
+        self._alarm: alarms.Alarm | None = None  # at the core's next deadline, or before
         self._alarm_ms = NEVER_MS
-        self._process = Process.current
+        self._process, self._has_sockets = Process.current, True
 
     async def __aenter__(self) -> AsyncClient:
         self._running_loop()
@@ -102,10 +105,10 @@ class AsyncClient(AsyncFactories):
         """
         if self._closed:
             return
-        if self._loop_process is not Process.current:
+        if not self._loop_process.is_current[0]:
             self._leave_parent()
         in_own_loop = self._loop is asyncio.get_running_loop()
-        has_session = self._process is Process.current and self._own_session.session_id
+        has_session = self._process.is_current[0] and self._own_session.session_id
         try:
             if in_own_loop and has_session and self._sockets.is_connected:
                 await self._own_session.close()
@@ -120,14 +123,15 @@ class AsyncClient(AsyncFactories):
         """Do what `close` does, without waiting for anything. The session is left to expire."""
         if self._closed:
             return
-        self._closed, self._has_closed_unused = True, self._process is not Process.current
-        if self._loop_process is not Process.current:
+        self._closed, self._has_closed_unused = True, not self._process.is_current[0]
+        if not self._loop_process.is_current[0]:
             return
         has_loop = self._loop is not None and not self._loop.is_closed()
-        if self._process is Process.current:
-            for handle in (self._next_pump, self._alarm):
-                if handle is not None:
-                    handle.cancel()
+        if self._process.is_current[0]:
+            if self._next_pump is not None:
+                self._next_pump.cancel()
+            if self._alarm is not None:
+                self._alarm.close()
             self._sockets.close()
             if has_loop:
                 self._collect()
@@ -138,12 +142,12 @@ class AsyncClient(AsyncFactories):
     @property
     def _found(self) -> DiscoveredCluster:
         """The nodes as this client knows them, to make another client of the same cluster."""
-        return self._find() if self._process is None else self._sockets.discovery.found
+        return self._sockets.discovery.found if self._has_sockets else self._find()
 
     @property
     def outstanding(self) -> int:
         """The number of requests that have not ended."""
-        return self.core.outstanding if self._process is Process.current else 0
+        return self.core.outstanding if self._process.is_current[0] else 0
 
     # Requests
 
@@ -169,7 +173,7 @@ class AsyncClient(AsyncFactories):
         if timeout_s is not None:
             timeout = old_timeout(timeout_s)
         loop = self._running_loop()
-        if self._process is not Process.current:
+        if not self._process.is_current[0]:
             self._open(self._found)
         if session is not None and session.process is not self._process:
             session.move_to(self._process)
@@ -214,7 +218,7 @@ class AsyncClient(AsyncFactories):
     ) -> AsyncIterator[CallResult]:
         """Yield the replies to a watch request; see `AsyncBaseClient.subscribe`."""
         self._running_loop()
-        if self._process is not Process.current:
+        if not self._process.is_current[0]:
             self._open(self._found)
         if at is not None:
             self._sockets.look_for(at)
@@ -271,12 +275,12 @@ class AsyncClient(AsyncFactories):
 
     async def sleep(self, seconds: float) -> None:
         """Wait, and let other tasks run meanwhile."""
-        await asyncio.sleep(seconds)
+        await alarms.sleep(seconds)
 
     def _running_loop(self) -> asyncio.AbstractEventLoop:
         if self._closed:
             raise ControlError("this client is closed", try_="make a new zraft.AsyncClient")
-        if self._loop_process is not Process.current:
+        if not self._loop_process.is_current[0]:
             self._leave_parent()
         loop, thread = self._loop, get_ident()
         if loop is None or thread != self._thread or not loop.is_running():
@@ -294,7 +298,7 @@ class AsyncClient(AsyncFactories):
 
     def _can_deepcopy(self) -> bool:
         """Return whether it has no open loop and no timer: 0.5.0 could copy such a client."""
-        has_timer = self._process is not None and self._alarm is not None
+        has_timer = self._has_sockets and self._alarm is not None
         return not has_timer and (self._loop is None or self._loop.is_closed())
 
     def _leave_parent(self) -> None:
@@ -322,10 +326,12 @@ class AsyncClient(AsyncFactories):
             deadline_ms = self.core.next_deadline_ms()
             if deadline_ms is not None and deadline_ms < self._alarm_ms:
                 if self._alarm is not None:
-                    self._alarm.cancel()
+                    self._alarm.close()
                 wait_s = max(1, deadline_ms - now_ms) / 1000
-                self._alarm = self._loop.call_later(wait_s, self._on_alarm)
+                self._alarm = alarms.Alarm(self._loop, wait_s, self._on_alarm)
                 self._alarm_ms = deadline_ms
+            elif deadline_ms is not None and self._alarm is not None and clock.is_mocked():
+                self._alarm.move_to_thread()
         except BaseException:
             self._repair()
             raise

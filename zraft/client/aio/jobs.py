@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import nullcontext, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Self
 
 from zraft.client.aio.prefixes import AsyncWait, Blocked
 from zraft.client.aio.requests import AsyncBaseClient
 from zraft.client.holding.job_log import JobLog
+from zraft.client.net import alarms
 from zraft.client.net.threads import Process
 
 if TYPE_CHECKING:
@@ -51,14 +53,19 @@ class AsyncLeaderJob:
     async def stop(self, *, timeout: float | None = None) -> None:
         """Cancel the work, wait until it has ended, and leave the election.
 
-        After `timeout` seconds this returns anyway; `is_running` tells whether the job has ended.
+        The lease is renewed meanwhile, so no other candidate leads beside the work's cleanup.
+        After `timeout` seconds the renewals end, and this returns; see `is_running` then.
         """
         if not self.is_running:
             return
         if not self._is_stopping:  # a second cancellation would interrupt the cleanup
             self._is_stopping = True
             self._task.cancel()
-        await asyncio.wait({self._task}, timeout=timeout)
+        if timeout is not None and (hold := self._election._hold()):
+            hold.give_up_after(timeout)
+        with suppress(TimeoutError):
+            async with nullcontext() if timeout is None else alarms.timeout(timeout):
+                await asyncio.wait({self._task})
 
     async def __aenter__(self) -> Self:
         return self
@@ -71,7 +78,7 @@ class AsyncLeaderJob:
             error, is_lost = await self._serve_term(client)
             if self._task.cancelling() or client.is_closed:
                 return
-            await asyncio.sleep(self._log.term_ended(error, is_lost=is_lost))
+            await client.sleep(self._log.term_ended(error, is_lost=is_lost))
 
     async def _serve_term(self, client: AsyncBaseClient) -> tuple[BaseException | None, bool]:
         """Campaign, work and resign; return any exception, and whether the leadership was lost."""

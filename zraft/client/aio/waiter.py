@@ -17,6 +17,7 @@ from typing import ClassVar, Self
 from zraft.client.aio.leases import WHY_LOST, AsyncKeyLease
 from zraft.client.aio.prefixes import AsyncWait, Blocked, read_all
 from zraft.client.aio.requests import AsyncBaseClient
+from zraft.client.holding.keepalive import HeldLease
 from zraft.client.holding.turnstile import Turnstile
 from zraft.client.holding.wait_queue import (
     Participant,
@@ -157,6 +158,10 @@ class AsyncWaitQueueEntry(ABC):
             why=f"present: {printable(', '.join(waiter.owner for waiter in waiters))}",
             try_="wait longer, or check the other clients",
         )
+
+    def _hold(self) -> HeldLease | None:
+        lease = self._lease
+        return None if lease is None else lease._hold
 
     def _is_inherited(self) -> bool:
         return self._lease is not None and self._lease.is_inherited

@@ -17,12 +17,13 @@ watches its key, or polls its lease.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Protocol
 
 from zraft import clock
+from zraft.client.engine.timers import NEVER_MS
+from zraft.client.net import alarms
 from zraft.client.net.sockets import Process
 from zraft.errors import (
     Busy,
@@ -79,18 +80,37 @@ class HeldLease:
         self._process = Process.current
         self._is_released = False
         self._is_lost = False
+        self._is_stopping = False
+        self._gives_up_ms = NEVER_MS
 
     @property
     def is_inherited(self) -> bool:
         """Whether this process is a fork of the holder."""
-        return self._process is not Process.current
+        return not self._process.is_current[0]
 
     def left_ms(self) -> int:
         """Return how long the holder can rely on the lease. Once this is 0, it stays so."""
-        left_ms = self._ends_ms - clock.now_ms()
-        if left_ms <= 0 or self.is_inherited or any(event.is_set() for event in self._events):
+        kept_ms = self._kept_ms()
+        return 0 if self._is_stopping else kept_ms
+
+    def _kept_ms(self) -> int:
+        """Return the time in which to renew the lease; 0 if it is not to be renewed."""
+        now_ms = clock.now_ms()
+        left_ms = self._ends_ms - now_ms
+        is_told = any(event.is_set() for event in self._events) and not self._is_stopping
+        if left_ms <= 0 or is_told or now_ms >= self._gives_up_ms or self.is_inherited:
             self.end()
         return 0 if self._is_released or self._is_lost else left_ms
+
+    def ask_to_stop(self) -> None:
+        """Tell the holder what a loss would, but keep the lease for the step that it is in."""
+        self._is_stopping = True  # first: `_kept_ms` reads the events, then this
+        self._set_events()
+
+    def give_up_after(self, seconds: float) -> None:
+        """Send no renewal after this time."""
+        if (at_ms := clock.now_ms() + 1000 * seconds) < self._gives_up_ms:
+            self._gives_up_ms = round(at_ms)
 
     def also_set(self, lost: Event) -> None:
         """Set this event, too, when the lease is lost."""
@@ -107,23 +127,26 @@ class HeldLease:
         """Mark the lease as lost and set its events, unless it was released before."""
         if not self._is_released:
             self._is_lost = True
-            for event in self._events:
-                if not event.is_set():
-                    event.set()
+            self._set_events()
+
+    def _set_events(self) -> None:
+        for event in self._events:
+            if not event.is_set():
+                event.set()
 
     async def renew(self, client: AsyncBaseClient) -> None:
         """Renew the lease until it is released or lost."""
         kv = client.idempotent().kv
         try:
             with suppress(RequestError, TimeoutError):  # it could not be renewed in time
-                while left_ms := self.left_ms():
-                    await asyncio.sleep(left_ms / 3000)
-                    sent_ms, left_s = clock.now_ms(), self.left_ms() / 1000
+                while left_ms := self._kept_ms():
+                    await client.sleep(left_ms / 3000)
+                    sent_ms, left_s = clock.now_ms(), self._kept_ms() / 1000
                     if not left_s:
                         break
                     # A request's deadline is extended after a pause of this process; a lease's is
                     # not.
-                    async with asyncio.timeout(left_s):
+                    async with alarms.timeout(left_s):
                         if (await kv.renew(self._lease, timeout=left_s)).over:
                             break
                     self._ends_ms = sent_ms + self._ttl_ms
@@ -133,7 +156,7 @@ class HeldLease:
     async def poll(self, client: AsyncBaseClient) -> None:
         """Poll for revocation of the lease, which a renewal would detect only much later."""
         while self.left_ms():
-            await asyncio.sleep(POLL_S)
+            await client.sleep(POLL_S)
             with suppress(RequestError):  # `renew` detects an outage that outlasts the lease
                 if (await client.kv.lease(self._lease, limit=0)).facts is None:
                     self.end()
@@ -143,7 +166,7 @@ class HeldLease:
 
         `revision` is one at which the key still existed.
         """
-        await asyncio.sleep(WATCH_AFTER_S)
+        await client.sleep(WATCH_AFTER_S)
         while self.left_ms():
             try:
                 with suppress(Compacted):
@@ -151,7 +174,7 @@ class HeldLease:
                         break
                 found = await client.kv.entry(key)
             except RequestError:  # `renew` detects an outage that outlasts the lease
-                await asyncio.sleep(RETRY_S)
+                await client.sleep(RETRY_S)
                 continue
             revision, item = found.revision, found.item
             if item is None or (item.create_revision, item.lease) != (token, self._lease):
@@ -168,6 +191,6 @@ class HeldLease:
                 if not (await client.idempotent().kv.revoke(self._lease)).more:
                     return
             except OUTAGES:
-                await asyncio.sleep(RETRY_S)
+                await client.sleep(RETRY_S)
             except RequestError:  # it has expired, or this client may no longer write
                 return

@@ -8,4 +8,6 @@ discovery    finding the nodes in the cluster directory
 tracking     polling the membership from other hosts
 descriptors  the check for free descriptors before a connection
 threads      real threads and events, also under gevent and eventlet
+forks        noticing a fork, also one from C
+alarms       timers of an event loop that a frozen clock does not stop
 """

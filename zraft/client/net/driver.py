@@ -22,6 +22,7 @@ import atexit
 import os
 import sys
 from collections.abc import Collection, Iterable
+from contextlib import suppress
 from functools import partial
 from typing import Any
 from weakref import WeakSet
@@ -33,7 +34,7 @@ from zraft.client.engine.sessions import ClientSession
 from zraft.client.net.discovery import DiscoveredCluster
 from zraft.client.net.polling import Poller
 from zraft.client.net.sockets import FRAMES_PER_TURN, Connection, Sockets
-from zraft.client.net.threads import Process, green_library, original
+from zraft.client.net.threads import Process, green_library, original, start_thread
 from zraft.client.net.turns import Turns
 from zraft.errors import ControlError
 from zraft.protocol.client import Consistency, Flag
@@ -70,6 +71,7 @@ class Driver:
         self.callers = 0
         """How many threads have used the driver."""
         self.is_closed = False
+        self._is_shut = False  # the sockets are closed, which may come a step later
         self._get_ident = original("_thread", "get_ident")
         self._alone: Caller | None = None  # polls for itself only until a second thread comes
         self._by_descriptor: dict[int, Connection] = {}
@@ -112,10 +114,20 @@ class Driver:
 
     def close(self) -> None:
         """End all requests, which wakes their callers, and close the connections."""
-        with self.mutex:
-            if self.is_closed:
-                return
+        if not self.mutex._is_owned():
+            self._shut()
+        elif not self.is_closed:
+            # A signal handler has interrupted a step, which needs its sockets until it is over.
+            # A thread waits for that, because a check after every step would slow each call.
             self.is_closed = True
+            with suppress(ControlError):  # Python is exiting
+                start_thread("zraft-close", self._shut)
+
+    def _shut(self) -> None:
+        with self.mutex:
+            if self._is_shut:
+                return
+            self.is_closed = self._is_shut = True
             try:
                 self.sockets.close()
             finally:
@@ -175,7 +187,7 @@ class Driver:
 
     def cancel(self, request_id: int) -> None:
         """Drop a request whose caller has stopped waiting. A fork leaves it to its parent."""
-        if self.process is Process.current and not self.is_frozen():
+        if self.process.is_current[0] and not self.is_frozen():
             with self.mutex:
                 try:
                     self.core.cancel(request_id)
@@ -228,7 +240,7 @@ class Driver:
         of the mutex waits for.
         """
         subscription.ends_ms = 0
-        if subscription.has_ended or self.process is not Process.current or self.mutex._is_owned():
+        if subscription.has_ended or not self.process.is_current[0] or self.mutex._is_owned():
             return
         try:
             if self.mutex.acquire(timeout=UNSUBSCRIBE_S):
@@ -271,12 +283,12 @@ class Driver:
         ready: Collection[int] | None = None
         has_waited = False
         try:
-            while self.process is Process.current:
+            while self.process.is_current[0]:
                 with self.mutex:
                     try:
                         inbox.wake = None
                         if self.is_closed:  # perhaps by a signal handler, during `submit`
-                            self.core.end_all()
+                            self._shut()
                             return
                         if ready is None:
                             ready = ()
@@ -306,7 +318,7 @@ class Driver:
                 try_="make the call again; a write may have been applied",
             )
         finally:
-            if ready is not None and self.process is Process.current:
+            if ready is not None and self.process.is_current[0]:
                 self._polling.remove(poller)
                 if self._polling or self.is_closed:
                     with self.mutex:  # this call may have left them a request or a timer
@@ -317,7 +329,7 @@ class Driver:
         for poller in [*self._pollers.values()]:
             if poller in self._polling:
                 poller.wake()
-            elif self.is_closed:
+            elif self._is_shut:
                 poller.close()
 
     def _poller_of(self, thread: int) -> Poller:
@@ -348,7 +360,7 @@ class Driver:
 
     def _repair(self, error: BaseException) -> None:
         """Restore a consistent state after an exception, and have all callers look again."""
-        if not (self.is_closed or isinstance(error, ControlError | TypeError)):
+        if not (self._is_shut or isinstance(error, ControlError | TypeError)):
             self.sockets.repair()
         self._wake_pollers()
         if self._turns is not None:

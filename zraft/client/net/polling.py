@@ -63,7 +63,7 @@ class Poller:
             self._watch_as_first(green, timeout_s)
             timeout_s = 0
         ready = dict(self._epoll.poll(timeout_s, MAX_EVENTS))
-        if self._wakeup in ready and self._process is Process.current:  # a fork shares the counter
+        if self._wakeup in ready and self._process.is_current[0]:  # a fork shares the counter
             try:
                 wakeups.drain(self._wakeup)
             except BlockingIOError:

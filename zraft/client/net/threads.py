@@ -16,13 +16,15 @@ from collections.abc import Callable
 from contextlib import suppress
 from importlib import import_module
 from threading import Event, Thread
-from typing import Any, ClassVar
+from typing import Any
 from weakref import WeakSet
 
+from zraft.client.net.forks import ForkFlag, fork_flag
 from zraft.errors import ControlError
 from zraft.system import wakeups
 
 __all__ = [
+    "NO_PROCESS",
     "Event",
     "Eventlet",
     "Gevent",
@@ -37,29 +39,58 @@ _PATCHED = ("socket", "select", "time")  # any of these, or the threads, means g
 _MODULES = {"_thread": _thread, "os": os, "select": select}  # a finalizer at exit cannot import
 
 
-class Process:
-    """Identifies the current process: after a fork, `current` is another object.
+class ProcessIdentity:
+    """What belongs to one process, and not to its forks."""
 
-    Clients compare it on every call, which `os.getpid` is too slow for.
-    """
+    def __init__(self, is_current: ForkFlag) -> None:
+        self.is_current = is_current
+        """`is_current[0]` is a faster `is Process.current`, for the path of each call."""
+        self.lock = original("_thread", "RLock")()
+        self.pid = os.getpid()
+        self.forks: dict[int, ProcessIdentity] = {}
 
-    current = object()
-    lock: ClassVar[Any]
-    """Guards rare and short steps of all clients. A fork has a new one, so it is never held."""
-    inherited: ClassVar[list[object]] = []
-    """What a fork keeps of its parent's clients, so that no finalizer closes their descriptors."""
-
-
-_events: WeakSet[Event] = WeakSet()
+    def __deepcopy__(self, memo: object) -> ProcessIdentity:
+        return NO_PROCESS  # the copy of a client opens its own connections
 
 
-def _on_fork() -> None:
-    Process.current, Process.lock = object(), original("_thread", "RLock")()
-    for event in _events:  # another thread may have held its lock
-        was_set = event.is_set()
-        type(event).__init__(event)
-        if was_set:
-            event.set()
+class _Process:
+    """The process that runs this code."""
+
+    def __init__(self) -> None:
+        self.inherited: list[object] = []
+        """What a fork keeps of its parent's clients, so that no finalizer closes their sockets."""
+        self.events: WeakSet[Event] = WeakSet()
+        self._identity = ProcessIdentity(fork_flag())
+
+    @property
+    def current(self) -> ProcessIdentity:
+        """Another object after each fork."""
+        identity = self._identity
+        return identity if identity.is_current[0] else self._succeed(identity)
+
+    @property
+    def lock(self) -> Any:
+        """Guards rare and short steps of all clients. A fork has a new one, which is not held."""
+        return self.current.lock
+
+    def on_fork(self) -> None:
+        """Begin as a child, even under an emulator that has not cleared the flag."""
+        if os.getpid() != self._identity.pid:  # an earlier hook may have used a client
+            self._identity.is_current = NO_PROCESS.is_current
+            self._succeed(self._identity)
+
+    def _succeed(self, parent: ProcessIdentity) -> ProcessIdentity:
+        # After a fork from C, several threads may get here at once, and they share no lock yet.
+        identity = parent.forks.setdefault(os.getpid(), ProcessIdentity(fork_flag()))
+        with identity.lock:
+            if self._identity is parent:
+                for event in self.events:  # a thread of the parent may have held its lock
+                    was_set = event.is_set()
+                    type(event).__init__(event)
+                    if was_set:
+                        event.set()
+                self._identity = identity
+        return identity
 
 
 class _Elapsed(Exception):
@@ -141,8 +172,8 @@ def original(module: str, name: str) -> Any:
     return getattr(_MODULES[module], name) if green is None else green.original(module, name)
 
 
-def start_thread(name: str, run: Callable[[], None]) -> Callable[[], None]:
-    """Start a daemon thread with all signals blocked; return a function that joins it.
+def start_thread(name: str, run: Callable[[], None]) -> Callable[[float], None]:
+    """Start a daemon thread with all signals blocked; return a join that takes a timeout.
 
     Raises:
         ControlError: no thread can be started.
@@ -156,9 +187,9 @@ def start_thread(name: str, run: Callable[[], None]) -> Callable[[], None]:
         finally:
             running.release()
 
-    def join() -> None:
-        with running:
-            pass
+    def join(timeout_s: float) -> None:
+        if running.acquire(timeout=timeout_s):
+            running.release()
 
     before = signal.pthread_sigmask(signal.SIG_BLOCK, ())
     try:
@@ -182,7 +213,8 @@ def start_thread(name: str, run: Callable[[], None]) -> Callable[[], None]:
 def make_event() -> Event:
     """Return an event that any thread may set, and that threads and greenlets may wait for."""
     event = Event() if green_library() is None else _GreenEvent()
-    _events.add(event)
+    with Process.lock:
+        Process.events.add(event)
     return event
 
 
@@ -228,5 +260,6 @@ class _GreenEvent(Event):
         return f"<zraft event: {'set' if self._is_set else 'unset'}>"
 
 
-Process.lock = original("_thread", "RLock")()
-os.register_at_fork(after_in_child=_on_fork)
+NO_PROCESS = ProcessIdentity(b"\0")
+Process = _Process()
+os.register_at_fork(after_in_child=Process.on_fork)

@@ -80,7 +80,7 @@ class Turns:
             alarm.release()
 
     def _leave(self, caller: object) -> None:
-        if self._process is not Process.current:  # a fork may have copied the mutex while held
+        if not self._process.is_current[0]:  # a fork may have copied the mutex while held
             return
         with self._mutex:
             self._sleepers.pop(caller, None)

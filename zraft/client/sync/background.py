@@ -11,7 +11,7 @@ an `AsyncClient` of its own. The two threads share no socket.
 It starts with the first work, and blocks all signals, so that your thread gets them. It ends with
 `close`, or when neither the client nor a job is referenced any more. At exit it runs to the very
 end, since the program's `atexit` handlers may still hold locks. A fork has a copy of this object
-but no thread, so there it does nothing, and the client refuses to be used.
+but no thread, so there it does nothing, and the client makes another.
 """
 
 from __future__ import annotations
@@ -25,11 +25,14 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 
+from zraft import clock
 from zraft.client.aio.client import AsyncClient
 from zraft.client.net.discovery import DiscoveredCluster
 from zraft.client.holding.keepalive import Job, Work
 from zraft.client.net.threads import Process, original, start_thread
 from zraft.errors import ControlError
+
+JOIN_S = 5.0  # a signal handler may have interrupted the holder of a lock that the thread needs
 
 
 class Background:
@@ -55,7 +58,7 @@ class Background:
         """Cancel all work, and stop the thread."""
         self._worker.stop()
         if self._worker.can_be_joined():
-            self._join()
+            self._join(JOIN_S)
 
 
 class _Job:
@@ -75,7 +78,7 @@ class _Worker:
     def __init__(self, client: AsyncClient) -> None:
         self._client = client
         self._process = Process.current
-        self._loop = asyncio.SelectorEventLoop(_PollSelector())
+        self._loop = _Loop(_PollSelector())
         self._stopping = asyncio.Event()
         self._get_ident = original("_thread", "get_ident")
         self._thread = 0
@@ -111,9 +114,16 @@ class _Worker:
         self._loop.close()
 
     def can_be_joined(self) -> bool:
-        """Return False in a fork, in the thread itself, and once Python has frozen its threads."""
+        """Return False in a fork, in the thread itself, and while the thread cannot go on."""
         is_other = self._process is Process.current and self._thread != self._get_ident()
-        return is_other and not sys.is_finalizing()
+        return is_other and not (sys.is_finalizing() or Process.lock._is_owned())
+
+
+class _Loop(asyncio.SelectorEventLoop):
+    """A loop on the clock by which leases age, which a program's tests do not freeze."""
+
+    def time(self) -> float:
+        return clock.now_ns() / 1e9
 
 
 class _PollSelector(selectors.SelectSelector):

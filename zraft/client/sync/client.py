@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from zraft.client.holding.keepalive import Job, Work
     from zraft.client.sync.background import Background
 
-_OWN_THREADS = {"zraft-background", "zraft-members"}  # they import nothing
+_OWN_THREADS = {"zraft-background", "zraft-members", "zraft-alarm"}  # they import nothing
 
 
 class Client(Factories):
@@ -108,17 +108,17 @@ class Client(Factories):
         that was sent with OutcomeUnknown, all others with Unavailable.
         """
         driver = self._driver
-        if driver is None or driver.process is not Process.current:
+        if driver is None or not driver.process.is_current[0]:
             with Process.lock:  # another thread may be about to open it
                 driver = self._driver
-                if driver is None or driver.process is not Process.current:
+                if driver is None or not driver.process.is_current[0]:
                     self._has_closed_unused = self._has_closed_unused or not self._closed
                     self._closed = True
                     return
         if driver.is_frozen():
             return
         try:
-            if not self._closed and driver.sockets.is_connected:
+            if not (self._closed or self._holds_up_threads()) and driver.sockets.is_connected:
                 with suppress(ControlError):  # another thread has closed the client meanwhile
                     self._own_session.close()  # otherwise it expires
         finally:
@@ -132,17 +132,19 @@ class Client(Factories):
             if self._closed:
                 raise client_is_closed()
             driver = self._driver
-            if driver is None or driver.process is not Process.current:
+            if driver is None or not driver.process.is_current[0]:
                 if driver is not None:
                     Process.inherited += (driver, self._background)
                 driver = Driver(found)
                 self.core, self._background, self._driver = driver.core, None, driver
+                if self.is_closed:  # by a signal handler, just now
+                    driver.close()
             return driver
 
     def _enter(self) -> tuple[Driver, Caller]:
         """Return the driver of this process, and its record of this thread."""
         driver = self._driver
-        if driver is None or driver.process is not Process.current:
+        if driver is None or not driver.process.is_current[0]:
             if self._closed:
                 raise client_is_closed()
             driver = self._open(self._found)
@@ -163,7 +165,7 @@ class Client(Factories):
 
     def _end_session(self, session: ClientSession) -> WriteId | None:
         driver = self._driver
-        if driver is None or driver.process is not Process.current:
+        if driver is None or not driver.process.is_current[0]:
             return None  # if it is open, it is the parent's
         with driver.mutex:
             return super()._end_session(session)
@@ -253,7 +255,7 @@ class Client(Factories):
                 subscription.is_awaited = True
                 if self._closed:
                     raise client_is_closed()
-                if driver.process is not Process.current:
+                if not driver.process.is_current[0]:
                     return  # a fork subscribes again
                 _, caller = self._enter()  # another thread may continue the iteration
         finally:
@@ -326,7 +328,7 @@ class Client(Factories):
         its `wait` has not returned yet. So `while client.outstanding: client.wait()` gets them all.
         """
         driver = self._driver
-        if driver is None or driver.process is not Process.current:
+        if driver is None or not driver.process.is_current[0]:
             return 0
         count = driver.core.outstanding  # first: a second thread may begin at any moment
         if driver.callers < 2 or self._closed:
@@ -352,6 +354,9 @@ class Client(Factories):
                 raise client_is_closed()
             if self._background is None:
                 self._background = Background(self._found, self.timeout)
+                if self._closed:  # by a signal handler, just now
+                    self._background.close()
+                    raise client_is_closed()
             return self._background.start(work)
 
     def make_event(self) -> Event:

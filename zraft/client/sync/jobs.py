@@ -38,7 +38,7 @@ class LeaderJob:
         # An ordinary thread, or a greenlet where the program has patched them: it runs its code.
         name = f"zraft-job-{election.name}"
         self._thread = threading.Thread(target=self._run, name=name, daemon=True)
-        self._stop_at_exit = partial(self.stop, timeout=EXIT_TIMEOUT_S)
+        self._stop_at_exit = partial(self._stop, EXIT_TIMEOUT_S)
         atexit.register(self._stop_at_exit)
         self._thread.start()
 
@@ -60,15 +60,22 @@ class LeaderJob:
     def stop(self, *, timeout: float | None = None) -> None:
         """Set `lost` for the work, wait until it has returned, and leave the election.
 
-        After `timeout` seconds this returns anyway; `is_running` tells whether the job has ended.
+        The lease is renewed meanwhile, so no other candidate leads beside the work's last step.
+        After `timeout` seconds the renewals end, and this returns; see `is_running` then.
         A signal handler that has interrupted a call of the client may not wait at all.
         """
+        if timeout is not None and self.is_running and (hold := self._election._hold()):
+            hold.give_up_after(timeout)
+        self._stop(timeout)
+
+    def _stop(self, timeout: float | None) -> None:
         if not self.is_running:
             return
         self._stopping.set()
         can_wait = not self._client._holds_up_threads()
         if self._is_working:
-            self._election.lost.set()
+            if hold := self._election._hold():
+                hold.ask_to_stop()
         elif (lease := self._election._lease) is not None and lease.id:
             lease.lost.set()
             if can_wait:

@@ -18,6 +18,7 @@ from typing import ClassVar, Self
 from zraft.client.sync.leases import WHY_LOST, KeyLease
 from zraft.client.sync.prefixes import Wait, Blocked, read_all
 from zraft.client.sync.requests import BaseClient
+from zraft.client.holding.keepalive import HeldLease
 from zraft.client.holding.turnstile import Turnstile
 from zraft.client.holding.wait_queue import (
     Participant,
@@ -158,6 +159,10 @@ class WaitQueueEntry(ABC):
             why=f"present: {printable(', '.join(waiter.owner for waiter in waiters))}",
             try_="wait longer, or check the other clients",
         )
+
+    def _hold(self) -> HeldLease | None:
+        lease = self._lease
+        return None if lease is None else lease._hold
 
     def _is_inherited(self) -> bool:
         return self._lease is not None and self._lease.is_inherited

@@ -79,7 +79,7 @@ class Recording:
         if asked is None:
             return None
         op, key, expected, value = asked
-        return Invocation(process, op, str(_decoded(key)), expected, value, clock.monotonic_ns())
+        return Invocation(process, op, str(_decoded(key)), expected, value, clock.now_ns())
 
     def _read(self, body: bytes) -> tuple[Kind, bytes, Value | None, Value | None] | None:
         match decode_query(body):
@@ -116,11 +116,11 @@ class Recording:
                 asked,
                 status="ok",
                 output=_output(asked, outcome.body),
-                return_ns=clock.monotonic_ns(),
+                return_ns=clock.now_ns(),
                 note={"node": outcome.node, "index": outcome.index, "term": outcome.term},
             )
         elif asked.op == "get" or (outcome is not None and not outcome.maybe_applied):
-            self._add(asked, status="fail", return_ns=clock.monotonic_ns())
+            self._add(asked, status="fail", return_ns=clock.now_ns())
         else:
             self._add(asked, status="unknown")
 
