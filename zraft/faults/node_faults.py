@@ -9,11 +9,13 @@ from __future__ import annotations
 import random
 import re
 from dataclasses import dataclass
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from zraft.errors import ControlError, StorageError
 from zraft.protocol.node import MAX_CLOCK_RATE, FaultKind, FaultRule, FaultSpec
-from zraft.protocol.supervisor import LastExit
+
+if TYPE_CHECKING:
+    from zraft.protocol.supervisor import LastExit
 
 MAX_DISK_DELAY_MS: Final = 60_000
 MAX_JUMP_MS: Final = 100 * 86_400_000

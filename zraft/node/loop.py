@@ -22,6 +22,7 @@ turns into an exit code.
 from __future__ import annotations
 
 import signal
+from typing import TYPE_CHECKING
 
 import zmq
 
@@ -32,7 +33,6 @@ from zraft.events.writer import Telemetry
 from zraft.node.admin.control import Control
 from zraft.node.clients import ClientSockets
 from zraft.node.housekeeping import Housekeeping
-from zraft.node.intercepting import InterceptedClients
 from zraft.node.server.server import Server
 from zraft.node.server.turn import Turn
 from zraft.system.signals import REOPEN_SIGNAL, STOP_SIGNALS, Signals
@@ -41,6 +41,9 @@ from zraft.transport.gate import ZapHandler
 from zraft.transport.listeners import Listeners
 from zraft.transport.peers import PeerSockets
 from zraft.transport.poller import Pollable, Polled, Poller
+
+if TYPE_CHECKING:
+    from zraft.node.intercepting import InterceptedClients
 
 GATHER_MS = 1
 LINES_SLACK_MS = 100  # diagnostics wait this long for a turn that runs anyway

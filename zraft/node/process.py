@@ -24,16 +24,17 @@ import random
 import secrets
 import signal
 import traceback
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 from zlib import crc32
 
 import zmq
 
 from zraft import clock
 from zraft._version import __version__
+from zraft.calls.armed import read_armed
 from zraft.config import to_toml
 from zraft.core.leases import promise_ms
 from zraft.core.model import NOBODY, MemberId
@@ -61,7 +62,6 @@ from zraft.node.discovery.known_file import KnownFile
 from zraft.node.discovery.tokens import TokenExchange, TokenLedger
 from zraft.node.gc import Collector
 from zraft.node.housekeeping import Housekeeping
-from zraft.node.intercepting import InterceptedClients
 from zraft.node.loading import EarlyAnswers
 from zraft.node.loop import Loop
 from zraft.node.marking import Marker
@@ -79,7 +79,7 @@ from zraft.node.setup import (
     server_limits,
 )
 from zraft.protocol.entries import EntryCodec
-from zraft.protocol.node import CONTROL_VERSION, NodeStatus, WhoamiReply
+from zraft.protocol.node import CONTROL_VERSION, FaultStatus, NodeStatus, WhoamiReply
 from zraft.protocol.voters import process_id
 from zraft.storage.base import LoadWindow
 from zraft.storage.directory import (
@@ -108,6 +108,9 @@ from zraft.transport.listeners import Listeners, raise_limit
 from zraft.transport.peers import PeerSockets
 from zraft.transport.poller import Poller
 from zraft.transport.reports import InvalidFrameCounter
+
+if TYPE_CHECKING:
+    from zraft.node.intercepting import InterceptedClients
 
 LINGER_MS = 100  # how long the last replies may take to leave
 
@@ -493,7 +496,7 @@ class NodeProcess:
             faults=links.faults,
             rule_of=faults.rule_of,
             node_faults=self._node_faults.statuses,
-            call_faults=self._intercept(clients, loop, control).statuses,
+            call_faults=self._intercept(clients, loop, control),
             storage_stats=durable.storage.stats,
             deleted_file=lambda: durable.storage.lost_segment() or durable.store.lost_snapshot(),
             damaged_file=lambda: (
@@ -512,15 +515,28 @@ class NodeProcess:
 
     def _intercept(
         self, clients: ClientSockets, loop: Loop, control: Control
-    ) -> InterceptedClients:
+    ) -> Callable[[], list[FaultStatus]]:
         """Put the faults of calls in force, and follow their changes, unless they are refused."""
         plan, directory = self.plan, self.directory.parent / "supervisor"
         is_kv = isinstance(plan.machine, KV)
-        intercepted = InterceptedClients(clients, directory, plan.name, plan.me, is_kv=is_kv)
+        point: InterceptedClients | None = None
+
+        def reread() -> None:
+            nonlocal point
+            if point is None and read_armed(directory).is_on:
+                from zraft.node import intercepting  # few nodes ever need it
+
+                point = intercepting.InterceptedClients(
+                    clients, directory, plan.name, plan.me, is_kv=is_kv
+                )
+                point.on_switch = loop.intercept
+            if point is not None:
+                point.reread()
+
         if plan.config.testing.faults == "allowed":
-            intercepted.on_switch, control.on_faults = loop.intercept, intercepted.reread
-            intercepted.reread()
-        return intercepted
+            control.on_faults = reread
+            reread()
+        return lambda: [] if point is None else point.statuses()
 
     def _make_link_faults(self, links: LinkFaultSet) -> LinkFaults:
         """Create the link faults. Their ends, and the loop's waits, follow a faulty clock."""
