@@ -15,7 +15,7 @@ level N: a command of level N+1 is refused exactly as an older version would ref
     6       0.6.0           replicated objects take values whose stored form equals them;
                             the store's revision and its limit on transactions can be raised;
                             replicated objects beside the store; another base of zraft's exceptions
-    7       0.7.0           nothing: its results are those of level 6
+    7       0.7.0           users, roles and their rights (`zraft.machine.rights`)
 
 Each node announces the highest level that it can run. Once every member has, the leader appends a
 LEVEL entry (`zraft.node.server.levels`), and from the entry after it the new level is in force. It
@@ -98,6 +98,9 @@ WITH_OBJECTS = 6
 
 WITH_PAGED_MARK = 7
 """The level from which a node may write its mark in format 2."""
+
+WITH_USERS = 7
+"""The level at which the log holds users and roles, and an entry may name its user."""
 
 LEAP = 10**12
 """A restored cluster continues at the next multiple of this, which writes never reach."""

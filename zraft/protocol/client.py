@@ -40,18 +40,35 @@ class Consistency(IntEnum):
 
 
 class Flag(IntFlag):
-    """Bits of a request's `flags`."""
+    """The low bits of a request's `flags`. The others name its user: see `as_user`."""
 
     NONE = 0
     FORWARDED = 1  # a node forwarded it; it is forwarded only once
     BARRIER = 2  # a write that changes nothing; answered once it is applied
     SESSION = 4  # a session operation, described by the body (zraft.machine.session_ops)
-    FORBIDDEN = 8  # set by the receiving node: the sender is only authorized to read
+    FORBIDDEN = 8  # set by the receiving node: the sender's key is not authorized for this
     WAIT = 16  # a watch: answered when something changes, or at the deadline
     SUBSCRIBE = 32  # with WAIT: answered by a stream of `Part`s
     WITNESSED = 64  # a read that the client can confirm; `sequence` is the `index` of its `Voters`
     KEEP_ALIVE = 128  # with WAIT: the body is a `KeepAlive`, and that of the reply a `KeptAlive`
     QUERY = 256  # with WAIT: the body is a `WatchedQuery`, and that of the reply a `QueryNews`
+    USERS = 512  # a change or query of the table of users (zraft.machine.rights.messages)
+
+
+USER_SHIFT = 16
+FLAG_BITS = (1 << USER_SHIFT) - 1
+"""Masks the user out of `flags`."""
+
+ANONYMOUS = 1
+"""The user of a gateway's calls without credentials: an admin until authentication is enabled."""
+
+
+def as_user(user: int) -> Flag:
+    """Return the flags that name a request's user. A node believes them only from a host.
+
+    Unlike a field, they add no byte to other requests, and they already divide and follow runs.
+    """
+    return Flag(user << USER_SHIFT)
 
 
 class Code(IntEnum):
@@ -88,6 +105,11 @@ class Request(NamedTuple):
     flags: Natural
     body: bytes
     max_staleness_ms: Natural = 0
+
+    @property
+    def user(self) -> int:
+        """The id of the user whose rights limit the request; 0: it is not checked."""
+        return self.flags >> USER_SHIFT
 
 
 _FORWARDED = int(Flag.FORWARDED)  # a plain number: every operation on a flag creates an object

@@ -40,7 +40,7 @@ REVISION_NS = 10_000  # no cluster sustains 100,000 revisions a second
 GATHER_MS = 100  # the minimum interval between two renewal entries
 MAX_GATHERED = 4_000  # renewals per entry
 
-_NOT_A_COMMAND = int(Flag.BARRIER | Flag.SESSION)  # an int: each operation on a Flag allocates
+_NOT_A_COMMAND = int(Flag.BARRIER | Flag.SESSION | Flag.USERS)  # operations on a Flag allocate
 
 
 class Lessor:
