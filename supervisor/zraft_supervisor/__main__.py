@@ -2,7 +2,8 @@
 
 `zraft.cluster.supervisors.launch` starts it and waits for one JSON line on `--ready-fd`: {pid,
 endpoint} when it is ready, {busy: pid} when another supervisor holds the lock, {error} when it
-cannot start. Once it holds the lock, it writes stdout and stderr to `supervisor/err`.
+cannot start. Once it holds the lock, it writes stdout and stderr to `supervisor/err`. With
+`--stay`, the original stderr gets the host's main events.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ import sys
 import traceback
 from collections.abc import Callable, Sequence
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -32,6 +34,7 @@ from zraft.errors import (
     EXIT_LOCKED,
     EXIT_SOFTWARE,
     StorageError,
+    SupervisorError,
     ZraftError,
     say_last_words,
 )
@@ -47,6 +50,9 @@ from zraft_supervisor.children import DEFAULT_PROGRAM, ERR_ROTATE_BYTES, NodePro
 from zraft_supervisor.layout import ClusterDirs, make_cluster_dirs, remove_data
 from zraft_supervisor.supervisor import Supervisor, no_step
 
+if TYPE_CHECKING:
+    from zraft.cluster.logs.service import ServiceLog
+
 
 def parse_arguments(argv: Sequence[str] | None) -> argparse.Namespace:
     """Parse the command line; exit with 2 on a usage error."""
@@ -56,6 +62,7 @@ def parse_arguments(argv: Sequence[str] | None) -> argparse.Namespace:
     parser.add_argument("--ephemeral", action="store_true", help="use a temporary data directory")
     parser.add_argument("--foreground", action="store_true", help="nodes exit with this process")
     parser.add_argument("--stay", action="store_true", help="start all nodes; never exit when idle")
+    parser.add_argument("--quiet", action="store_true", help="with --stay: report only errors")
     parser.add_argument("--host", default="", help="this host's current address")
     parser.add_argument("--http", help="HTTP listen address: HOST:PORT or off")
     parser.add_argument("--parent", type=int, help="exit when this parent process exits")
@@ -77,6 +84,8 @@ def main(
     else:
         reset_inherited()
     ready_fd: int | None = arguments.ready_fd
+    log = _service_log(arguments) if arguments.stay else None
+    takes_text = log is None  # whether stderr does; that of a service takes only JSON
     try:
         check_platform()
         parent_fd = None
@@ -85,9 +94,13 @@ def main(
         dirs, lock_fd = lock_cluster_dirs(arguments)
         if lock_fd is None:
             holder = lock_holder(supervisor_dir(dirs.directory) / LOCK_FILE)
+            if log is not None:
+                what = f"another supervisor (pid {holder}) runs this cluster"
+                log.fail(SupervisorError(what, exit_code=EXIT_LOCKED))
             _write_ready_line(ready_fd, {"busy": holder or 0})
             return EXIT_LOCKED
         _redirect_output(dirs)
+        takes_text = True
         try:
             supervisor = Supervisor(
                 dirs,
@@ -98,6 +111,7 @@ def main(
                 stay=arguments.stay,
                 host=arguments.host,
                 http=arguments.http,
+                log=log,
                 program=program,
                 version=version,
                 on_step=on_step,
@@ -111,15 +125,31 @@ def main(
         ready_fd = None
         return supervisor.run()
     except ZraftError as error:
-        say_last_words(f"{error}\n")
+        if takes_text:
+            say_last_words(f"{error}\n")
+        if log is not None:
+            log.fail(error)
         _write_ready_line(ready_fd, {"error": msgspec.to_builtins(failure_of(error))})
         return error.exit_code
     except Exception as error:  # noqa: BLE001  # the top of the loop: a bug ends the process
-        say_last_words(traceback.format_exc())
+        trace = traceback.format_exc()
+        if takes_text:
+            say_last_words(trace)
+        if log is not None:
+            log.fail(SupervisorError(f"bug: {error!r}", why=trace, exit_code=EXIT_SOFTWARE))
         _write_ready_line(
             ready_fd, {"error": {"code": "error", "message": f"bug: {error!r}", "exit_code": 70}}
         )
         return EXIT_SOFTWARE
+    finally:
+        if log is not None:
+            log.close()
+
+
+def _service_log(arguments: argparse.Namespace) -> ServiceLog:
+    from zraft.cluster.logs.service import ServiceLog  # other supervisors start without it
+
+    return ServiceLog(arguments.dir, quiet=arguments.quiet)
 
 
 def open_parent(pid: int) -> int | None:

@@ -31,6 +31,7 @@ from zraft.storage.files import PRIVATE_FILE
 from zraft.system.processes import open_pidfd
 from zraft.topology.paths import ClusterFile
 from zraft_supervisor.children import signal_name
+from zraft_supervisor.layout import ClusterDirs
 
 FIRST_DELAY_MS = 1000
 LAST_DELAY_MS = 60_000
@@ -45,13 +46,13 @@ class Helper(NamedTuple):
     words: tuple[str, ...]
 
 
-def helpers_of(directory: Path, cluster: ClusterFile, names: Iterable[str] = ()) -> list[Helper]:
+def helpers_of(dirs: ClusterDirs, cluster: ClusterFile, names: Iterable[str] = ()) -> list[Helper]:
     """Return the helpers that a cluster needs. `names` are the hostnames to resolve."""
-    python, where = (sys.executable, "-P", "-m"), ("--dir", str(directory))
+    python, where = (sys.executable, "-P", "-m"), ("--dir", str(dirs.directory))
     helpers = []
     if cluster.http_address:
-        listen = ("--listen", cluster.http_address)
-        helpers.append(Helper("web", (*python, "zraft.web", *where, *listen)))
+        flags = ("--link", str(dirs.link), "--listen", cluster.http_address)
+        helpers.append(Helper("web", (*python, "zraft.web", *where, *flags)))
     if names := sorted(names):
         helpers.append(Helper("naming", (*python, "zraft_supervisor.naming", *where, *names)))
     return helpers

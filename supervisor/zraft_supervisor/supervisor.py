@@ -19,6 +19,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import msgspec
 import zmq
@@ -112,6 +113,9 @@ from zraft_supervisor.rot import Rot, find_rot, rot_file, still_running
 from zraft_supervisor.shorten import shorten_log
 from zraft_supervisor.state import StateStore
 
+if TYPE_CHECKING:
+    from zraft.cluster.logs.service import ServiceLog
+
 IDLE_EXIT_MS = 10_000
 KNOWN_POLL_MS = 2_000
 """How often to check `known.json`, where nodes record hosts that joined through another host."""
@@ -145,6 +149,7 @@ class Supervisor:
         stay: bool = False,
         host: str = "",
         http: str | None = None,
+        log: ServiceLog | None = None,
         program: NodeProgram = DEFAULT_PROGRAM,
         version: str = __version__,
         on_step: Callable[[str], None] = no_step,
@@ -157,6 +162,7 @@ class Supervisor:
             parent_fd: this process exits when the descriptor becomes readable.
             stay: start all nodes except those stopped individually, and never exit when idle.
             host, http: as in `Up`; they apply to an existing cluster or one created later.
+            log: gets the host's main events.
             program: how nodes are started.
             on_step: is called after each durable step.
 
@@ -171,6 +177,7 @@ class Supervisor:
         self._stay = stay
         self._host = host
         self._http = http
+        self._log = log
         self._joining_hosts: deque[str] = deque(maxlen=MAX_OFFERS)
         """Hostnames from recent join requests, which are not in the log yet."""
         self._version = version
@@ -197,6 +204,7 @@ class Supervisor:
             trace="off",
             rotate_bytes=logging.rotate_bytes,
             rotate_files=logging.rotate_files,
+            echo=None if log is None else log.echo,
         )
         self._fleet = Fleet(
             directory=dirs.directory,
@@ -307,6 +315,7 @@ class Supervisor:
             clock.monotonic_ns(),
             self._instance_id,
             self._doubt(),
+            self._host,
         )
 
     def _doubt(self) -> str:
@@ -379,6 +388,8 @@ class Supervisor:
                     self._answer()
                     self._maybe_end()
                 self._telemetry.flush(clock.now_ms())
+                if self._log is not None:
+                    self._log.poll()
         except ZraftError as error:
             for requester in [*(waiting.requester for waiting in self._waiting), *self._downs]:
                 self._control.send(requester, failure_of(error))
@@ -410,7 +421,7 @@ class Supervisor:
             self._helpers.run([])
         elif not self._is_starting():
             names = self._host_names() if self._cluster.key else []
-            self._helpers.run(helpers_of(self.dirs.directory, self._cluster, names))
+            self._helpers.run(helpers_of(self.dirs, self._cluster, names))
 
     def _is_starting(self) -> bool:
         return any(not isinstance(waiting.pending, PendingOffer) for waiting in self._waiting)
@@ -429,6 +440,8 @@ class Supervisor:
             times.append(self._helpers.next_deadline_ms())
         if self._cluster is not None and self._cluster.key:
             times.append(clock.now_ms() + KNOWN_POLL_MS)
+        if self._log is not None:
+            times.append(self._log.next_poll_ms)
         if self._is_idle():
             times.append(self._last_request_ms + IDLE_EXIT_MS)
         timeout_ms = min(time for time in times if time is not None) - clock.now_ms()

@@ -370,6 +370,24 @@ EVENTS: dict[str, EventSpec] = {
         "A full garbage collection ran while the node was idle.",
     ),
     # ------------------------------------------------------------------------- the supervisor
+    "host.waiting": _log(
+        "info", "text", "{text}", "`host run` has no cluster yet, or joins one. Only on stderr."
+    ),
+    "host.warned": _log(
+        "warning", "text", "{text}", "`host run` ignores a setting. Only on stderr."
+    ),
+    "host.failed": _log(
+        "error",
+        "exit_code error why advice",
+        "failed with exit code {exit_code}: {error}",
+        "The last line of a `host run` that fails. Only on stderr.",
+    ),
+    "host.lines_skipped": _log(
+        "warning",
+        "",
+        "lines were left out here; zraft logs tail has them",
+        "Events came faster than stderr took them. Only on stderr.",
+    ),
     "supervisor.started": _log(
         "info", "version", "supervisor started", "The supervisor holds its lock and takes requests."
     ),

@@ -159,8 +159,10 @@ class Telemetry:
         rotate_files: int = 5,
         monotonic_ns: Callable[[], int] = clock.monotonic_ns,
         wall_time_ns: Callable[[], int] = clock.wall_time_ns,
+        echo: Callable[[bytes], None] | None = None,
     ) -> None:
-        """Set up both streams; the first flush creates the files."""
+        """Set up both streams; the first flush creates the files. `echo` gets the log's lines."""
+        self._echo = echo
         self.context: Callable[[], Mapping[str, object]] = _no_context
         self.label: Callable[[int], str] = _label
         self.mode: TraceMode = trace
@@ -349,12 +351,18 @@ class Telemetry:
     def _make_logger(self) -> Any:
         import structlog  # readers of logs import this module too, and do not need it
 
-        processors: list[Any] = [_add_sentence, self._to_line]
+        processors: list[Any] = [_add_sentence, self._to_log_line]
         return structlog.wrap_logger(
             self._log,
             processors=processors,
             wrapper_class=structlog.make_filtering_bound_logger(0),
         )
+
+    def _to_log_line(self, logger: object, level: str, fields: dict[str, Any]) -> bytes:
+        line = self._to_line(logger, level, fields)
+        if self._echo is not None:
+            self._echo(line)
+        return line
 
     def _to_line(self, _logger: object, level: str, fields: dict[str, Any]) -> bytes:
         """Add the timestamps and context, order the fields for reading, and encode the line."""

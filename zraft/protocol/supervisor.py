@@ -381,6 +381,7 @@ class HelloReply(msgspec.Struct, tag="hello-reply", frozen=True):
     mono_ns: int = 0  # its monotonic clock, for callers on other hosts
     life: str = ""  # a random id, unique to this process
     doubt: str = ""  # why its directory may be a copy of a host's; empty if nothing suggests that
+    host: str = ""  # the address of `host run --host`
 
 
 class TableReply(msgspec.Struct, tag="table-reply", frozen=True):

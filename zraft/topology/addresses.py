@@ -21,7 +21,7 @@ from typing import Annotated, Literal, NamedTuple, Self, get_args
 
 import msgspec
 
-from zraft.errors import ControlError
+from zraft.errors import ControlError, MembershipRefused
 from zraft.topology.hostnames import is_hostname
 
 EndpointKind = Literal["ctl", "client", "peer", "bulk"]
@@ -80,6 +80,11 @@ class NodeAddress(NamedTuple):
         """The highest port of the node."""
         return self.port(ENDPOINT_KINDS[-1])
 
+    def overlaps(self, other: Self) -> bool:
+        """Return whether both nodes need one port. Resolve their host names first."""
+        distance = abs(self.last_port - other.last_port)
+        return self.host == other.host and distance < len(ENDPOINT_KINDS)
+
     def port(self, kind: EndpointKind) -> int:
         """Return the port of one of the node's sockets."""
         return self.first_port + 1 + len(ENDPOINT_KINDS) * self.slot + ENDPOINT_KINDS.index(kind)
@@ -91,6 +96,15 @@ class NodeAddress(NamedTuple):
     def supervisor_endpoint(self, key: str) -> str:
         """Return the endpoint of the supervisor of its host."""
         return tcp_endpoint(self.host, self.first_port, key)
+
+
+def address_taken(name: str, address: str) -> MembershipRefused:
+    """Return the refusal of a join at the address of the member `name`."""
+    return MembershipRefused(
+        f"{name} is at {address} already",
+        why="if this machine has lost its data, its node must be replaced",
+        try_=f"zraft cluster join CODE --replace {name}",
+    )
 
 
 def tcp_endpoint(host: str, port: int, key: str = "") -> str:

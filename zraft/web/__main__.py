@@ -1,6 +1,7 @@
 """The HTTP server's entry point: `python -m zraft.web --dir DIR --listen 127.0.0.1:21099`.
 
     --dir DIR            the cluster's directory
+    --link PATH          its entry in STATE, which names it; by default DIR
     --listen HOST:PORT   where to listen; port 0 takes a free one
     --parent PID         end with this process, which must be the parent
 
@@ -38,6 +39,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m zraft.web", description=__doc__)
     parser.formatter_class = argparse.RawDescriptionHelpFormatter
     parser.add_argument("--dir", type=Path, required=True, help=argparse.SUPPRESS)
+    parser.add_argument("--link", type=Path, help=argparse.SUPPRESS)
     parser.add_argument("--listen", required=True, help=argparse.SUPPRESS)
     parser.add_argument("--parent", type=int, help=argparse.SUPPRESS)
     arguments = parser.parse_args()
@@ -45,14 +47,14 @@ def main() -> int:
         return 0
     os.nice(NICE)
     try:
-        _serve(arguments.dir, arguments.listen)
+        _serve(arguments.dir, arguments.link or arguments.dir, arguments.listen)
     except ZraftError as error:
         say_last_words(f"{error}\n")
         return error.exit_code
     return 0
 
 
-def _serve(directory: Path, listen: str) -> None:
+def _serve(directory: Path, link: Path, listen: str) -> None:
     try:
         from zraft.web.app import make_app
         from zraft.web.server import HttpServer
@@ -72,7 +74,7 @@ def _serve(directory: Path, listen: str) -> None:
         try:
             tokens = make_tokens(directory, address)
             page = DashboardRoutes(
-                directory, os.environ, tokens, lambda: server.should_exit
+                directory, link, os.environ, tokens, lambda: server.should_exit
             ).routes()
         except OSError:  # no tokens, no dashboard; probes and metrics still work
             page = []

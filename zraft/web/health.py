@@ -8,10 +8,11 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from zraft.cluster.health.conditions import MAX_BEHIND, backlog
+from zraft.cluster.health.conditions import MAX_BEHIND, backlog, closed_gateways
 from zraft.cluster.health.quorum import is_in_contact
 from zraft.cluster.health.stuck import stuck_ms, stuck_text
 from zraft.protocol.node import NodeStatus
+from zraft.protocol.supervisor import NodeRow
 from zraft.web.poller import HostSample
 
 __all__ = ["MAX_BEHIND", "Health", "live", "node_trouble", "ready"]
@@ -36,11 +37,15 @@ def ready(host: HostSample) -> Health:
     Nodes that an operator stopped or paused do not count.
     """
     says = {
-        name: node_trouble(status, host.leader) or "ready"
+        name: node_trouble(status, host.leader) or _gateway_trouble(host.rows[name]) or "ready"
         for name, status in host.statuses.items()
         if host.rows[name].desired == "up"
     }
     return Health(bool(says) and set(says.values()) == {"ready"}, says)
+
+
+def _gateway_trouble(row: NodeRow) -> str:
+    return "" if row.etcd is None else closed_gateways([row])
 
 
 def node_trouble(status: NodeStatus | None, leader: NodeStatus | None = None) -> str:

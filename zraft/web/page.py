@@ -55,10 +55,11 @@ HEADERS = {
 
 
 class DashboardRoutes:
-    """The dashboard's routes for one cluster, whose directory is `link`."""
+    """The dashboard's routes for the cluster in `directory`, whose entry in STATE is `link`."""
 
     def __init__(
         self,
+        directory: Path,
         link: Path,
         environ: Mapping[str, str],
         tokens: DashboardTokens,
@@ -66,7 +67,9 @@ class DashboardRoutes:
     ) -> None:
         """`is_ending`: whether the process is shutting down, so that streams must end."""
         self._link = link
-        self._environ = environ
+        self._directory = directory.resolve()
+        # An inherited variable may be relative, and this process has another working directory.
+        self._environ = {**environ, "ZRAFT_HOME": str(link.parent)}
         self._tokens = tokens
         self._is_ending = is_ending
         self._traces = CachedCall(self._ask_for_traces)
@@ -93,9 +96,13 @@ class DashboardRoutes:
         is_here = client is not None and (
             client.host == server[0] or ipaddress.ip_address(client.host).is_loopback
         )
-        if not is_here:
+        if not is_here or not self._has_its_name():
             return None
         return self._tokens.permission_of(request.headers.get(KEY_HEADER, ""))
+
+    def _has_its_name(self) -> bool:
+        """Return False if the link was removed, so that the name may mean another cluster."""
+        return self._link.resolve() == self._directory
 
     async def _events(self, request: Request) -> Response:
         right = self._right(request)
@@ -123,7 +130,7 @@ class DashboardRoutes:
         traces = asyncio.create_task(self._keep_traces())
         try:
             yield _line(reader.about | {"can": {"act": right == "act"}})
-            while not self._is_ending():
+            while self._has_its_name() and not self._is_ending():
                 events = await asyncio.to_thread(reader.read_new)
                 if events:
                     yield _line(events)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -112,7 +112,7 @@ def temporary_settings(
     return with_absolute_paths(to_jsonable(replace(config, machine=machine)))
 
 
-def warn_of_unused_settings(run: Run) -> None:
+def warn_of_unused_settings(run: Run, warn: Callable[[str], None] | None = None) -> None:
     """Name the variables and keys of ./zraft.toml that the cluster's recorded settings contradict.
 
     For the commands that start nodes without changing settings.
@@ -120,19 +120,20 @@ def warn_of_unused_settings(run: Run) -> None:
     from zraft.cluster.checks.settings import differences, value_text
     from zraft.config import load_config, to_jsonable
 
+    warn = warn or run.out.warning
     try:
         if (recorded := _recorded(run)) is None or not run.cluster_file().members:
             return
         config, origins = load_config(None, run.environ, {}, recorded=recorded)
     except ConfigError as error:
-        run.out.warning(error.what)
+        warn(error.what)
         return
     given = _given_keys(origins) - {"etcd.listen", "machine.directory"}  # recorded as resolved
     if {*config.machine.objects.replace(",", " ").split()} <= {*recorded.machine.objects.split()}:
         given.discard("machine.objects")  # `up` only adds to them
     for key, old, _ in differences(to_jsonable(recorded), with_absolute_paths(to_jsonable(config))):
         if key in given:
-            run.out.warning(
+            warn(
                 f"{key} stays {value_text(old)} in spite of {origins[key]}; to change it:"
                 f" zraft cluster down --here{run.suffix} (stops this host's nodes),"
                 f" then zraft cluster up{run.suffix}"

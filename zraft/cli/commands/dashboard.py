@@ -83,24 +83,30 @@ def page_url(run: Run, right: Permission) -> str:
     address = run.cluster_file().http_address
     began_ms = clock.now_ms()
     timeout_ms = run.timeout_ms(START_TIMEOUT_MS)
+    why = "it is still starting, or its port is in use"
     while clock.now_ms() - began_ms < timeout_ms:
         door = read_tokens(run.directory)
         if door is not None and door.address == address and door.is_open():
             return door.url(right)
+        why = _last_error(run.directory) or why  # each new attempt empties the file
         clock.pause(POLL_MS)
     raise Unavailable(
         f"the web process did not answer at {address} within {timeout_ms} ms",
-        why=_last_error(run.directory),
-        try_="zraft logs tail supervisor -e 'helper.*'",
+        why=why,
+        try_=(
+            "zraft cluster up --dashboard --http PORT",
+            "zraft logs tail supervisor -e 'helper.*'",
+        ),
     )
 
 
 def _last_error(directory: Path) -> str:
+    """Return the cause with which the web process has ended: an exception, or what and why."""
     try:
         text = (directory / "supervisor" / "web.err").read_text(errors="replace").strip()
     except OSError:
-        text = ""
-    return text.splitlines()[-1] if text else "it is still starting, or its port is in use"
+        return ""
+    return text.partition("\ntry: ")[0].replace("\nwhy: ", ": ").rpartition("\n")[2]
 
 
 @command(app, "dashboard open", examples=["zraft dashboard", "zraft dashboard --read-only -C exp1"])

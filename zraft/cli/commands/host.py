@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import sys
+from contextlib import closing
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated, NoReturn
 
 import typer
 
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import Run, command, noun
 from zraft.cli.output import join_and
-from zraft.errors import ControlError, NotRunning, Unavailable
+from zraft.errors import ControlError, NotRunning, Unavailable, ZraftError
 from zraft.inputs.text import printable, quoted
+
+if TYPE_CHECKING:
+    from zraft.cluster.logs.service import ServiceLog
 
 REKEY_TIMEOUT_MS = 60_000
 
@@ -96,19 +100,40 @@ def run_(
 
     For systemd and containers. The nodes keep running when this process exits; to stop them, use
     zraft cluster down --here. As the first process of a container, it stops them before it exits.
+    The main events go to stderr, as JSON lines.
     """
     from zraft.cluster.provision import container
 
     if container.is_pid_1():
         container.exit_on_stop_signals()
 
+    from zraft.cluster.logs.service import ServiceLog
+
+    with closing(ServiceLog(run.directory, quiet=run.out.quiet)) as log:
+        try:
+            _serve(run, log, host, http, hosts)
+        except ZraftError as error:
+            if run.out.machine or run.out.stderr.isatty():
+                raise
+            log.fail(error)
+            return error.exit_code
+
+
+def _serve(
+    run: Run, log: ServiceLog, host: str | None, http: str | None, hosts: Path | None
+) -> NoReturn:
+    """Join the cluster of a hosts file if there is one; then become the supervisor."""
     from zraft.cli.commands.config import warn_of_unused_settings
     from zraft.cli.shared.hosts import hosts_path
     from zraft.cluster.access.ports import parse_host, parse_http
+    from zraft.cluster.provision import container
     from zraft.cluster.provision.bootstrap import JoinWaiter
     from zraft.cluster.provision.hosts_file import read_hosts_file
     from zraft.cluster.supervisors.launch import become_supervisor
     from zraft.topology.paths import runtime_root
+
+    def waiting(text: str) -> None:
+        log.emit("host.waiting", text=text)
 
     address, port = ("", 0) if host is None else parse_host(host, "--host")
     listen = parse_http(http)
@@ -117,8 +142,8 @@ def run_(
         container.remove_group_access(directory)
     if path is not None and _first_port(run) is None:
         file = read_hosts_file(path)
-        run.out.message(f"no cluster yet: zraft cluster up{run.suffix} on {file.hosts[0].name}")
-        JoinWaiter(run.cluster, file, address, run.environ, run.out.message, port).wait()
+        waiting(f"no cluster yet: zraft cluster up{run.suffix} on {file.hosts[0].name}")
+        JoinWaiter(run.cluster, file, address, run.environ, waiting, port).wait()
     first_port = _first_port(run)
     if port not in {0, first_port}:
         raise ControlError(
@@ -127,14 +152,13 @@ def run_(
             try_=f"--host {address}",
         )
     if first_port is None:
-        run.out.message(
+        waiting(
             f"no cluster yet: zraft cluster up --host ADDRESS{run.suffix}, or zraft cluster join"
         )
-    warn_of_unused_settings(run)
-    run.out.stderr.flush()
+    warn_of_unused_settings(run, lambda text: log.emit("host.warned", text=text))
     if container.is_pid_1():
         container.hold_stop_signals()
-    become_supervisor(run.directory, run.environ, host=address, http=listen)
+    become_supervisor(run.directory, run.environ, host=address, http=listen, quiet=run.out.quiet)
 
 
 def _first_port(run: Run) -> int | None:

@@ -22,6 +22,7 @@ from zraft.cli.render.settings import settings_document, settings_lines
 from zraft.cli.render.voters import spare_text, weak_spot
 from zraft.cluster.access.contexts import NOT_ASKED
 from zraft.cluster.checks.gateways import INSECURE
+from zraft.cluster.health.addresses import duplicate_warnings
 from zraft.cluster.health.conditions import backlog
 from zraft.cluster.health.failures import COMPARE_LOGS, lost_file_text, strangers_text
 from zraft.cluster.health.objects import ObjectState, object_states
@@ -85,7 +86,7 @@ def observe(cluster: Cluster, timeout_ms: int = 1_000) -> dict[str, Any]:
     if cluster.file.elsewhere:  # the same order on every host
         statuses = {name: statuses[name] for name in sorted(statuses, key=lambda n: (len(n), n))}
     found = leadership(statuses)
-    return status_document(
+    document = status_document(
         cluster.name,
         statuses,
         rows,
@@ -95,6 +96,7 @@ def observe(cluster: Cluster, timeout_ms: int = 1_000) -> dict[str, Any]:
         hosts=cluster.file.hosts,
         held=_held_faults(cluster, statuses, rows),
     )
+    return document | {"address_warnings": duplicate_warnings(cluster.file)}
 
 
 def _held_faults(
@@ -547,6 +549,8 @@ def print_status(document: Mapping[str, Any], out: Output) -> None:
         out.line(out.paint(f"tls     {warning}", "yellow"))
     for warning in document["key_warnings"]:
         out.line(out.paint(f"keys    {printable(warning)}", "yellow"))
+    for warning in document.get("address_warnings", ()):
+        out.line(out.paint(f"hosts   {warning}", "yellow"))
     if document["weak_spot"]:
         out.line(f"hosts   {document['weak_spot']}")
     if (text := state_text(document["state"])) is not None:

@@ -12,8 +12,12 @@ _NUMBERS = ("none", "one", "two", "three", "four", "five", "six", "seven", "eigh
 _ORDINALS = ("", "", "", "third", "", "fifth", "", "seventh", "", "ninth")
 
 
-def may_fail(voters: int) -> str:
+def may_fail(voters: int, failed: Sequence[str] = ()) -> str:
     """Return how many voters may fail: `3 voters: one may fail`."""
+    if failed:
+        spare = max(0, voters - len(failed) - majority(range(voters)))
+        verb = "takes" if len(failed) == 1 else "take"
+        return f"{voters} voters, but {join_and(failed)} {verb} no part: {spare_text(spare)}"
     if voters == 1:
         return "1 voter: it must not fail; join two more machines"
     if voters == 2:

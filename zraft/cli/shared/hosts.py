@@ -82,6 +82,7 @@ def _is_entry(host: HostEntry, file: ClusterFile) -> bool:
 def wait_for_hosts(run: Run, hosts: HostsFile, absent: Sequence[str]) -> list[str]:
     """Authorize all hosts of the file and wait until they vote; return the lines to print."""
     from zraft.cluster.control import Cluster
+    from zraft.cluster.health.quorum import failed_voters
     from zraft.cluster.provision.bootstrap import authorize_hosts
 
     cluster = Cluster.open(run.cluster, run.environ)
@@ -92,5 +93,6 @@ def wait_for_hosts(run: Run, hosts: HostsFile, absent: Sequence[str]) -> list[st
         found = cluster.wait_for([f"voters={count}"], timeout_ms=timeout_ms)
     tick = run.out.paint("✓", "green")
     leader = found.statuses[found.leader or ""]
-    voters = [] if leader is None else leader.voters
-    return ["  " + "  ".join(f"{tick} {name}" for name in voters) + " vote", may_fail(len(voters))]
+    voters, failed = ([], []) if leader is None else (leader.voters, failed_voters(leader))
+    ticks = "  ".join(f"{tick} {name}" for name in voters if name not in failed)
+    return [f"  {ticks} vote", may_fail(len(voters), failed)]

@@ -24,8 +24,10 @@ from zraft.cluster.access.contexts import (
     update_known,
 )
 from zraft.cluster.health.conditions import (
+    ETCD,
     Statuses,
     check_conditions,
+    closed_gateways,
     last_heard,
     leader_status,
     lost_quorum,
@@ -306,7 +308,7 @@ class ClusterView:
         The conditions are those of `zraft.cluster.health.conditions`: `leader` (a majority of the
         voters follows one), `converged` (every member that answers has the leader's term, follows
         it, and has the same commit, applied and last index), `up=N` (at least N nodes answer),
-        `voters=N`, `learner-caught-up=NAME`, …
+        `voters=N`, `learner-caught-up=NAME`, `etcd` (this host's etcd ports are open), …
 
         Raises:
             ControlError: an unknown condition (exit 2).
@@ -316,7 +318,7 @@ class ClusterView:
         deadline = Deadline(timeout_ms)
 
         def all_hold(statuses: Statuses) -> WaitResult | NotYet:
-            reasons = {condition: unmet(condition, statuses) for condition in conditions}
+            reasons = {condition: self._unmet(condition, statuses) for condition in conditions}
             if any(reasons.values()):
                 return NotYet("; ".join(f"{name}: {why}" for name, why in reasons.items() if why))
             leader = leader_status(statuses)
@@ -328,6 +330,11 @@ class ClusterView:
             )
 
         return self.watch(all_hold, deadline, f"{' and '.join(conditions)} did not hold")
+
+    def _unmet(self, condition: str, statuses: Statuses) -> str:
+        if condition == ETCD:
+            return closed_gateways(rows_without_supervisor(self.directory, self.file).values())
+        return unmet(condition, statuses)
 
     def wait_for_leader(self, deadline: Deadline) -> NodeStatus:
         """Wait until a majority follows a leader, and return the leader's status.

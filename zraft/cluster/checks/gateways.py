@@ -18,7 +18,7 @@ from zraft.errors import EXIT_CONFIG, ConfigError
 from zraft.inputs.settings import TLS_FILES
 from zraft.inputs.text import install_hint, quoted
 from zraft.protocol.node import ControlFailure
-from zraft.protocol.supervisor import GatewayRow
+from zraft.protocol.supervisor import GatewayRow, ProcessState
 from zraft.storage.directory import LOCK_FILE
 from zraft.system import processes
 from zraft.system.locks import lock_holder
@@ -55,8 +55,10 @@ def gateway_row(directory: Path, cluster: ClusterFile, name: str) -> GatewayRow 
     if found is None:
         return GatewayRow(url=url, state="down", insecure=insecure)
     pid, stat = found
+    # It takes its lock at once, and its first socket is the one that listens.
+    state: ProcessState = "running" if processes.has_socket(pid) else "starting"
     return GatewayRow(
-        url=url, state="paused" if stat.stopped else "running", pid=pid, insecure=insecure
+        url=url, state="paused" if stat.stopped else state, pid=pid, insecure=insecure
     )
 
 

@@ -7,7 +7,7 @@ both sets. A status without a configuration counts every node as a voter.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 
 import msgspec
 
@@ -36,6 +36,8 @@ __all__ = [
     "unmet",
 ]
 
+ETCD = "etcd"
+"""The one condition that is about this host's processes: see `closed_gateways`."""
 MAX_BEHIND = 1000
 """How many committed entries a node that keeps up may have to apply, however long that takes."""
 MAX_BEHIND_MS = 1000
@@ -144,7 +146,9 @@ def check_conditions(conditions: Sequence[str], nodes: int) -> None:
         match = _UP.fullmatch(condition)
         if match is not None and int(match[1]) > nodes:
             raise ControlError(f"{condition} can never hold: there are {nodes} nodes")
-        if not any(pattern.fullmatch(condition) for pattern, _ in _CONDITIONS):
+        if condition != ETCD and not any(
+            pattern.fullmatch(condition) for pattern, _ in _CONDITIONS
+        ):
             raise ControlError(
                 f'"{condition}" is not a condition',
                 why=f"the conditions are {WORDS}",
@@ -158,6 +162,15 @@ def unmet(condition: str, statuses: Statuses) -> str:
         if match := pattern.fullmatch(condition):
             return evaluate(statuses, match[1] if match.re.groups else "")
     raise AssertionError(condition)  # `check_conditions` refused it
+
+
+def closed_gateways(rows: Iterable[NodeRow]) -> str:
+    """Return why these nodes' etcd ports are not all open; stopped and paused ones do not count."""
+    states = {row.name: row.etcd.state for row in rows if row.etcd and row.desired == "up"}
+    if not states:
+        return "no node of this host serves the etcd API"
+    closed = [name for name, state in states.items() if state != "running"]
+    return f"the etcd port of {', '.join(closed)} is not open" if closed else ""
 
 
 def _up(statuses: Statuses, wanted: str) -> str:
@@ -299,5 +312,5 @@ _CONDITIONS: tuple[tuple[re.Pattern[str], Callable[[Statuses, str], str]], ...] 
 )
 WORDS = (
     "leader, no-leader, leader!=NAME, quorum, converged, up=N, voters=N, term>=N, index>=N, "
-    "learner-caught-up=NAME, faults=N"
+    "learner-caught-up=NAME, faults=N, etcd"
 )

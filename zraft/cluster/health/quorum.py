@@ -112,6 +112,13 @@ def failure_tolerance(status: NodeStatus) -> int | None:
     return max(0, min(len({*voters} - failed) - majority(voters) for voters in sets))
 
 
+def failed_voters(leader: NodeStatus) -> list[str]:
+    """Return the voters that are down, cut off or stuck, in a leader's own view."""
+    gone = {peer.name for peer in leader.peers if not peer.connected}
+    failed = gone | _silent_peers(leader) | stuck_peers(leader)
+    return [name for name in leader.voters if name in failed]
+
+
 def in_contact(leader: NodeStatus, statuses: Statuses) -> set[str]:
     """Return the leader, and the members that answer, reach it, and take its entries."""
     answers = {name: status for name, status in statuses.items() if status is not None}

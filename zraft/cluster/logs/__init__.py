@@ -3,6 +3,7 @@
 streams         a log file and its rotated predecessors, read in blocks of whole lines
 files           opening and following the log files of this host
 remote          the same for another host, through its supervisor
+service         copying a host's main events to stderr
 merge           ordering lines by time, with each send before its receive
 blocks          reading logs of any length in bounded memory, in two passes
 where           the `--where` expression language

@@ -28,11 +28,20 @@ from zraft.cluster.access.view import ClusterView, NotYet
 from zraft.cluster.checks.gateways import settings_for_host
 from zraft.cluster.control import Cluster
 from zraft.cluster.health.conditions import Statuses, leader_status, unmet
+from zraft.cluster.health.quorum import failed_voters
 from zraft.cluster.members.leadership import NOT_LEADER
 from zraft.cluster.provision.join_listener import JoinListener
 from zraft.cluster.provision.keyring import authorize_key
+from zraft.cluster.supervisors.launch import service_host
 from zraft.config import Machine
-from zraft.errors import ControlError, NotRunning, SupervisorError, Unavailable, ZraftError
+from zraft.errors import (
+    ControlError,
+    MembershipRefused,
+    NotRunning,
+    SupervisorError,
+    Unavailable,
+    ZraftError,
+)
 from zraft.machine.levels import NEWEST
 from zraft.protocol.node import (
     ControlFailure,
@@ -48,7 +57,14 @@ from zraft.protocol.supervisor import AskToJoin, JoinOffer, SupervisorReply
 from zraft.storage.directory import new_id
 from zraft.storage.files import OS_FILES, PRIVATE_DIRECTORY, DiskStep, replace_file
 from zraft.storage.private import sync_names
-from zraft.topology.addresses import KNOWN_FILE, Known, NodeAddress, read_known
+from zraft.topology.addresses import (
+    KNOWN_FILE,
+    Known,
+    KnownMember,
+    NodeAddress,
+    address_taken,
+    read_known,
+)
 from zraft.topology.hostnames import is_hostname, update_cached_ips
 from zraft.topology.keys import KEY_FILE, KeyPair, Role, new_key_pair, read_key_pair, write_key_pair
 from zraft.topology.paths import (
@@ -75,8 +91,8 @@ INVITATION = "invitation"
 class JoinSpec(NamedTuple):
     """The arguments of `join`.
 
-    `host`: this machine's address; if empty, the one with a route to the inviting host. `listen`:
-    the address to listen on, if it differs.
+    `host`: this machine's address; if empty, that of `host run`, or else the one with a route to
+    the inviting host. `listen`: the address to listen on, if it differs.
     """
 
     name: str
@@ -109,6 +125,7 @@ class JoinResult(msgspec.Struct, frozen=True, kw_only=True):
     replaced: str
     changed: bool
     elapsed_ms: int
+    failed: list[str] = []  # the voters that are down, cut off or stuck
 
 
 class _Intent(msgspec.Struct, frozen=True):
@@ -164,6 +181,15 @@ class JoinOperation:
                 self._become_member()
         cluster = Cluster.open(self._spec.name, self._environ)
         (node,) = cluster.file.members[:1]
+        if (wanted := self._spec.replace) and cluster.file.member(wanted) is None:
+            raise MembershipRefused(
+                f"this machine has joined as {node.name}, so it cannot replace {wanted}",
+                why="only a machine that has no node yet can take the place of another",
+                try_=(
+                    f"zraft node remove {wanted} -C {cluster.name}    if that node is lost",
+                    f"the same command without --replace    starts {node.name}",
+                ),
+            )
         (started,) = cluster.act("start", [node.name], timeout_ms=self._deadline.left_ms)
         if started.failure is not None:
             raise error_of(started.failure)
@@ -193,19 +219,23 @@ class JoinOperation:
             ),
         )
 
-    def _check_still_member(self, file: ClusterFile, known: Known) -> None:
-        """Refuse to resume with a node that has been removed, or has another key by now.
+    def _newest(self, known: Known) -> Known:
+        """Return the newest list of members that one of these has.
 
-        The query uses the invitation's key, because the removed host's key is refused.
+        The query uses the invitation's key, because that of a new or removed host is refused.
         """
         with ControlSockets(keys=self._spec.code.key_pair) as sockets:
             endpoints = self._control_endpoints(known)
             answers = sockets.ask_nodes(endpoints, GetKnown(), 1_000).values()
-        newest = max(
+        return max(
             (one.known for one in answers if isinstance(one, KnownReply)),
             key=lambda found: found.index,
             default=known,
         )
+
+    def _check_still_member(self, file: ClusterFile, known: Known) -> None:
+        """Refuse to resume with a node that has been removed, or has another key by now."""
+        newest = self._newest(known)
         node = file.members[0]
         listed = next((one for one in newest.members if one.member_id == node.member_id), None)
         if listed is not None and listed.key != file.key:
@@ -257,7 +287,8 @@ class JoinOperation:
 
     def _become_member(self) -> None:
         keys, member_id = self._identity()
-        host = self._spec.host or self._own_address()
+        announced = service_host(self._directory)
+        host = self._spec.host or announced or self._own_address()
         listen = self._spec.listen
         port = self._spec.port or free_block(listen or host, slots=1)
         address = NodeAddress(host, port, 0)
@@ -281,9 +312,29 @@ class JoinOperation:
                 replace=self._spec.replace or self._former(offer.known, keys, member_id),
                 level=NEWEST.number,
             )
+            # Whatever the request says, the node will announce the supervisor's address.
+            self._check_vacant(offer.known, request, {host, announced or host})
             name, known = self._join(listener, offer.known, request)
             self._report(JoinEvent("joined", f"{name} joined; it does not vote yet"))
         self._write(msgspec.structs.replace(offer, known=known), name, member_id, address, keys)
+
+    def _check_vacant(self, known: Known, request: Join, hosts: set[str]) -> None:
+        """Refuse if a member has our ports on one of these hosts. A leader resolves no names."""
+        address = NodeAddress.parse(request.address)
+
+        def occupant(known: Known) -> KnownMember | None:
+            self._look_up([*hosts, *(member.host for member in known.members if member.address)])
+            ours = [address._replace(host=host).at(self._ips) for host in hosts]
+            for member in known.members:
+                stays = member.member_id != request.member_id and member.name != request.replace
+                if stays and member.address:
+                    theirs = NodeAddress.parse(member.address).at(self._ips)
+                    if any(map(theirs.overlaps, ours)):
+                        return member
+            return None
+
+        if occupant(known) and (member := occupant(self._newest(known))):  # the inviter may lag
+            raise address_taken(member.name, member.address)
 
     @staticmethod
     def _former(known: Known, keys: KeyPair, member_id: str) -> str:
@@ -495,6 +546,7 @@ class JoinOperation:
             snapshot=covered > 0,
             caught_up_ms=caught_up_ms,
             voters=leader.voters,
+            failed=failed_voters(leader),
             replaced=self._spec.replace,
             changed=changed,
             elapsed_ms=self._deadline.elapsed_ms,

@@ -110,12 +110,39 @@ def ensure_supervisor(
         clock.pause(_POLL_MS)
 
 
+def service_host(link: Path) -> str:
+    """Return the address that `host run --host` gave the running supervisor; else an empty text.
+
+    Raises:
+        SupervisorError: it does not answer (exit 75).
+    """
+    directory, deadline_ms = Path(os.path.realpath(link)), clock.now_ms() + START_TIMEOUT_MS
+    with ControlSockets(directory) as sockets:
+        found = _greet_patiently(sockets, link, deadline_ms)
+    return "" if found is None or found.hello is None else found.hello.host
+
+
+def _greet_patiently(
+    sockets: ControlSockets, link: Path, deadline_ms: int
+) -> SupervisorHandle | None:
+    """As `greet`, but wait for a supervisor that is still starting."""
+    directory = Path(os.path.realpath(link))
+    while (holder := find_supervisor(directory)) is not None:
+        if (found := greet(sockets, directory)) is not None:
+            return found
+        if clock.now_ms() >= deadline_ms:
+            raise _does_not_answer(LaunchOptions(link), holder.pid)
+        clock.pause(_POLL_MS)
+    return None
+
+
 def become_supervisor(
     link: Path,
     environ: Mapping[str, str],
     *,
     host: str = "",
     http: str | None = None,
+    quiet: bool = False,
 ) -> NoReturn:
     """Exec the cluster's supervisor in this process, replacing any that is running.
 
@@ -127,6 +154,7 @@ def become_supervisor(
         environ: the environment of the supervisor.
         host: this host's current address; empty: as recorded.
         http: the HTTP listen address; None: as recorded.
+        quiet: write only errors to stderr.
 
     Raises:
         SupervisorError: the other supervisor does not retire (exit 75).
@@ -143,6 +171,7 @@ def become_supervisor(
     ]
     argv += ["--host", host] if host else []
     argv += ["--http", http] if http else []
+    argv += ["--quiet"] if quiet else []
     argv += ["--foreground"] if os.getpid() == 1 else []
     os.chdir("/")
     os.execve(argv[0], argv, child_environment(environ))
@@ -156,13 +185,8 @@ def retire_supervisor(link: Path, deadline_ms: int) -> None:
     """
     directory = Path(os.path.realpath(link))
     with ControlSockets(directory) as sockets:
-        while (holder := find_supervisor(directory)) is not None:
-            if (found := greet(sockets, directory)) is not None:
-                _retire(sockets, found, deadline_ms)
-            elif clock.now_ms() >= deadline_ms:
-                raise _does_not_answer(LaunchOptions(link), holder.pid)
-            else:
-                clock.pause(_POLL_MS)  # it is still starting
+        while (found := _greet_patiently(sockets, link, deadline_ms)) is not None:
+            _retire(sockets, found, deadline_ms)
 
 
 def wait_for_end(pid: int, timeout_ms: int) -> bool:

@@ -23,7 +23,7 @@ from zraft.errors import ControlError, MembershipRefused
 from zraft.node.admin.keys import KeyHandler, parse_key_hex
 from zraft.node.admin.members import MemberHandler, parse_member_id
 from zraft.protocol.node import Accepted, ChangeHostKey, Join, JoinReply
-from zraft.topology.addresses import NodeAddress
+from zraft.topology.addresses import NodeAddress, address_taken
 from zraft.topology.keys import Role, can_confirm_key
 from zraft.topology.paths import check_node_name
 
@@ -73,11 +73,7 @@ class JoinHandler:
         replaced = self._replaced(request.replace, caller, now_ms)
         for info in known.values():
             if info.address == member.address and info.member_id != replaced:
-                raise MembershipRefused(
-                    f"{info.name} is at {member.address} already",
-                    why="if this machine has lost its data, its node must be replaced",
-                    try_=f"zraft cluster join CODE --replace {info.name}",
-                )
+                raise address_taken(info.name, info.address)
         voters = {*self._raft.configuration.voters}
         if replaced in voters and (left := voters - {replaced}):
             self._check_enough(request.replace, lambda up: 2 * len(up & left) > len(left), now_ms)

@@ -107,7 +107,8 @@ def join(
         typer.Option(
             "--host",
             metavar="ADDR[:PORT]",
-            help="Address to advertise (default: the local address that routes to the cluster).",
+            help="Address to advertise (default: that of zraft host run, or the one that routes"
+            " to the cluster).",
         ),
     ] = None,
     listen: Listen = None,
@@ -145,6 +146,11 @@ def join(
     except KeyboardInterrupt:
         run.out.message("\nnot done yet; run the same command again to resume")
         raise
+    if replace and not result.changed:
+        run.out.warning(
+            f"{replace} is this machine's node already, and keeps its data;"
+            f" to start it empty: zraft node replace {replace}{run.suffix}"
+        )
     warn_of_unused_settings(run)
     for warning in insecure_warnings(run.cluster_file()):
         run.out.warning(warning)
@@ -160,6 +166,7 @@ def join(
         "caught_up_ms": result.caught_up_ms,
         "replaced": result.replaced or None,
         "voters": result.voters,
+        "failed_voters": result.failed,
         "elapsed_ms": result.elapsed_ms,
     }
 
@@ -185,7 +192,7 @@ def _without_cluster_flag(run: Run, text: str) -> str:
 
 def joined_lines(result: JoinResult, tick: str) -> list[str]:
     """Return what a join did, in sentences."""
-    voters = may_fail(len(result.voters))
+    voters = may_fail(len(result.voters), result.failed)
     if not result.changed:
         return [f"{result.node} on {result.host} is a member already, and votes", voters]
     reached = join_and(["itself", *result.reached])

@@ -196,7 +196,7 @@ def wait(
         typer.Option(
             "--for",
             metavar="CONDITION",
-            help="leader, converged, up=5, voters=5 … You can repeat this option.",
+            help="leader, quorum, etcd, converged, up=5, voters=5 … You can repeat this option.",
         ),
     ] = None,
 ) -> int:

@@ -7,7 +7,9 @@ parameter to `up`, and use the field in `_make_spec`.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Sequence
+from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Literal, NamedTuple
 
@@ -390,6 +392,19 @@ def _wait_in_foreground(run: Run, result: UpResult) -> int:
     run.out.message(
         f"Running in the foreground as pid {result.foreground.pid}; press Ctrl-C to stop"
     )
+    if os.getpid() == 1:
+        _copy_logs(run, result.foreground.pid)
     code = result.foreground.wait()
     run.out.message(f"Stopped. Start it again: zraft cluster up{run.suffix}")
     return code
+
+
+def _copy_logs(run: Run, supervisor_pid: int) -> None:
+    """Give a container the log that it would have under `host run`, until the supervisor ends."""
+    from zraft.cluster.logs.service import POLL_MS, ServiceLog
+    from zraft.cluster.supervisors.launch import wait_for_end
+
+    with closing(ServiceLog(run.directory, quiet=run.out.quiet, copies_supervisor=True)) as log:
+        while not wait_for_end(supervisor_pid, POLL_MS):
+            log.copy()
+        log.copy()
