@@ -27,12 +27,14 @@ from tests.support.ports import reserved_ports
 from tests.support.processes import with_variable
 from tests.support.tiers import PARTS, TIERS, Tiers, part_of_commit, tier_of
 from zraft import clock
+from zraft.system.memory import FAKE_PROC_VARIABLE
 
 CLOSED_MS = 2_000
 USUAL_S = {"quick": 0.02, "slow": 2, "thorough": 20}
 RUN_VARIABLE = "ZRAFT_TEST_RUN"
 RUN = secrets.token_hex(8)
 os.environ[RUN_VARIABLE] = RUN
+os.environ[FAKE_PROC_VARIABLE] = os.devnull  # or a small container adds warnings to all output
 
 if sys.platform == "darwin":
     from zraft.transport.listeners import raise_limit

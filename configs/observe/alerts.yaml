@@ -108,6 +108,30 @@ groups:
             `zraft kv delete --prefix PREFIX -C {{ $labels.cluster }}`, revoke leases that
             `zraft lease list -C {{ $labels.cluster }}` shows, or raise store.max_bytes.
 
+      - alert: ZraftStoreOutgrowsMemory
+        expr: |
+          min by (cluster) (
+            zraft_memory_fitting_quota_bytes < zraft_server_quota_backend_bytes
+              and zraft_mvcc_db_total_size_in_bytes > 0.8 * zraft_memory_fitting_quota_bytes
+          )
+        labels:
+          severity: warning
+        annotations:
+          summary: The store of cluster {{ $labels.cluster }} is outgrowing the memory of its nodes.
+          description: >-
+            They may all die at once. Add memory, or delete keys and set store.max_bytes to
+            {{ $value | humanize1024 }}B. `zraft cluster status -C {{ $labels.cluster }}` names the limit.
+
+      - alert: ZraftMemoryNearlyFull
+        expr: zraft_memory_used_bytes > 0.8 * zraft_memory_room_bytes
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.node }} in cluster {{ $labels.cluster }} uses more than 80 % of its memory."
+          description: >-
+            Add memory, or delete data. `zraft cluster status -C {{ $labels.cluster }}` names the limit.
+
       - alert: ZraftBackupOld
         # For daily backups. The age is +Inf on a host that knows of none.
         expr: min by (cluster) (zraft_backup_age_seconds) > 26 * 3600

@@ -21,6 +21,7 @@ import msgspec
 import zmq
 
 from zraft import clock
+from zraft.cluster.health.memory import node_memory, shortage
 from zraft.cluster.supervisors.ownership import (
     LoadState,
     Owner,
@@ -29,16 +30,19 @@ from zraft.cluster.supervisors.ownership import (
     read_load_state,
 )
 from zraft.cluster.supervisors.record import free_bytes, recorded_config
+from zraft.config import BUILT_IN_MACHINE
 from zraft.config import Supervisor as SupervisorConfig
 from zraft.errors import EXIT_LOCKED, ConfigError, StorageError
 from zraft.events.writer import Telemetry
 from zraft.protocol.node import Stop
-from zraft.protocol.supervisor import ALIVE, NodeRecord, NodeRow, Progress
+from zraft.protocol.supervisor import ALIVE, NodeMemory, NodeRecord, NodeRow, Progress
+from zraft.system.memory import memory_limits
 from zraft.system.processes import signal_pidfd
 from zraft.topology.paths import ClusterFile
 from zraft_supervisor import children
 from zraft_supervisor.children import Child, Closed, NodeProgram, Serving, StillRecovering
 from zraft_supervisor.gateways import Gateways
+from zraft_supervisor.oom import OomDetector
 from zraft_supervisor.process import (
     AskToStop,
     BackedOff,
@@ -121,6 +125,8 @@ class Fleet:
         self._absent: set[str] = set()
         self._hold_until_ms: int | None = None
         self._load_poll_ms = 0
+        self._oom = OomDetector()
+        self._quota_bytes = 0  # of the built-in store
 
     # -------------------------------------------------------------------------------- set-up
 
@@ -131,7 +137,9 @@ class Fleet:
             StorageError: the record cannot be read or set aside.
         """
         records, self.rebuilt = self._store.load()
-        self.restarts = recorded_config(cluster).supervisor.restart
+        config = recorded_config(cluster)
+        self.restarts = config.supervisor.restart
+        self._quota_bytes = config.store.max_bytes if config.machine.name == BUILT_IN_MACHINE else 0
         owners = self._find_owners([self._directory / name for name in cluster.names])
         for name in cluster.names:
             owner = owners[self._directory / name]
@@ -373,6 +381,9 @@ class Fleet:
             owner = find_owner(node.directory, program=self._program.name)
             if owner.kind != "nobody" and self._attach(node, owner):
                 return  # another process took the lock first; it counts, ours or not
+        if not child.killed and self._oom.explains(last):
+            last = msgspec.structs.replace(last, out_of_memory=True)
+            self._telemetry.emit("process.out_of_memory", name=node.name, child_pid=child.pid)
         self.do(node, node.process.on_exit(last, clock.now_ms()))
         last = node.process.last_exit or last
         if last.power_loss is not None:
@@ -429,6 +440,9 @@ class Fleet:
         self._watch(node, child)
         self.do(node, node.process.on_spawned(child.pid, clock.now_ms()))
         self._telemetry.emit("process.spawned", name=node.name, child_pid=child.pid)
+        # Now, because the kernel may kill the whole container while the node loads its data.
+        if (memory := self._memory(node)) and (text := shortage(memory, self._quota_bytes)):
+            self._telemetry.emit("process.memory_low", name=node.name, text=text)
         self._report(node, "spawned", 0)
         self._on_step("process spawned")
 
@@ -530,7 +544,13 @@ class Fleet:
             progress_mark=loading.mark,
             disk_free_bytes=free_bytes(node.directory),
             etcd=self.gateways.row(node.name),
+            memory=self._memory(node),
         )
+
+    def _memory(self, node: SupervisedNode) -> NodeMemory | None:
+        limits = [] if node.child is None else memory_limits(node.child.pid)
+        has_gateway = self.gateways.row(node.name) is not None
+        return node_memory(limits, len(self.nodes), has_gateway=has_gateway)
 
     def why_failed(self, node: SupervisedNode) -> str:
         """Return one sentence about a node that does not run although it should."""

@@ -25,6 +25,7 @@ from typing import NamedTuple, Protocol
 
 import msgspec
 
+from zraft.cluster.health.memory import OUT_OF_MEMORY
 from zraft.errors import EXIT_DATA, HOPELESS_EXITS
 from zraft.protocol.node import POWER_CUT
 from zraft.protocol.supervisor import ALIVE, Desired, LastExit, NodeRecord, ProcessState
@@ -283,6 +284,8 @@ class Process:
             reason = POWER_CUT  # its writes were not tracked, so it could not say so itself
         elif wanted and last.code is None and self._stop_stage == 2:
             reason = "killed"  # the signal of an adopted process is unknown: it is not our child
+        elif not reason and last.out_of_memory:
+            reason = OUT_OF_MEMORY
         elif not reason:
             reason = "stopped" if wanted else "crashed"
         self.last_exit = msgspec.structs.replace(last, expected=wanted, reason=reason)
@@ -446,6 +449,8 @@ class Process:
         return [BackedOff(len(self.crashes_ms), delay_ms)]
 
     def _give_up(self, reason: str, code: int | None) -> list[Effect]:
+        if self.last_exit is not None and self.last_exit.out_of_memory:
+            reason = OUT_OF_MEMORY
         self.state, self._deadline_ms, self.fatal = "fatal", None, reason
         return [GivenUp(reason, code)]
 

@@ -156,6 +156,39 @@ tests:
           - labels: ALERTS{alertname="ZraftStoreNearlyFull", alertstate="firing", cluster="c", severity="warning"}
             value: 1
 
+  - name: c outgrows its memory, the quota of d fits, and the classes of e take too much
+    interval: 1m
+    input_series:
+      - series: zraft_mvcc_db_total_size_in_bytes{cluster="c", node="n1"}
+        values: 79 81x9
+      - series: zraft_server_quota_backend_bytes{cluster="c", node="n1"}
+        values: 1000x10
+      - series: zraft_memory_fitting_quota_bytes{cluster="c", node="n1"}
+        values: 100x10
+      - series: zraft_mvcc_db_total_size_in_bytes{cluster="d", node="n1"}
+        values: 90x10
+      - series: zraft_mvcc_db_total_size_in_use_in_bytes{cluster="d", node="n1"}
+        values: 10x10
+      - series: zraft_server_quota_backend_bytes{cluster="d", node="n1"}
+        values: 100x10
+      - series: zraft_memory_fitting_quota_bytes{cluster="d", node="n1"}
+        values: 100x10
+      - series: zraft_memory_used_bytes{cluster="e", node="n1"}
+        values: 79 81x9
+      - series: zraft_memory_room_bytes{cluster="e", node="n1"}
+        values: 100x10
+    promql_expr_test:
+      - expr: ALERTS
+        eval_time: 0s
+        exp_samples: []
+      - expr: ALERTS
+        eval_time: 3m
+        exp_samples:
+          - labels: ALERTS{alertname="ZraftStoreOutgrowsMemory", alertstate="firing", cluster="c", severity="warning"}
+            value: 1
+          - labels: ALERTS{alertname="ZraftMemoryNearlyFull", alertstate="firing", cluster="e", node="n1", severity="warning"}
+            value: 1
+
   - name: the backup of c is old, d has never had one, and one host of e has missed the last
     interval: 1m
     input_series:

@@ -491,6 +491,18 @@ EVENTS: dict[str, EventSpec] = {
         "will not restart {name}: {reason}",
         "The exit code marks a permanent failure, or the node crashed too often.",
     ),
+    "process.memory_low": _log(
+        "warning",
+        "name text",
+        "{name}: {text}",
+        "A node starts under a memory limit that its store may outgrow.",
+    ),
+    "process.out_of_memory": _log(
+        "error",
+        "name child_pid",
+        "{name} (pid {child_pid}) ran out of memory; raise its limit, and restart this host",
+        "The kernel killed a node for lack of memory, or refused it an allocation.",
+    ),
     "process.adopted": _log(
         "info",
         "name child_pid paused",

@@ -60,6 +60,17 @@ class LastExit(msgspec.Struct, frozen=True, kw_only=True):
     wall_ms: int = 0  # wall clock, ms since the epoch; for display only
     stderr_tail: str = ""  # what this process wrote to its err file, at most the last 2 KiB
     power_loss: PowerLoss | None = None  # if its power was cut while its writes were tracked
+    out_of_memory: bool = False
+
+
+class NodeMemory(msgspec.Struct, frozen=True, kw_only=True):
+    """The tightest limit on a node's memory."""
+
+    source: str  # "cgroup", "RLIMIT_DATA", "RLIMIT_AS" or "machine"
+    limit_bytes: int
+    room_bytes: int  # the node's share of it
+    used_bytes: int
+    fitting_quota_bytes: int  # the largest `store.max_bytes` that is safe with that share
 
 
 class GatewayRow(msgspec.Struct, frozen=True, kw_only=True):
@@ -91,6 +102,7 @@ class NodeRow(msgspec.Struct, frozen=True, kw_only=True):
     progress_mark: int = 0  # increases while loading advances
     disk_free_bytes: int | None = None  # on the disk of its directory; None if unknown
     etcd: GatewayRow | None = None  # None: its host has no gateways
+    memory: NodeMemory | None = None  # None without a process, off Linux, and before 0.7.0
 
     @property
     def disk_is_full(self) -> bool:

@@ -3,6 +3,7 @@
 processes   the state of other processes, and watching and signalling them, on any system
 procfs      that on Linux: /proc and pidfds; also mount types
 portable    that elsewhere: psutil, and a thread in place of a pidfd
+memory      the limits on a process's memory
 files       durable syncs, and second descriptors of open files
 locks       locks on files that name their holder
 wakeups     descriptors by which one thread ends the wait of another

@@ -227,6 +227,7 @@ class HostCollector(Collector):
                 family.add_metric((self._cluster, status.name), metric.read(status))
             yield family
         yield from self._progress()
+        yield from self._memory()
         yield self._syncs()
         yield from map(self._peers, PEER_METRICS)
         yield from self._refused()
@@ -255,6 +256,25 @@ class HostCollector(Collector):
             "zraft_server_failure_tolerance",
             "How many more voters may fail before writes stop; only the leader reports it.",
             ((name, count) for name, count in spare.items() if count is not None),
+        )
+
+    def _memory(self) -> Iterator[Metric]:
+        """Yield the memory of the nodes that have a process."""
+        nodes = [(name, row.memory) for name, row in self._host.rows.items() if row.memory]
+        yield self._gauge(
+            "zraft_memory_used_bytes",
+            "The memory that the node uses, as its tightest limit counts it.",
+            ((name, memory.used_bytes) for name, memory in nodes),
+        )
+        yield self._gauge(
+            "zraft_memory_room_bytes",
+            "The node's share of that limit: of its cgroup, an rlimit, or the machine's memory.",
+            ((name, memory.room_bytes) for name, memory in nodes),
+        )
+        yield self._gauge(
+            "zraft_memory_fitting_quota_bytes",
+            "The largest quota of the store that is safe with that share.",
+            ((name, memory.fitting_quota_bytes) for name, memory in nodes),
         )
 
     def _syncs(self) -> Metric:

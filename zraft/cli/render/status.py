@@ -25,6 +25,7 @@ from zraft.cluster.checks.gateways import INSECURE
 from zraft.cluster.health.addresses import duplicate_warnings
 from zraft.cluster.health.conditions import backlog
 from zraft.cluster.health.failures import COMPARE_LOGS, lost_file_text, strangers_text
+from zraft.cluster.health.memory import memory_warnings, more_memory_advice
 from zraft.cluster.health.objects import ObjectState, object_states
 from zraft.cluster.health.quorum import Quorum, Statuses, assess_quorum
 from zraft.cluster.health.stuck import stuck_ms, stuck_text
@@ -180,6 +181,7 @@ def status_document(
         document["weak_spot"] = ALONE
     document["unchecked"] = _unchecked(nodes, rows)
     document["key_warnings"] = [strangers_text(one) for one in answers if one.strangers]
+    document["memory_warnings"] = memory_warnings(statuses, rows)
     document["cut_off"] = cut_off(list(statuses), document["faults"])
     if leader is not None and leader.leader_since_mono_ns is not None:
         document["leader_since_s"] = _seconds((mono_ns - leader.leader_since_mono_ns) / 1e6)
@@ -292,6 +294,7 @@ def _node(
         "progress": (row.progress or None) if row else None,
         "disk_free_bytes": row.disk_free_bytes if row else None,
         "disk_full": row is not None and row.disk_is_full,
+        "memory": msgspec.to_builtins(row.memory) if row else None,
         "etcd": msgspec.to_builtins(row.etcd) if row else None,
         "last_exit": msgspec.to_builtins(last_exit) if last_exit and not status else None,
         "member_id": status.member_id if status else None,
@@ -559,6 +562,11 @@ def print_status(document: Mapping[str, Any], out: Output) -> None:
         out.line(f"        {COMPARE_LOGS} -C {document['cluster']}")
     if (text := disk_text(document["nodes"])) is not None:
         out.line(out.paint(text, "bold red"))
+    for warning in document["memory_warnings"]:
+        out.line(out.paint(f"memory  {warning}", "yellow"))
+    if names := out_of_memory(document):
+        advice = more_memory_advice(document["cluster"])
+        out.line(out.paint(f"memory  {join_and(names)} ran out of it; {advice}", "bold red"))
     if (text := clients_text(document["nodes"])) is not None:
         out.line(out.paint(text, "yellow"))
     if (text := store_text(document["store"], document["level"]["in_force"])) is not None:
@@ -693,6 +701,12 @@ def disk_text(nodes: Sequence[Mapping[str, Any]]) -> str | None:
     names = join_and([node["name"] for node in full])
     free = format_size(min(node["disk_free_bytes"] for node in full))
     return f"disk    full on {names} ({free} free); free some space, then: zraft cluster up"
+
+
+def out_of_memory(document: Mapping[str, Any]) -> list[str]:
+    """Return the nodes that are down for lack of memory."""
+    exits = {node["name"]: node["last_exit"] for node in document["nodes"]}
+    return [name for name, last in exits.items() if last and last["out_of_memory"]]
 
 
 def clients_text(nodes: Sequence[Mapping[str, Any]]) -> str | None:

@@ -11,8 +11,10 @@ from typing import Literal
 import msgspec
 
 from zraft.cluster.access.view import ClusterView
+from zraft.cluster.health.addresses import duplicate_warnings
 from zraft.cluster.health.conditions import leader_status
 from zraft.cluster.health.failures import COMPARE_LOGS, can_replace, lost_file_text, strangers_text
+from zraft.cluster.health.memory import memory_warnings
 from zraft.cluster.health.quorum import Statuses, assess_quorum, electorates, majority
 from zraft.cluster.health.stuck import stuck_ms, stuck_text
 from zraft.errors import ZraftError
@@ -35,10 +37,16 @@ class Check(msgspec.Struct, frozen=True, kw_only=True):
 def check_progress(link: Path, environ: Mapping[str, str]) -> list[Check]:
     """Ask the nodes of the cluster in the directory `link`, on all its hosts."""
     try:
-        statuses = _ask(link, environ)
+        file = read_cluster(link, look_up=True)
+        with contextlib.closing(ClusterView(link, file, environ)) as view:
+            statuses, rows = view.overview()
     except ZraftError as error:
         return [_check(link.name, "warn", f"progress not checked: {error.what}")]
-    return [*judge_progress(link.name, statuses)]
+    warnings = [*memory_warnings(statuses, rows), *duplicate_warnings(file)]
+    return [
+        *judge_progress(link.name, statuses),
+        *(Check(name=f"cluster {link.name}", verdict="warn", says=says) for says in warnings),
+    ]
 
 
 def refusal_advice(

@@ -24,6 +24,7 @@ from zraft.cluster.checks.gateways import gateway_warnings
 from zraft.cluster.checks.refusals import check_platform
 from zraft.cluster.doctor.checkup import Check, Verdict, check_progress, refusal_advice
 from zraft.cluster.health.failures import last_copy_text
+from zraft.cluster.health.memory import OUT_OF_MEMORY, more_memory_advice
 from zraft.cluster.supervisors.ownership import find_owner, was_contradicted
 from zraft.cluster.supervisors.record import (
     find_supervisor,
@@ -349,7 +350,9 @@ def _given_up(directory: Path, cluster: ClusterFile, title: str) -> Iterator[Che
             yield Check(name=title, verdict=verdict, says=last_copy_text(node), try_=try_)
         elif fatal.get(node):
             says = f"{node} was given up: {fatal[node]}"
-            yield Check(name=title, verdict="error", says=says, try_=f"node inspect {node}")
+            lacks_memory = fatal[node] == OUT_OF_MEMORY
+            try_ = more_memory_advice(cluster.name) if lacks_memory else f"node inspect {node}"
+            yield Check(name=title, verdict="error", says=says, try_=try_)
 
 
 def _loss(directory: Path, *, is_unused: bool) -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
+from zraft.cluster.health.memory import more_memory_advice
 from zraft.cluster.health.quorum import Statuses, assess_quorum
 from zraft.errors import EXIT_DATA
 from zraft.protocol.node import NodeStatus
@@ -30,6 +31,8 @@ def why_not_serving(row: NodeRow) -> str:
     last = row.last_exit
     if last is not None and last.signal and not last.expected and row.state != "foreign":
         why += f"; its last process ended with {last.signal}"  # a signal leaves no error message
+    if last is not None and last.out_of_memory and row.state != "foreign":
+        return f"{why}; it needs a higher memory limit"  # a traceback shows only the last straw
     if row.disk_is_full:
         why += "; its disk is full"  # so it could not write an error message
     if last is not None and last.stderr_tail and not last.expected and row.state != "foreign":
@@ -44,6 +47,8 @@ def revival_advice(
     exits = {name: rows[name].last_exit if name in rows else None for name in sorted(down)}
     startable = [name for name, last in exits.items() if last is None or last.code != EXIT_DATA]
     advice = [f"zraft node start {','.join(startable)} -C {cluster}"] if startable else []
+    if any(last is not None and last.out_of_memory for last in exits.values()):
+        advice.insert(0, more_memory_advice(cluster))
     if len(startable) < len(exits):
         advice.append(_WHAT_IS_LEFT)
     return tuple(advice)

@@ -15,6 +15,7 @@ import msgspec
 
 from zraft import clock
 from zraft.cluster.checks.gateways import gateway_row
+from zraft.cluster.health.memory import node_memory
 from zraft.cluster.supervisors.ownership import Owner, find_owner, last_exit_noted, read_load_state
 from zraft.config import Config
 from zraft.errors import ConfigError, ForeignDataError, StorageError, ZraftError
@@ -22,6 +23,7 @@ from zraft.protocol.supervisor import NodeRecord, NodeRow, ProcessState, StateFi
 from zraft.storage.directory import LOCK_FILE
 from zraft.system import processes
 from zraft.system.locks import lock_holder
+from zraft.system.memory import memory_limits
 from zraft.topology.paths import ClusterFile
 
 STATE_FORMAT = 1
@@ -131,13 +133,14 @@ def rows_without_supervisor(directory: Path, cluster: ClusterFile) -> dict[str, 
     except ZraftError:  # unreadable: use the locks alone; the next supervisor sets it aside
         state = None
     records = state.nodes if state is not None else {}
-    return {
-        member.name: msgspec.structs.replace(
-            row_without_supervisor(member.name, directory / member.name, records.get(member.name)),
-            etcd=gateway_row(directory, cluster, member.name),
-        )
-        for member in cluster.members
-    }
+    rows = {}
+    for name in (member.name for member in cluster.members):
+        row = row_without_supervisor(name, directory / name, records.get(name))
+        etcd = gateway_row(directory, cluster, name)
+        limits = memory_limits(row.pid) if row.pid and row.state != "foreign" else []
+        memory = node_memory(limits, len(cluster.members), has_gateway=etcd is not None)
+        rows[name] = msgspec.structs.replace(row, etcd=etcd, memory=memory)
+    return rows
 
 
 def row_without_supervisor(name: str, directory: Path, record: NodeRecord | None) -> NodeRow:

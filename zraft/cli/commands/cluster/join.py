@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from zraft.cli.commands.cluster.group import Listen, app, parse_host_flags
+from zraft.cli.commands.cluster.group import Listen, app, own_memory_warnings, parse_host_flags
 from zraft.cli.commands.config import warn_of_unused_settings
 from zraft.cli.durations import format_ms, parse_duration_ms
 from zraft.cli.errors import EXIT_OK
@@ -152,7 +152,7 @@ def join(
             f" to start it empty: zraft node replace {replace}{run.suffix}"
         )
     warn_of_unused_settings(run)
-    for warning in insecure_warnings(run.cluster_file()):
+    for warning in (*insecure_warnings(run.cluster_file()), *own_memory_warnings(run)):
         run.out.warning(warning)
     document = {
         "schema": "zraft.cluster.join/1",

@@ -73,9 +73,10 @@ def status(
     ] = False,
 ) -> int:
     """Show the state of every node, and where nodes disagree."""
-    from zraft.cli.render.status import observe, print_status
+    from zraft.cli.render.status import observe, out_of_memory, print_status
     from zraft.cluster.checks.gateways import gateway_warnings
     from zraft.cluster.control import Cluster
+    from zraft.cluster.health.memory import more_memory_advice
 
     cluster = Cluster.open(run.cluster, run.environ)
     if etcd_urls:
@@ -97,7 +98,9 @@ def status(
         raise NotRunning(
             f'cluster "{run.cluster}" is stopped',
             why="none of its nodes is running; its data is still there",
-            try_=f"zraft cluster up{run.suffix}",
+            try_=more_memory_advice(run.cluster)
+            if out_of_memory(document)
+            else f"zraft cluster up{run.suffix}",
         )
     if exit_code:
         return {"degraded": EXIT_DEGRADED, "no_quorum": EXIT_NO_QUORUM}.get(document["status"], 0)

@@ -15,7 +15,13 @@ from typing import TYPE_CHECKING, Annotated, Literal, NamedTuple
 
 import typer
 
-from zraft.cli.commands.cluster.group import UP_TIMEOUT_MS, Listen, app, parse_host_flags
+from zraft.cli.commands.cluster.group import (
+    UP_TIMEOUT_MS,
+    Listen,
+    app,
+    own_memory_warnings,
+    parse_host_flags,
+)
 from zraft.cli.errors import EXIT_OK
 from zraft.cli.options import Run, command
 from zraft.cli.render.up import print_changes, print_up, show_progress, up_document
@@ -228,6 +234,7 @@ def _up(run: Run, flags: UpFlags) -> int:
         result = _start(run, _make_spec(run, flags, address, port, bound), before)
     if before is not None:
         result.warnings += forgotten_tls_warnings(before, run.cluster_file())
+    result.warnings += own_memory_warnings(run)
     invites = hosts is None and _became_joinable(run, address, previous_host)
     _report(run, flags, result, first_invitation(run) if invites else "", _changes(run, before))
     if hosts is not None:

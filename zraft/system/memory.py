@@ -1,0 +1,104 @@
+"""The limits on a process's memory on Linux: its cgroups', its rlimits, and the machine's size."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import os
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+MACHINE = "machine"
+CGROUP = "cgroup"
+FAKE_PROC_VARIABLE = "TEST_ZRAFT_PROC"
+"""For tests: a directory whose files `cgroup` and `mountinfo` stand for those of every process."""
+
+# Above memory.high, a process is throttled so much that its peers take it for dead.
+_LIMIT_FILES = ("memory.max", "memory.high", "memory.limit_in_bytes")
+
+
+class MemoryLimit(NamedTuple):
+    """One limit, and how much of it a process uses."""
+
+    source: str  # MACHINE, CGROUP, or the name of an rlimit
+    limit_bytes: int
+    used_bytes: int  # by its data
+    mapped_bytes: int = 0  # by code and reserved addresses, if those count
+
+    @property
+    def is_shared(self) -> bool:
+        """Whether other processes count against it too."""
+        return self.source in {MACHINE, CGROUP}
+
+
+def memory_limits(pid: int) -> list[MemoryLimit]:
+    """Return the limits of a process; none if it has ended, or without /proc."""
+    status, rlimits = _read(f"/proc/{pid}/status"), _read(f"/proc/{pid}/limits")
+    sizes = {name: int(kib) << 10 for name, kib in re.findall(r"(?m)^(\w+):\s+(\d+) kB", status)}
+    if "VmData" not in sizes:
+        return []
+    resident, data = sizes.get("RssAnon", sizes["VmRSS"]), sizes["VmData"]
+    machine = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+    limits = [MemoryLimit(MACHINE, machine, resident)]
+    texts = [_read(f"{group}/{name}").strip() for group in _cgroups(pid) for name in _LIMIT_FILES]
+    # "No limit" is "max" in version 2, and a huge number in version 1.
+    if (cap := min(map(int, filter(str.isdigit, texts)), default=machine)) < machine:
+        limits.append(MemoryLimit(CGROUP, cap, resident))
+    if soft := re.search(r"Max data size +(\d+)", rlimits):
+        limits.append(MemoryLimit("RLIMIT_DATA", int(soft[1]), data))
+    if soft := re.search(r"Max address space +(\d+)", rlimits):
+        limits.append(MemoryLimit("RLIMIT_AS", int(soft[1]), data, sizes["VmSize"] - data))
+    return limits
+
+
+def oom_kills() -> int:
+    """Return how many processes of this one's cgroup the kernel has killed for lack of memory."""
+    for group in _cgroups(os.getpid()):
+        text = _read(f"{group}/memory.events") or _read(f"{group}/memory.oom_control")
+        if found := re.search(r"(?m)^oom_kill (\d+)", text):
+            return int(found[1])
+    return 0
+
+
+def _cgroups(pid: int) -> Iterator[Path]:
+    """Yield the directory of a process's memory cgroup, then those of its visible ancestors."""
+    fake = os.environ.get(FAKE_PROC_VARIABLE)
+    lines = _read(f"{fake or f'/proc/{pid}'}/cgroup")
+    paths = {
+        controller: Path(path)
+        for controllers, path in re.findall(r"(?m)^\d+:([^:]*):(.*)", lines)
+        for controller in controllers.split(",")
+    }
+    wanted = "memory" if "memory" in paths else ""  # version 2 names no controller
+    for controller, root, point in _mounts(fake or "/proc/self"):
+        # A container may have only its own part of the tree mounted.
+        if controller == wanted and wanted in paths and paths[wanted].is_relative_to(root):
+            inside = paths[wanted].relative_to(root)
+            if ".." not in inside.parts:  # or it is outside our cgroup namespace
+                yield from (point / group for group in (inside, *inside.parents))
+
+
+@functools.cache
+def _mounts(proc: str) -> list[tuple[str, Path, Path]]:
+    """Return controller, root and mount point of each tree of cgroups that may limit memory."""
+    mounts = []
+    for line in _read(f"{proc}/mountinfo").splitlines():
+        # 40 36 0:36 /docker/ab /sys/fs/cgroup/memory rw,relatime - cgroup cgroup rw,memory
+        before, _, after = line.partition(" - ")
+        is_v1 = after.startswith("cgroup ") and "memory" in after.split()[-1].split(",")
+        if is_v1 or after.startswith("cgroup2 "):
+            root, point = (Path(_unescaped(word)) for word in before.split()[3:5])
+            mounts.append(("memory" if is_v1 else "", root, point))
+    return mounts
+
+
+def _unescaped(word: str) -> str:
+    return re.sub(r"\\([0-7]{3})", lambda octal: chr(int(octal[1], 8)), word)
+
+
+def _read(path: str) -> str:
+    with contextlib.suppress(OSError), open(path, "rb", buffering=0) as file:
+        return os.fsdecode(file.read())
+    return ""
