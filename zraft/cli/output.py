@@ -242,7 +242,9 @@ class Output:
             text, style = (cell, "") if isinstance(cell, str) else cell
             if text:
                 line, gap = line + gap + self.paint(text, style), ""
-            gap += " " * (2 + max(0, width - _width(text)))
+            gap += "  "
+            if width:  # the last column has none, and its long texts are slow to measure
+                gap += " " * (width - _width(text))
         return line
 
 

@@ -9,9 +9,21 @@ import sys
 
 def printable(text: str) -> str:
     """Return `text` with control characters escaped, so that it cannot control a terminal."""
+    return text if text.isprintable() else _with_escapes(text).replace("\0", "\\")
+
+
+def printable_bytes(data: bytes) -> str:
+    r"""Do what `printable` does for UTF-8. Other bytes become `\xff`."""
+    text = data.decode(errors="surrogateescape")  # "backslashreplace" makes an exception for each
     if text.isprintable():
         return text
-    return "".join(c if c.isprintable() else c.encode("unicode_escape").decode() for c in text)
+    return _with_escapes(text).replace("\\udc", "\\x").replace("\0", "\\")
+
+
+def _with_escapes(text: str) -> str:
+    """Escape what is not printable. The text's own backslashes become NUL, to tell them apart."""
+    literal = repr('"' + text)[2:-1]  # with that, `repr` always chooses single quotes
+    return literal.replace("\\\\", "\0").replace("\\'", "'")
 
 
 def quoted(word: str | bytes | os.PathLike[str]) -> str:

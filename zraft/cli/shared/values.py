@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 from zraft.cli.durations import format_ms
 from zraft.cli.errors import usage_error
 from zraft.errors import ControlError, TooLargeError
-from zraft.inputs.text import printable, quoted
+from zraft.inputs.text import printable, printable_bytes, quoted
 
 if TYPE_CHECKING:
     from zraft.cli.output import Output
@@ -108,7 +108,7 @@ def shown(data: bytes, encoding: str | None = None) -> str:
     """Return a key or a value as one line of printable text."""
     if encoding in {"hex", "base64"}:
         return encode_text(data, encoding)[0]
-    return printable(data.decode(errors="backslashreplace"))
+    return printable_bytes(data)
 
 
 def excerpt(text: str | bytes) -> str:
