@@ -26,6 +26,8 @@ if TYPE_CHECKING:
 
 FIRST_POLL_MS = 1  # after a signal; the interval then doubles
 POLL_MS = 100
+HIDDEN_ERRORS = (OSError, SystemError)
+"""What psutil up to 7.2.2 may raise when macOS hides a command line or an environment."""
 _STATES = {"stopped": "T", "zombie": "Z", "dead": "X"}
 _watched: dict[int, psutil.Process] = {}  # by descriptor; an entry stays until its number is reused
 
@@ -64,14 +66,16 @@ def parents_and_groups() -> Iterator[tuple[int, int, int]]:
 def read_stat(pid: int) -> ProcessStat | None:
     """Return state and start of a process, or None if it does not exist.
 
-    The start can only be compared. It is psutil's hash of the pid and the start time as the kernel
-    recorded it; `create_time` would change when the clock is set.
+    The start can only be compared. It is a hash of the pid and the start time.
     """
     import psutil
 
     try:
         process = psutil.Process(pid)
-        return ProcessStat(_STATES.get(process.status(), "S"), hash(process) % 2**53)
+        # Only this private pair has the time as the kernel recorded it. `create_time` moves when
+        # the clock is set, and `hash(process)` is of the pid alone from psutil 8 on.
+        identity = getattr(process, "_ident", None) or (pid, process.create_time())
+        return ProcessStat(_STATES.get(process.status(), "S"), hash(identity) % 2**53)
     except psutil.Error:
         return None
 
@@ -100,8 +104,18 @@ def read_command(pid: int) -> list[str]:
 
     try:
         return psutil.Process(pid).cmdline()
-    except (psutil.Error, OSError):
+    except (psutil.Error, *HIDDEN_ERRORS):
         return []
+
+
+def read_name(pid: int) -> str:
+    """Return the name of a process, for a message."""
+    import psutil
+
+    try:
+        return psutil.Process(pid).name()  # it completes a long one from the command line
+    except (psutil.Error, *HIDDEN_ERRORS):
+        return "?"
 
 
 def has_open(pid: int, file: os.stat_result) -> bool:

@@ -142,6 +142,8 @@ def _listener(host: str, port: int) -> str | None:
     """
     import psutil  # only this error needs it, and it would slow down every start
 
+    from zraft.system.portable import read_name
+
     try:
         connections = psutil.net_connections("tcp")
     except psutil.AccessDenied:  # macOS shows them only to root
@@ -150,8 +152,7 @@ def _listener(host: str, port: int) -> str | None:
         if one.status != psutil.CONN_LISTEN or one.pid is None or not one.laddr:
             continue
         if one.laddr.port == port and _collide(host, one.laddr.ip):
-            with contextlib.suppress(psutil.NoSuchProcess, psutil.AccessDenied):
-                return f"pid {one.pid} ({psutil.Process(one.pid).name()})"
+            return f"pid {one.pid} ({read_name(one.pid)})"
     return None
 
 

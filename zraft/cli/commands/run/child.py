@@ -13,11 +13,16 @@ from zraft.cli.shared.child import Child
 from zraft.errors import ZraftError
 from zraft.inputs.text import printable
 from zraft.system.commands import Received, receive_signal
+from zraft.system.reaper import Reaper
 from zraft.testing.live.run.program import ProgramFaults
 
 
 def run_under_faults(
-    program: Sequence[str], variables: Mapping[str, str], faults: ProgramFaults, out: Output
+    program: Sequence[str],
+    variables: Mapping[str, str],
+    faults: ProgramFaults,
+    reaper: Reaper,
+    out: Output,
 ) -> tuple[ExitStatus, bool]:
     """Run the command to its end; return how it ended, and whether zraft was told to stop.
 
@@ -27,6 +32,7 @@ def run_under_faults(
     try:
         child = Child(program, {os.fsencode(k): os.fsencode(v) for k, v in variables.items()}, mask)
         try:
+            reaper.note_command(child.pid)
             waiter = _Waiter(child, faults.stop_pausing)
             try:
                 while waiter.wait(faults.next_step_ms()) is None:

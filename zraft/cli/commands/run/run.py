@@ -228,7 +228,7 @@ def _run_once(
             run.out.message(f"zraft run: {where}, {kinds}, seed {plan.seed}")
             if etcd and etcd_insecure:
                 run.out.message(f"zraft run: {INSECURE}")
-        ended, is_interrupted = run_under_faults(program, variables, faults, run.out)
+        ended, is_interrupted = run_under_faults(program, variables, faults, reaper, run.out)
         with interrupt_later():
             calls = faults.keep(ended.code, values=values)
     return Result(ended, is_interrupted, plan.seed, faults.counts, directory, calls)

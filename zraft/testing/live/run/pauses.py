@@ -13,6 +13,7 @@ from contextlib import suppress
 import psutil
 
 from zraft import clock
+from zraft.system.portable import read_name
 from zraft.system.processes import has_socket
 from zraft.testing.live.faults.nemesis import PAUSE_PROGRAM
 from zraft.testing.live.faults.target import InjectedFault
@@ -76,7 +77,7 @@ class ProgramPauses:
         fault = InjectedFault(
             kind=PAUSE_PROGRAM,
             nodes=[],
-            what=f"pause pid {process.pid} ({process.name()}) for {self._for_ms}ms",
+            what=f"pause pid {process.pid} ({read_name(process.pid)}) for {self._for_ms}ms",
             began_ns=clock.monotonic_ns(),
             until_ms=clock.now_ms() + self._for_ms,
         )
