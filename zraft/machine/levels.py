@@ -102,6 +102,15 @@ WITH_PAGED_MARK = 7
 WITH_USERS = 7
 """The level at which the log holds users and roles, and an entry may name its user."""
 
+WITH_SMALL_LEAP = 7
+"""The level from which a restore keeps revisions below 10^14: no older version reads its backups."""
+
+WITH_LAZY_COMPARES = 7
+"""The level at which only the keys that a compare has to look at count against its limit."""
+
+REVISION_NS = 10_000
+"""A restore skips one revision for each such time: no cluster sustains 100,000 a second."""
+
 LEAP = 10**12
 """A restored cluster continues at the next multiple of this, which writes never reach."""
 

@@ -180,6 +180,8 @@ class Up(msgspec.Struct, tag="up", frozen=True, kw_only=True):
     ephemeral: bool = False
     restart: bool | None = None
     restore: str | None = None
+    restore_revision: int = 0  # see `ClusterFile`
+    restore_users: bool = False
     host: str = ""  # this host's advertised address; empty: as recorded
     port: int = 0  # the first port; 0: as recorded, or a free one
     listen: str | None = None  # where to listen, if not at `host`; None: as it is recorded

@@ -54,9 +54,9 @@ Readers reject any other key, so a file with one needs the next number. A file w
 this number, so that older programs on the same machine can read it and a host can be downgraded
 until the level rises.
 """
-NEWEST_FORMAT = 3
+NEWEST_FORMAT = 4
+"""The format of a file with keys that 0.6.0 does not know."""
 MAX_FILE_BYTES = 64 << 20  # of `cluster.toml`, which lists all former members
-"""The format of a file with settings that 0.5.0 does not know (`zraft.inputs.settings`)."""
 JOINING_FILE = "joining.json"
 STAGING_DIRECTORY = "rekey"
 REPLACING_PREFIX = ".replacing."
@@ -150,6 +150,8 @@ class ClusterFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     listen: str = ""
     elsewhere: list[KnownMember] = []
     numbers: dict[str, str] = {}
+    restored_revision: int = 0  # with `restored_from`: where the store begins, if that is chosen
+    restored_secret: str = ""  # with `restored_from`: signs tokens, if the users of etcd come along
 
     @property
     def cluster_bytes(self) -> bytes:
@@ -444,9 +446,10 @@ def render_cluster_file(cluster: ClusterFile) -> str:
     plain = msgspec.to_builtins(cluster)
     members, settings, former = (plain.pop(key) for key in ("members", "settings", "former"))
     del plain["elsewhere"], plain["numbers"]  # stored in other files
-    plain["format"] = format_of(settings)
+    restoring = {"restored_revision", "restored_secret"}
+    plain["format"] = 4 if any(map(plain.get, restoring)) else format_of(settings)
     newer = {"host", "key", "http", "birth", "listen"}  # versions before 0.3.0 do not know them
-    plain = {key: value for key, value in plain.items() if value or key not in newer}
+    plain = {key: value for key, value in plain.items() if value or key not in newer | restoring}
     lines = [
         "# Written by zraft. Member ids are identities: never edit them.",
         *toml_pairs(plain),

@@ -52,6 +52,7 @@ KEYS_OF_FORMAT = {
         replication.thrifty
     """,
     3: "store.max_txn_operations etcd.insecure machine.objects",
+    4: "restored_revision restored_secret",
 }
 CLUSTER = ClusterFile(FORMAT, "c", "0" * 16, "ipc", "/run", 0, False)
 
@@ -87,6 +88,13 @@ def test_only_a_cluster_that_is_not_thrifty_records_that(tmp_path, thrifty, numb
     read = read_cluster_file(tmp_path)
     assert (read.format, "thrifty" in read.settings["replication"]) == (number, not thrifty)
     assert raft_settings(recorded_config(read), "ipc").thrifty is thrifty
+
+
+def test_older_versions_do_not_continue_a_restore_that_they_would_do_differently(tmp_path):
+    assert "restored_revision" not in render_cluster_file(CLUSTER)
+    cluster = msgspec.structs.replace(CLUSTER, restored_revision=7, format=4)
+    (tmp_path / "cluster.toml").write_text(render_cluster_file(cluster))
+    assert read_cluster_file(tmp_path) == cluster
 
 
 def test_a_supervisor_gets_a_key_of_the_newest_format_only_if_it_is_used():

@@ -87,6 +87,8 @@ class UpSpec(msgspec.Struct, frozen=True, kw_only=True):
     foreground: bool = False  # the same, and it passes its signals on to them
     restart: bool | None = None  # False: --no-restart; None: the key supervisor.restart
     restore: str | None = None  # the path of a backup: a new cluster begins with its state
+    restore_revision: int = 0  # at which its store begins; 0: the leader chooses one of 15 digits
+    restore_users: bool = False  # of a snapshot of etcd
     host: str = ""  # the address at which other hosts reach this one; a new cluster has one node
     port: int = 0  # the first of its ports
     listen: str | None = None  # the address to listen on, if it differs from `host`
@@ -244,6 +246,8 @@ class UpOperation:
             ephemeral=spec.ephemeral,
             restart=spec.restart,
             restore=spec.restore,
+            restore_revision=spec.restore_revision,
+            restore_users=spec.restore_users,
             host=spec.host,
             port=spec.port,
             listen=spec.listen,

@@ -8,8 +8,8 @@ Every state change must be a log entry, including those that no client requests.
                new leader resumes from the time of the last entry, so a lease outlives its TTL by at
                most that second plus an election. A new leader ticks sooner at first; otherwise log
                time would stand still while leaders change more than once a second
-    advance    how many revisions to skip after a restore: the wall clock in units of 10 µs. A later
-               restore of the same backup thus starts above every revision of an earlier one
+    advance    how many revisions to skip after the restore of a backup below level 7: the wall
+               clock in units of 10 µs. A later restore of it thus starts above an earlier one
 
 The state machine builds each command, and validates it again when it is applied.
 
@@ -26,9 +26,10 @@ from zraft.core.model import Command, EntryId, EntryType
 from zraft.core.raft import Raft
 from zraft.core.state import FAR_MS, Leadership
 from zraft.machine.kv.commands import RENEW_ONE, Renew, decode_command, encode_advance
-from zraft.machine.kv.history import Bounds
+from zraft.machine.kv.history import JUST_RESTORED, Bounds
 from zraft.machine.kv.leases import NEVER_MS, LeaseStore
 from zraft.machine.kv.results import decode_renew_result, encode_result
+from zraft.machine.levels import LEAP, REVISION_NS
 from zraft.machine.replica import Replica
 from zraft.node.server.tickets import BODY, DONE, Ticket, TicketState
 from zraft.protocol.client import Flag, Request
@@ -36,7 +37,6 @@ from zraft.protocol.client import Flag, Request
 TICK_MS = 1000
 FIRST_TICK_MS = 50
 MAX_FURTHER_EXPIRIES = 10_000  # leases per round; equals the default limit of waiting requests
-REVISION_NS = 10_000  # no cluster sustains 100,000 revisions a second
 GATHER_MS = 100  # the minimum interval between two renewal entries
 MAX_GATHERED = 4_000  # renewals per entry
 
@@ -107,7 +107,8 @@ class Lessor:
 
     def _due_commands(self, machine: LeaseStore, log_time_ms: int) -> list[bytes]:
         """Return the maintenance commands that are due at this log time."""
-        if machine.awaits_advance:
+        # Later on, writes may reach such a revision by themselves.
+        if machine.awaits_advance and self._replica.applied.index % LEAP < JUST_RESTORED:
             return [encode_advance(self._wall_time_ns() // REVISION_NS)]
         body = machine.maintenance_command(log_time_ms, self.bounds)
         if body is None:
