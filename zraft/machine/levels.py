@@ -103,7 +103,7 @@ WITH_USERS = 7
 """The level at which the log holds users and roles, and an entry may name its user."""
 
 WITH_SMALL_LEAP = 7
-"""The level from which a restore keeps revisions below 10^14: no older version reads its backups."""
+"""The level from which a restore keeps revisions below 10^14: 0.6.0 cannot read its backups."""
 
 WITH_LAZY_COMPARES = 7
 """The level at which only the keys that a compare has to look at count against its limit."""
