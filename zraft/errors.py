@@ -402,6 +402,12 @@ class InvalidCommand(RequestError):
     exit_code = 2
 
 
+class PermissionDenied(InvalidCommand):
+    """The caller's user lacks a right that the request needs; nothing changed."""
+
+    code = "permission_denied"
+
+
 def did_you_mean(word: str, known: Sequence[str]) -> str | None:
     """Return the known word that is closest to a typo; None if nothing is close."""
     import difflib

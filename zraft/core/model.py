@@ -69,6 +69,7 @@ class EntryType(IntEnum):
     BARRIER = 5  # goes through the log and changes nothing
     LEVEL = 6  # raises the level of the replicated state (zraft.machine.levels)
     ACCESS = 7  # adds, revokes or uses an access key (zraft.machine.access)
+    USERS = 8  # changes users, roles or their rights (zraft.machine.rights)
 
 
 class EntryId(NamedTuple):
@@ -107,7 +108,8 @@ class Fetch(NamedTuple):
 class Command(NamedTuple):
     """A proposal for the log: the entry's header fields (thesis §6.3) and its body.
 
-    `session` 0 means no session; `ack_below` and `sequence` are then 0.
+    `session` 0 means no session; `ack_below` and `sequence` are then 0. `user` 0 means that no
+    rights are checked.
     """
 
     body: bytes
@@ -115,13 +117,20 @@ class Command(NamedTuple):
     session: int = 0
     sequence: int = 0
     ack_below: int = 0
+    user: int = 0
 
 
 def commands_from_columns(
-    bodies: Iterable[bytes], session: int, sequences: Iterable[int], acks_below: Iterable[int]
+    bodies: Iterable[bytes],
+    session: int,
+    sequences: Iterable[int],
+    acks_below: Iterable[int],
+    user: int = 0,
 ) -> Iterator[Command]:
     """Return commands of one session for the state machine, without Python code for each."""
-    rows = zip(bodies, repeat(EntryType.COMMAND), repeat(session), sequences, acks_below)
+    rows = zip(
+        bodies, repeat(EntryType.COMMAND), repeat(session), sequences, acks_below, repeat(user)
+    )
     return map(new_record, repeat(Command), rows)
 
 

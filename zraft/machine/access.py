@@ -7,6 +7,8 @@ configuration instead.) Only ACCESS entries change it, whose body is one of:
     revoke   [2, key]                                permanent; also works for a host's key
     use      [3, key, host_key]                      a host joins with an invitation
 
+From level 7 on, the role may name a user (`zraft.topology.keys.user_role`).
+
 An invitation is a key with the role `join`. If an interrupted host uses it again, that counts once.
 Time is log time, as for sessions: a key expires `lasts_ms` after the entry that added it, and
 counts as revoked from then on.
@@ -17,7 +19,7 @@ be too new for a lagging node. Beyond `MAX_REVOKED`, the oldest are dropped.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 from typing import Annotated, Final, NamedTuple
 from zlib import crc32
 
@@ -28,13 +30,13 @@ from zraft.machine.hashing import MASK, MULTIPLIER
 from zraft.protocol.client import Code, Natural
 from zraft.protocol.entries import pack, read
 from zraft.protocol.node import KeyLifetimeMs, KeyUses
-from zraft.topology.keys import KEY_BYTES, Role
+from zraft.topology.keys import KEY_BYTES, Role, user_in
 
 MAX_KEYS: Final = 1000
 MAX_REVOKED: Final = 1000
 MAX_LABEL_BYTES: Final = 64
 
-_ROLES = {role.value.encode(): role for role in Role if role is not Role.HOST}
+_ROLES = {role.value.encode(): role for role in Role if role not in {Role.HOST, Role.USER}}
 _DONE = pack([])
 
 _Key = Annotated[bytes, msgspec.Meta(min_length=KEY_BYTES, max_length=KEY_BYTES)]
@@ -142,13 +144,13 @@ class KeyTable:
 
     # Changes by applied entries
 
-    def apply(self, log_time_ms: int, body: bytes) -> Result:
+    def apply(self, log_time_ms: int, body: bytes, users: Container[int] = ()) -> Result:
         """Apply an ACCESS entry; a refusal is a result, and changes nothing."""
         try:
             change = decode_key_change(body)
         except DecodeError:
             return Result(Code.INVALID, b"not a change of the keys that this version knows")
-        refusal = self.refusal(change, log_time_ms)
+        refusal = self.refusal(change, log_time_ms, users)
         if refusal:
             return Result(Code.INVALID, refusal.encode())
         match change:
@@ -165,13 +167,15 @@ class KeyTable:
         self._changed()
         return Result(Code.OK, _DONE)
 
-    def refusal(self, change: KeyChange, log_time_ms: int) -> str:
-        """Return why a change would be refused at this log time; empty if it would not.
+    def refusal(self, change: KeyChange, log_time_ms: int, users: Container[int] = ()) -> str:
+        """Return why a change would be refused at this log time, with these users; or empty.
 
         These texts are replicated: see `zraft.machine.levels` before you change one.
         """
         match change:
             case AddKey(key, role, label):
+                if role not in _ROLES and user_in(role.decode(errors="replace")) not in users:
+                    return "a key has the role admin, client, reader or join"
                 return self._add_refusal(key, role, label, log_time_ms)
             case RevokeKey():
                 return ""
@@ -179,8 +183,6 @@ class KeyTable:
                 return self._use_refusal(key, host_key, log_time_ms)
 
     def _add_refusal(self, key: bytes, role: bytes, label: bytes, log_time_ms: int) -> str:
-        if role not in _ROLES:
-            return "a key has the role admin, client, reader or join"
         known = self._keys.get(key)
         if key in self._revoked or (known is not None and known.is_over(log_time_ms)):
             return "the key was revoked, which is for good"

@@ -1,4 +1,4 @@
-"""The replica: a state machine with its client sessions, authorized keys, level and digest.
+"""The replica: a state machine with its client sessions, authorized keys, users, level and digest.
 
 `Replica` applies each committed entry exactly once, in order. It dispatches the entry by its type,
 and returns an `Outcome` that is the same on every node, including the machine's errors. A command
@@ -8,9 +8,10 @@ with a request id (session, sequence) runs once; a retry gets the first outcome 
                of one. Where a log is cut into runs differs from node to node, and changes no
                result, digest or snapshot
     snapshot   sections, in this order: "sessions" (a header with the running digest, then the
-               client sessions), from level 3 on "access" (the authorized keys), "objects" if
-               classes live beside the store, then "machine" (the machine's own chunks). "moved"
-               follows if the state comes from another cluster and no entry has been applied since
+               client sessions), from level 3 on "access" (the authorized keys), "users" if there
+               ever were any, "objects" if classes live beside the store, then "machine" (the
+               machine's own chunks). "moved" follows if the state comes from another cluster and no
+               entry has been applied since
     digest     a running hash over (index, code, result, the hashes of the tables and of the
                machine's state) after every entry. It is equal on all nodes at one index, and is
                restored from a snapshot, so two nodes that ever had a different result or state
@@ -57,6 +58,7 @@ from zraft.machine.levels import (
     WITH_GUARDED_COMMANDS,
     WITH_KEYS,
     WITH_OBJECTS,
+    WITH_USERS,
     Level,
     Levelled,
     Relocatable,
@@ -69,6 +71,8 @@ from zraft.machine.levels import (
 )
 from zraft.machine.objects.addressed import is_addressed
 from zraft.machine.objects.table import ObjectTable
+from zraft.machine.rights.guard import Guard
+from zraft.machine.rights.table import UserTable
 from zraft.machine.runs import AppliesRuns, Plan, Write
 from zraft.machine.sessions import SWEEP_MS, SessionGate, SessionTable, StoredResult
 from zraft.protocol.client import Code
@@ -77,6 +81,7 @@ from zraft.protocol.entries import Entry, decode_entry, naturals, pack, unpack
 FORMAT = 2  # of the section "sessions"; 1, without a level, is what level 1 has
 SESSIONS = "sessions"
 ACCESS = "access"
+USERS = "users"
 OBJECTS = "objects"
 MACHINE = "machine"
 MOVED = "moved"
@@ -88,6 +93,8 @@ _COMMAND = int(EntryType.COMMAND)  # plain numbers: comparing with an enum's mem
 _SESSION = int(EntryType.SESSION)
 _LEVEL = int(EntryType.LEVEL)
 _ACCESS = int(EntryType.ACCESS)
+_USERS = int(EntryType.USERS)
+_USER = attrgetter("user")
 _TYPE_AND_TERM = attrgetter("type", "term")
 _LOG_TIME, _SESSION_OF, _BODY = attrgetter("log_time_ms"), attrgetter("session"), attrgetter("body")
 _OK, _INVALID = Code.OK, Code.INVALID
@@ -168,8 +175,11 @@ class Replica:
         """The running digest after each of the last entries."""
         self.sessions = SessionTable()
         self.keys = KeyTable()
+        self.guard = Guard(machine.keys_of if type(machine) is KV else None)
         self.objects = ObjectTable(objects, on_error)
-        self._tables = 0  # the digests of `keys` and `objects`, added once for many entries
+        self._tables = (
+            0  # the digests of `keys`, `users` and `objects`, added once for many entries
+        )
         self.runs_users_code = self._runs is None
         """The built-in store needs no guards, and would only be slower with them."""
         assert not (objects and self.runs_users_code), "the settings do not allow it"
@@ -193,6 +203,11 @@ class Replica:
     @machine.setter
     def machine(self, machine: StateMachine) -> None:
         self._machine, self._runs = machine, _runs_of(machine)
+
+    @property
+    def users(self) -> UserTable:
+        """The users and roles."""
+        return self.guard.table
 
     def apply(self, index: int, payload: bytes) -> Outcome:
         """Apply the entry `index`, which follows the last one, and return its outcome.
@@ -236,7 +251,8 @@ class Replica:
         if runs is not None:
             bodies = [*map(_BODY, run)]
             writes, results = runs.plan_run(bodies, run[-1].log_time_ms)
-            if len(writes) >= min(len(run), MIN_PUTS):
+            is_planned = len(writes) >= min(len(run), MIN_PUTS)
+            if is_planned and (not any(map(_USER, run)) or self.guard.permits_puts(run, writes)):
                 return self._apply_planned(index, run, runs, (writes, results))
             del run[runs.count_bounded(bodies) :]
         return self._apply_commands(index, run, clock_ns, ends_ns)
@@ -256,6 +272,8 @@ class Replica:
                 # A plan costs a pass over its run, however early a conflict ends it.
                 least = self._lookahead if len(writes) == len(run) else MIN_PUTS
                 self._lookahead = max(least, 4 * len(writes))
+            if any(map(_USER, run)):
+                del writes[self.guard.count_permitted(run[: len(writes)]) :]
             if writes:
                 return self._apply_planned(index, run, runs, (writes, results))
         self._digest_before = self.digest()
@@ -287,13 +305,20 @@ class Replica:
         machine, sessions, is_guarded = self._machine, self.sessions, self._is_guarded
         results: list[bytes] = []
         for index, entry in enumerate(run, first_index):
-            _, term, log_time_ms, session, sequence, ack_below, body = entry
+            _, term, log_time_ms, session, sequence, ack_below, body, user = entry
             ctx = new_record(Ctx, (index, term, log_time_ms))
-            begun = sessions.begin(session, sequence, ack_below, log_time_ms) if session else None
+            begun = (
+                sessions.begin(session, sequence, ack_below, log_time_ms, user) if session else None
+            )
             if isinstance(begun, StoredResult):
                 ran_at, code, result = begun
             else:
-                ok, result = apply_safely(machine, ctx, body, self._on_error, guarded=is_guarded)
+                if user and (refusal := self.guard.command_refusal(user, body)):
+                    ok, result = False, refusal
+                else:
+                    ok, result = apply_safely(
+                        machine, ctx, body, self._on_error, guarded=is_guarded
+                    )
                 ran_at, code = index, _OK if ok else _INVALID
                 if begun is not None:
                     sessions.keep(begun, sequence, new_record(StoredResult, (index, code, result)))
@@ -341,14 +366,20 @@ class Replica:
         self, index: int, entry: Entry, runs: AppliesRuns[Write]
     ) -> Steps[RunOutcome]:
         """Apply a command of the store that may take long, or of a class, as a run of one."""
-        _, term, log_time_ms, session, sequence, ack_below, body = entry
+        _, term, log_time_ms, session, sequence, ack_below, body, user = entry
         ctx = new_record(Ctx, (index, term, log_time_ms))
         if log_time_ms >= self._next_sweep_ms:
             self._sweep(log_time_ms)
-        begun = self.sessions.begin(session, sequence, ack_below, log_time_ms) if session else None
+        begun = (
+            self.sessions.begin(session, sequence, ack_below, log_time_ms, user)
+            if session
+            else None
+        )
         if isinstance(begun, StoredResult):
             return self._finish(ctx, _COMMAND, *begun)
-        if is_addressed(body) and self._takes_objects:
+        if user and (refusal := self.guard.command_refusal(user, body)):
+            ok, result = False, refusal
+        elif is_addressed(body) and self._takes_objects:
             assert isinstance(self._machine, KV), "classes live only beside the store"
             ok, result = self.objects.apply(ctx, body, self._machine.created)
             self._add_tables()
@@ -365,23 +396,39 @@ class Replica:
         return not self.runs_users_code and self.level.number >= WITH_OBJECTS
 
     def _add_tables(self) -> None:
-        """Call this after `keys` or `objects` may have changed."""
-        self._tables = self.keys.digest + self.objects.digest
+        """Call this after `keys`, `users` or `objects` may have changed."""
+        self._tables = self.keys.digest + self.users.digest + self.objects.digest
 
     def _apply_own(self, index: int, entry: Entry) -> RunOutcome:
         """Apply an entry that is not for the machine, as a run of one."""
-        entry_type, term, log_time_ms, session, sequence, _, body = entry
+        entry_type, term, log_time_ms, session, sequence, _, body, user = entry
         ctx = new_record(Ctx, (index, term, log_time_ms))
         ran_at, code, result = index, _OK, b""
         if entry_type == _SESSION:
-            ran_at, code, result = self.sessions.run(index, log_time_ms, (session, sequence, body))
+            ran_at, code, result = self.sessions.run(
+                index, log_time_ms, (session, sequence, body), user
+            )
         elif entry_type == _LEVEL:
             self._raise_level(index, decode_level(body))
             self._raise_version(body, ctx)
         elif entry_type == _ACCESS and self.level.number >= WITH_KEYS:
-            code, result = self.keys.apply(log_time_ms, body)
+            code, result = self.keys.apply(log_time_ms, body, self.users.by_id)
+        elif entry_type == _USERS and self.level.number >= WITH_USERS:
+            ran_at, code, result = self._change_users(index, entry)
         self._add_tables()
         return self._finish(ctx, entry_type, ran_at, code, result)
+
+    def _change_users(self, index: int, entry: Entry) -> StoredResult:
+        """Apply a USERS entry: like a command, once for its request id."""
+        _, _, time_ms, session, sequence, ack_below, body, user = entry
+        sessions = self.sessions
+        begun = sessions.begin(session, sequence, ack_below, time_ms, user) if session else None
+        if isinstance(begun, StoredResult):
+            return begun
+        outcome = StoredResult(index, *self.guard.change_users(user, body))
+        if begun is not None:
+            sessions.keep(begun, sequence, outcome)
+        return outcome
 
     def _finish(
         self, ctx: Ctx, entry_type: int, ran_at: int, code: Code, result: bytes
@@ -413,7 +460,7 @@ class Replica:
             self.objects.raise_version(version, ctx)
 
     def _set_level(self, level: Level) -> None:
-        self.level = level
+        self.level, self.guard.level = level, level.number
         self.objects.set_level(level.number)
         self._is_guarded = self.runs_users_code and level.number >= WITH_GUARDED_COMMANDS
         if isinstance(self._machine, Levelled):
@@ -463,7 +510,7 @@ class Replica:
         """Return the 64-bit hash of all results so far and of the state at `applied`."""
         if self._unfinished is not None:
             return self._digest_before
-        tables = self.sessions.digest + self.keys.digest + self.objects.digest
+        tables = self.sessions.digest + self.keys.digest + self.users.digest + self.objects.digest
         parts = self._running, tables, self._machine.digest() or 0
         mixed = self.applied.index
         for part in parts:
@@ -482,6 +529,7 @@ class Replica:
         return chain(
             zip(repeat(SESSIONS), chain([head], self.sessions.freeze())),
             zip(repeat(ACCESS), keys),
+            zip(repeat(USERS), self.users.freeze()),
             zip(repeat(OBJECTS), self.objects.freeze()),
             zip(repeat(MACHINE), snapshot_safely(self._machine)),
             [MARK] if self._has_moved else [],
@@ -515,6 +563,7 @@ class Replica:
         check_level(level, f"the log before the entry {applied.index}")
         sessions = SessionTable.thaw(parts.of(SESSIONS))
         keys = KeyTable.thaw(parts.of(ACCESS)) if level.number >= WITH_KEYS else KeyTable()
+        users = UserTable.thaw(parts.of(USERS))
         objects = yield from self.objects.thawed(parts.of(OBJECTS), applied.index)
         machine = parts.of(MACHINE)
         old_pieces = yield from restore_safely(self._machine, machine)
@@ -524,6 +573,7 @@ class Replica:
         if self.objects.loaded:
             old_pieces += self.objects.pieces()
         self._running, self.sessions, self.keys, self.objects = running, sessions, keys, objects
+        self.guard.table = users
         self._add_tables()
         self._set_level(level)
         self.applied = applied
@@ -545,7 +595,7 @@ class _Parts:
         """Yield the chunks of a section until another begins; DecodeError for an unknown one."""
         while self._next is not None:
             name, chunk = self._next
-            if name not in {SESSIONS, ACCESS, OBJECTS, MACHINE, MOVED}:
+            if name not in {SESSIONS, ACCESS, USERS, OBJECTS, MACHINE, MOVED}:
                 raise DecodeError(f'a snapshot has a section "{name}", which is not known here')
             if name != section:
                 return

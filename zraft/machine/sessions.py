@@ -8,6 +8,8 @@ part of the replicated state: only applied entries change it.
     a sequence that was run before                                the stored result, even a refusal
     any other                                                     run; its result is stored
 
+A session belongs to the user who opened it. To other users it is unknown.
+
 *Time* is log time, which is equal on all nodes and is not the wall clock. A session expires once an
 entry is applied whose log time is `ttl_ms` or more after the session's last use. This is checked
 exactly when the session is used; in addition, expired sessions are removed each time log time
@@ -41,7 +43,7 @@ from zraft.machine.session_ops import (
     decode_terms,
     encode_resolution,
 )
-from zraft.protocol.client import Code
+from zraft.protocol.client import ANONYMOUS, Code
 from zraft.protocol.entries import Entry, naturals, pack, unpack
 
 T = TypeVar("T")
@@ -77,9 +79,10 @@ class Session:
     ack_below: int = 1
     results: dict[int, StoredResult] = field(default_factory=dict)  # by sequence
     weight: int = 0  # factor for the session's numbers in the hash
+    owner: int = 0
 
     def __post_init__(self) -> None:
-        self.weight = self.session_id * MULTIPLIER & MASK
+        self.weight = (self.session_id + self.owner * MULTIPLIER) * MULTIPLIER & MASK
 
 
 class SessionTable:
@@ -98,10 +101,10 @@ class SessionTable:
     def __iter__(self) -> Iterator[Session]:
         return iter(self._table.values())
 
-    def find(self, session_id: int, sequence: int) -> StoredResult | None:
+    def find(self, session_id: int, sequence: int, user: int = 0) -> StoredResult | None:
         """Look up a stored result without changing anything, to answer a retry without an entry."""
         session = self._table.get(session_id)
-        if session is None or sequence < session.ack_below:
+        if session is None or sequence < session.ack_below or ANONYMOUS < user != session.owner:
             return None
         return session.results.get(sequence)
 
@@ -118,7 +121,9 @@ class SessionTable:
         for session in expired:
             self._drop(session)
 
-    def run(self, index: int, log_time_ms: int, entry: tuple[int, int, bytes]) -> StoredResult:
+    def run(
+        self, index: int, log_time_ms: int, entry: tuple[int, int, bytes], user: int = 0
+    ) -> StoredResult:
         """Apply a SESSION entry with this session, sequence and body."""
         session_id, sequence, body = entry
         try:
@@ -127,9 +132,9 @@ class SessionTable:
         except DecodeError as error:
             return StoredResult(index, Code.INVALID, error.what.encode())
         if terms is not None:
-            self._open(index, log_time_ms, terms)
+            self._open(index, log_time_ms, terms, user if user > ANONYMOUS else 0)
             return StoredResult(index, Code.OK, pack([terms.ttl_ms]))
-        session = self.use(session_id, log_time_ms)
+        session = self.use(session_id, log_time_ms, user)
         if session is None:
             return EXPIRED
         result: list[object] = []
@@ -141,11 +146,11 @@ class SessionTable:
             )
         return StoredResult(index, Code.OK, pack(result))
 
-    def _open(self, index: int, log_time_ms: int, terms: SessionLimits) -> None:
+    def _open(self, index: int, log_time_ms: int, terms: SessionLimits, owner: int) -> None:
         self._max_bytes = terms.max_bytes
         while len(self._table) >= terms.max_sessions:
             self._drop(next(iter(self)))
-        session = Session(index, terms.ttl_ms, log_time_ms)
+        session = Session(index, terms.ttl_ms, log_time_ms, owner=owner)
         self._table[index] = self._newest = session
         self._mix(session, log_time_ms + 1)
         self._evict()
@@ -162,10 +167,10 @@ class SessionTable:
             return Resolution(WriteOutcome.WITHDRAWN)
         return Resolution(WriteOutcome.APPLIED, *kept)
 
-    def use(self, session_id: int, log_time_ms: int) -> Session | None:
+    def use(self, session_id: int, log_time_ms: int, user: int = 0) -> Session | None:
         """Return a session unless it has expired, and record that it was used now."""
         session = self._table.get(session_id)
-        if session is None:
+        if session is None or ANONYMOUS < user != session.owner:
             return None
         change = log_time_ms - session.used_ms
         if change >= session.ttl_ms:
@@ -179,7 +184,7 @@ class SessionTable:
         return session
 
     def begin(
-        self, session_id: int, sequence: int, ack_below: int, log_time_ms: int
+        self, session_id: int, sequence: int, ack_below: int, log_time_ms: int, user: int = 0
     ) -> Session | StoredResult:
         """Return the session in which to run a command, or the outcome that is already known.
 
@@ -187,7 +192,7 @@ class SessionTable:
         write, so it repeats the code of `use` in order to change the hash only once.
         """
         session = self._table.get(session_id)
-        if session is None:
+        if session is None or (user and ANONYMOUS < user != session.owner):
             return EXPIRED
         change = log_time_ms - session.used_ms
         if change >= session.ttl_ms:
@@ -249,14 +254,15 @@ class SessionTable:
         """Return the current table in chunks; later changes do not affect them.
 
             header    [sessions, max_bytes, digest]
-            chunk     [[session, ttl_ms, used_ms, ack_below, [result, …]], …]
+            chunk     [[session, ttl_ms, used_ms, ack_below, [result, …], owner if any], …]
             result    [sequence, index, code, bytes]
 
         A session with many results is split into several consecutive parts.
         """
         head = pack([len(self), self._max_bytes, self.digest])
         frozen = [
-            (s.session_id, s.ttl_ms, s.used_ms, s.ack_below, [*s.results.items()]) for s in self
+            (s.session_id, s.ttl_ms, s.used_ms, s.ack_below, [*s.results.items()], s.owner)
+            for s in self
         ]
         return _chunks(head, frozen)
 
@@ -287,7 +293,9 @@ class SessionTable:
         session_id, ttl_ms, used_ms, ack_below = naturals(record[:4], "a snapshot's session")
         session = self._table.get(session_id)
         if session is None:
-            session = self._table[session_id] = Session(session_id, ttl_ms, used_ms, ack_below)
+            (owner,) = naturals(record[5:6] or [0], "a snapshot's session")
+            session = Session(session_id, ttl_ms, used_ms, ack_below, owner=owner)
+            self._table[session_id] = session
         for item in record[4]:
             if type(item) is not list or len(item) < 4 or type(item[3]) is not bytes:
                 raise DecodeError("a kept result is an array of four or more")
@@ -317,9 +325,9 @@ class SessionGate:
             new_record, repeat(StoredResult), zip(count(first_index), repeat(ok), results)
         )
         for entry, command, outcome in zip(entries, commands, outcomes, strict=False):
-            _, _, log_time_ms, session_id, sequence, ack_below, _ = entry
+            _, _, log_time_ms, session_id, sequence, ack_below, _, user = entry
             if session_id:
-                begun = table.begin(session_id, sequence, ack_below, log_time_ms)
+                begun = table.begin(session_id, sequence, ack_below, log_time_ms, user)
                 if isinstance(begun, StoredResult):
                     self.known = begun
                     return
@@ -338,14 +346,15 @@ def _number(session: Session) -> int:
 
 
 def _chunks(
-    head: bytes, frozen: list[tuple[int, int, int, int, list[tuple[int, StoredResult]]]]
+    head: bytes, frozen: list[tuple[int, int, int, int, list[tuple[int, StoredResult]], int]]
 ) -> Iterator[bytes]:
     yield head
     records: list[list[object]] = []
     size_bytes = 0
-    for session_id, ttl_ms, used_ms, ack_below, results in frozen:
+    for *numbers, results, owner in frozen:
+        rest = [owner] if owner else []
         items: list[list[object]] = []
-        records.append([session_id, ttl_ms, used_ms, ack_below, items])
+        records.append([*numbers, items, *rest])
         size_bytes += 40
         for sequence, kept in results:
             items.append([sequence, kept.index, int(kept.code), kept.result])
@@ -353,7 +362,7 @@ def _chunks(
             if size_bytes >= CHUNK_BYTES:
                 yield pack(records)
                 items = []
-                records, size_bytes = [[session_id, ttl_ms, used_ms, ack_below, items]], 40
+                records, size_bytes = [[*numbers, items, *rest]], 40
         if size_bytes >= CHUNK_BYTES:
             yield pack(records)
             records, size_bytes = [], 0

@@ -50,8 +50,9 @@ from zraft.core.records import new_record
 from zraft.errors import DecodeError, VersionError
 from zraft.faults import crashpoints
 from zraft.faults.links import LinkFaultSet
+from zraft.node.discovery.access import NodeAccess
 from zraft.node.server.ports import ForwardBatch, RequestBatch
-from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
+from zraft.protocol.client import FLAG_BITS, USER_SHIFT, Code, Consistency, Flag, Reply, Request
 from zraft.protocol.wire import (
     MAX_CLIENT_FRAME_BYTES,
     MAX_LARGE_FRAME_BYTES,
@@ -83,8 +84,9 @@ _FRAME_HEAD_BYTES = 64
 _MORE_FOLLOWS = int(zmq.NOBLOCK | zmq.SNDMORE)  # `send_multipart` would compute it each time
 
 _NOBLOCK = int(zmq.NOBLOCK)
-_HOST, _READER = Role.HOST, Role.READER  # looking up a member of an enum is slow
-_body_of = attrgetter("body")
+_USERS, _FORBIDDEN = int(Flag.USERS), int(Flag.FORBIDDEN)
+_HOST, _READER, _USER = Role.HOST, Role.READER, Role.USER  # looking up a member of an enum is slow
+_body_of, _flags_of = attrgetter("body"), attrgetter("flags")
 
 _Item = TypeVar("_Item", Request, Reply)
 
@@ -195,7 +197,7 @@ class ClientSockets:
                 batch = self._decode(parts, _HOST)
             else:
                 parts, key = receive(router)
-                batch = self._decode(parts, self._trust.access.role_of(key))
+                batch = self._decode(parts, self._trust.access.role_of(key), key)
             if batch is not None and batch.requests:
                 batches.append(batch)
                 self.requests_received += len(batch.requests)
@@ -213,14 +215,16 @@ class ClientSockets:
         """Return a message, and its requests if its connection is admitted. This is slower."""
         frames = router.recv_multipart(zmq.NOBLOCK, copy=False)
         role: Role | None = Role.HOST
+        key = b""
         if self._trust is not None:
-            role = self._trust.access.role_of(bytes.fromhex(str(frames[1].get("User-Id"))))
+            key = bytes.fromhex(str(frames[1].get("User-Id")))
+            role = self._trust.access.role_of(key)
         try:
             fd = int(frames[1].get(zmq.SRCFD))
         except zmq.ZMQError:  # ZMTP before 3.0 has no metadata, and stray bytes pass for that
             fd = None
         parts = [frame.bytes for frame in frames]
-        batch = self._decode(parts, role)
+        batch = self._decode(parts, role, key)
         if batch is not None and fd is not None and not self._admits(fd, batch, role):
             return parts, None
         return parts, batch
@@ -241,7 +245,9 @@ class ClientSockets:
             self.reply(batch.client, refusal._replace(delay_ms=REFUSED_DELAY_MS))
         return False
 
-    def _decode(self, parts: Sequence[bytes], role: Role | None) -> RequestBatch | None:
+    def _decode(
+        self, parts: Sequence[bytes], role: Role | None, key: bytes = b""
+    ) -> RequestBatch | None:
         if role is not _HOST and role in {None, Role.JOIN}:
             self._garbage.count("client", "key")
             return None
@@ -259,9 +265,23 @@ class ClientSockets:
         if cluster not in self._clusters:
             self._garbage.count("client", "cluster")
             return None
-        if role is _READER:
-            requests = [_forbid_write(request) for request in requests]
+        if role is not _HOST:
+            requests = self._limited(requests, role, key)
         return new_record(RequestBatch, (parts[0], requests))
+
+    def _limited(self, requests: list[Request], role: Role | None, key: bytes) -> list[Request]:
+        """Return requests with the flags that their key gives them. Only a host may name a user."""
+        if role is _USER:
+            access = self._trust and self._trust.access
+            assert isinstance(access, NodeAccess), "no other gives this role"
+            user = access.user_of(key) << USER_SHIFT
+            return [
+                new_record(Request, (*one[:6], one.flags & FLAG_BITS | user, *one[7:]))
+                for one in requests
+            ]
+        if role is _READER or max(map(_flags_of, requests), default=0) >= _USERS:
+            return [_within_role(request, role) for request in requests]
+        return requests
 
     # Replies
 
@@ -480,11 +500,14 @@ class ClientSockets:
             self.router = None
 
 
-def _forbid_write(request: Request) -> Request:
-    """Flag a write from a read-only key, so that the server refuses it."""
-    if request.consistency != Consistency.WRITE:
-        return request
-    return request._replace(flags=request.flags | Flag.FORBIDDEN)
+def _within_role(request: Request, role: Role | None) -> Request:
+    """Return a request without a user, flagged for refusal if a fixed role does not cover it."""
+    flags = request.flags & FLAG_BITS
+    if role is _READER and request.consistency == Consistency.WRITE:
+        flags |= _FORBIDDEN
+    if flags & _USERS and role is not Role.ADMIN:
+        flags |= _FORBIDDEN
+    return request if flags == request.flags else request._replace(flags=flags)
 
 
 def _groups(items: list[_Item], limit_bytes: int) -> Iterator[list[_Item]]:

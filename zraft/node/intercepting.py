@@ -47,7 +47,7 @@ SWEEP_MS = 1_000
 MAX_ENDED = 1_000
 
 _ME = EXEMPT + b"node"
-_NO_CALL = int(Flag.FORWARDED | Flag.BARRIER | Flag.SESSION | Flag.WAIT | Flag.QUERY)
+_NO_CALL = int(Flag.FORWARDED | Flag.BARRIER | Flag.SESSION | Flag.WAIT | Flag.QUERY | Flag.USERS)
 
 Key = tuple[bytes, int]
 """A client's connection, and the id of a request."""

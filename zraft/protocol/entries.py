@@ -1,6 +1,6 @@
 """The encoding of log entries and configurations, on the wire and on disk.
 
-    entry           [type, term, log_time_ms, session, sequence, ack_below, body]
+    entry           [type, term, log_time_ms, session, sequence, ack_below, body, user if any]
     configuration   [voters, outgoing, learners, joining, [[member_id, name, address, key], …]]
 
 The rules for arrays and for untrusted bytes are those of `zraft.protocol.wire`.
@@ -100,6 +100,7 @@ class Entry(NamedTuple):
     sequence: Natural
     ack_below: Natural
     body: bytes
+    user: Natural = 0
 
 
 class _EntryView(NamedTuple):
@@ -112,6 +113,7 @@ class _EntryView(NamedTuple):
     sequence: Natural
     ack_below: Natural
     body: memoryview
+    user: Natural = 0
 
 
 _CONFIG = int(EntryType.CONFIG)
@@ -126,7 +128,10 @@ _SECOND = itemgetter(1)
 _TYPE, _TERM = attrgetter("type"), attrgetter("term")
 _decode_entry = msgspec.msgpack.Decoder(Entry).decode
 _view_entry = msgspec.msgpack.Decoder(_EntryView).decode
-_decode_longer_entry = msgspec.msgpack.Decoder(open_ended(Entry)).decode
+_LongerEntry = msgspec.defstruct(  # `_STOPS_OLD` stands in the place of the user
+    "Entry", [*fields_of(Entry)[:-1], ("user", Any, 0)], array_like=True
+)
+_decode_longer_entry = msgspec.msgpack.Decoder(_LongerEntry).decode
 
 
 class EntryCodec:
@@ -145,9 +150,12 @@ class EntryCodec:
         """
         return [
             b"%b" % pack((kind, term, log_time_ms, session, sequence, ack_below, body))
-            if kind is not _LEVEL
-            else pack((kind, term, log_time_ms, session, sequence, ack_below, body, _STOPS_OLD))
-            for body, kind, session, sequence, ack_below in commands
+            if not user and kind is not _LEVEL
+            else b"%b"
+            % pack(
+                (kind, term, log_time_ms, session, sequence, ack_below, body, user or _STOPS_OLD)
+            )
+            for body, kind, session, sequence, ack_below, user in commands
         ]
 
     def log_time_ms(self, payload: bytes) -> int:
@@ -177,7 +185,8 @@ def decode_entry(payload: bytes) -> Entry:
     try:
         return _decode_entry(payload)
     except (msgspec.MsgspecError, RecursionError):  # extra fields, or malformed
-        return new_record(Entry, astuple(read(_decode_longer_entry, payload, "an entry")))
+        *fields, user = astuple(read(_decode_longer_entry, payload, "an entry"))
+        return new_record(Entry, (*fields, user if type(user) is int else 0))
 
 
 def decode_each(payloads: Sequence[bytes]) -> list[Entry]:

@@ -495,6 +495,8 @@ class NodeStatus(msgspec.Struct, tag="status-reply", frozen=True):
     call_faults: list[FaultStatus] | None = None  # with the host's hits; None before 0.6.0
     lost_file_is_damaged: bool = False
     strangers: list[str] = []  # IP addresses from which an unknown key keeps trying to connect
+    auth_version: int = 0  # how often users or roles have changed
+    auth_enabled: bool = False  # etcd's calls need credentials at every gateway
 
     @property
     def all_faults(self) -> list[FaultStatus]:

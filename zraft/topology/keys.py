@@ -9,6 +9,7 @@ would add nothing, because the same account could read them all.
 from __future__ import annotations
 
 import os
+import re
 import stat
 from collections.abc import Collection
 from enum import StrEnum
@@ -21,6 +22,8 @@ from zraft.system.files import fsync
 KEY_BYTES = 32
 KEY_FILE = "host.key"
 
+_USER_ROLE = re.compile("user:([1-9][0-9]{0,14})")
+
 
 class Role(StrEnum):
     """The permissions of a key. From HOST to READER, each role includes the ones after it."""
@@ -30,6 +33,18 @@ class Role(StrEnum):
     CLIENT = "client"  # read and write
     READER = "reader"  # only read
     JOIN = "join"  # only request to join as a host
+    USER = "user"  # what the rights of one user permit; stored as `user_role` says
+
+
+def user_role(user: int) -> str:
+    """Return the stored role of a user's key. Older versions do not know it, and refuse the key."""
+    return f"{Role.USER}:{user}"
+
+
+def user_in(role: str) -> int:
+    """Return the id in a `user_role`; 0 for any other role."""
+    found = _USER_ROLE.fullmatch(role)
+    return int(found[1]) if found else 0
 
 
 class KeyPair(NamedTuple):

@@ -12,7 +12,7 @@ from operator import attrgetter
 from zraft.client.engine.pending import Inquiry, Node, Pending
 from zraft.client.engine.witnesses import Witnesses
 from zraft.core.records import new_record
-from zraft.protocol.client import Consistency, Request
+from zraft.protocol.client import FLAG_BITS, Consistency, Request
 from zraft.protocol.wire import MAX_CLIENT_FRAME_BYTES
 from zraft.transport.pacing import LARGE_BYTES, transfer_ms
 
@@ -44,7 +44,7 @@ def inquire(
     for pending in requests:
         if pending.consistency != _LINEARIZABLE:
             continue
-        if pending.attempts or pending.flags or pending.target is not None:
+        if pending.attempts or pending.flags & FLAG_BITS or pending.target is not None:
             pending.inquiry = None
         else:
             pending.inquiry = inquiry = inquiry or witnesses.begin(node, now_ms)
@@ -65,7 +65,7 @@ def wire_form(pending: Pending, now_ms: int) -> Request:
     session_id, sequence = pending.name
     flags = pending.flags
     if pending.inquiry is not None:
-        flags, sequence = pending.inquiry.flags, pending.inquiry.sequence
+        flags, sequence = flags | pending.inquiry.flags, pending.inquiry.sequence
     fields = (
         pending.wire_id,
         session_id,

@@ -52,7 +52,7 @@ from zraft.client.engine.witnesses import Witnesses
 from zraft.core.records import new_record
 from zraft.errors import ControlError, DecodeError, OutcomeUnknown, Withdrawn, ZraftError
 from zraft.machine.session_ops import SessionOp, decode_opened, encode_op
-from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
+from zraft.protocol.client import FLAG_BITS, Code, Consistency, Flag, Reply, Request
 from zraft.protocol.request_ids import NO_WRITE_ID, WITHOUT_SESSION, WriteId
 from zraft.protocol.wire import MAX_LARGE_REQUEST_BYTES, decode_part
 from zraft.transport.deadlines import IdleTimeout
@@ -261,7 +261,7 @@ class ClientCore:
                 request_id=request_id,
                 body=encode_op(SessionOp.OPEN),
                 consistency=Consistency.WRITE,
-                flags=_SESSION,
+                flags=_SESSION | write.flags & ~FLAG_BITS,  # it belongs to the write's user
                 submitted_ms=write.submitted_ms,
                 deadline_ms=write.deadline_ms,
                 wire_id=request_id,

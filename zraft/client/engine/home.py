@@ -19,7 +19,7 @@ from zraft.client.engine.pending import Node, Pending, State
 from zraft.client.engine.timers import NEVER_MS
 from zraft.client.engine.witness_choice import WitnessChoice
 from zraft.client.engine.witnesses import Verdict, Witnesses
-from zraft.protocol.client import Code, Consistency, Flag, Reply
+from zraft.protocol.client import FLAG_BITS, Code, Consistency, Flag, Reply
 from zraft.protocol.voters import Voters
 
 RECALL_MS = 50  # for the leader's answer: less than an election, which home would wait out
@@ -60,18 +60,18 @@ class HomeCore(ClientCore):
     def _route_queued(self, now_ms: int) -> dict[Node, list[Pending]]:
         by_node, home, leader = super()._route_queued(now_ms), self._home, self.nodes.leader
         requests = by_node.get(home, ())
-        if not (reads := [one for one in requests if one.flags == _WITNESSED]):
+        if not (reads := [one for one in requests if one.flags & FLAG_BITS == _WITNESSED]):
             return by_node
         # While the log grows, the leader is ahead of home, and each read would be recalled.
         is_worthwhile = leader is not home and self._is_quiet
         if is_worthwhile and leader is not None and self.witnesses.can_confirm(leader, now_ms):
             by_node[leader] = reads
-            by_node[home] = [one for one in requests if one.flags != _WITNESSED]
+            by_node[home] = [one for one in requests if one.flags & FLAG_BITS != _WITNESSED]
             if not by_node[home]:
                 del by_node[home]
             self._timers.wake_at(now_ms + RECALL_MS)
         for read in reads:
-            read.flags = 0  # its inquiry sets the flag on the wire; a later attempt stays at home
+            read.flags &= ~_WITNESSED  # its inquiry sets it again; a later attempt stays at home
         return by_node
 
     def on_replies(self, key: int, cluster: bytes, replies: Sequence[Reply], now_ms: int) -> None:
@@ -87,7 +87,7 @@ class HomeCore(ClientCore):
 
     def _note_progress(self, reply: Reply) -> None:
         pending = self._home.in_flight.get(reply.request_id)
-        if pending is None or pending.flags:
+        if pending is None or pending.flags & FLAG_BITS:
             return
         if pending.is_write or reply.member_id != self._home.key:
             self._is_quiet = False  # the leader has applied that index, but perhaps not home

@@ -15,6 +15,7 @@ from zraft.errors import (
     Full,
     InvalidCommand,
     OutcomeUnknown,
+    PermissionDenied,
     RequestError,
     SessionExpired,
     TooLargeError,
@@ -34,6 +35,7 @@ from zraft.machine.kv.refusals import (
     oldest_revision,
 )
 from zraft.machine.objects.addressed import NO_CLASS, NOT_A_CALL, is_addressed
+from zraft.machine.rights.refusals import DENIED
 from zraft.protocol.client import Code, Reply
 from zraft.protocol.wire import MAX_LARGE_REQUEST_BYTES, MAX_REQUEST_BYTES
 
@@ -90,6 +92,12 @@ def _refused(case: RequestContext, node: str, reply: Reply) -> ZraftError:
         case Code.WITHDRAWN:
             tries = ("if you still want it, send it again without the id",)
             return Withdrawn(_NOTHING_CHANGED, why=why, try_=tries, **rest)
+        case Code.INVALID if _text(reply).startswith(DENIED):
+            tries = (
+                "zraft user show    # your rights",
+                "an admin adds one: zraft role grant --help",
+            )
+            return PermissionDenied(what, why=why, try_=tries, **rest)
         case Code.INVALID:
             if _text(reply).startswith(COMPACTED):
                 return _compacted(_text(reply), rest)

@@ -32,6 +32,18 @@ _decode = msgspec.msgpack.Decoder(tuple[Literal[4], tuple[_Guard], tuple[_Put], 
 _RESPONSES = ((SET, None),)
 
 
+def only_key(command: bytes) -> bytes:
+    """Return the key of a guarded put that names no other; empty for any other command."""
+    if not command.startswith(HEAD):
+        return b""
+    try:
+        _, (guard,), (put,), gets = _decode(command)
+    except msgspec.MsgspecError:
+        return b""
+    key = put[1]
+    return key if guard[2] == key and (not gets or gets[0][1] == key) else b""
+
+
 def plan_puts(commands: Iterable[bytes], items: Items, first_revision: int) -> Plan[Pair]:
     """Plan the first commands, as far as they are guarded puts whose guards hold."""
     puts: dict[bytes, bytes] = {}

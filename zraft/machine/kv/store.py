@@ -66,6 +66,7 @@ from zraft.machine.kv.commands import (
     is_number,
 )
 from zraft.machine.kv.history import CHANGE_BYTES, JUST_RESTORED, Bounds, History
+from zraft.machine.kv.key_order import KeyOrder
 from zraft.machine.kv.keyspace import KEY_BYTES, Keyspace, Pair, item_hash
 from zraft.machine.kv.leases import NEVER_MS, Lease, LeaseKind
 from zraft.machine.kv.results import encode_result
@@ -175,6 +176,11 @@ class KV:
         """Return the revision that created a key; 0 if there is no such key."""
         item = self._keys.items.get(key)
         return 0 if item is None else item[1]
+
+    def keys_of(self, lease_id: int) -> KeyOrder:
+        """Return the keys of a lease; none if there is no such lease."""
+        lease = self._keys.leases.get(lease_id)
+        return KeyOrder() if lease is None else lease.keys
 
     # `StateMachine`
 

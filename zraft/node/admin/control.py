@@ -15,6 +15,7 @@ from typing import NamedTuple, assert_never
 
 import msgspec
 import zmq
+from msgspec.structs import replace
 
 from zraft import clock
 from zraft.core.model import NOBODY, MemberId
@@ -200,7 +201,9 @@ class Control:
             return
         if role is not None and isinstance(request, GetKnown):
             return
-        if role in {Role.CLIENT, Role.READER} and isinstance(request, GetStatus | Whoami):
+        if role in {Role.CLIENT, Role.READER, Role.USER} and isinstance(
+            request, GetStatus | Whoami
+        ):
             return  # so that they can see why a request was not served
         if role is Role.JOIN and isinstance(request, Join):
             return
@@ -221,9 +224,10 @@ class Control:
             return _failure(ControlError("not a control request", why=why[:200]))
         try:
             self._check_role(request, caller.role)
-            return self._dispatch(request, now_ms, caller)
+            reply = self._dispatch(request, now_ms, caller)
         except ZraftError as error:
             return _failure(error)
+        return _for_user(reply, caller.key) if caller.role is Role.USER else reply
 
     def _dispatch(self, request: NodeRequest, now_ms: int, caller: ControlCaller) -> NodeReply:
         match request:
@@ -347,6 +351,14 @@ class Control:
             self._poller.unregister(router)
             router.close(linger_ms)
         self._routers.clear()
+
+
+def _for_user(reply: NodeReply, key: bytes) -> NodeReply:
+    """Leave out the keys of others, and the digest, with which a user could test a guess."""
+    if isinstance(reply, KnownReply):
+        own = [one for one in reply.known.keys if one.key == key.hex()]
+        return replace(reply, known=replace(reply.known, keys=own))
+    return replace(reply, state_hash=None) if isinstance(reply, NodeStatus) else reply
 
 
 def _bounded(what: str, value: int, low: int, high: int) -> int:

@@ -136,7 +136,8 @@ class KeyHandler:
             decode_key_change(msgspec.msgpack.encode(change))
         except DecodeError as error:
             raise ControlError("not a change of the keys", why=error.why) from None
-        refusal = self._replica.keys.refusal(change, self._raft.log_time_ms(now_ms))
+        replica = self._replica
+        refusal = replica.keys.refusal(change, self._raft.log_time_ms(now_ms), replica.users.by_id)
         if refusal:
             raise ControlError(
                 refusal,

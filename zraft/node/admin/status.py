@@ -120,6 +120,8 @@ def node_status(sources: StatusSources, now_ms: int) -> NodeStatus:
         learners=_names(sources, configuration.learners),
         joining=_names(sources, configuration.joining),
         removed=raft.is_removed,
+        auth_version=server.replica.users.version,
+        auth_enabled=server.replica.users.is_enabled,
         sessions=len(server.replica.sessions),
         level=server.replica.level.number,
         newest_level=state.settings.level,

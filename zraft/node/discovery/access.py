@@ -15,7 +15,9 @@ from zraft.core.model import MemberId
 from zraft.machine.replica import Replica
 from zraft.node.discovery.member_table import MemberTable
 from zraft.topology.addresses import Known, KnownKey
-from zraft.topology.keys import Role
+from zraft.topology.keys import Role, user_in
+
+_FIXED_ROLES = {role.value: role for role in Role if role is not Role.USER}
 
 
 def ignore(_key: bytes) -> None:
@@ -32,9 +34,7 @@ class NodeAccess:
         self._where = where
         self._known = known
         early = [] if known is None else known.keys
-        self._cached_roles = {
-            bytes.fromhex(k.key): Role(k.role) for k in early if k.role in {*Role}
-        }
+        self._cached_roles = {bytes.fromhex(k.key): k.role for k in early}
         self._replica: Replica | None = None
 
     def attach(self, replica: Replica) -> None:
@@ -55,10 +55,18 @@ class NodeAccess:
     def _role_of(self, key: bytes) -> Role | None:
         if key in self._where.host_keys:
             return Role.HOST
+        role = self._stored_role(key)
+        return _FIXED_ROLES.get(role) or (Role.USER if user_in(role) else None)
+
+    def user_of(self, key: bytes) -> int:
+        """Return the id of the user of a key whose role is `Role.USER`."""
+        return user_in(self._stored_role(key))
+
+    def _stored_role(self, key: bytes) -> str:
         if self._replica is None or self.uses_cache:  # the gate answers while the node loads
-            return self._cached_roles.get(key)
+            return self._cached_roles.get(key, "")
         grant = self._replica.keys.find(key)
-        return None if grant is None else Role(grant.role.decode())
+        return "" if grant is None else grant.role.decode()
 
     def is_revoked(self, key: bytes) -> bool:
         """Return whether a key had a role and will never have one again."""

@@ -13,6 +13,7 @@ The real event loop and the simulator both run this package, and inject all I/O.
     routing              where each client request is served
     outcomes             how requests end, and their replies
     admission            limits on pending work
+    users                the rights of users in reads, watches and proposals
     tickets              the records of pending requests, and their deadlines
     proposals            writes that are in the log and undecided
     forwards             requests that this node has passed on to a leader

@@ -14,6 +14,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from zraft.errors import DecodeError
+from zraft.machine.rights.refusals import NO_ADMIN
 from zraft.machine.session_ops import decode_op
 from zraft.node.server.ports import Limits
 from zraft.node.server.tickets import BODY, SEQUENCE, Ticket
@@ -95,6 +96,8 @@ class Admission:
         """
         limits = self._limits
         if request.flags & _FORBIDDEN:
+            if request.flags & Flag.USERS:
+                return AdmissionRefusal(Code.INVALID, NO_ADMIN)
             return AdmissionRefusal(Code.UNSUPPORTED, ONLY_READS)
         if len(request.body) > self._max_bytes:
             why = f"a request has at most {self._max_bytes} bytes"

@@ -23,6 +23,7 @@ from zraft.protocol.client import Flag, Request
 
 _BARRIER = int(Flag.BARRIER)  # plain numbers: every operation on a flag creates an object
 _SESSION = int(Flag.SESSION)
+_NOT_A_COMMAND = _BARRIER | _SESSION | int(Flag.USERS)
 _COMMAND = EntryType.COMMAND
 _ACK_BELOW = attrgetter("ack_below")
 
@@ -111,7 +112,7 @@ class Proposals:
         """Let a repeated write wait with its first copy, if that is in the log of this term."""
         request = ticket.request
         found = self._by_write_id.get(request.session, {}).get(request.sequence)
-        if found is None or request.flags & _SESSION:
+        if found is None or request.flags & _SESSION or found.ticket.request.user != request.user:
             return False
         index, first = found.first_index + found.sequences.index(request.sequence), found.ticket
         if index not in self._tickets and (first.state is not PROPOSED or first.index > index):
@@ -196,26 +197,29 @@ class Proposals:
             first = first.following
 
 
-def commands_of(ticket: Ticket, terms: SessionLimits) -> Iterable[Command]:
+def commands_of(ticket: Ticket, terms: SessionLimits, user: int = 0) -> Iterable[Command]:
     """Return the writes of a run as the log stores them."""
     if len(ticket.requests) == 1:
-        return (command_of(ticket.request, terms),)
+        return (command_of(ticket.request, terms, user),)
     requests, session = ticket.requests, ticket.request.session
     sequences = map(SEQUENCE, requests) if session else repeat(0)  # else ids for the trace
-    return commands_from_columns(map(BODY, requests), session, sequences, map(_ACK_BELOW, requests))
+    acks_below = map(_ACK_BELOW, requests)
+    return commands_from_columns(map(BODY, requests), session, sequences, acks_below, user)
 
 
-def command_of(request: Request, terms: SessionLimits) -> Command:
+def command_of(request: Request, terms: SessionLimits, user: int = 0) -> Command:
     """Return a write as the log stores it. Opening a session records the leader's `terms`."""
-    flags, body = request.flags, request.body
-    if not flags & (_BARRIER | _SESSION):
-        sequence = request.sequence if request.session else 0  # else an id for the trace
-        return new_record(Command, (body, _COMMAND, request.session, sequence, request.ack_below))
+    flags, body, session = request.flags, request.body, request.session
+    sequence = request.sequence if session else 0  # else an id for the trace
+    if not flags & _NOT_A_COMMAND:
+        return new_record(Command, (body, _COMMAND, session, sequence, request.ack_below, user))
     if flags & _BARRIER:
         return Command(body, EntryType.BARRIER)
+    if not flags & _SESSION:
+        return Command(body, EntryType.USERS, session, sequence, request.ack_below, user)
     if decode_op(body)[0] is SessionOp.OPEN:
-        return Command(encode_open(terms), EntryType.SESSION)
-    return Command(body, EntryType.SESSION, request.session, request.sequence)
+        return Command(encode_open(terms), EntryType.SESSION, user=user)
+    return Command(body, EntryType.SESSION, session, request.sequence, user=user)
 
 
 def chain_of(ticket: Ticket | None) -> Iterator[Ticket]:

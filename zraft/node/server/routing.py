@@ -27,6 +27,7 @@ from zraft.events.spec import EventReporter
 from zraft.machine.base import CommandError
 from zraft.machine.levels import WITH_BULK
 from zraft.machine.replica import Replica
+from zraft.machine.rights.refusals import DENIED
 from zraft.node.server.admission import MAX_DELAY_MS, Admission
 from zraft.node.server.forwards import Forwards, with_own_ids
 from zraft.node.server.lessor import RenewalBatcher
@@ -46,6 +47,7 @@ from zraft.node.server.tickets import (
     tickets_of,
 )
 from zraft.node.server.tracing import RequestTrace
+from zraft.node.server.users import BELOW_LEVEL, UserChecks, is_watched_query
 from zraft.node.server.watched_queries import Usage, WatchedQueries
 from zraft.node.server.watches import WatchRegistry
 from zraft.node.server.witnessed import WitnessedReads
@@ -59,7 +61,9 @@ MIN_READ_MS = 2000
 
 _BARRIER = int(Flag.BARRIER)  # plain numbers: every operation on a flag creates an object
 _SESSION = int(Flag.SESSION)
-_WAIT, _QUERY = int(Flag.WAIT), int(Flag.QUERY)
+_WAIT = int(Flag.WAIT)
+_USERS = int(Flag.USERS)  # the highest flag: below it, a request has nothing to do with users
+_DENIED = DENIED.encode()
 _WRITE, _STALE = int(Consistency.WRITE), int(Consistency.STALE)
 _CONSISTENCY_OF = attrgetter("request.consistency")
 _SESSION_OF, _INDEX_OF = attrgetter("session"), attrgetter("index")
@@ -89,6 +93,7 @@ class RequestRouter:
         self._raft = raft
         self._me = raft.state.me
         self._replica = replica
+        self._users = UserChecks(raft, replica)
         self._levels = levels
         self._renewals = renewals
         self._replies = replies
@@ -231,8 +236,8 @@ class RequestRouter:
         if self._answer_locally(ticket, now_ms):
             return False
         if request.flags & _WAIT:
-            if not (request.flags & _QUERY and request.consistency == Consistency.LINEARIZABLE):
-                self._watch(ticket)
+            may_wait = request.consistency == Consistency.LINEARIZABLE
+            if not is_watched_query(request) and self._watch(ticket, is_final=not may_wait):
                 return False
             ticket.deadline_ms = max(ticket.deadline_ms, now_ms + MIN_READ_MS)
         self._admission.enter(ticket)
@@ -248,7 +253,7 @@ class RequestRouter:
         """Reply to a duplicate of an applied write, or to a stale read; return whether it was."""
         request = ticket.request
         if request.session and not request.flags & _SESSION:
-            kept = self._replica.sessions.find(request.session, request.sequence)
+            kept = self._replica.sessions.find(request.session, request.sequence, request.user)
             if kept is not None:
                 self._report("request.repeated", index=kept.index, request=ticket.shown_id)
                 self.outcomes.answer(ticket, kept.code, kept.result, index=kept.index)
@@ -261,12 +266,23 @@ class RequestRouter:
                 self._admission.enter(ticket)
                 self._deadlines.add(ticket)
                 self.reading.hold(ticket)
-            else:
-                self._query(ticket, now_ms)
-            return True
+                return True
+            is_full = self._admission.waiting >= self._limits.max_waiting_requests
+            return self._query(ticket, now_ms, is_final=is_full)
         return False
 
-    def _watch(self, ticket: Ticket) -> None:
+    def _watch(self, ticket: Ticket, *, is_final: bool = True) -> bool:
+        """Register or refuse a watch or a watched query. For `is_final`, see `_query`."""
+        if refusal := self._users.admit_watch(ticket.request):
+            if not is_final:
+                return False
+            self.outcomes.answer(ticket, Code.INVALID, refusal, index=self._replica.applied.index)
+            return True
+        ticket.deadline_ms = min(ticket.deadline_ms, ticket.taken_ms + ticket.request.deadline_ms)
+        (self._watch_query if is_watched_query(ticket.request) else self._watch_keys)(ticket)
+        return True
+
+    def _watch_keys(self, ticket: Ticket) -> None:
         """Register a watch. Watches have a limit of their own, apart from other requests."""
         if not self.watching.has_room(ticket, self._limits.max_waiting_requests):
             why = f"{len(self.watching)} watches are pending"
@@ -290,7 +306,6 @@ class RequestRouter:
         except DecodeError as error:
             self.outcomes.answer(ticket, Code.INVALID, error.what.encode())
             return
-        ticket.deadline_ms = min(ticket.deadline_ms, ticket.taken_ms + ticket.request.deadline_ms)
         self._start_watching(ticket)
 
     def _start_watching(self, ticket: Ticket) -> None:
@@ -389,7 +404,7 @@ class RequestRouter:
                 self._forward(raft.leader_id, [ticket], now_ms)
         return rest
 
-    def _propose(self, writes: list[Ticket], now_ms: int) -> None:
+    def _propose(self, writes: list[Ticket], now_ms: int, *, may_wait: bool = True) -> None:
         """Propose writes; a copy of one that is already in the log waits with it."""
         if not self._levels.settled:
             writes = [ticket for ticket in writes if self._check_level(ticket, now_ms)]
@@ -398,9 +413,14 @@ class RequestRouter:
         commands: list[Command] = []
         for ticket in writes:
             wait = self._proposals.join if ticket.request.session else self._renewals.hold
-            if not wait(ticket):
-                new.append(ticket)
-                commands += commands_of(ticket, self._limits.session_terms)
+            if may_wait and wait(ticket):
+                continue
+            new.append(ticket)
+            user = 0
+            if ticket.request.flags >= _USERS:
+                index = self._raft.state.log.last_index + len(commands) + 1
+                user = self._users.user_in_entry(ticket.request, index)
+            commands += commands_of(ticket, self._limits.session_terms, user)
         if not new:
             return
         first = self._raft.propose(commands, now_ms=now_ms)
@@ -415,7 +435,11 @@ class RequestRouter:
             return
         if self._raft.leader_id != self._me or not self._raft.takes_proposals:
             self._route(tickets, now_ms)
-        elif tickets:
+            return
+        if apart := {one: None for one in tickets if not self._users.may_merge(one.request)}:
+            self._propose([*apart], now_ms, may_wait=False)
+            tickets = [one for one in tickets if one not in apart]
+        if tickets:
             self._proposals.begin(self._raft.term)
             first = self._raft.propose([self._renewals.merge(tickets, now_ms)], now_ms=now_ms)
             assert first is not None, "it takes proposals"
@@ -428,9 +452,10 @@ class RequestRouter:
         Park it if the level may be about to rise, as it does under a new leader.
         """
         request = ticket.request
-        if request.flags & (_BARRIER | _SESSION):
+        is_early = self._users.is_early(request)
+        if request.flags & (_BARRIER | _SESSION | _USERS) and not is_early:
             return True
-        why = self._levels.refusal(request.body)
+        why = BELOW_LEVEL if is_early else self._levels.refusal(request.body)
         if why is None and not self._levels.holds_commands(now_ms):
             return True
         if why is None or self._levels.may_rise(now_ms):
@@ -448,6 +473,8 @@ class RequestRouter:
                 self.outcomes.refuse(ticket, Code.NOT_LEADER, "this node does not lead")
             elif self._replica.level.number < WITH_BULK and _is_large(ticket):
                 self._park([ticket], now_ms)  # an older leader would cut the connection
+            elif ticket.request.flags >= _USERS and self._users.is_early(ticket.request):
+                self._park([ticket], now_ms)  # an older leader would ignore these flags
             else:
                 once.append(ticket)
         if once and not self._forwarded.send(leader, once, now_ms):
@@ -534,20 +561,34 @@ class RequestRouter:
             for ticket in (*self.reading.release(), *self.reading.due(applied_index)):
                 self.outcomes.finish(ticket)
                 if ticket.request.flags & _WAIT and ticket.request.consistency != _STALE:
-                    self._watch_query(ticket)
+                    self._watch(ticket)
                 else:
                     self._query(ticket, now_ms)
 
-    def _query(self, ticket: Ticket, now_ms: int) -> None:
-        """Query the state machine and reply. For a stale read, include the age of the state."""
-        code, answer = self._replica.query(ticket.request.body)
+    def _query(self, ticket: Ticket, now_ms: int, *, is_final: bool = True) -> bool:
+        """Query the state machine and reply. For a stale read, include the age of the state.
+
+        Unless `is_final`, return False instead of denying it: this node may lag behind a grant, so
+        the request has to wait for a read index.
+        """
+        if ticket.request.flags < _USERS:
+            code, answer = self._replica.query(ticket.request.body)
+        else:
+            code, answer = self._users.query(ticket.request)
+            if code and not is_final and answer.startswith(_DENIED):
+                return False
         age_ms = self.reading.age_ms(ticket, now_ms)
         index = self._replica.applied.index
         self.outcomes.answer(ticket, code, answer, index=index, staleness_ms=age_ms)
+        return True
 
     def answer_watches(self, now_ms: int, clock_ns: Callable[[], int]) -> bool:
         """Reply to the watches whose keys or results have changed; return if there are more."""
         watching, queries, index = self.watching, self.queries, self._replica.applied.index
+        if self._users.has_news:
+            for ticket, refusal in self._users.revoked([*watching.waiting(), *queries.pending]):
+                self.outcomes.finish(ticket)
+                self.outcomes.answer(ticket, Code.INVALID, refusal, index=index)
         answers, has_more = [], False
         if watching:
             answers = watching.answers(now_ms, self.reading.proven_ms, clock_ns)

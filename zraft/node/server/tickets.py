@@ -19,7 +19,7 @@ from operator import attrgetter
 
 from zraft.core.model import NOBODY, MemberId
 from zraft.core.state import FAR_MS
-from zraft.protocol.client import Consistency, Flag, Request
+from zraft.protocol.client import FLAG_BITS, Consistency, Flag, Request
 from zraft.protocol.request_ids import format_request_id, format_write_id
 
 BUCKET_MS = 16
@@ -33,6 +33,7 @@ _SHARED = attrgetter("consistency", "flags", "session", "deadline_ms")  # by the
 _WRITE = int(Consistency.WRITE)
 _FORWARDED = int(Flag.FORWARDED)  # plain numbers: every operation on a flag creates an object
 _SESSION = int(Flag.SESSION)
+_NOT_IN_RUNS = FLAG_BITS & ~_FORWARDED
 
 
 class TicketState(Enum):
@@ -135,7 +136,7 @@ def tickets_of(client: bytes, requests: list[Request], now_ms: int) -> Iterator[
     """Divide the requests of a frame into runs, in order."""
     for (consistency, flags, _, timeout_ms), run in groupby(requests, _SHARED):
         deadline_ms = now_ms + min(timeout_ms, MAX_DEADLINE_MS)
-        if consistency == _WRITE and not flags & ~_FORWARDED:
+        if consistency == _WRITE and not flags & _NOT_IN_RUNS:
             yield Ticket(client, [*run], deadline_ms, now_ms)
         else:
             for request in run:

@@ -20,7 +20,16 @@ from zraft.faults.links import LinkFaultSet
 from zraft.machine.replica import Replica
 from zraft.node.server.ports import ReplyPort, RequestBatch
 from zraft.node.server.tracing import RequestTrace
-from zraft.protocol.client import EXEMPT, Code, Consistency, Flag, Reply, Request
+from zraft.protocol.client import (
+    EXEMPT,
+    FLAG_BITS,
+    USER_SHIFT,
+    Code,
+    Consistency,
+    Flag,
+    Reply,
+    Request,
+)
 from zraft.protocol.voters import Voters, encode_voters
 
 PUT_OFF_MS = 2  # at most; a longer backlog is waited for with tickets, which have deadlines
@@ -74,11 +83,11 @@ class WitnessedReads:
         if configuration is None or self.stopping:
             return requests
         is_idle_alone = len(configuration.voters) == 1 and st.log.last_index == st.commit_index
-        if first.flags != _WITNESSED and not is_idle_alone:
+        if first.flags & FLAG_BITS != _WITNESSED and not is_idle_alone:
             return requests
         if self._is_current():
             return self._answer(client, requests, configuration, trace)
-        if any(one.flags != _WITNESSED for one in requests):
+        if any(one.flags & FLAG_BITS != _WITNESSED for one in requests):
             return requests  # writes must stay in order with those of later frames
         self.put_off.append(RequestBatch(client, requests))
         self.due_ms = min(self.due_ms, now_ms + PUT_OFF_MS)
@@ -129,6 +138,9 @@ class WitnessedReads:
         for request in requests:
             request_id, session, sequence, _, _, consistency, flags, body, _ = request
             is_read = consistency == _LINEARIZABLE and not session and len(body) <= max_bytes
+            if is_read and flags > FLAG_BITS:
+                is_read = not self._replica.guard.query_refusal(flags >> USER_SHIFT, body)
+                flags &= FLAG_BITS
             if is_read and (
                 (flags == _WITNESSED and sequence == named) or (is_alone and not flags)
             ):

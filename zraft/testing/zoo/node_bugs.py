@@ -57,10 +57,10 @@ _keep = SessionTable.keep
 
 
 def begin_without_dedup(
-    self: SessionTable, session_id: int, sequence: int, ack_below: int, log_time_ms: int
+    self: SessionTable, session_id: int, sequence: int, ack_below: int, log_time_ms: int, user: int
 ) -> Session | StoredResult:
     """Execute a command without checking whether it was executed before."""
-    found = _begin(self, session_id, sequence, ack_below, log_time_ms)
+    found = _begin(self, session_id, sequence, ack_below, log_time_ms, user)
     session = self._table.get(session_id)
     return session if session is not None and sequence in session.results else found
 
@@ -86,7 +86,7 @@ def flush_by_the_clock(self: Server, *, now_ms: int) -> bool:
 
 
 def begin_by_the_clock(
-    self: SessionTable, session_id: int, sequence: int, ack_below: int, log_time_ms: int
+    self: SessionTable, session_id: int, sequence: int, ack_below: int, log_time_ms: int, user: int
 ) -> Session | StoredResult:
     """Expire a session by the node's local clock instead of log time."""
     session, now_ms = self._table.get(session_id), _here["now_ms"]
@@ -96,7 +96,7 @@ def begin_by_the_clock(
         if now_ms - used_ms >= session.ttl_ms:
             self._drop(session)
             return EXPIRED
-    return _begin(self, session_id, sequence, ack_below, log_time_ms)
+    return _begin(self, session_id, sequence, ack_below, log_time_ms, user)
 
 
 # Runs

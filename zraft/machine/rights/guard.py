@@ -1,0 +1,129 @@
+"""Decides whether a user may make a request, from the table and the store as they are now.
+
+A refusal is the text of a result, and empty if the request may run. A limited user's request that
+cannot be decoded gets the decoder's refusal, so it never reaches the store.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from itertools import groupby
+from operator import attrgetter, itemgetter
+
+from zraft.machine.base import CommandError
+from zraft.machine.kv import guarded
+from zraft.machine.kv.commands import decode_command, decode_query
+from zraft.machine.kv.keyspace import Pair
+from zraft.machine.levels import WITH_USERS
+from zraft.machine.objects.addressed import decode_addressed, is_addressed
+from zraft.machine.rights import messages, refusals
+from zraft.machine.rights.needs import ClassCall, KeysOfLease, Needs, needs_of, permits
+from zraft.machine.rights.ranges import ALL_KEYS
+from zraft.machine.rights.table import UserTable
+from zraft.protocol.client import ANONYMOUS, Code
+from zraft.protocol.entries import Entry, pack
+
+_USER, _FIRST = attrgetter("user"), itemgetter(0)
+
+
+class Guard:
+    """Checks a replica's requests against its table of users."""
+
+    def __init__(self, keys_of: KeysOfLease | None) -> None:
+        """Without `keys_of` the machine is not the store, and needs a right on all keys."""
+        self.table = UserTable()
+        self.level = 1
+        self._keys_of = keys_of
+
+    def command_refusal(self, user: int, command: bytes) -> bytes:
+        """Return why a user may not run a command."""
+        if self.level < WITH_USERS:
+            return b""  # older versions do not see an entry's user
+        return self._refusal(user, command, self._command_needs, self._keys_of)
+
+    def query_refusal(self, user: int, query: bytes) -> bytes:
+        """Return why a user may not run a query."""
+        return self._refusal(user, query, self._query_needs, self._keys_of)
+
+    def watch_refusal(self, user: int, query: bytes) -> bytes:
+        """Return why a user may not run a query again and again, while leases get other keys."""
+        return self._refusal(user, query, self._query_needs, None)
+
+    def _refusal(
+        self, user: int, body: bytes, needs: Callable[[bytes], Needs], keys_of: KeysOfLease | None
+    ) -> bytes:
+        rights = self.table.rights_of(user)
+        if rights is None:
+            return _unknown(user).encode()
+        try:
+            if rights.is_admin or permits(rights, needs(body), keys_of):
+                return b""
+        except CommandError as malformed:
+            return str(malformed).encode()
+        return refusals.NO_RIGHT.encode()
+
+    def _command_needs(self, command: bytes) -> Needs:
+        if self._keys_of is None:
+            return Needs(writes=[ALL_KEYS])
+        if key := guarded.only_key(command):  # in a tenth of the time that decoding takes
+            return Needs(reads=[(key, None)], writes=[(key, None)])
+        if is_addressed(command):
+            return needs_of(ClassCall(decode_addressed(command), is_command=True))
+        return needs_of(decode_command(command, self.level))
+
+    def _query_needs(self, query: bytes) -> Needs:
+        if self._keys_of is None:
+            return Needs(reads=[ALL_KEYS])
+        if is_addressed(query):
+            return needs_of(ClassCall(decode_addressed(query), is_command=False))
+        return needs_of(decode_query(query)[0])
+
+    # Planned runs. They use no lease, so none of their commands changes what a later one may do.
+
+    def permits_puts(self, run: Sequence[Entry], puts: Sequence[Pair]) -> bool:
+        """Return whether the users of a run may make the puts that it begins with."""
+        keys, at = [*map(_FIRST, puts)], 0
+        for user, alike in groupby(run[: len(puts)], _USER):
+            rights, begin, at = self.table.rights_of(user), at, at + len([*alike])
+            if rights is None or not rights.writable.covers_each(keys[begin:at]):
+                return False
+        return True
+
+    def count_permitted(self, run: Sequence[Entry]) -> int:
+        """Return the number of commands before the first one that is refused."""
+        for position, entry in enumerate(run):
+            if self.command_refusal(entry.user, entry.body):
+                return position
+        return len(run)
+
+    # Requests about the table itself
+
+    def change_users(self, user: int, body: bytes) -> tuple[Code, bytes]:
+        """Apply a USERS entry."""
+        try:
+            if not self._is_admin(user):
+                return Code.INVALID, refusals.NO_ADMIN.encode()
+            self.table.change(messages.decode_change(body))
+        except CommandError as refusal:
+            return Code.INVALID, str(refusal).encode()
+        return Code.OK, pack([])
+
+    def query_users(self, user: int, body: bytes) -> tuple[Code, bytes]:
+        """Answer a query of the table."""
+        try:
+            query = messages.decode_query(body)
+            if self._is_admin(user):
+                return Code.OK, pack(self.table.answer(query))
+            return Code.OK, pack(self.table.answer_limited(query, self.table.by_id[user]))
+        except CommandError as refusal:
+            return Code.INVALID, str(refusal).encode()
+
+    def _is_admin(self, user: int) -> bool:
+        rights = self.table.rights_of(user)
+        if rights is None:
+            raise CommandError(_unknown(user))
+        return rights.is_admin
+
+
+def _unknown(user: int) -> str:
+    return refusals.NO_USER if user == ANONYMOUS else refusals.UNKNOWN_USER

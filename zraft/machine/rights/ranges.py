@@ -1,0 +1,86 @@
+"""A right on a range of keys, and the sum of a user's rights."""
+
+from bisect import bisect_right
+from collections.abc import Iterable, Sequence
+from enum import IntEnum
+from typing import Annotated, NamedTuple
+
+import msgspec
+
+from zraft.machine.kv.commands import MAX_KEY_BYTES
+from zraft.machine.kv.key_order import KeyOrder
+
+Bound = Annotated[bytes, msgspec.Meta(max_length=MAX_KEY_BYTES)]
+KeyRange = tuple[Bound, Bound | None]
+"""Start and end, as in the store: the end None means one key, and an empty one all that follow."""
+
+ALL_KEYS: KeyRange = b"", b""
+
+_FIRST_KEY = b"\0"
+_PAST_ALL_KEYS = b"\xff" * (MAX_KEY_BYTES + 1)
+
+
+class Mode(IntEnum):
+    """What a right permits. Writing does not include reading."""
+
+    READ = 1
+    WRITE = 2
+    READWRITE = 3
+
+
+class Right(NamedTuple):
+    """A `KeyRange`, and what may be done with its keys."""
+
+    start: Bound
+    end: Bound | None
+    mode: Mode
+
+
+def interval(start: bytes, end: bytes | None) -> tuple[bytes, bytes]:
+    """Return the first key of a range and the first one after it, without special values."""
+    return start or _FIRST_KEY, start + b"\0" if end is None else end or _PAST_ALL_KEYS
+
+
+class KeySet:
+    """A union of ranges. Those that overlap or adjoin are merged."""
+
+    def __init__(self, ranges: Iterable[KeyRange]) -> None:
+        self._edges: list[bytes] = []  # starts and ends in turn, ascending
+        for start, end in sorted(interval(*one) for one in ranges):
+            if self._edges and start <= self._edges[-1]:
+                self._edges[-1] = max(end, self._edges[-1])
+            else:
+                self._edges += start, end
+
+    def covers(self, start: bytes, end: bytes | None) -> bool:
+        """Return whether a whole range is in the set. An empty one counts as its start."""
+        at = bisect_right(self._edges, start or _FIRST_KEY)
+        return at % 2 == 1 and (end is None or (end or _PAST_ALL_KEYS) <= self._edges[at])
+
+    def covers_each(self, keys: Sequence[bytes]) -> bool:
+        """Return whether one or more keys are all in the set. Usually one range has them all."""
+        return self.covers(min(keys), max(keys) + b"\0") or all(self.covers(k, None) for k in keys)
+
+    def covers_sorted(self, keys: KeyOrder) -> bool:
+        """Do the same with one step for each range that has any of the keys."""
+        key = keys.first()
+        while key is not None:
+            at = bisect_right(self._edges, key)
+            if at % 2 == 0:
+                return False
+            key = next(keys.range(self._edges[at], b""), None)
+        return True
+
+
+class Rights:
+    """All that a user may do."""
+
+    def __init__(self, rights: Sequence[Right], *, is_admin: bool = False) -> None:
+        if is_admin:
+            rights = [Right(*ALL_KEYS, Mode.READWRITE)]
+        self.is_admin = is_admin
+        self.readable = KeySet(one[:2] for one in rights if one.mode & Mode.READ)
+        self.writable = KeySet(one[:2] for one in rights if one.mode & Mode.WRITE)
+
+
+ADMIN = Rights((), is_admin=True)

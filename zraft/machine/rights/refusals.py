@@ -1,0 +1,26 @@
+"""The texts of refusals about users and rights. They are replicated results: never change one."""
+
+DENIED = "permission denied: the user"
+"""The start of each refusal that is due to the caller."""
+NO_RIGHT = f"{DENIED} lacks a right that this request needs"
+NO_ADMIN = f"{DENIED} does not have the role root"
+NO_USER = f"{DENIED} is not named, and authentication is enabled"
+UNKNOWN_USER = f"{DENIED} was deleted, or has a new password"
+
+# As in etcd, whose clients compare them.
+USER_EMPTY = "user name is empty"
+ROLE_EMPTY = "role name is empty"
+USER_EXISTS = "user name already exists"
+ROLE_EXISTS = "role name already exists"
+USER_NOT_FOUND = "user name not found"
+ROLE_NOT_FOUND = "role name not found"
+ROLE_NOT_GRANTED = "role is not granted to the user"
+RIGHT_NOT_GRANTED = "permission is not granted to the role"
+NO_ROOT_USER = "root user does not exist"
+NO_ROOT_ROLE = "root user does not have root role"
+LOCKS_OUT = "invalid auth management"
+
+EMPTY_RANGE = "the range of a right holds no key"
+LONG_NAME = "the name of a user or role has at most 256 bytes"
+FULL = "a cluster has at most 10000 users, 10000 roles and 20000 rights, of 3 MiB together"
+MALFORMED = "not a request about users, or one with an oversized field"

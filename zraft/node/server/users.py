@@ -1,0 +1,108 @@
+"""What a node does about the user of a request, outside the log (docs/adr/0036).
+
+A write is checked when it is applied, so its entry names the user. A read is checked against the
+state that answers it. A watch is checked when it begins, and whenever its user's rights change.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from zraft.core.raft import Raft
+from zraft.errors import DecodeError
+from zraft.machine.levels import WITH_USERS
+from zraft.machine.replica import Replica
+from zraft.machine.rights.ranges import Rights
+from zraft.node.server.tickets import Ticket
+from zraft.protocol.client import ANONYMOUS, Code, Consistency, Flag, Request
+from zraft.protocol.watched_queries import decode_watched_query
+
+BELOW_LEVEL = f"users need level {WITH_USERS}: not all members run a version that knows them"
+
+_USERS, _QUERY, _KEEP_ALIVE = int(Flag.USERS), int(Flag.QUERY), int(Flag.KEEP_ALIVE)
+
+
+def is_watched_query(request: Request) -> bool:
+    """Return whether a request that waits is a watched query, and no watch of keys."""
+    return request.flags & _QUERY != 0 and request.consistency == Consistency.LINEARIZABLE
+
+
+class UserChecks:
+    """Serves `RequestRouter` for the requests that name a user, or that are about users."""
+
+    def __init__(self, raft: Raft, replica: Replica) -> None:
+        self._raft = raft
+        self._replica = replica
+        self._guard = replica.guard
+        self._changed_at = 0  # the index of the last USERS entry that this node proposed
+        self._watchers: dict[int, Rights | None] = {}  # what their watches were checked against
+        self._version = 0  # of the table, when `revoked` last looked
+
+    # Writes
+
+    def is_early(self, request: Request) -> bool:
+        """Return whether a request needs a level that is not in force here."""
+        has_users = request.flags & _USERS != 0 or request.user > ANONYMOUS
+        return has_users and self._replica.level.number < WITH_USERS
+
+    def user_in_entry(self, request: Request, index: int) -> int:
+        """Return the user for the entry that this leader is about to append at an index."""
+        user = request.user
+        if user == ANONYMOUS and not self._guard.table.is_enabled and self._is_table_final():
+            user = 0  # so a cluster without users pays nothing in its log
+        if request.flags & _USERS:
+            self._changed_at = index
+        return user
+
+    def may_merge(self, renewal: Request) -> bool:
+        """Return whether a renewal may share an entry, which names no user."""
+        return not renewal.user or (
+            self._is_table_final() and not self._guard.command_refusal(renewal.user, renewal.body)
+        )
+
+    def _is_table_final(self) -> bool:
+        """Return whether this leader's next entry will find the table as it is now."""
+        applied = self._replica.applied
+        return applied.term == self._raft.term and applied.index >= self._changed_at
+
+    # Reads and watches
+
+    def query(self, request: Request) -> tuple[Code, bytes]:
+        """Answer or refuse a read."""
+        if request.flags & _USERS:
+            return self._guard.query_users(request.user, request.body)
+        if refusal := self._guard.query_refusal(request.user, request.body):
+            return Code.INVALID, refusal
+        return self._replica.query(request.body)
+
+    def admit_watch(self, request: Request) -> bytes:
+        """Return why a request may not wait for changes. If it may, `revoked` follows its user."""
+        user, query = request.user, request.body
+        if not user:
+            return b""
+        if is_watched_query(request):
+            try:
+                query = decode_watched_query(query).query
+            except DecodeError as error:
+                return error.what.encode()
+        elif request.flags & _KEEP_ALIVE:
+            return b""  # it prolongs only those of its own connection
+        refusal = self._guard.watch_refusal(user, query)
+        if not refusal:
+            self._watchers.setdefault(user, self._guard.table.rights_of(user))
+        return refusal
+
+    @property
+    def has_news(self) -> bool:
+        """Whether to call `revoked`, before any watch gets another reply."""
+        return self._guard.table.version != self._version
+
+    def revoked(self, watches: Iterable[Ticket]) -> list[tuple[Ticket, bytes]]:
+        """Return the watches that have lost their right, each with its refusal."""
+        table = self._guard.table
+        self._version = table.version
+        changed = {user for user, old in self._watchers.items() if table.rights_of(user) is not old}
+        for user in changed:
+            del self._watchers[user]
+        suspects = [one for one in watches if one.request.user in changed] if changed else []
+        return [(one, why) for one in suspects if (why := self.admit_watch(one.request))]
