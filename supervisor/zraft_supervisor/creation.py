@@ -71,6 +71,8 @@ def new_cluster(dirs: ClusterDirs, up: Up, environ: Mapping[str, str]) -> Cluste
         ],
         settings=checked_settings({**(up.settings or {}), "etcd": {}}),
         restored_from=up.restore or "",
+        restored_revision=up.restore_revision,
+        restored_secret=os.urandom(32).hex() if up.restore_users else "",
         http=up.http or "",
     )
 
@@ -200,7 +202,12 @@ def make_members(
     if fresh and cluster.restored_from:
         from zraft_supervisor.seeding import Seeder  # slow, and rarely needed
 
-        seeder = Seeder(Path(cluster.restored_from), cluster.members[0].name, report)
+        seeder = Seeder(
+            Path(cluster.restored_from),
+            cluster.members[0].name,
+            report,
+            revision=cluster.restored_revision,
+        )
         for member in cluster.members:
             seeder.check_seeded(dirs.directory / member.name)
         seed = seeder.seed
@@ -220,7 +227,9 @@ def make_members(
     if not fresh:
         return cluster
     known = [msgspec.structs.replace(member, new=False) for member in cluster.members]
-    cluster = msgspec.structs.replace(cluster, members=known, restored_from="")
+    cluster = msgspec.structs.replace(
+        cluster, members=known, restored_from="", restored_revision=0, restored_secret=""
+    )
     write_cluster_file(dirs.directory, cluster)
     on_step("members recorded as known")
     return cluster

@@ -8,7 +8,7 @@ from pathlib import Path
 from zraft import clock
 from zraft.cluster.backup.etcd_backups import EtcdBackup
 from zraft.errors import ForeignDataError
-from zraft.machine.replica import MARK, Section, in_new_cluster
+from zraft.machine.replica import MARK, MOVED, MOVED_TO, Section, in_new_cluster, moved_to
 from zraft.protocol.supervisor import Progress
 from zraft.storage.backups import SNAPSHOTS, open_backup, read_sections, seed_member
 from zraft.storage.directory import Member
@@ -21,8 +21,14 @@ REPORT_MS = 250
 class Seeder:
     """An open backup. Its methods raise StorageError, or a subclass if the file is unusable."""
 
-    def __init__(self, path: Path, name: str, report: Callable[[Progress], None]) -> None:
-        """`report` gets the progress: under `name` until a member is seeded."""
+    def __init__(
+        self, path: Path, name: str, report: Callable[[Progress], None], *, revision: int = 0
+    ) -> None:
+        """`report` gets the progress: under `name` until a member is seeded.
+
+        The store begins at `revision`; with 0, the first leader chooses.
+        """
+        self._mark = moved_to(revision) if revision else MARK
         self._name = name
         self._report = report
         self._due_ms = clock.now_ms() + REPORT_MS
@@ -44,14 +50,15 @@ class Seeder:
         """Put the state into a member's directory, whose log is still empty."""
         self._name = member.name
         start = self._start._replace(configuration=member.configuration)
-        seed_member(directory, member.identity, start, self._sections(), mark=MARK)
+        seed_member(directory, member.identity, start, self._sections(), mark=self._mark)
 
     def _sections(self) -> Iterator[Section]:
         backup, copied_bytes = self._backup, 0
         for section in read_sections(backup) if self._etcd is None else self._etcd.sections():
             self._tell(f"copying the backup, {100 * copied_bytes // backup.meta.size_bytes} %")
             copied_bytes += len(section[1])
-            yield section
+            if section[0] not in {MOVED, MOVED_TO}:  # of a cluster that never applied an entry
+                yield section
 
     def _tell(self, message: str) -> None:
         if clock.now_ms() >= self._due_ms:

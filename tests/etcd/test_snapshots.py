@@ -97,7 +97,7 @@ def test_etcd_starts_on_the_snapshot_of_an_empty_store(client, tmp_path):
     revision, held = contents(client)
     (tmp_path / "db").write_bytes(saved(client))
     with etcd_on(tmp_path / "db") as restored:
-        assert contents(restored) == (revision + 1, held)
+        assert contents(restored) == (revision, held)
 
 
 @pytest.mark.needs("etcd", "etcdctl")
@@ -114,18 +114,20 @@ def test_etcd_goes_on_with_the_same_keys_and_leases(url, client, tmp_path):
         client.call(pb.TxnRequest(success=[{"request_put": put} for put in puts]))
     client.call(pb.DeleteRangeRequest(key=puts[0]["key"]))  # no key has the last revision
     revision, held = contents(client)
+    deletions = watch_from(client, revision).receive().events
+    assert len(deletions) == 1
 
     etcdctl, path = Etcdctl(url, tmp_path), tmp_path / "db"
     etcdctl("snapshot", "save", path)
     assert etcdctl.json("snapshot", "status", path)["revision"] == revision
     with etcd_on(path) as restored:
-        assert contents(restored) == (revision + 1, held)
-        # This watch would miss the delete, and the next one has seen it.
-        assert watch_from(restored, revision).receive().compact_revision == revision + 1
+        assert contents(restored) == (revision, held)
+        assert watch_from(restored, revision - 1).receive().compact_revision == revision
+        assert watch_from(restored, revision).receive().events == deletions
         resumed, old = watch_from(restored, revision + 1), held[0][0]
         restored.call(pb.PutRequest(key=old.key))
         (event,) = resumed.receive().events
-        assert (event.kv.key, event.kv.mod_revision) == (old.key, revision + 2)
+        assert (event.kv.key, event.kv.mod_revision) == (old.key, revision + 1)
         assert event.kv.create_revision == old.create_revision
         assert event.kv.version == old.version + 1
         revoked = restored.call(pb.LeaseRevokeRequest(ID=7)).header.revision
@@ -133,6 +135,32 @@ def test_etcd_goes_on_with_the_same_keys_and_leases(url, client, tmp_path):
         kept = [item for item in held[0][1:] if item.lease != 7]
         assert contents(restored)[1][0][1:] == kept
     client.call(pb.DeleteRangeRequest(**ALL))
+
+
+@pytest.mark.needs("etcd", "etcdctl")
+def test_a_watch_on_etcd_gets_all_of_the_last_revision_even_if_that_was_compacted(client, tmp_path):
+    for key in b"last/a", b"last/b", b"last/c":
+        client.call(pb.PutRequest(key=key))
+    delete = {"request_delete_range": {"key": b"last/b", "range_end": b"last0"}}
+    txn = pb.TxnRequest(success=[{"request_put": {"key": b"last/a"}}, delete])
+    revision = client.call(txn).header.revision
+    events = watch_from(client, revision).receive().events
+    client.call(pb.CompactionRequest(revision=revision))
+    (tmp_path / "db").write_bytes(saved(client))
+    with etcd_on(tmp_path / "db") as restored:
+        assert contents(restored) == contents(client)
+        assert (len(events), watch_from(restored, revision).receive().events) == (3, events)
+
+
+def test_a_store_that_has_evicted_its_last_changes_takes_an_empty_revision():
+    full = etcd_cluster(settings={"store": {"max_bytes": 1 << 20}})
+    with full as (_, urls), GrpcClient(urls["n1"]) as client:
+        client.call(pb.PutRequest(key=b"large", value=bytes(1_200_000)))
+        deleted = client.call(pb.DeleteRangeRequest(key=b"large")).header.revision
+        client.call(pb.LeaseGrantRequest(TTL=HOUR_S))
+        assert watch_from(client, deleted).receive().canceled
+        assert client.begin(pb.SnapshotRequest()).receive().header.revision == deleted + 1
+        assert client.call(pb.PutRequest(key=b"next")).header.revision == deleted + 2
 
 
 @pytest.mark.usefixtures("large")

@@ -51,7 +51,9 @@ class Method(NamedTuple):
     """Returns what `unary` would do for a request, if a short call can do that too."""
 
 
-def make_methods(backend: Backend, limits: Limits, client_urls: ClientUrls = dict) -> list[Method]:
+def make_methods(
+    backend: Backend, limits: Limits, client_urls: ClientUrls = lambda _dialed: {}
+) -> list[Method]:
     """Return every method that the gateway implements, except `snapshot_method`."""
     return [
         *_store_methods(backend, limits),

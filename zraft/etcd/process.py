@@ -24,6 +24,7 @@ from zraft.etcd.routes.metrics import serve_metrics
 from zraft.etcd.rpc.limits import MIN_MEMORY_BYTES, Limits, MemoryBudget
 from zraft.etcd.server.app import Gateway
 from zraft.etcd.server.short_calls import ShortCalls
+from zraft.etcd.services.cluster import reachable_urls
 from zraft.etcd.services.snapshots import SnapshotPaths
 from zraft.etcd.store.backend import Backend
 from zraft.etcd.store.client import GatewayClient
@@ -123,7 +124,6 @@ def _reporter(
     return report
 
 
-def _client_urls(directory: Path) -> dict[str, str]:
+def _client_urls(directory: Path, dialed: tuple[str, int] | None) -> dict[str, str]:
     """Return the members' URLs from the current files, because members come and go."""
-    file = read_cluster(directory)
-    return {name: url for name in file.names if (url := file.etcd_url(name))}
+    return reachable_urls(read_cluster(directory), dialed)

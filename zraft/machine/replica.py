@@ -85,6 +85,7 @@ USERS = "users"
 OBJECTS = "objects"
 MACHINE = "machine"
 MOVED = "moved"
+MOVED_TO = "moved-to"
 INTERRUPTED_MS = 60_000  # of log time, for which an interrupted query is not run again
 FIRST_LOOKAHEAD = 256  # entries that a plan of long commands may cover, until one ends early
 MIN_PUTS = 8  # in a row, to be worth a run of their own among other commands
@@ -104,6 +105,16 @@ Section = tuple[str, bytes]
 
 MARK: Section = MOVED, b"1"
 """The last section of a state that bootstraps a new cluster."""
+
+
+def moved_to(revision: int) -> Section:
+    """Return what replaces `MARK` if the built-in store is to begin at a given revision."""
+    return MOVED_TO, revision.to_bytes(8)
+
+
+def level_in(first: Section) -> Level:
+    """Return the level of a state, given its first section; DecodeError or VersionError."""
+    return _decode_head(first[1])[1]
 
 
 def in_new_cluster(meta: SnapshotMeta) -> SnapshotMeta:
@@ -191,7 +202,7 @@ class Replica:
         self._running = 0
         self._lookahead = FIRST_LOOKAHEAD
         self._next_sweep_ms = SWEEP_MS
-        self._has_moved = False  # restored into a new cluster; `on_new_cluster` is still due
+        self._mark: Section | None = None  # of a restore, until the machine is told of it
         self._unfinished: Steps[RunOutcome] | None = None
         self._digest_before = 0  # of the state before the unfinished entry
 
@@ -468,9 +479,11 @@ class Replica:
 
     def _sweep(self, log_time_ms: int) -> None:
         """Expire sessions and authorized keys, once in each second of log time."""
-        if self._has_moved:
-            self._has_moved = False
-            if isinstance(self._machine, Relocatable):
+        if self._mark is not None:
+            (section, chunk), self._mark = self._mark, None
+            if section == MOVED_TO and isinstance(self._machine, KV):
+                self._machine.move_to(int.from_bytes(chunk), log_time_ms)
+            elif isinstance(self._machine, Relocatable):
                 self._machine.on_new_cluster(log_time_ms)
         self.sessions.sweep(log_time_ms)
         self.keys.sweep(log_time_ms)
@@ -532,7 +545,7 @@ class Replica:
             zip(repeat(USERS), self.users.freeze()),
             zip(repeat(OBJECTS), self.objects.freeze()),
             zip(repeat(MACHINE), snapshot_safely(self._machine)),
-            [MARK] if self._has_moved else [],
+            [self._mark] if self._mark else [],
         )
 
     def frozen_pieces(self) -> list[object]:
@@ -569,7 +582,8 @@ class Replica:
         old_pieces = yield from restore_safely(self._machine, machine)
         for _ in machine:  # it may have left some unread
             pass
-        self._has_moved = any(True for _ in parts.of(MOVED))
+        marks = [(name, chunk) for name in (MOVED, MOVED_TO) for chunk in parts.of(name)]
+        self._mark = marks[-1] if marks else None
         if self.objects.loaded:
             old_pieces += self.objects.pieces()
         self._running, self.sessions, self.keys, self.objects = running, sessions, keys, objects
@@ -579,7 +593,7 @@ class Replica:
         self.applied = applied
         self.history.restart(applied.index + 1)
         self._next_sweep_ms = (applied.log_time_ms // SWEEP_MS + 1) * SWEEP_MS
-        if self._has_moved:
+        if self._mark is not None:
             self._next_sweep_ms = 0  # with the next entry, whichever it is
         return old_pieces
 
@@ -595,7 +609,7 @@ class _Parts:
         """Yield the chunks of a section until another begins; DecodeError for an unknown one."""
         while self._next is not None:
             name, chunk = self._next
-            if name not in {SESSIONS, ACCESS, USERS, OBJECTS, MACHINE, MOVED}:
+            if name not in {SESSIONS, ACCESS, USERS, OBJECTS, MACHINE, MOVED, MOVED_TO}:
                 raise DecodeError(f'a snapshot has a section "{name}", which is not known here')
             if name != section:
                 return

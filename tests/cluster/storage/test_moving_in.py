@@ -53,7 +53,8 @@ def test_keys_and_leases_arrive_as_etcd_had_them(tmp_path):
                 assert [*client.kv.scan()] == expected
                 for lease, ttl_s in LEASES.items():
                     assert client.kv.lease(lease % 2**64).facts.ttl_ms == 1000 * ttl_s
-                assert client.kv.put("new", "").revision > saved.revision + 10**9
+                assert saved.revision + 10**9 < said["revision"]
+                assert client.kv.put("new", "").revision == said["revision"] + 1
                 with pytest.raises(Compacted):
                     client.kv.get("k/7", revision=saved.revision)
                 client.kv.revoke(2**64 - 5)

@@ -9,6 +9,7 @@ from zraft.cli.options import Run
 from zraft.cli.output import Output, plural, printable
 
 if TYPE_CHECKING:
+    from zraft.cluster.backup.revisions import Beginning
     from zraft.cluster.checks.settings import Difference, Sections
     from zraft.storage.backups import Backup
     from zraft.topology.addresses import KnownKey
@@ -87,6 +88,23 @@ def settings_lines(changes: Sequence[Difference] | None, suffix: str) -> list[st
         return ["The settings are those of the backup."]
     lines = [f"  {printable(str(change))}" for change in changes]
     return ["Settings that differ (backup → new cluster):", *lines]
+
+
+def revision_warnings(beginning: Beginning | None) -> list[str]:
+    """Return what an operator should know about the revisions of a restored store."""
+    from zraft.cluster.backup.revisions import EXACT_IN_LUA
+
+    if beginning is None:
+        return []
+    revision, rounded = beginning.revision, "which clients in Lua, such as APISIX, round"
+    warnings = {
+        f"this backup is from before 0.7.0, so revisions get 15 digits, {rounded}; unless it was"
+        " restored that way before, --small-leap avoids that": not revision,
+        f"revision {revision} has more than 14 digits, {rounded}": revision >= EXACT_IN_LUA,
+        f"revision {revision} is ahead of this host's clock, so another restore of this file may"
+        " lie above or below it; --revision-above N puts them in order": beginning.is_ahead,
+    }
+    return [text for text, applies in warnings.items() if applies]
 
 
 def print_revived_keys(run: Run, keys: Sequence[KnownKey], cluster: ClusterFile) -> None:

@@ -64,8 +64,8 @@ def left_out(snapshot: EtcdSnapshot) -> str:
 def etcd_warnings(snapshot: EtcdSnapshot) -> list[str]:
     """Return what an operator should know before clients use the restored keys."""
     warnings = {
-        "etcd required authentication, and its users are left out; with TLS, zraft key add"
-        " NAME --etcd-password makes new ones": snapshot.has_auth,
+        "etcd required authentication, and its users are left out: every client that can connect"
+        " may read and write all keys, until zraft key add makes a credential": snapshot.has_auth,
         "the file has no hash, so only its structure was checked": snapshot.sha256 is None,
         "one of the two meta pages is damaged, so etcd's last transaction may be missing": (
             not snapshot.has_both_metas

@@ -3,5 +3,6 @@
 backups       saving and verifying backups
 etcd_backups  a snapshot of etcd as a backup
 restoring     the checks before a restore, and the settings that it takes from a backup
+revisions     the revision at which a restored store begins
 last_backup   each host's record of the last backup
 """

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
+from zraft.cluster.backup.revisions import SavedStore
 from zraft.config import BUILT_IN_MACHINE
 from zraft.core.model import Command, Configuration, EntryType, SnapshotMeta
 from zraft.errors import ConfigError, ForeignDataError
@@ -17,7 +18,7 @@ from zraft.inputs.text import printable, quoted
 from zraft.inputs.units import format_size
 from zraft.machine.kv.commands import MAX_KEY_BYTES, MAX_REVISION, MAX_TTL_MS
 from zraft.machine.kv.streamed import StreamedStore
-from zraft.machine.levels import NEWEST, encode_level
+from zraft.machine.levels import LEAP, NEWEST, encode_level
 from zraft.machine.replica import MACHINE, Replica, Section
 from zraft.protocol.entries import EntryCodec
 from zraft.protocol.wire import MAX_LARGE_REQUEST_BYTES
@@ -48,10 +49,12 @@ class EtcdBackup:
         store.begin_at(snapshot.revision, NEWEST.number)
         self._replica = replica = Replica(store)
         level = Command(encode_level(NEWEST.number), EntryType.LEVEL)
-        replica.apply(1, EntryCodec().encode(level, term=1, log_time_ms=0))
-        meta = SnapshotMeta(1, 1, Configuration(()), 0, replica.digest(), snapshot.size_bytes)
+        index = min(snapshot.restores, snapshot.revision // LEAP) * LEAP + 1  # see `revisions`
+        replica.apply(index, EntryCodec().encode(level, term=1, log_time_ms=0))
+        meta = SnapshotMeta(index, 1, Configuration(()), 0, replica.digest(), snapshot.size_bytes)
         self.backup = Backup(path, 0, meta, BackupOrigin("etcd", BUILT_IN_MACHINE, ""))
         """Its description; read its state with `sections`."""
+        self.saved = SavedStore(index, snapshot.revision, NEWEST.number)
 
     @property
     def store_bytes(self) -> int:

@@ -96,6 +96,25 @@ def check_restorable(link: Path, backup: Path, nodes: int | None) -> None:
         check_same(Up(name=link.name, restore=os.fspath(backup)), read_cluster(link))
 
 
+def resumed_revision(link: Path, above: int) -> int | None:
+    """Return the revision that an interrupted restore has chosen, if there is one.
+
+    Raises:
+        Conflict: that restore does not do what is asked now (exit 5).
+    """
+    try:
+        cluster = read_cluster(link)
+    except NotRunning:
+        return None
+    if above and above >= cluster.restored_revision:
+        raise Conflict(
+            f'the interrupted restore of "{cluster.name}" had other flags',
+            why="some of its members may have their state already",
+            try_=f"zraft cluster down --purge -C {cluster.name}    then restore again",
+        )
+    return cluster.restored_revision
+
+
 def check_hosts(backup: Backup, hosts: HostsFile) -> None:
     """Refuse hosts whose keys the restored cluster would refuse: Conflict (exit 5)."""
     table = key_table_of(backup)

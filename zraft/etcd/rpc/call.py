@@ -19,13 +19,15 @@ MARGIN_MS = 200  # our error must reach the client before its own deadline does
 class Call:
     """A call's deadline and metadata, and the memory that it holds."""
 
-    __slots__ = ("_budget", "_deadline_ms", "_held_bytes", "ends_ms", "requires_leader")
+    __slots__ = ("_budget", "_deadline_ms", "_held_bytes", "dialed", "ends_ms", "requires_leader")
 
     def __init__(
         self, budget: MemoryBudget, *, timeout_ms: int | None = None, requires_leader: bool = False
     ) -> None:
         """`timeout_ms` is the client's, for the whole call. None: it waits indefinitely."""
         self.requires_leader = requires_leader
+        self.dialed: tuple[str, int] | None = None
+        """The host and port at which the client reached this gateway; only for MemberList."""
         self._budget = budget
         self._held_bytes = 0
         self._deadline_ms: int | None = None

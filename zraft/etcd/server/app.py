@@ -26,6 +26,8 @@ from zraft.etcd.server.running import RunningCalls
 from zraft.etcd.store.backend import Backend
 from zraft.etcd.wire import grpc, json_api
 from zraft.etcd.wire.body import BodyReader
+from zraft.topology.hostnames import is_ip_address
+from zraft.topology.paths import ALL_INTERFACES
 
 JSON_PREFIXES = (b"/v3/", b"/v3beta/", b"/v3alpha/")
 TEXT = ((b"content-type", b"text/plain; charset=utf-8"),)
@@ -40,7 +42,8 @@ FOREIGN_HOST = (
 WRITES_BY_GET = Code.INVALID_ARGUMENT, "zraft: this call can write, so it needs POST"
 NO_WEBSOCKET = Code.UNIMPLEMENTED, "zraft does not implement WebSocket: use POST, or gRPC"
 
-_HOST = re.compile(rb"(?:\[(.*)\]|([^:]*))(?::\d*)?")
+_HOST = re.compile(rb"(?:\[(.*)\]|([^:]*))(?::(\d*))?")
+_NAME = re.compile(r"[a-z0-9._-]{1,253}")  # the services of Compose may have underscores
 
 Route = Callable[[Exchange, Call], Awaitable[None]]
 
@@ -195,6 +198,8 @@ class Gateway:
             ):
                 return RpcError(*WRITES_BY_GET)
             await self.auth.check_request(exchange, method, credential, request)
+            if method.request_type is pb.MemberListRequest:
+                call.dialed = _dialed(exchange)
             unary = method.unary
             if self.interception.is_on:
                 unary = self.interception.unary(exchange, method)
@@ -272,6 +277,20 @@ def _is_loopback(host: bytes | None) -> bool:
         return ipaddress.ip_address(name).is_loopback
     except ValueError:
         return name in {"localhost", "localhost."}
+
+
+def _dialed(exchange: Exchange) -> tuple[str, int] | None:
+    """Return the client's own name for this port, or else the address that it has connected to.
+
+    Only the first holds behind NAT. One without a port is a proxy's upstream, or a name for TLS.
+    """
+    found = _HOST.fullmatch(exchange.headers.get(b"host", b""))
+    if found and found[3] and 0 < (port := int(found[3][:6])) < 1 << 16:
+        name = (found[1] or found[2] or b"").decode(errors="replace").lower()
+        if name not in ALL_INTERFACES and (is_ip_address(name) or _NAME.fullmatch(name)):
+            return name, port
+    local = exchange.connection.transport.get_extra_info("sockname")
+    return (local[0].removeprefix("::ffff:"), local[1]) if local else None
 
 
 def _memory_bytes(exchange: Exchange) -> int:

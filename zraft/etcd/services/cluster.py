@@ -8,9 +8,11 @@ from zraft.etcd.rpc.call import Call
 from zraft.etcd.rpc.messages import Message, pb
 from zraft.etcd.store.backend import Backend
 from zraft.protocol.node import NodeStatus
+from zraft.topology.addresses import host_and_port
+from zraft.topology.paths import ALL_INTERFACES, LOOPBACK, ClusterFile
 
-ClientUrls = Callable[[], Mapping[str, str]]
-"""Returns the URL of each member's gateway, by the member's name."""
+ClientUrls = Callable[[tuple[str, int] | None], Mapping[str, str]]
+"""Returns the URL of each member's gateway, by the member's name, given `Call.dialed`."""
 
 
 class ClusterService:
@@ -25,7 +27,7 @@ class ClusterService:
         backend = self._backend
         if request.linearizable:
             await backend.current_revision(call, serializable=False)
-        status, urls = await backend.monitor.status(), self._client_urls()
+        status, urls = await backend.monitor.status(), self._client_urls(call.dialed)
         response = pb.MemberListResponse()
         for member_id, name in sorted((number, name) for name, number in members(status).items()):
             member = response.members.add(ID=member_id, name=name)
@@ -34,6 +36,23 @@ class ClusterService:
                 member.clientURLs.append(url)
                 member.peerURLs.append(url)  # clients expect an HTTP URL, and peers have none
         return backend.stamp(response, 0)  # like etcd, which reports no revision here
+
+
+def reachable_urls(file: ClusterFile, dialed: tuple[str, int] | None) -> dict[str, str]:
+    """Return the members' URLs for a client that has reached this host at `dialed`.
+
+    A host that listens on all addresses, and advertises none, knows no better name for itself.
+    """
+    urls = {name: url for name in file.names if (url := file.etcd_url(name))}
+    listen = file.etcd_listen
+    if dialed and listen and listen[0] in ALL_INTERFACES and file.host in {"", LOOPBACK}:
+        host, port = dialed
+        ports = {member.name: file.etcd_address(member.name)[1] for member in file.members}
+        is_forwarded = port not in ports.values()  # then no other port is known to be
+        for name, own_port in ports.items():
+            scheme = urls[name].partition(":")[0]
+            urls[name] = f"{scheme}://{host_and_port(host, port if is_forwarded else own_port)}"
+    return urls
 
 
 def members(status: NodeStatus) -> dict[str, int]:

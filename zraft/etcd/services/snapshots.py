@@ -17,10 +17,14 @@ from pathlib import Path
 from typing import NamedTuple
 
 from zraft.etcd.rpc.call import Call, Stream
-from zraft.etcd.rpc.errors import TOO_MANY_REQUESTS, Code, RpcError
+from zraft.etcd.rpc.errors import TOO_MANY_REQUESTS, Code, CompactedError, RpcError
 from zraft.etcd.rpc.messages import pb
 from zraft.etcd.store import export
 from zraft.etcd.store.backend import Backend
+from zraft.etcd.store.codec import decode_changes_result
+from zraft.machine.kv.commands import Watch, encode_raise, encode_watch
+from zraft.machine.kv.results import decode_compact_result
+from zraft.machine.levels import WITH_RAISE
 from zraft.protocol.node import Accepted, TakeSnapshot
 from zraft.storage.etcd_snapshots.layout import HASH_BYTES
 from zraft.system.processes import open_pidfd
@@ -71,13 +75,27 @@ class SnapshotService:
         leader_lost = self._backend.monitor.leader_lost
         if not leader_lost.is_set():
             try:
-                await self._backend.current_revision(call, serializable=False)
+                revision = await self._backend.current_revision(call, serializable=False)
+                await self._close_history(call, revision)
             except RpcError:
                 if not leader_lost.is_set():  # a node that only lags must not give an old state
                     raise
             else:
                 return
         await self._backend.current_revision(call)  # fails if the node knows of nothing committed
+
+    async def _close_history(self, call: Call, revision: int) -> None:
+        """Add an empty revision if the last one's changes are gone, as a full store evicts them.
+
+        The file must end with a revision whose deletions are known, and that no write takes later.
+        """
+        backend, last_changes = self._backend, encode_watch(Watch(b"\0", None, revision - 1))
+        try:
+            await backend.read_local(call, last_changes, decode_changes_result)
+        except CompactedError:
+            if backend.monitor.level >= WITH_RAISE:
+                await backend.write(call, encode_raise(revision + 1), decode_compact_result)
+                await backend.current_revision(call, serializable=False)
 
     async def _have_node_save(self) -> None:
         """Wait until the node has a snapshot on disk with all that it has applied by now."""

@@ -18,7 +18,8 @@ from typing import BinaryIO
 
 from zraft.errors import DecodeError, StorageError, ZraftError, say_last_words
 from zraft.machine.kv.snapshot import WITHOUT_HISTORY, SnapshotDecoder
-from zraft.machine.replica import ACCESS, MACHINE, MOVED, OBJECTS, SESSIONS
+from zraft.machine.levels import LEAP
+from zraft.machine.replica import ACCESS, MACHINE, MOVED, MOVED_TO, OBJECTS, SESSIONS
 from zraft.storage.etcd_snapshots.writer import EtcdSnapshotWriter
 from zraft.storage.files import OS_FILES, DiskStep
 from zraft.storage.snapshots.files import SnapshotDirectory
@@ -34,7 +35,7 @@ EXIT_MORE_THAN_STORE = 3
 READ_ATTEMPTS = 5  # the node may replace its snapshot while it is read
 ROOM_FACTOR = 3  # in sizes of the node's snapshot: the scratch file, the node's next one, its log
 
-BOOKKEEPING = frozenset({SESSIONS, ACCESS, MOVED})
+BOOKKEEPING = frozenset({SESSIONS, ACCESS, MOVED, MOVED_TO})
 """The sections that hold no data of users. Any other one that is not the store is refused."""
 
 
@@ -71,6 +72,7 @@ def export(snapshots: Path, scratch: Path, out: BinaryIO) -> None:
                 if found[-1].exists():
                     raise
                 continue
+            writer.add_restores(meta.index // LEAP)
             size_bytes, pieces = writer.finish()
             out.write(PREAMBLE.pack(writer.revision, size_bytes))
             out.writelines(pieces)
@@ -88,7 +90,8 @@ def collect(sections: Iterable[Chunk], scratch: BinaryIO) -> EtcdSnapshotWriter:
     for row in decoder.items():
         writer.add_key(*row)
     if decoder.header.format > WITHOUT_HISTORY:
-        decoder.skip_history()
+        if not decoder.skip_history(writer.add_last_change):
+            writer.skip_revision()  # or a watch could miss a deletion
         for lease, ttl_ms, _, _ in decoder.lease_rows():
             writer.add_lease(lease, ttl_ms)
     try:

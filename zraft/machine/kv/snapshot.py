@@ -296,12 +296,24 @@ class SnapshotDecoder:
         history.compacted = compacted
         return history
 
-    def skip_history(self) -> None:
-        """Read past the history without keeping it."""
+    def skip_history(self, on_last_change: Callable[[bytes], None]) -> bool:
+        """Read past the history, and report each key that the last revision has changed.
+
+        Returns:
+            False if the history does not have that revision any more.
+        """
+        revision = self.header.revision
+        is_known = revision == 1
         for _ in range(self._numbers(6)[1]):
-            for _ in range(self._numbers(3)[2]):
-                if next(self._values, None) is None:
+            first, _, changes = self._numbers(3)
+            is_known |= first <= revision
+            for _ in range(changes):
+                fields = next(self._values, None)
+                if type(fields) is not list or len(fields) < 2 or type(fields[1]) is not bytes:
                     raise DecodeError("a snapshot ends within its history")
+                if fields[0] == revision:
+                    on_last_change(fields[1])
+        return is_known
 
     def lease_rows(self) -> Iterator[list[int]]:
         """Yield each lease as [id, ttl_ms, ends_ms, kind]."""

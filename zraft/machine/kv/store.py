@@ -82,7 +82,6 @@ from zraft.machine.kv.txn import (
     ALL_KEYS,
     Fields,
     TxnRunner,
-    check_compares,
     check_previous,
     check_set,
     check_steps,
@@ -217,6 +216,13 @@ class KV:
         """
         self._revision = leap(self._revision)
         self._keys.restart_history(self._revision, log_time_ms)
+
+    def move_to(self, revision: int, log_time_ms: int) -> None:
+        """Do the same, to a revision that the restore has chosen. A watch may start there."""
+        self._revision = revision
+        self._keys.restart_history(revision - 1, log_time_ms)
+        if self._keys.history is not None:
+            self._keys.history.compacted = revision
 
     @property
     def awaits_advance(self) -> bool:
@@ -499,8 +505,7 @@ class KV:
 
     def _run_txn(self, txn: Txn, ctx: Ctx, command_bytes: int) -> Steps[Fields]:
         keys = self._keys
-        check_compares(keys, txn)
-        path = choose(keys, txn)
+        path = choose(keys, txn, self._level)
         steps = [*steps_of(path)]
         deletes = [step for step in steps if isinstance(step, DeleteRange | DeleteAll)]
         yield from check_previous(keys, deletes)

@@ -50,7 +50,7 @@ from zraft.machine.kv.commands import (
 from zraft.machine.kv.history import CHANGES_PER_STEP, change_bytes
 from zraft.machine.kv.items import Item
 from zraft.machine.kv.keyspace import Keyspace
-from zraft.machine.levels import WITH_BULK, WITH_HISTORY
+from zraft.machine.levels import WITH_BULK, WITH_HISTORY, WITH_LAZY_COMPARES
 from zraft.protocol.wire import MAX_RESULT_BYTES
 
 ALL_KEYS = 1 << 62
@@ -82,16 +82,22 @@ class Plan(NamedTuple):
     steps: list[Step | Plan]
 
 
-def choose(keys: Keyspace, txn: Txn) -> Plan:
-    """Evaluate the compares, and return the branches to run."""
-    succeeded = all(_holds(keys, compare) for compare in txn.compares)
+def choose(keys: Keyspace, txn: Txn, level: int) -> Plan:
+    """Evaluate the compares, and return the branches to run; CommandError for too many keys."""
+    if level < WITH_LAZY_COMPARES:
+        _check_compares(keys, txn)
+    return _choose(keys, txn, iter(range(MAX_COMPARED_KEYS)))
+
+
+def _choose(keys: Keyspace, txn: Txn, allowance: Iterator[int]) -> Plan:
+    succeeded = all(_holds(keys, compare, allowance) for compare in txn.compares)
     branch = txn.then if succeeded else txn.otherwise
-    steps = [choose(keys, part) if isinstance(part, Txn) else part for part in branch]
+    steps = [_choose(keys, part, allowance) if isinstance(part, Txn) else part for part in branch]
     return Plan(succeeded, steps)
 
 
-def check_compares(keys: Keyspace, txn: Txn) -> None:
-    """Refuse compares of too many keys."""
+def _check_compares(keys: Keyspace, txn: Txn) -> None:
+    """Refuse compares whose ranges have too many keys, whichever of them decide."""
     found = sum(keys.count(part.key, part.end) for part in _compares(txn) if part.end is not None)
     if found > MAX_COMPARED_KEYS:
         raise CommandError(refusals.too_many_compared(MAX_COMPARED_KEYS))
@@ -104,11 +110,17 @@ def _compares(txn: Txn) -> Iterator[Compare]:
             yield from _compares(part)
 
 
-def _holds(keys: Keyspace, compare: Compare) -> bool:
+def _holds(keys: Keyspace, compare: Compare, allowance: Iterator[int]) -> bool:
     if compare.end is None:
         return _is_true(compare, keys.items.get(compare.key))
-    found = [_is_true(compare, keys.items[key]) for key in keys.range(compare.key, compare.end)]
-    return all(found) if found else _is_true(compare, None)
+    has_keys = False
+    for key in keys.range(compare.key, compare.end):
+        if next(allowance, None) is None:
+            raise CommandError(refusals.too_many_compared(MAX_COMPARED_KEYS))
+        if not _is_true(compare, keys.items[key]):
+            return False
+        has_keys = True
+    return has_keys or _is_true(compare, None)
 
 
 def _is_true(compare: Compare, item: Item | None) -> bool:

@@ -47,6 +47,7 @@ MEMBERS_BUCKET, REMOVED_MEMBERS_BUCKET = b"members", b"members_removed"
 CONSISTENT_INDEX = b"consistent_index"  # in META_BUCKET: an INDEX
 SCHEDULED_COMPACTION = b"scheduledCompactRev"  # in META_BUCKET: a REVISION
 FINISHED_COMPACTION = b"finishedCompactRev"  # likewise
+RESTORES = b"zraftRestores"  # in META_BUCKET, which etcd carries along: a number like INDEX
 CLUSTER_VERSION = b"clusterVersion"  # in CLUSTER_BUCKET: such as 3.5.0
 AUTH_ENABLED = b"authEnabled"  # in AUTH_BUCKET: one byte
 

@@ -80,6 +80,8 @@ class EtcdSnapshot:
             self.roles = _names(buckets, layout.ROLES_BUCKET)
             self.has_auth = _has_auth(buckets)
             self.has_corrupt_alarm = _has_corrupt_alarm(buckets)
+            self.restores = _restores(buckets)
+            """How often zraft has restored this state before."""
             self.leases = _leases(buckets)
             # A compaction may have removed the last change, if that was a deletion.
             self.revision = max(1, self._scan(buckets, on_item, progress), *_compactions(buckets))
@@ -198,6 +200,11 @@ def _compactions(buckets: _Buckets) -> Iterator[int]:
         if element.key in {layout.SCHEDULED_COMPACTION, layout.FINISHED_COMPACTION}:
             with buckets.decoding(element):
                 yield _revision(element.value)
+
+
+def _restores(buckets: _Buckets) -> int:
+    found = buckets.elements(layout.META_BUCKET)
+    return next((int.from_bytes(one.value) for one in found if one.key == layout.RESTORES), 0)
 
 
 def _leases(buckets: _Buckets) -> dict[int, Lease]:

@@ -1,8 +1,7 @@
 """Writes keys and leases as a snapshot that etcd restores, in memory that does not grow with them.
 
-The file holds no history, so it is marked as compacted. etcd still serves a watch that starts at
-the compacted revision itself, and would omit the deletions of that revision. So the mark is one
-past the state's revision: etcd starts there, and that revision has no events to omit.
+The file is marked as compacted at its own revision, so etcd starts there. etcd still serves a watch
+that starts at the compacted revision itself, so the file also holds the deletions of that revision.
 """
 
 from __future__ import annotations
@@ -43,7 +42,9 @@ class EtcdSnapshotWriter:
         self._spool = Spool(scratch)
         self._buckets = {name: SortedTable(self._spool) for name in BUCKETS}
         self._keys = self._buckets[layout.KEY_BUCKET]
-        self._count = self._newest_revision = 0
+        self._count = 0
+        self._last_puts: set[bytes] = set()  # the keys of one transaction at most
+        self._has_last_change = False
 
     def add_key(
         self, key: bytes, value: bytes, created: int, modified: int, version: int, lease: int
@@ -60,7 +61,27 @@ class EtcdSnapshotWriter:
         # The changes of one revision need distinct numbers, but not consecutive ones.
         self._keys.put(_revision(modified, self._count), b"".join(fields))
         self._count += 1
-        self._newest_revision = max(self._newest_revision, modified)
+        if modified == self.revision:
+            self._last_puts.add(key)
+            self._has_last_change = True
+
+    def add_last_change(self, key: bytes) -> None:
+        """After all keys, add one that the last revision has put or deleted."""
+        if key not in self._last_puts:
+            place = _revision(self.revision, self._count) + layout.TOMBSTONE
+            self._keys.put(place, _bytes_field(layout.KEY, key))
+            self._count += 1
+            self._has_last_change = True
+
+    def skip_revision(self) -> None:
+        """End with a revision without changes, because those of the last one are not known."""
+        self.revision += 1
+        self._has_last_change = False
+
+    def add_restores(self, count: int) -> None:
+        """Record how often zraft has restored this state, for the next restore."""
+        if count:
+            self._buckets[layout.META_BUCKET].put(layout.RESTORES, layout.INDEX.pack(count))
 
     def add_lease(self, lease: int, ttl_ms: int) -> None:
         """Add a lease, which etcd will start anew.
@@ -74,12 +95,12 @@ class EtcdSnapshotWriter:
 
     def finish(self) -> tuple[int, Iterator[bytes]]:
         """Return the size of the database, and the pieces of the file: the database, its hash."""
-        if self._newest_revision < self.revision:
+        if not self._has_last_change:
             # `snapshot status` and `--bump-revision` take the last change for the revision. This
             # one deletes the empty key, which no client can name.
             self._keys.put(_revision(self.revision) + layout.TOMBSTONE, b"")
         for name in (layout.SCHEDULED_COMPACTION, layout.FINISHED_COMPACTION):
-            self._buckets[layout.META_BUCKET].put(name, _revision(self.revision + 1))
+            self._buckets[layout.META_BUCKET].put(name, _revision(self.revision))
         database = BoltWriter(self._spool, self._buckets)
         return database.size_bytes, _with_hash(database)
 

@@ -13,6 +13,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from zraft.cluster.backup.etcd_backups import EtcdBackup
 from zraft.core.model import Configuration, SnapshotMeta
 from zraft.errors import CorruptLogError, StorageError
 from zraft.etcd.store import export
@@ -32,7 +33,7 @@ def state(keys=0, *, revision=None, value=b"v"):
     """Return the sections of a replica's snapshot; key n was written at revision n + 2."""
     values = [[2, revision or keys + 1, 0, keys]]
     values += [[b"%06d" % n, value, n + 2, n + 2, 1, 0] for n in range(keys)]
-    values += [[0] * 6, [0]]
+    values += [[1, 1, 0, 0, 0, 0], [2, 0, 0], [0]]
     others = [part for part in Replica(KV()).snapshot() if part[0] != MACHINE]
     return [*others, *((MACHINE, pack(one)) for one in values)]
 
@@ -103,7 +104,7 @@ def test_the_reader_finds_what_the_writer_was_given(tmp_path, monkeypatch):
             writer.add_lease(lease, ttl_ms)
         (tmp_path / "db").write_bytes(b"".join(writer.finish()[1]))
     found = EtcdSnapshot(tmp_path / "db")
-    assert (found.revision, list(found.items())) == (revision + 1, items)
+    assert (found.revision, list(found.items())) == (revision, items)
     assert found.leases == {2**64 - 5: (2, 2), 3: (1, 1), 2**63: (9, 9)}
 
 
@@ -200,3 +201,16 @@ def test_a_scratch_file_that_cannot_be_written_is_named(tmp_path, monkeypatch):
     monkeypatch.setattr(spool.Spool, "append", append)
     with pytest.raises(StorageError, match=f"(?s){tmp_path}.*No space left"):
         exported(tmp_path)
+
+
+def test_the_file_tells_the_next_restore_how_many_came_before(tmp_path):
+    save(tmp_path, state(3, revision=7 * 10**12), index=2 * 10**12 + 9)
+    (tmp_path / "db").write_bytes(exported(tmp_path)[1])
+    assert EtcdBackup(tmp_path / "db").saved[:2] == (2 * 10**12 + 1, 7 * 10**12)
+
+
+def test_a_revision_whose_changes_are_unknown_is_not_the_last_one(tmp_path):
+    sections = state(3)
+    sections[-2] = MACHINE, pack([5, 0, 0])  # the history begins after revision 4
+    save(tmp_path, sections)
+    assert exported(tmp_path)[0] == 5

@@ -146,6 +146,11 @@ def test_the_ranges_to_compare_are_bounded(store: Store) -> None:
     t = Conditions()
     with pytest.raises(CommandError, match="the ranges to compare"):
         holds(store, t.every(t.version("")) > 0)
+    assert holds(store, t.every(t.version("k")) > 0)
+    assert not holds(store, t.every(t.version("")) == 0), "the first key decides"
+    store.kv.level = 6
+    with pytest.raises(CommandError, match="the ranges to compare"):
+        holds(store, t.every(t.version("")) == 0)
 
 
 def test_a_transaction_needs_the_level_of_its_newest_part() -> None:

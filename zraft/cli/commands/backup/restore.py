@@ -7,11 +7,13 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
+from zraft import clock
 from zraft.cli.commands.cluster.group import UP_TIMEOUT_MS, parse_host_flags
 from zraft.cli.commands.cluster.up import first_invitation
 from zraft.cli.confirm import confirm
@@ -21,6 +23,7 @@ from zraft.cli.render.backups import (
     backup_document,
     key_documents,
     print_revived_keys,
+    revision_warnings,
     settings_lines,
 )
 from zraft.cli.render.etcd_snapshots import contents, etcd_document, etcd_warnings, left_out
@@ -32,6 +35,7 @@ from zraft.inputs.text import quoted
 
 if TYPE_CHECKING:
     from zraft.cluster.backup.etcd_backups import EtcdBackup
+    from zraft.cluster.backup.revisions import Beginning
     from zraft.cluster.control import UpResult, UpSpec
     from zraft.cluster.provision.hosts_file import HostsFile
     from zraft.storage.backups import Backup, Settings
@@ -57,6 +61,8 @@ class RestoreFlags(NamedTuple):
     etcd_ca: Path | None
     etcd_insecure: bool
     skip_hash_check: bool
+    revision_above: int | None = None
+    small_leap: bool = False
 
     def __str__(self) -> str:
         """Return them as on a command line, each after a space."""
@@ -111,12 +117,16 @@ def restore_backup(run: Run, path: Path, flags: RestoreFlags, *, confirmed: bool
     overrides = EtcdFlags(
         flags.etcd, flags.etcd_cert, flags.etcd_key, flags.etcd_ca, flags.etcd_insecure
     ).overrides(settings["etcd"], recorded={})
+    choose = partial(_beginning, run, backup, etcd, flags.revision_above or 0, flags.small_leap)
     if not confirmed:
+        for warning in revision_warnings(choose()):  # a revision never goes down again
+            run.out.warning(warning)
         _confirm(run, backup, {**settings, "etcd": {**settings["etcd"], **overrides}}, flags)
+    beginning = choose()
     if hosts is not None:
         address, port = _claim_first_host(run, hosts, address, flags.absent)
     spec = replace(
-        _spec(run, backup, flags.nodes, settings),
+        _spec(run, backup, flags.nodes, settings, beginning),
         directory=flags.dir,
         host=address,
         port=port,
@@ -134,9 +144,42 @@ def restore_backup(run: Run, path: Path, flags: RestoreFlags, *, confirmed: bool
             error.try_ = (*error.try_, "--etcd off    leaves out the backup's etcd gateways")
         raise
     invitation = first_invitation(run) if address and hosts is None else ""
-    print_restored(run, backup, result, invitation, with_settings=flags.with_settings, etcd=etcd)
+    print_restored(
+        run,
+        backup,
+        result,
+        invitation,
+        with_settings=flags.with_settings,
+        etcd=etcd,
+        beginning=beginning,
+    )
     if hosts is not None:
         _let_hosts_join(run, hosts, flags)
+
+
+def _beginning(
+    run: Run,
+    backup: Backup,
+    etcd: EtcdBackup | None = None,
+    above: int = 0,
+    small_leap: bool = False,
+) -> Beginning | None:
+    """Return where the store begins; None if the backup has another state machine."""
+    from zraft.cluster.backup.restoring import resumed_revision
+    from zraft.cluster.backup.revisions import choose_beginning, saved_store
+
+    saved = saved_store(backup) if etcd is None else etcd.saved
+    if saved is None:
+        if above or small_leap:
+            raise ControlError(
+                "--revision-above and --small-leap are for the built-in store",
+                why=f"the state machine of {backup.path} is {backup.note.machine}",
+                try_="the same command without them",
+            )
+        return None
+    chosen = choose_beginning(saved, clock.wall_time_ns(), above=above, small_leap=small_leap)
+    resumed = resumed_revision(run.directory, above)
+    return chosen if resumed is None else chosen._replace(revision=resumed)
 
 
 def _parse_host(flags: RestoreFlags) -> tuple[str, int, str | None]:
@@ -201,7 +244,8 @@ def new_cluster(
 
     It gets the settings of the cluster `like`, unless a file or variables give others.
     """
-    return _start(run, _spec(run, backup, nodes, _usual_settings(run, like)))
+    settings = _usual_settings(run, like)
+    return _start(run, _spec(run, backup, nodes, settings, _beginning(run, backup)))
 
 
 def _usual_settings(run: Run, like: ClusterFile | None = None) -> Settings:
@@ -213,7 +257,9 @@ def _usual_settings(run: Run, like: ClusterFile | None = None) -> Settings:
     return cluster_settings(run, None, None, None, like) or usual
 
 
-def _spec(run: Run, backup: Backup, nodes: int | None, settings: Settings) -> UpSpec:
+def _spec(
+    run: Run, backup: Backup, nodes: int | None, settings: Settings, beginning: Beginning | None
+) -> UpSpec:
     from msgspec.structs import asdict
 
     from zraft.cluster.backup.backups import machine_of
@@ -225,6 +271,7 @@ def _spec(run: Run, backup: Backup, nodes: int | None, settings: Settings) -> Up
         nodes=nodes,
         settings={**settings, "machine": asdict(found_here(machine_of(backup.note)))},
         restore=os.fspath(backup.path),
+        restore_revision=beginning.revision if beginning else 0,
         timeout_ms=run.timeout_ms(UP_TIMEOUT_MS),
     )
 
@@ -244,6 +291,7 @@ def print_restored(
     *,
     with_settings: bool = False,
     etcd: EtcdBackup | None = None,
+    beginning: Beginning | None = None,
 ) -> None:
     """Report the restored cluster, how it differs from the saved one, and what to do next."""
     from zraft.cluster.backup.backups import keys_in
@@ -253,7 +301,8 @@ def print_restored(
     meta, cluster = backup.meta, run.cluster_file()
     changes, keys = changed_settings(backup, cluster.settings), [] if etcd else keys_in(backup)
     warnings = [*result.warnings, *(etcd_warnings(etcd.snapshot) if etcd else ())]
-    warnings += insecure_warnings(cluster)
+    warnings += [*revision_warnings(beginning), *insecure_warnings(cluster)]
+    revision = beginning.revision if beginning else 0
     had_credentials = etcd.snapshot.has_auth if etcd else any(key.role != "join" for key in keys)
     warnings += open_port_warnings(backup, cluster, had_credentials=had_credentials)
     document = {
@@ -266,6 +315,7 @@ def print_restored(
         "nodes": [{"name": name, "pid": pid} for name, pid in result.pids.items()],
         "leader": result.leader,
         "term": result.term,
+        "revision": revision or None,
         "elapsed_ms": result.elapsed_ms,
         "changed_settings": None if changes is None else [one._asdict() for one in changes],
         "keys": key_documents(keys),
@@ -290,6 +340,10 @@ def print_restored(
             out.lines(settings_lines(changes, run.suffix))
         else:
             out.line(f"Left out: {left_out(etcd.snapshot)}.")
+            out.line(
+                f"Revisions continue at {revision}. If clients have seen higher ones, as after a"
+                " restore by zraft 0.6.0, restore with --revision-above N."
+            )
             if not cluster.settings.get("etcd", {}).get("listen"):
                 out.line(f"To serve etcd's clients: zraft cluster up --etcd{run.suffix}")
         if changes and not with_settings:

@@ -192,6 +192,20 @@ def restore(
     etcd_ca: EtcdCa = None,
     etcd_insecure: EtcdInsecure = False,
     skip_hash_check: SkipHashCheck = False,
+    revision_above: Annotated[
+        int | None,
+        typer.Option(
+            "--revision-above",
+            metavar="N",
+            min=0,
+            max=1 << 62,
+            help="Continue above this revision.",
+        ),
+    ] = None,
+    small_leap: Annotated[
+        bool,
+        typer.Option("--small-leap", help="Keep revisions below 10^14, for a backup before 0.7.0."),
+    ] = False,
     yes: Annotated[bool, typer.Option("--yes", help="Do it without asking.")] = False,
 ) -> int:
     """Create a new cluster from a backup and start it. It gets a new cluster id.
@@ -214,6 +228,8 @@ def restore(
         etcd_ca=etcd_ca,
         etcd_insecure=etcd_insecure,
         skip_hash_check=skip_hash_check,
+        revision_above=revision_above,
+        small_leap=small_leap,
     )
     restore_backup(run, path.absolute(), flags, confirmed=yes)
     return EXIT_OK

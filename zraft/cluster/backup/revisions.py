@@ -1,0 +1,76 @@
+"""The revision at which a restored store begins.
+
+Revisions are fencing tokens, so it must exceed those of the lost cluster, which went on after the
+backup, and those of earlier restores of the same file. It should also stay below 10^14, because
+Lua's JSON keeps 14 digits. So it is the sum of two parts:
+
+    the new log index   one `LEAP` for each restore that the state has been through
+    the wall clock      in ticks since 2026, which pass faster than any cluster writes
+
+The backup's own revision is only a lower bound, so restores in a row do not add up their clocks.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from zraft.config import BUILT_IN_MACHINE
+from zraft.machine.kv.history import JUST_RESTORED
+from zraft.machine.kv.snapshot import SnapshotDecoder
+from zraft.machine.levels import LEAP, REVISION_NS, WITH_SMALL_LEAP, leap
+from zraft.machine.replica import MACHINE, level_in
+from zraft.storage.backups import Backup, read_sections
+
+EPOCH_NS = 1_767_225_600 * 10**9  # 2026-01-01, UTC
+EXACT_IN_LUA = 10**14
+MARGIN = LEAP // 10  # more revisions than a lost cluster has issued after its backup
+
+
+class SavedStore(NamedTuple):
+    """Where the built-in store stands in a backup."""
+
+    log_index: int
+    revision: int
+    level: int
+
+
+class Beginning(NamedTuple):
+    """The first revision of a restored store."""
+
+    revision: int
+    """0: the first leader chooses it, as below level 7."""
+    is_ahead: bool = False
+    """Whether it is ahead of the clock. Then a later restore may begin lower."""
+
+
+def saved_store(backup: Backup) -> SavedStore | None:
+    """Read the beginning of a verified backup. None: it has another state machine."""
+    if backup.note.machine != BUILT_IN_MACHINE:
+        return None
+    sections = read_sections(backup)
+    level = level_in(next(sections))
+    header = SnapshotDecoder(chunk for name, chunk in sections if name == MACHINE).header
+    return SavedStore(backup.meta.index, header.revision, level.number)
+
+
+def choose_beginning(
+    saved: SavedStore, wall_ns: int, *, above: int = 0, small_leap: bool = False
+) -> Beginning:
+    """Return a revision beyond `above`, and far beyond the saved one, whatever the clock says."""
+    if saved.level < WITH_SMALL_LEAP and not small_leap:  # an older version may have restored it
+        if not above:
+            return Beginning(0)
+        above = max(above, leap(saved.revision) + wall_ns // REVISION_NS)
+    by_clock = leap(saved.log_index) + (wall_ns - EPOCH_NS) // REVISION_NS
+    least = max(saved.revision + MARGIN, above + 1)
+    if by_clock >= least:
+        return Beginning(_clear_of_leaps(by_clock))
+    if least >= EXACT_IN_LUA and by_clock > 0:  # no digit is left to save
+        return Beginning(_clear_of_leaps(least + by_clock))
+    # Whole leaps are added, so that the clock still separates two restores of one file.
+    return Beginning(_clear_of_leaps(least + (by_clock - least) % LEAP), is_ahead=True)
+
+
+def _clear_of_leaps(revision: int) -> int:
+    """Avoid the revisions at which a leader would advance the store (`KV.awaits_advance`)."""
+    return max(revision, (revision + JUST_RESTORED) // LEAP * LEAP + JUST_RESTORED)
