@@ -207,6 +207,7 @@ def make_members(
             cluster.members[0].name,
             report,
             revision=cluster.restored_revision,
+            secret=bytes.fromhex(cluster.restored_secret),
         )
         for member in cluster.members:
             seeder.check_seeded(dirs.directory / member.name)

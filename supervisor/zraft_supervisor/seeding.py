@@ -22,17 +22,24 @@ class Seeder:
     """An open backup. Its methods raise StorageError, or a subclass if the file is unusable."""
 
     def __init__(
-        self, path: Path, name: str, report: Callable[[Progress], None], *, revision: int = 0
+        self,
+        path: Path,
+        name: str,
+        report: Callable[[Progress], None],
+        *,
+        revision: int = 0,
+        secret: bytes = b"",
     ) -> None:
         """`report` gets the progress: under `name` until a member is seeded.
 
-        The store begins at `revision`; with 0, the first leader chooses.
+        The store begins at `revision`; with 0, the first leader chooses. `secret`: see
+        `EtcdBackup`.
         """
         self._mark = moved_to(revision) if revision else MARK
         self._name = name
         self._report = report
         self._due_ms = clock.now_ms() + REPORT_MS
-        self._etcd = EtcdBackup(path, self._tell) if is_database(path) else None
+        self._etcd = EtcdBackup(path, self._tell, secret=secret) if is_database(path) else None
         self._backup = open_backup(path) if self._etcd is None else self._etcd.backup
         self._start = in_new_cluster(self._backup.meta)
 

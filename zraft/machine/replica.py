@@ -112,11 +112,6 @@ def moved_to(revision: int) -> Section:
     return MOVED_TO, revision.to_bytes(8)
 
 
-def level_in(first: Section) -> Level:
-    """Return the level of a state, given its first section; DecodeError or VersionError."""
-    return _decode_head(first[1])[1]
-
-
 def in_new_cluster(meta: SnapshotMeta) -> SnapshotMeta:
     """Return a snapshot's metadata for a new cluster, at an index past all those of the lost one.
 

@@ -9,7 +9,6 @@ from zraft.cli.output import plural, printable
 
 if TYPE_CHECKING:
     from zraft.cluster.backup.etcd_backups import EtcdBackup
-    from zraft.storage.etcd_snapshots.reader import EtcdSnapshot
 
 NAMED = 5  # users or roles
 
@@ -26,10 +25,12 @@ def etcd_document(backup: EtcdBackup | None) -> dict[str, Any] | None:
         "leases": len(snapshot.leases),
         "store_bytes": backup.store_bytes,
         "sha256": snapshot.sha256,
+        "users": snapshot.users if backup.has_users else [],
+        "roles": snapshot.roles if backup.has_users else [],
         "left_out": {
             "history": snapshot.old_changes,
-            "users": snapshot.users,
-            "roles": snapshot.roles,
+            "users": [] if backup.has_users else snapshot.users,
+            "roles": [] if backup.has_users else snapshot.roles,
         },
     }
 
@@ -41,31 +42,41 @@ def etcd_rows(backup: EtcdBackup) -> list[tuple[str, str]]:
     return [
         ("snapshot", str(snapshot.path)),
         ("of", f"etcd {snapshot.version}".strip()),
-        ("state", contents(snapshot)),
+        ("state", contents(backup)),
         ("store", f"{backup.store_bytes} bytes of store.max_bytes"),
-        ("left out", left_out(snapshot)),
+        ("left out", left_out(backup)),
         ("size", f"{snapshot.size_bytes} bytes, {checked if snapshot.sha256 else 'no hash'}"),
     ]
 
 
-def contents(snapshot: EtcdSnapshot) -> str:
+def contents(backup: EtcdBackup) -> str:
     """Return what a restore takes."""
+    snapshot = backup.snapshot
     keys, leases = plural(len(snapshot), "key"), plural(len(snapshot.leases), "lease")
+    if backup.has_users:
+        users, roles = plural(len(snapshot.users), "user"), plural(len(snapshot.roles), "role")
+        keys = f"{users}, {roles}, {keys}"
     return f"{keys} and {leases} at revision {snapshot.revision}"
 
 
-def left_out(snapshot: EtcdSnapshot) -> str:
+def left_out(backup: EtcdBackup) -> str:
     """Return what a restore does not take."""
+    snapshot = backup.snapshot
     history = f"the history ({plural(snapshot.old_changes, 'change')})"
+    if backup.has_users:
+        return f"{history}, members and alarms"
     users, roles = _some(snapshot.users), _some(snapshot.roles)
     return f"{history}, users ({users}), roles ({roles}), members and alarms"
 
 
-def etcd_warnings(snapshot: EtcdSnapshot) -> list[str]:
+def etcd_warnings(backup: EtcdBackup) -> list[str]:
     """Return what an operator should know before clients use the restored keys."""
+    snapshot = backup.snapshot
     warnings = {
-        "etcd required authentication, and its users are left out: every client that can connect"
-        " may read and write all keys, until zraft key add makes a credential": snapshot.has_auth,
+        "etcd required authentication, and its users are left out: a client that could only read"
+        " may then write all keys. backup restore --with-users keeps their rights": (
+            snapshot.has_auth and not backup.has_users
+        ),
         "the file has no hash, so only its structure was checked": snapshot.sha256 is None,
         "one of the two meta pages is damaged, so etcd's last transaction may be missing": (
             not snapshot.has_both_metas

@@ -83,7 +83,7 @@ def print_up(run: Run, result: UpResult, invitation: str) -> None:
         layout = _layout(result, file, is_joinable=is_joinable)
         out.line(f'{verb} cluster "{result.name}" ({count}{layout})')
         _print_started(out, result, is_joinable=is_joinable)
-    print_etcd_api(out, file)
+    print_etcd_api(out, file, has_auth=False if result.created else None)
     if result.left_paused:
         paused = " ".join(result.left_paused)
         out.line(f"  {paused} still paused; continue: zraft node resume {paused}{run.suffix}")
@@ -95,13 +95,13 @@ def print_up(run: Run, result: UpResult, invitation: str) -> None:
         _print_next(run, result, file)
 
 
-def print_etcd_api(out: Output, file: ClusterFile) -> None:
-    """Print the line on this host's etcd API, if it serves one."""
+def print_etcd_api(out: Output, file: ClusterFile, *, has_auth: bool | None = False) -> None:
+    """Print the line on this host's etcd API, if it serves one. `has_auth` None: unknown."""
     if file.etcd_listen and file.members:
-        out.line(f"  {out.paint('✓', 'green')} {_etcd_text(file)}")
+        out.line(f"  {out.paint('✓', 'green')} {_etcd_text(file, has_auth=has_auth)}")
 
 
-def _etcd_text(file: ClusterFile) -> str:
+def _etcd_text(file: ClusterFile, *, has_auth: bool | None = False) -> str:
     """Return where this host serves the etcd API, and who can use it."""
     from zraft.cluster.checks.gateways import INSECURE, needs_credentials
     from zraft.cluster.supervisors.record import recorded_config
@@ -110,13 +110,17 @@ def _etcd_text(file: ClusterFile) -> str:
     where = host_and_port(*first) + (f"-{others[-1][1]}" if others else "")
     settings = recorded_config(file).etcd
     who = "every user of this machine can read and write there"
-    if settings.insecure:
+    if has_auth:
+        who = "authentication is enabled, so each user has the rights of its roles"
+    elif settings.insecure:
         who = INSECURE
     elif needs_credentials(file, settings):
         reach = "this machine" if file.etcd_is_local else "other machines"
         who = f"{reach} can connect, with credentials: zraft key add NAME --etcd-password"
         if file.transport == "ipc":
             who += "; if the cluster never had one, every certificate of the CA has all rights"
+    if has_auth is None and (file.transport == "ipc" or not needs_credentials(file, settings)):
+        who += ", unless authentication is enabled"
     return f"etcd API at {where}{' (TLS)' if settings.cert else ''}; {who}"
 
 

@@ -16,13 +16,18 @@ from zraft.core.model import Command, Configuration, EntryType, SnapshotMeta
 from zraft.errors import ConfigError, ForeignDataError
 from zraft.inputs.text import printable, quoted
 from zraft.inputs.units import format_size
+from zraft.machine.base import CommandError
 from zraft.machine.kv.commands import MAX_KEY_BYTES, MAX_REVISION, MAX_TTL_MS
 from zraft.machine.kv.streamed import StreamedStore
 from zraft.machine.levels import LEAP, NEWEST, encode_level
 from zraft.machine.replica import MACHINE, Replica, Section
-from zraft.protocol.entries import EntryCodec
+from zraft.machine.rights import messages
+from zraft.machine.rights.messages import ROOT, decode_change
+from zraft.machine.rights.ranges import Mode, Right, interval
+from zraft.protocol.entries import EntryCodec, pack
 from zraft.protocol.wire import MAX_LARGE_REQUEST_BYTES
 from zraft.storage.backups import Backup, BackupOrigin
+from zraft.storage.etcd_snapshots.accounts import EtcdRole
 from zraft.storage.etcd_snapshots.reader import EtcdSnapshot, Item
 
 NAMED_KEYS = 3  # of those that are too large
@@ -32,8 +37,14 @@ SHOWN_BYTES = 60  # of such a key
 class EtcdBackup:
     """A snapshot of etcd that has been checked, and that fits into the store."""
 
-    def __init__(self, path: Path, progress: Callable[[str], None] = lambda _text: None) -> None:
-        """Read a whole file.
+    def __init__(
+        self,
+        path: Path,
+        progress: Callable[[str], None] = lambda _text: None,
+        *,
+        secret: bytes = b"",
+    ) -> None:
+        """Read a whole file. With a `secret` for their tokens, the state has etcd's users too.
 
         Raises:
             CorruptLogError: it is damaged (exit 65).
@@ -48,6 +59,9 @@ class EtcdBackup:
             store.add_lease(lease, *(min(seconds * 1000, MAX_TTL_MS) for seconds in times_s))
         store.begin_at(snapshot.revision, NEWEST.number)
         self._replica = replica = Replica(store)
+        self.has_users = bool(secret)
+        if secret:
+            self._add_users(secret)
         level = Command(encode_level(NEWEST.number), EntryType.LEVEL)
         index = min(snapshot.restores, snapshot.revision // LEAP) * LEAP + 1  # see `revisions`
         replica.apply(index, EntryCodec().encode(level, term=1, log_time_ms=0))
@@ -91,6 +105,17 @@ class EtcdBackup:
                 f" zraft backup restore {quoted(self.snapshot.path)}",
             )
 
+    def _add_users(self, secret: bytes) -> None:
+        for name, change in _user_changes(self.snapshot, secret):
+            try:
+                self._replica.users.change(decode_change(pack(change)))  # which checks the sizes
+            except CommandError as error:
+                raise ForeignDataError(
+                    f"the users of {self.snapshot.path} cannot be restored",
+                    why=f'at "{printable(name[:SHOWN_BYTES])}": {error}',
+                    try_="change that in etcd and save another snapshot, or leave out --with-users",
+                ) from None
+
     def _count(self, item: Item) -> None:
         self._store.count(item)
         key_bytes, value_bytes = len(item.key), len(item.value)
@@ -113,3 +138,29 @@ class EtcdBackup:
                 f"{path} is at revision {revision}, which leaves no room for later ones",
                 why=f"a store can begin at {MAX_REVISION} at most",
             )
+
+
+def _user_changes(snapshot: EtcdSnapshot, secret: bytes) -> Iterator[tuple[str, messages.Change]]:
+    """Yield the changes that make etcd's users, each with the name that it concerns."""
+    users, roles = snapshot.accounts()
+    for role in roles:
+        yield role.name, messages.AddRole(role.name)
+        yield role.name, messages.GrantRights(role.name, _rights(role))
+    existing = {ROOT, *(role.name for role in roles)}
+    for user in users:
+        yield user.name, messages.AddUser(user.name, user.password_hash)
+        for name in sorted(existing.intersection(user.roles)):
+            yield user.name, messages.GrantRole(user.name, name)
+    if snapshot.has_auth:
+        yield ROOT, messages.EnableAuth(secret)
+
+
+def _rights(role: EtcdRole) -> tuple[Right, ...]:
+    """Add up the modes of a range that etcd has twice, and drop ranges that hold no key."""
+    rights: dict[tuple[bytes, bytes], Right] = {}
+    for start, end, mode in role.permissions:
+        low, high = interval(start, end)
+        if low < high:
+            earlier = rights[low, high].mode if (low, high) in rights else 0
+            rights[low, high] = Right(start, end, Mode(earlier | Mode[mode]))
+    return tuple(rights.values())

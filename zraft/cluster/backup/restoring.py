@@ -6,6 +6,7 @@ import contextlib
 import os
 import re
 import stat
+from itertools import takewhile
 from pathlib import Path
 
 import msgspec
@@ -20,8 +21,10 @@ from zraft.config import KEYS, Config, to_jsonable
 from zraft.errors import ConfigError, Conflict, CorruptLogError, NotRunning, StorageError
 from zraft.inputs.files import STDIN, packing_of
 from zraft.inputs.text import printable, quoted
+from zraft.machine.replica import MACHINE, USERS
+from zraft.machine.rights.table import UserTable
 from zraft.protocol.supervisor import Up
-from zraft.storage.backups import Backup, Settings
+from zraft.storage.backups import Backup, Settings, read_sections
 from zraft.topology.paths import ClusterFile, read_cluster
 
 WITHOUT_FLAG = "repeat the command without --with-settings"
@@ -96,7 +99,7 @@ def check_restorable(link: Path, backup: Path, nodes: int | None) -> None:
         check_same(Up(name=link.name, restore=os.fspath(backup)), read_cluster(link))
 
 
-def resumed_revision(link: Path, above: int) -> int | None:
+def resumed_revision(link: Path, above: int, *, with_users: bool) -> int | None:
     """Return the revision that an interrupted restore has chosen, if there is one.
 
     Raises:
@@ -106,7 +109,7 @@ def resumed_revision(link: Path, above: int) -> int | None:
         cluster = read_cluster(link)
     except NotRunning:
         return None
-    if above and above >= cluster.restored_revision:
+    if with_users != bool(cluster.restored_secret) or above >= max(1, cluster.restored_revision):
         raise Conflict(
             f'the interrupted restore of "{cluster.name}" had other flags',
             why="some of its members may have their state already",
@@ -152,6 +155,12 @@ def settings_of(backup: Backup, host: str, listen: str) -> Settings:
     if host and settings["etcd"]["listen"]:
         settings["etcd"]["listen"] = listen_for_host(str(settings["etcd"]["listen"]), host, listen)
     return settings
+
+
+def enables_auth(backup: Backup) -> bool:
+    """Return whether authentication is enabled in a backup, without reading its state machine."""
+    tables = takewhile(lambda section: section[0] != MACHINE, read_sections(backup))
+    return UserTable.thaw(chunk for name, chunk in tables if name == USERS).is_enabled
 
 
 def open_port_warnings(backup: Backup, cluster: ClusterFile, *, had_credentials: bool) -> list[str]:

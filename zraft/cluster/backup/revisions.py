@@ -48,7 +48,7 @@ def saved_store(backup: Backup) -> SavedStore | None:
     if backup.note.machine != BUILT_IN_MACHINE:
         return None
     sections = read_sections(backup)
-    level = level_in(next(sections))
+    level = level_in(next(sections)[1])
     header = SnapshotDecoder(chunk for name, chunk in sections if name == MACHINE).header
     return SavedStore(backup.meta.index, header.revision, level.number)
 

@@ -30,6 +30,7 @@ from zraft.topology.paths import ALL_INTERFACES, LOOPBACK, ClusterFile, is_loopb
 GATEWAY_PROGRAM = "zraft.etcd"
 DEFAULT_LISTEN = "127.0.0.1:2379"
 INSECURE = "insecure: everyone who reaches the etcd API has all rights"
+PLAIN_PASSWORDS = "the etcd API has no TLS, so passwords and tokens travel unencrypted"
 
 
 def gateway_dir(directory: Path, name: str) -> Path:

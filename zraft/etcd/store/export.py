@@ -19,7 +19,9 @@ from typing import BinaryIO
 from zraft.errors import DecodeError, StorageError, ZraftError, say_last_words
 from zraft.machine.kv.snapshot import WITHOUT_HISTORY, SnapshotDecoder
 from zraft.machine.levels import LEAP
-from zraft.machine.replica import ACCESS, MACHINE, MOVED, MOVED_TO, OBJECTS, SESSIONS
+from zraft.machine.replica import ACCESS, MACHINE, MOVED, MOVED_TO, OBJECTS, SESSIONS, USERS
+from zraft.machine.rights.table import UserTable
+from zraft.storage.etcd_snapshots.accounts import EtcdRole, EtcdUser, Permission
 from zraft.storage.etcd_snapshots.writer import EtcdSnapshotWriter
 from zraft.storage.files import OS_FILES, DiskStep
 from zraft.storage.snapshots.files import SnapshotDirectory
@@ -36,7 +38,7 @@ READ_ATTEMPTS = 5  # the node may replace its snapshot while it is read
 ROOM_FACTOR = 3  # in sizes of the node's snapshot: the scratch file, the node's next one, its log
 
 BOOKKEEPING = frozenset({SESSIONS, ACCESS, MOVED, MOVED_TO})
-"""The sections that hold no data of users. Any other one that is not the store is refused."""
+"""The sections that the file leaves out. A state with an unknown one is refused."""
 
 
 class MoreThanStoreError(ZraftError):
@@ -84,8 +86,9 @@ def export(snapshots: Path, scratch: Path, out: BinaryIO) -> None:
 
 
 def collect(sections: Iterable[Chunk], scratch: BinaryIO) -> EtcdSnapshotWriter:
-    """Read a replica's state to its end, and return a writer that has its keys and leases."""
-    decoder = SnapshotDecoder(_store_chunks(sections))
+    """Read a replica's state to its end, and return a writer with its keys, leases and users."""
+    user_chunks: list[bytes] = []
+    decoder = SnapshotDecoder(_store_chunks(sections, user_chunks))
     writer = EtcdSnapshotWriter(scratch, decoder.header.revision)
     for row in decoder.items():
         writer.add_key(*row)
@@ -98,13 +101,26 @@ def collect(sections: Iterable[Chunk], scratch: BinaryIO) -> EtcdSnapshotWriter:
         decoder.end()
     except DecodeError:
         raise MoreThanStoreError("its state goes on after the leases") from None
+    if user_chunks:
+        _add_users(writer, UserTable.thaw(user_chunks))
     return writer
 
 
-def _store_chunks(sections: Iterable[Chunk]) -> Iterator[bytes]:
+def _add_users(writer: EtcdSnapshotWriter, table: UserTable) -> None:
+    users = [EtcdUser(one.name, one.password_hash, one.roles) for one in table.users.values()]
+    roles = [
+        EtcdRole(one.name, [Permission(start, end, mode.name) for start, end, mode in one.rights])
+        for one in table.roles.values()
+    ]
+    writer.add_users(users, roles, table.version + 1, is_enabled=table.is_enabled)
+
+
+def _store_chunks(sections: Iterable[Chunk], user_chunks: list[bytes]) -> Iterator[bytes]:
     for section, chunk in sections:
         if section == MACHINE:
             yield chunk
+        elif section == USERS:
+            user_chunks.append(chunk)
         elif section == OBJECTS:
             raise MoreThanStoreError("it has replicated objects")
         elif section not in BOOKKEEPING:

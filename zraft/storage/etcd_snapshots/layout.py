@@ -50,6 +50,7 @@ FINISHED_COMPACTION = b"finishedCompactRev"  # likewise
 RESTORES = b"zraftRestores"  # in META_BUCKET, which etcd carries along: a number like INDEX
 CLUSTER_VERSION = b"clusterVersion"  # in CLUSTER_BUCKET: such as 3.5.0
 AUTH_ENABLED = b"authEnabled"  # in AUTH_BUCKET: one byte
+AUTH_REVISION = b"authRevision"  # in AUTH_BUCKET: a number like INDEX, from 1
 
 INDEX = struct.Struct(">Q")
 LEASE_ID = struct.Struct(">q")

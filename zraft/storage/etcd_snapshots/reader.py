@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 from zraft.errors import DecodeError, ForeignDataError
 from zraft.storage.etcd_snapshots import layout
+from zraft.storage.etcd_snapshots.accounts import EtcdRole, EtcdUser, decode_role, decode_user
 from zraft.storage.etcd_snapshots.database import Database, Element, open_database
 from zraft.storage.etcd_snapshots.layout import REVISION
 from zraft.storage.etcd_snapshots.records import decode_fields
@@ -80,11 +81,13 @@ class EtcdSnapshot:
             self.roles = _names(buckets, layout.ROLES_BUCKET)
             self.has_auth = _has_auth(buckets)
             self.has_corrupt_alarm = _has_corrupt_alarm(buckets)
-            self.restores = _restores(buckets)
+            meta = [*buckets.elements(layout.META_BUCKET)]
+            self.restores = _restores(meta)
             """How often zraft has restored this state before."""
             self.leases = _leases(buckets)
             # A compaction may have removed the last change, if that was a deletion.
-            self.revision = max(1, self._scan(buckets, on_item, progress), *_compactions(buckets))
+            newest = self._scan(buckets, on_item, progress)
+            self.revision = max(1, newest, *_compactions(buckets, meta))
         self._keys = sorted(key for key, place in self._places.items() if place)
 
     def __len__(self) -> int:
@@ -97,6 +100,20 @@ class EtcdSnapshot:
                 offset, size_bytes, *numbers = _PLACE.unpack(self._places[key])
                 yield Item(key, database.read(offset, size_bytes), *numbers)
             database.check_unchanged(self._stamp)
+
+    def accounts(self) -> tuple[list[EtcdUser], list[EtcdRole]]:
+        """Read the users and roles. Raises as the constructor does."""
+        users, roles = [], []
+        with open_database(self.path) as database:
+            buckets = _Buckets(database, self.path)
+            for element in buckets.elements(layout.USERS_BUCKET):
+                with buckets.decoding(element):
+                    users.append(decode_user(element.value))
+            for element in buckets.elements(layout.ROLES_BUCKET):
+                with buckets.decoding(element):
+                    roles.append(decode_role(element.value))
+            database.check_unchanged(self._stamp)
+        return users, roles
 
     def _scan(
         self, buckets: _Buckets, on_item: Callable[[Item], None], progress: Callable[[str], None]
@@ -195,16 +212,15 @@ def _revision(packed: bytes) -> int:
     raise DecodeError("its revision is malformed")
 
 
-def _compactions(buckets: _Buckets) -> Iterator[int]:
-    for element in buckets.elements(layout.META_BUCKET):
+def _compactions(buckets: _Buckets, meta: list[Element]) -> Iterator[int]:
+    for element in meta:
         if element.key in {layout.SCHEDULED_COMPACTION, layout.FINISHED_COMPACTION}:
             with buckets.decoding(element):
                 yield _revision(element.value)
 
 
-def _restores(buckets: _Buckets) -> int:
-    found = buckets.elements(layout.META_BUCKET)
-    return next((int.from_bytes(one.value) for one in found if one.key == layout.RESTORES), 0)
+def _restores(meta: list[Element]) -> int:
+    return next((int.from_bytes(one.value) for one in meta if one.key == layout.RESTORES), 0)
 
 
 def _leases(buckets: _Buckets) -> dict[int, Lease]:

@@ -1,4 +1,4 @@
-"""Decodes the protocol buffers in etcd's buckets, so that reading a snapshot needs no extra."""
+"""The protocol buffers in etcd's buckets, so that reading a snapshot needs no extra."""
 
 from __future__ import annotations
 
@@ -36,6 +36,20 @@ def decode_fields(message: bytes) -> tuple[dict[int, int], dict[int, slice]]:
     return numbers, strings
 
 
+def repeated_field(message: bytes, field: int) -> list[bytes]:
+    """Return all values of a field, in a message that has only byte strings; DecodeError."""
+    values, at = [], 0
+    while at < len(message):
+        tag, at = _varint(message, at)
+        length, start = _varint(message, at)
+        at = start + length
+        if tag & 7 != _BYTES or at > len(message):
+            raise DecodeError("a field is no byte string")
+        if tag >> 3 == field:
+            values.append(message[start:at])
+    return values
+
+
 def _varint(message: bytes, at: int) -> tuple[int, int]:
     """Return the number at a position, and the position after it."""
     number = shift = 0
@@ -45,3 +59,23 @@ def _varint(message: bytes, at: int) -> tuple[int, int]:
         number |= (byte & 0x7F) << shift
         shift += 7
     raise DecodeError("a number has no end")
+
+
+def bytes_field(field: int, data: bytes) -> bytes:
+    """Encode a byte string, unless it is empty."""
+    return _tagged(field << 3 | _BYTES, len(data)) + data if data else b""
+
+
+def number_field(field: int, number: int) -> bytes:
+    """Encode a number, unless it is 0."""
+    return _tagged(field << 3, number) if number else b""
+
+
+def _tagged(tag: int, number: int) -> bytes:
+    """Return a tag of one byte, and a number as a varint."""
+    encoded = [tag]
+    while number > 0x7F:
+        encoded.append(number & 0x7F | 0x80)
+        number >>= 7
+    encoded.append(number)
+    return bytes(encoded)

@@ -11,7 +11,9 @@ from collections.abc import Iterator
 from typing import BinaryIO
 
 from zraft.storage.etcd_snapshots import layout
+from zraft.storage.etcd_snapshots.accounts import EtcdRole, EtcdUser, encode_role, encode_user
 from zraft.storage.etcd_snapshots.bolt_writer import BoltWriter
+from zraft.storage.etcd_snapshots.records import bytes_field, number_field
 from zraft.storage.etcd_snapshots.spool import SortedTable, Spool
 
 BUCKETS = (
@@ -26,8 +28,6 @@ BUCKETS = (
     layout.ROLES_BUCKET,
     layout.USERS_BUCKET,
 )
-
-_LENGTH_DELIMITED = 2  # protobuf's wire type for bytes; that for numbers is 0
 
 
 class EtcdSnapshotWriter:
@@ -51,12 +51,12 @@ class EtcdSnapshotWriter:
     ) -> None:
         """Add a key, with its create and mod revision."""
         fields = (
-            _bytes_field(layout.KEY, key),
-            _number_field(layout.CREATE_REVISION, created),
-            _number_field(layout.MOD_REVISION, modified),
-            _number_field(layout.KEY_VERSION, version),
-            _bytes_field(layout.VALUE, value),
-            _number_field(layout.LEASE, lease),
+            bytes_field(layout.KEY, key),
+            number_field(layout.CREATE_REVISION, created),
+            number_field(layout.MOD_REVISION, modified),
+            number_field(layout.KEY_VERSION, version),
+            bytes_field(layout.VALUE, value),
+            number_field(layout.LEASE, lease),
         )
         # The changes of one revision need distinct numbers, but not consecutive ones.
         self._keys.put(_revision(modified, self._count), b"".join(fields))
@@ -69,7 +69,7 @@ class EtcdSnapshotWriter:
         """After all keys, add one that the last revision has put or deleted."""
         if key not in self._last_puts:
             place = _revision(self.revision, self._count) + layout.TOMBSTONE
-            self._keys.put(place, _bytes_field(layout.KEY, key))
+            self._keys.put(place, bytes_field(layout.KEY, key))
             self._count += 1
             self._has_last_change = True
 
@@ -90,8 +90,19 @@ class EtcdSnapshotWriter:
         length of every later renewal.
         """
         ttl_s = -(-ttl_ms // 1000)
-        record = _number_field(layout.ID, lease) + _number_field(layout.TTL, ttl_s)
+        record = number_field(layout.ID, lease) + number_field(layout.TTL, ttl_s)
         self._buckets[layout.LEASE_BUCKET].put(lease.to_bytes(layout.LEASE_ID.size), record)
+
+    def add_users(
+        self, users: list[EtcdUser], roles: list[EtcdRole], revision: int, *, is_enabled: bool
+    ) -> None:
+        """Add all users and roles, the number of their changes, and whether etcd asks for them."""
+        for user in users:
+            self._buckets[layout.USERS_BUCKET].put(user.name.encode(), encode_user(user))
+        for role in roles:
+            self._buckets[layout.ROLES_BUCKET].put(role.name.encode(), encode_role(role))
+        self._buckets[layout.AUTH_BUCKET].put(layout.AUTH_ENABLED, bytes([is_enabled]))
+        self._buckets[layout.AUTH_BUCKET].put(layout.AUTH_REVISION, layout.INDEX.pack(revision))
 
     def finish(self) -> tuple[int, Iterator[bytes]]:
         """Return the size of the database, and the pieces of the file: the database, its hash."""
@@ -115,21 +126,3 @@ def _with_hash(database: BoltWriter) -> Iterator[bytes]:
 
 def _revision(revision: int, change: int = 0) -> bytes:
     return layout.REVISION.pack(revision, layout.SEPARATOR, change)
-
-
-def _bytes_field(field: int, data: bytes) -> bytes:
-    return _tagged(field << 3 | _LENGTH_DELIMITED, len(data)) + data if data else b""
-
-
-def _number_field(field: int, number: int) -> bytes:
-    return _tagged(field << 3, number) if number else b""
-
-
-def _tagged(tag: int, number: int) -> bytes:
-    """Return a tag of one byte, and a number as a varint."""
-    encoded = [tag]
-    while number > 0x7F:
-        encoded.append(number & 0x7F | 0x80)
-        number >>= 7
-    encoded.append(number)
-    return bytes(encoded)

@@ -63,6 +63,7 @@ class RestoreFlags(NamedTuple):
     skip_hash_check: bool
     revision_above: int | None = None
     small_leap: bool = False
+    with_users: bool = False
 
     def __str__(self) -> str:
         """Return them as on a command line, each after a space."""
@@ -75,18 +76,22 @@ class RestoreFlags(NamedTuple):
         return "".join(f" {word}" for word in words)
 
 
-def read_backup(run: Run, path: Path, *, skip_hash_check: bool) -> tuple[Backup, EtcdBackup | None]:
+def read_backup(
+    run: Run, path: Path, *, skip_hash_check: bool, with_users: bool = False
+) -> tuple[Backup, EtcdBackup | None]:
     """Check a whole backup, and return it; for a snapshot of etcd, also that snapshot."""
     from zraft.cluster.backup.backups import verify_backup
     from zraft.cluster.backup.etcd_backups import EtcdBackup
     from zraft.cluster.backup.restoring import check_kind
+    from zraft.machine.rights.messages import SECRET_BYTES
     from zraft.storage.etcd_snapshots.database import is_database
 
     check_kind(path)
     with run.out.working("reading"):
         if not is_database(path):
             return verify_backup(path, run.out.progress), None
-        etcd = EtcdBackup(path, run.out.progress)
+        # This state is only checked. The supervisor draws the secret of the real one.
+        etcd = EtcdBackup(path, run.out.progress, secret=bytes(SECRET_BYTES if with_users else 0))
     if not skip_hash_check:
         etcd.require_hash()
     return etcd.backup, etcd
@@ -104,7 +109,9 @@ def restore_backup(run: Run, path: Path, flags: RestoreFlags, *, confirmed: bool
     if hosts is not None:
         address = address or hosts.find(address).address
     http = parse_http(flags.http)
-    backup, etcd = read_backup(run, path, skip_hash_check=flags.skip_hash_check)
+    backup, etcd = read_backup(
+        run, path, skip_hash_check=flags.skip_hash_check, with_users=flags.with_users
+    )
     check_restorable(run.directory, path, flags.nodes)
     if hosts is not None and etcd is None:
         check_hosts(backup, hosts)
@@ -119,14 +126,15 @@ def restore_backup(run: Run, path: Path, flags: RestoreFlags, *, confirmed: bool
     ).overrides(settings["etcd"], recorded={})
     choose = partial(_beginning, run, backup, etcd, flags.revision_above or 0, flags.small_leap)
     if not confirmed:
-        for warning in revision_warnings(choose()):  # a revision never goes down again
-            run.out.warning(warning)
+        for warning in [] if run.no_input else revision_warnings(choose()):
+            run.out.warning(warning)  # now, because a revision never comes down again
         _confirm(run, backup, {**settings, "etcd": {**settings["etcd"], **overrides}}, flags)
     beginning = choose()
     if hosts is not None:
         address, port = _claim_first_host(run, hosts, address, flags.absent)
     spec = replace(
         _spec(run, backup, flags.nodes, settings, beginning),
+        restore_users=etcd is not None and etcd.has_users,
         directory=flags.dir,
         host=address,
         port=port,
@@ -178,7 +186,7 @@ def _beginning(
             )
         return None
     chosen = choose_beginning(saved, clock.wall_time_ns(), above=above, small_leap=small_leap)
-    resumed = resumed_revision(run.directory, above)
+    resumed = resumed_revision(run.directory, above, with_users=bool(etcd and etcd.has_users))
     return chosen if resumed is None else chosen._replace(revision=resumed)
 
 
@@ -295,16 +303,21 @@ def print_restored(
 ) -> None:
     """Report the restored cluster, how it differs from the saved one, and what to do next."""
     from zraft.cluster.backup.backups import keys_in
-    from zraft.cluster.backup.restoring import changed_settings, open_port_warnings
-    from zraft.cluster.checks.gateways import insecure_warnings
+    from zraft.cluster.backup.restoring import changed_settings, enables_auth, open_port_warnings
+    from zraft.cluster.checks.gateways import PLAIN_PASSWORDS, insecure_warnings
 
     meta, cluster = backup.meta, run.cluster_file()
     changes, keys = changed_settings(backup, cluster.settings), [] if etcd else keys_in(backup)
-    warnings = [*result.warnings, *(etcd_warnings(etcd.snapshot) if etcd else ())]
-    warnings += [*revision_warnings(beginning), *insecure_warnings(cluster)]
+    warnings = [*result.warnings, *(etcd_warnings(etcd) if etcd else ())]
+    warnings += revision_warnings(beginning)
     revision = beginning.revision if beginning else 0
     had_credentials = etcd.snapshot.has_auth if etcd else any(key.role != "join" for key in keys)
-    warnings += open_port_warnings(backup, cluster, had_credentials=had_credentials)
+    has_auth = etcd.has_users and etcd.snapshot.has_auth if etcd else enables_auth(backup)
+    if not has_auth:
+        warnings += insecure_warnings(cluster)
+        warnings += open_port_warnings(backup, cluster, had_credentials=had_credentials)
+    elif any(url.startswith("http:") for url in cluster.etcd_urls):
+        warnings.append(PLAIN_PASSWORDS)
     document = {
         "schema": "zraft.backup.restore/1",
         "ok": True,
@@ -329,17 +342,17 @@ def print_restored(
         out, count = run.out, plural(len(result.pids), "node")
         state = f'index {meta.index} of "{backup.note.cluster}"'
         if etcd is not None:
-            state = f"{contents(etcd.snapshot)} of etcd"
+            state = f"{contents(etcd)} of etcd"
         out.line(
             f"Restored {state} into the new cluster"
             f' "{result.name}" ({count}, id {cluster.cluster_id}); leader {result.leader}'
             f" in term {result.term}"
         )
-        print_etcd_api(out, cluster)
+        print_etcd_api(out, cluster, has_auth=has_auth)
         if etcd is None:
             out.lines(settings_lines(changes, run.suffix))
         else:
-            out.line(f"Left out: {left_out(etcd.snapshot)}.")
+            out.line(f"Left out: {left_out(etcd)}.")
             out.line(
                 f"Revisions continue at {revision}. If clients have seen higher ones, as after a"
                 " restore by zraft 0.6.0, restore with --revision-above N."

@@ -152,7 +152,7 @@ def verify(run: Run, path: File, skip_hash_check: SkipHashCheck = False) -> int:
         return EXIT_OK
     document["compared"] = "hash" if etcd.snapshot.sha256 else "structure"
     run.out.result(document, lambda: print_rows(etcd_rows(etcd), run.out))
-    for warning in etcd_warnings(etcd.snapshot):
+    for warning in etcd_warnings(etcd):
         run.out.warning(warning)
     return EXIT_OK
 
@@ -164,7 +164,7 @@ def verify(run: Run, path: File, skip_hash_check: SkipHashCheck = False) -> int:
         "zraft backup restore monday.zbak -C again -n 3 --yes",
         "zraft backup restore monday.zbak --with-settings --host 10.0.0.1",
         "zraft backup restore monday.zbak --with-settings --hosts hosts.toml",
-        "zraft backup restore snapshot.db --etcd 2379",
+        "zraft backup restore snapshot.db --with-users --etcd 2379",
     ],
 )
 def restore(
@@ -192,6 +192,10 @@ def restore(
     etcd_ca: EtcdCa = None,
     etcd_insecure: EtcdInsecure = False,
     skip_hash_check: SkipHashCheck = False,
+    with_users: Annotated[
+        bool,
+        typer.Option("--with-users", help="Take the users, passwords and roles of etcd too."),
+    ] = False,
     revision_above: Annotated[
         int | None,
         typer.Option(
@@ -230,6 +234,7 @@ def restore(
         skip_hash_check=skip_hash_check,
         revision_above=revision_above,
         small_leap=small_leap,
+        with_users=with_users,
     )
     restore_backup(run, path.absolute(), flags, confirmed=yes)
     return EXIT_OK
