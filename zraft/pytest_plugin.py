@@ -13,7 +13,6 @@ nothing of zraft before a test uses the fixture.
 
 from __future__ import annotations
 
-import os
 import tempfile
 from collections.abc import Generator, Iterator
 from typing import TYPE_CHECKING
@@ -61,9 +60,11 @@ def zraft_cluster(request: pytest.FixtureRequest) -> Iterator[CheckedCluster]:
     """A cluster of real processes with a leader. See `zraft.checked.CheckedCluster`.
 
     `@pytest.mark.zraft(Bank, nodes=5)` chooses another state machine and size. After the test,
-    nothing of the cluster is left. Meanwhile it is named in $ZRAFT_CLUSTER, unless that is set.
+    nothing of the cluster is left. Meanwhile it is named in $ZRAFT_CLUSTER, unless that is set,
+    and lazy clients that name no cluster use it.
     """
     from zraft.checked import CheckedCluster
+    from zraft.client.net.redirection import redirect
     from zraft.local import up_spec
 
     marker = request.node.get_closest_marker("zraft")
@@ -77,10 +78,9 @@ def zraft_cluster(request: pytest.FixtureRequest) -> Iterator[CheckedCluster]:
     keeps = request.config.getoption("--zraft-keep-on-fail")
     directory = tempfile.mkdtemp(prefix="zraft-test-") if keeps else None
     spec = up_spec(*(() if marker is None else marker.args), directory=directory, **options)
-    with CheckedCluster(spec) as cluster, pytest.MonkeyPatch.context() as patch:
-        if not os.environ.get("ZRAFT_CLUSTER"):
-            patch.setenv("ZRAFT_CLUSTER", cluster.name)
-        yield cluster
+    with CheckedCluster(spec) as cluster:
+        with redirect(cluster.name):
+            yield cluster
         cluster.stop(purge=not keeps or not request.node.stash.get(HAS_FAILED, False))
 
 

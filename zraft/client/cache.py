@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import weakref
 from collections.abc import ItemsView, Iterable, Iterator, Mapping, ValuesView
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from types import MappingProxyType
 from typing import TYPE_CHECKING, NamedTuple, Self
 
@@ -17,6 +17,7 @@ from zraft import clock
 from zraft.client.aio.prefixes import read_all
 from zraft.client.engine.nodes import WATCH_MS
 from zraft.client.net import alarms
+from zraft.client.net.redirection import Redirection, enrol, replaced
 from zraft.client.net.threads import NO_PROCESS, Process
 from zraft.errors import Busy, Compacted, ControlError, RequestError, Unavailable
 from zraft.machine.kv.results import ChangesResult, KeyValue
@@ -59,6 +60,8 @@ class Cache(Mapping[str, bytes]):
     Each batch of changes copies the table: this is for thousands of keys, not for millions.
     """
 
+    _job: Job | None
+
     def __init__(
         self,
         prefix: bytes,
@@ -70,11 +73,28 @@ class Cache(Mapping[str, bytes]):
     ) -> None:
         """Watch the store from the keys at a revision, which were requested at `asked_ms`."""
         asked_ms = clock.now_ms() if asked_ms is None else asked_ms
+        self._prepare(prefix, client)
+        self._follower = _Follower(self, prefix, _copy_of(prefix, asked_ms, revision, items))
+        self._job = client.run_in_background(self._follower.run)
+
+    def _prepare(self, prefix: bytes, client: AnyClient) -> None:
         self._prefix = prefix
         self._client = client
         self._closed = False
-        self._follower = _Follower(self, prefix, _copy_of(prefix, asked_ms, revision, items))
-        self._job: Job | None = client.run_in_background(self._follower.run)
+        self._job = None
+        self._follower = self._unread = _Follower(self, prefix, _Copy({}, 0, 0))
+        self._unread.end()
+        if client._is_redirectable:
+            enrol(self)
+
+    @contextmanager
+    def _redirected(self, redirection: Redirection) -> Iterator[None]:
+        """Load the keys of a test's cluster at the next read."""
+        with replaced(self, _follower=self._unread, _job=None, _closed=self._closed):
+            try:
+                yield
+            finally:
+                self.close()
 
     @property
     def revision(self) -> int:
@@ -164,17 +184,17 @@ class LazyCache(Cache):
     _client: BaseClient
 
     def __init__(self, prefix: bytes, client: BaseClient) -> None:
-        self._prefix = prefix
-        self._client = client
-        self._closed = False
-        self._job = None
-        self._is_loaded = False
+        self._prepare(prefix, client)
+
+    @property
+    def _is_loaded(self) -> bool:
+        return self._follower is not self._unread
 
     def __repr__(self) -> str:
         return super().__repr__() if self._is_loaded else "<zraft cache, not read yet>"
 
     def _copy(self) -> _Copy:
-        if not self._is_loaded:
+        if self._follower is self._unread:
             self._load()
         return super()._copy()
 
@@ -188,7 +208,7 @@ class LazyCache(Cache):
         job = self._client.run_in_background(follower.run)  # it takes the client's own lock
         with Process.lock:
             if not self._is_loaded:
-                self._follower, self._job, self._is_loaded = follower, job, True
+                self._follower, self._job = follower, job
                 return
         job.cancel()  # another thread was faster
 
@@ -215,7 +235,11 @@ class _Follower:
                     await self._watch(client.kv)
                 await alarms.sleep(RETRY_S)
         finally:
-            self._process = NO_PROCESS
+            self.end()
+
+    def end(self) -> None:
+        """Note that the copy is not kept up to date."""
+        self._process = NO_PROCESS
 
     def _is_needed(self) -> bool:
         cache = self._cache()

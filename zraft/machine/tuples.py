@@ -11,6 +11,12 @@ from msgspec.structs import replace
 from zraft.protocol.client import Answer
 
 
+def true_with_warning(what: str, instead: str) -> bool:
+    """For `__bool__`: return True as releases did, and warn at the line that asked."""
+    warnings.warn(f"{what} counts as true; use {instead}", RuntimeWarning, stacklevel=3)
+    return True
+
+
 class TupleResult(Answer, frozen=True):
     """A result that can be unpacked and indexed, which is deprecated."""
 

@@ -18,6 +18,8 @@ GOOD = """
 import pytest, zraft
 from examples.bank import Bank
 
+lazy = zraft.Client(lazy=True, timeout=30)
+
 def test_failover(zraft_cluster):
     assert len(zraft_cluster.nodes) == 1
     with pytest.warns(RuntimeWarning, match="proves nothing"):
@@ -29,7 +31,7 @@ def test_failover(zraft_cluster):
     client.kv.put("x", "1")
     client.kv.incr("x")
     zraft_cluster.restart("leader")
-    assert client.kv.get("x") == b"2"
+    assert client.kv.get("x") == lazy.kv.get("x") == b"2"
     assert [operation.op for operation in zraft_cluster.history()] == ["put", "incr", "get"]
     client.kv.put("digits", "7" * 5000)
     assert client.kv.get("digits") == b"7" * 5000
@@ -51,7 +53,7 @@ def test_bank(zraft_cluster):
     assert len(zraft_cluster.nodes) == 2
     assert zraft_cluster.client().query(b"") == b"0"
     with zraft.Client(timeout=30) as client:  # not the cluster of the first test
-        assert client.query(b"") == b"0"
+        assert client.query(b"") == lazy.query(b"") == b"0"
 """
 BAD = """
 import zraft

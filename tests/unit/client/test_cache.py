@@ -12,7 +12,7 @@ from zraft.errors import Compacted
 class Script:
     """A client whose watches get these replies, each after so many milliseconds."""
 
-    _closed = False
+    _closed = _is_redirectable = False
 
     def __init__(self, monkeypatch, *watches):
         self.kv = self

@@ -1,7 +1,7 @@
 """The asyncio client and its recipes.
 
-Every module but `client` is also the source of its blocking twin: run `scripts/unasync.py` after a
-change.
+Every module but `client`, `jobs` and `stopping` is also the source of its blocking twin: run
+`scripts/unasync.py` after a change.
 
     client        `AsyncClient`: the client core on an event loop
     factories     the methods that make recipes, proxies and watched queries
@@ -9,6 +9,7 @@ change.
     caller        the interface through which `kv` sends requests
     kv            the key-value API
     watching      the loop behind `kv.watch` and `kv.changes`
+    stopping      ending a watch from outside its loop
     proxies       proxies of replicated classes
     watched_queries  the loop behind `client.watch`
     leases        leases that are kept alive in the background

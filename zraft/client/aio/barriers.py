@@ -31,8 +31,8 @@ class AsyncBarrier:
         """Open the barrier. All waiters continue, even if it is closed again immediately."""
         await self._client.once().kv.delete(self._key, timeout=timeout)
 
-    async def wait(self, *, timeout: float | None = None, keep_waiting: bool = False) -> None:
-        """Return when the barrier is open; TimedOut after `timeout` seconds, unless it is None.
+    async def wait(self, *, timeout: float | None = None, keep_waiting: bool = False) -> bool:
+        """Return True when the barrier is open; TimedOut after `timeout` seconds, if given.
 
         `keep_waiting`: wait through outages instead of raising Unavailable.
         """
@@ -53,6 +53,7 @@ class AsyncBarrier:
             return Blocked(error, self._key, found.revision)
 
         await wait.repeat(attempt)
+        return True
 
 
 class AsyncDoubleBarrier(AsyncWaitQueueEntry):

@@ -17,13 +17,15 @@ read or a callback is scheduled. (docs/adr/0009 says why this is not `zmq.asynci
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+import os
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from threading import get_ident
 from types import TracebackType
 
 from zraft import clock
 from zraft.client.aio.factories import AsyncFactories
-from zraft.client.aio.requests import Result
+from zraft.client.aio.requests import JOB_NAME, Result
 from zraft.client.engine.outcomes import watch_closed
 from zraft.client.engine.pending import FinishedRequest
 from zraft.client.engine.sessions import ClientSession
@@ -31,8 +33,9 @@ from zraft.client.engine.timers import NEVER_MS
 from zraft.client.holding.keepalive import Job, Work
 from zraft.client.net import alarms
 from zraft.client.net.discovery import DiscoveredCluster, finder
+from zraft.client.net.redirection import Redirection, enrol
 from zraft.client.net.sockets import FRAMES_PER_TURN, Connection, Sockets
-from zraft.client.net.threads import NO_PROCESS, Process
+from zraft.client.net.threads import NO_PROCESS, Process, make_event
 from zraft.client.values.arguments import DEFAULT_TIMEOUT_S, to_timeout_ms
 from zraft.client.values.deprecated import old_timeout
 from zraft.client.values.results import CallResult, call_result
@@ -59,6 +62,7 @@ class AsyncClient(AsyncFactories):
         timeout: float = DEFAULT_TIMEOUT_S,
         environ: Mapping[str, str] | None = None,
         lazy: bool = False,
+        once: bool = False,
         found: DiscoveredCluster | None = None,
         timeout_s: float | None = None,
     ) -> None:
@@ -67,18 +71,24 @@ class AsyncClient(AsyncFactories):
         self._find = finder(cluster, endpoints, environ, lazy=lazy)
         self._process = NO_PROCESS  # that has opened the sockets
         self._has_sockets = False
+        self._earlier: DiscoveredCluster | None = None  # its cluster before a redirection
         self._jobs: set[asyncio.Task[None]] = set()
         self._loop: asyncio.AbstractEventLoop | None = None
         self._thread = 0  # in which that loop was last seen to run
         self._loop_process = Process.current
+        self._is_once = once
         self._closed = False
         if found is not None or not lazy:
             self._open(found or self._find())
+        elif not cluster and endpoints is None and (environ is None or environ is os.environ):
+            self._is_redirectable = True
+            enrol(self)
 
     def _open(self, found: DiscoveredCluster) -> None:
         """Make the sockets of this process."""
         self._sockets = Sockets(found, self._watch, self._unwatch)
         self.core = self._sockets.core
+        self._identity = object()  # by which a session notices another process or cluster
         self._waiting: dict[int, asyncio.Future[FinishedRequest]] = {}
         self._next_pump: asyncio.Handle | None = None  # in this turn of the loop
         self._alarm: alarms.Alarm | None = None  # at the core's next deadline, or before
@@ -124,6 +134,10 @@ class AsyncClient(AsyncFactories):
         if self._closed:
             return
         self._closed, self._has_closed_unused = True, not self._process.is_current[0]
+        self._disconnect(self._jobs)
+
+    def _disconnect(self, jobs: set[asyncio.Task[None]]) -> None:
+        """Close the sockets, which ends all calls, and cancel these tasks."""
         if not self._loop_process.is_current[0]:
             return
         has_loop = self._loop is not None and not self._loop.is_closed()
@@ -136,13 +150,47 @@ class AsyncClient(AsyncFactories):
             if has_loop:
                 self._collect()
         if has_loop:
-            for job in self._jobs:
+            for job in jobs:
                 job.cancel()
+
+    @contextmanager
+    def _redirected(self, redirection: Redirection) -> Iterator[None]:
+        """Use new connections during a test, in its event loop. Earlier leases are lost."""
+        found = self._found if self._has_sockets else self._earlier
+        self._reset()
+        with self._as_unused(redirection, _earlier=None):
+            try:
+                yield
+            finally:
+                self._reset()
+        self._earlier = found
+
+    def _reset(self) -> None:
+        """Leave the cluster and the loop. Only the jobs of elections go on."""
+        loop, is_done = self._loop, make_event()
+
+        def reset() -> None:
+            if not self._closed:
+                self._disconnect({job for job in self._jobs if job.get_name() != JOB_NAME})
+            self._process, self._has_sockets, self._loop = NO_PROCESS, False, None
+            is_done.set()
+
+        if loop is not None and loop.is_running() and self._thread != get_ident():
+            loop.call_soon_threadsafe(reset)
+            is_done.wait(self.timeout)
+        else:
+            reset()
+
+    def _end_session(self, session: ClientSession) -> WriteId | None:
+        if not self._process.is_current[0]:
+            return None  # if it is open, it belongs to other connections
+        session.move_to(self._identity)
+        return session.end()
 
     @property
     def _found(self) -> DiscoveredCluster:
         """The nodes as this client knows them, to make another client of the same cluster."""
-        return self._sockets.discovery.found if self._has_sockets else self._find()
+        return self._sockets.discovery.found if self._has_sockets else self._earlier or self._find()
 
     @property
     def outstanding(self) -> int:
@@ -175,8 +223,10 @@ class AsyncClient(AsyncFactories):
         loop = self._running_loop()
         if not self._process.is_current[0]:
             self._open(self._found)
-        if session is not None and session.process is not self._process:
-            session.move_to(self._process)
+        if self._is_once and session is None:
+            session = self._session_for(consistency, flags, idempotent, name)
+        if session is not None and session.process is not self._identity:
+            session.move_to(self._identity)
         if at is not None:
             self._sockets.look_for(at)
         request_id = self.core.submit(
@@ -193,7 +243,8 @@ class AsyncClient(AsyncFactories):
             name=name,
         )
         future: asyncio.Future[FinishedRequest] = loop.create_future()
-        self._waiting[request_id] = future
+        waiting = self._waiting  # a redirection replaces it
+        waiting[request_id] = future
         if self._next_pump is None:
             self._pump_soon()
         try:
@@ -202,7 +253,7 @@ class AsyncClient(AsyncFactories):
             self.core.cancel(request_id)
             raise
         finally:
-            del self._waiting[request_id]
+            del waiting[request_id]
         result = call_result(self.core, finished)
         self._last, self._revision = result, 0
         return result
@@ -287,6 +338,7 @@ class AsyncClient(AsyncFactories):
             loop = asyncio.get_running_loop()  # a system call, before Python 3.12
         if self._loop is None:
             self._loop = loop
+            self._jobs -= {job for job in self._jobs if job.get_loop() is not loop}
         if self._loop is not loop:
             raise ControlError(
                 "this client belongs to another event loop",

@@ -11,6 +11,7 @@ from typing import TypeVar
 
 from zraft.client.aio.jobs import AsyncLeaderJob
 from zraft.client.aio.locks import AsyncLock
+from zraft.client.aio.stopping import stoppable
 from zraft.client.holding.keepalive import OUTAGES, RETRY_S
 from zraft.client.holding.wait_queue import Participant
 from zraft.errors import ControlError, LockLost
@@ -100,6 +101,7 @@ class AsyncElection(AsyncLock):
             self.lost.set()
         return self.lost.is_set()
 
+    @stoppable
     async def observe(self) -> AsyncIterator[Participant | None]:
         """Yield the leader, now and after each change; None while there is none.
 

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Unpack, cast, overload
 
 from zraft import clock
 from zraft.client.aio.requests import AsyncBaseClient
+from zraft.client.aio.stopping import stoppable
 from zraft.client.values.arguments import ProxyOptions, Text, WatchOptions, as_bytes
 from zraft.client.values.deprecated import AnswerOrigin, info_of, warn
 from zraft.protocol.client import Consistency, Flag
@@ -219,8 +220,8 @@ class AsyncFactories(AsyncBaseClient):
         client share the session of `once` for that, which ends when the client is closed.
 
         With `fence=lock`, a command raises LockLost and changes nothing unless that lock or
-        election is held when the command is applied. A proxy that is made while it is held belongs
-        to that turn, and stays refused even if the same object acquires it again.
+        election is held when the command is applied. A proxy that you make while you hold it
+        belongs to that turn, and stays refused even if the same object acquires it again.
         """
         return self._own_session.proxy(kind, **options)
 
@@ -244,6 +245,7 @@ class AsyncFactories(AsyncBaseClient):
 
         return cast("type[Object]", AsyncWatcher(self, kind, options))  # see `QueryMethod`
 
+    @stoppable
     def watch_query(self, body: bytes, **options: Unpack[WatchOptions]) -> AsyncIterator[bytes]:
         """Yield a custom state machine's answer to a query, and again on a change; see `watch`."""
         from zraft.client.aio.watched_queries import check_options, follow_query

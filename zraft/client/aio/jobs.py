@@ -9,7 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Self
 
 from zraft.client.aio.prefixes import AsyncWait, Blocked
-from zraft.client.aio.requests import AsyncBaseClient
+from zraft.client.aio.requests import JOB_NAME, AsyncBaseClient
 from zraft.client.holding.job_log import JobLog
 from zraft.client.net import alarms
 from zraft.client.net.threads import Process
@@ -34,6 +34,9 @@ class AsyncLeaderJob:
         assert isinstance(task, asyncio.Task)
         self._task: asyncio.Task[None] = task
         task.add_done_callback(lambda _: self._log.ended(None, is_stopped=self._is_stopping))
+        task.set_name(JOB_NAME)
+        if (redirection := election._client._redirection) is not None:
+            redirection.jobs.callback(self._cancel_soon)
 
     @property
     def is_running(self) -> bool:
@@ -58,14 +61,21 @@ class AsyncLeaderJob:
         """
         if not self.is_running:
             return
-        if not self._is_stopping:  # a second cancellation would interrupt the cleanup
-            self._is_stopping = True
-            self._task.cancel()
+        self._cancel()
         if timeout is not None and (hold := self._election._hold()):
             hold.give_up_after(timeout)
         with suppress(TimeoutError):
             async with nullcontext() if timeout is None else alarms.timeout(timeout):
                 await asyncio.wait({self._task})
+
+    def _cancel(self) -> None:
+        if not self._is_stopping:  # a second cancellation would interrupt the cleanup
+            self._is_stopping = True
+            self._task.cancel()
+
+    def _cancel_soon(self) -> None:
+        with suppress(RuntimeError):  # the loop is closed
+            self._task.get_loop().call_soon_threadsafe(self._cancel)
 
     async def __aenter__(self) -> Self:
         return self

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from zraft import clock
 from zraft.client.aio.caller import AsyncCaller
+from zraft.client.aio.stopping import stoppable
 from zraft.client.aio.watching import follow_changes
 from zraft.client.values.arguments import (
     DEFAULT_TIMEOUT_S,
@@ -92,6 +93,7 @@ from zraft.machine.kv.results import (
     decode_txn_result,
 )
 from zraft.machine.levels import WITH_BULK
+from zraft.machine.tuples import true_with_warning
 from zraft.protocol.client import Answer, Consistency
 from zraft.protocol.wire import MAX_REQUEST_BYTES
 
@@ -483,6 +485,7 @@ class AsyncKvClient:
                 return total
             start = page.rest
 
+    @stoppable
     async def watch(
         self,
         prefix: Text = b"",
@@ -501,6 +504,7 @@ class AsyncKvClient:
         The watch resumes at another node when one fails. It ends after `within` seconds, when you
         leave the loop, or with an error. All changes of one revision arrive together: the first is
         yielded once the last has been received. Any node serves watches, from its applied state.
+        With the blocking client, any thread may end the loop by `close()` of what this returns.
 
         Args:
             from_revision: begin with the changes of this revision. None: with those after the loop
@@ -528,6 +532,7 @@ class AsyncKvClient:
             for event in changes.events:
                 yield event
 
+    @stoppable
     async def changes(
         self,
         prefix: Text = b"",
@@ -658,6 +663,10 @@ class AsyncTransaction(Conditions):
         self._kv = kv
         self._timeout = timeout
         self._at = at
+
+    def __bool__(self) -> bool:
+        has_failed = hasattr(self, "result") and not self.result.succeeded
+        return not has_failed or true_with_warning("a failed transaction", "t.result.succeeded")
 
     async def __aenter__(self) -> AsyncTransaction:
         return self

@@ -40,6 +40,7 @@ class AsyncLease:
         """The lease id, for `kv.put(..., lease=id)`."""
         self._client = client
         self._ttl = ttl
+        self._redirection = client._redirection
         self._lost = client.make_event()
         self._hold: HeldLease | None = None
         self._renewal: Job | None = None
@@ -62,10 +63,15 @@ class AsyncLease:
         """Whether this process is a fork of the holder. A fork neither holds nor revokes it."""
         return self._hold is not None and self._hold.is_inherited
 
-    def check(self) -> None:
-        """Raise LockLost unless you hold the lease."""
+    @property
+    def _is_elsewhere(self) -> bool:
+        """Whether the client has changed its cluster for a test: there, `id` is another lease."""
+        return self._redirection is not self._client._redirection
+
+    def check(self) -> bool:
+        """Return True if you hold the lease; otherwise raise LockLost."""
         if self.left:
-            return
+            return True
         if not self._lost.is_set():
             raise NotHeld("the lease is not held", try_="with client.lease(ttl=10) as lease:")
         raise LockLost(
@@ -103,6 +109,7 @@ class AsyncLease:
     async def _grant(self, timeout: float | None, *, reserve: bool) -> HeldLease:
         ttl_ms, sent_ms = to_ttl_ms(self._ttl), clock.now_ms()
         kv = self._client.idempotent().kv
+        self._redirection = self._client._redirection
         self.id = (await kv.grant(self._ttl, reserve=reserve, timeout=timeout)).lease
         if self._lost.is_set():  # by an earlier block, whose workers must still find it set
             self._lost = self._client.make_event()
@@ -126,6 +133,8 @@ class AsyncLease:
             return
         self._stop(hold)
         self._hold, is_revoked = None, False
+        if self._is_elsewhere:
+            return
         try:
             is_revoked = waits and not self._client.is_closed and await self._revoke()
         finally:

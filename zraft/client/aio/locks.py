@@ -16,6 +16,8 @@ from zraft.client.net.threads import Process
 from zraft.errors import LockBusy, LockLost
 from zraft.inputs.text import printable
 
+RELEASE_POLL_S = 0.02
+
 
 class AsyncLock(AsyncWaitQueueEntry):
     """A lock that one client of the cluster holds at a time.
@@ -45,10 +47,29 @@ class AsyncLock(AsyncWaitQueueEntry):
     kind = "lock"
     _threads_take_turns = True
 
-    async def acquire(self) -> None:
-        """Wait for the lock, like entering the `with` block."""
-        wait = self._wait(self._timeout, keep_waiting=self._keep_waiting)
-        await self._enter_by(wait, self._take_turn, has_block=False)
+    async def acquire(self, blocking: bool = True, timeout: float | None = None) -> bool:
+        """Wait for the lock, and return whether you have it, as `threading.Lock` does.
+
+        Args:
+            blocking: False: make one attempt.
+            timeout: how long to wait, in seconds; -1: no limit.
+
+        Raises:
+            LockBusy: you passed neither, and the lock's own `timeout` is over, as in `with`.
+            Unavailable, OutcomeUnknown: an outage.
+        """
+        limit = _wait_limit(blocking, timeout, self._timeout)
+        wait = self._wait(limit, keep_waiting=self._keep_waiting)
+        if limit is None or (blocking and timeout is None):
+            return await self._enter_by(wait, self._take_turn, has_block=False)
+        while self._turnstile.has_this_thread():  # another thread or task may release it
+            if not wait.left():
+                return False
+            await self._client.sleep(min(RELEASE_POLL_S, wait.left()))
+        try:
+            return await self._enter_by(wait, self._take_turn, has_block=False)
+        except LockBusy:
+            return False
 
     async def release(self) -> None:
         """Release the lock, like leaving the block. Any thread or task may do this.
@@ -100,3 +121,18 @@ class AsyncLock(AsyncWaitQueueEntry):
         )
         error.owner = owner
         return error
+
+
+def _wait_limit(blocking: bool, timeout: float | None, default: float | None) -> float | None:
+    """Return the seconds that `acquire` may wait; None: no limit."""
+    if blocking not in (True, False):  # other libraries take seconds in this place
+        raise TypeError(f"blocking is True or False, not {blocking!r}; for seconds, pass timeout=")
+    if not blocking:
+        if timeout not in (None, -1):
+            raise ValueError("acquire takes blocking=False or a timeout, not both")
+        return 0
+    if timeout is None:
+        return default
+    if timeout < 0 and timeout != -1:
+        raise ValueError(f"a timeout is at least 0, or -1 for no limit, not {timeout!r}")
+    return None if timeout == -1 else timeout

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 
 from zraft.client.aio.prefixes import AsyncWait
+from zraft.client.aio.stopping import stoppable
 from zraft.client.aio.waiter import AsyncWaitQueueEntry
 from zraft.client.holding.wait_queue import Participant
 
@@ -32,6 +33,7 @@ class AsyncParty(AsyncWaitQueueEntry):
         for member in await self.members():
             yield member
 
+    @stoppable
     async def observe(self) -> AsyncIterator[list[str]]:
         """Yield the members, now and after each change. Changes in quick succession come as one."""
         async for waiters in self._observe_waiters():

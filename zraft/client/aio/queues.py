@@ -22,11 +22,13 @@ from typing import Any
 
 import msgspec
 
+from zraft import clock
 from zraft.client.aio.leases import WHY_LOST, AsyncKeyLease
 from zraft.client.aio.prefixes import AsyncWait, Blocked, read_all
 from zraft.client.aio.requests import AsyncBaseClient
 from zraft.client.holding.keepalive import OUTAGES
 from zraft.client.holding.wait_queue import encoded, recipe_prefix, this_process
+from zraft.client.values.arguments import DEFAULT_TIMEOUT_S
 from zraft.client.values.transactions import Branch
 from zraft.errors import ControlError, DecodeError, InvalidCommand, LockLost, TimedOut
 from zraft.inputs.text import printable
@@ -34,6 +36,8 @@ from zraft.machine.kv.commands import Set
 from zraft.machine.kv.results import KeyValue
 
 MAX_PRIORITY = (1 << 31) - 1
+MIN_TIMEOUT_S = 0.1  # for the write of a `put` whose read has used up the time
+LARGE_BYTES = 16_384  # from here on, that write keeps the default timeout, which allows slow links
 CANDIDATES = 8  # how many jobs a worker tries to claim before it reads the queue again
 ATTEMPTS_BEFORE_DEMOTION = 3  # then a job goes behind the others
 
@@ -78,10 +82,11 @@ class AsyncDelivery:
         """The seconds for which the claim is certain to last, if it is not renewed again."""
         return self._lease.left
 
-    def check(self) -> None:
-        """Raise LockLost unless the job is still yours."""
+    def check(self) -> bool:
+        """Return True if the job is still yours; otherwise raise LockLost."""
         if not self.left:
             raise _lost(self.id)
+        return True
 
 
 class AsyncQueue:
@@ -119,7 +124,11 @@ class AsyncQueue:
         if abs(priority) > MAX_PRIORITY:
             raise ControlError(f"priority {priority} is beyond ±{MAX_PRIORITY}")
         data = _encoded(value)
+        timeout, began_ms = self._client.timeout if timeout is None else timeout, clock.now_ms()
         revision = (await self._client.kv.entry(self._prefix, timeout=timeout)).revision
+        took_ms = clock.now_ms() - began_ms
+        if timeout is not DEFAULT_TIMEOUT_S or len(data) < LARGE_BYTES:
+            timeout = max(timeout - took_ms / 1000, min(timeout, MIN_TIMEOUT_S))
         job_id = f"{MAX_PRIORITY - priority:08x}-{revision:016x}-{secrets.token_hex(8)}"
         await self._client.once().kv.put(self._jobs + job_id.encode(), data, timeout=timeout)
         return job_id

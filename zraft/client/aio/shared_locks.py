@@ -44,6 +44,9 @@ class AsyncSemaphore(AsyncLock):
         )
         self.limit = limit
 
+    def _admits_several(self) -> bool:
+        return self.limit > 1
+
     async def _blocked_by(
         self,
         waiters: list[Participant],
@@ -61,6 +64,9 @@ class _WriteLock(AsyncLock):
 class _ReadLock(AsyncLock):
     kind = "rwlock"
     key_suffix = b"-read"
+
+    def _admits_several(self) -> bool:
+        return True
 
     async def _blocked_by(
         self,

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from zraft import clock
 from zraft.client.aio.proxies import request_for
+from zraft.client.aio.stopping import stoppable
 from zraft.client.aio.watching import GRACE_MS, RETRY_MS
 from zraft.client.engine.nodes import WATCH_MS
 from zraft.client.engine.timers import NEVER_MS
@@ -66,6 +67,7 @@ def check_options(options: WatchOptions) -> None:
 def _watching(
     client: AsyncBaseClient, kind: type, method: AnyMethod, options: WatchOptions
 ) -> Callable[..., AsyncIterator[Any]]:
+    @stoppable
     async def values(query: bytes) -> AsyncIterator[Any]:
         async for result in follow_query(client, query, kind, **options):
             yield decode_result(kind, method, result)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import threading
 from collections.abc import Callable
 from typing import NamedTuple
@@ -11,7 +12,15 @@ from zraft.client.net.threads import Process, make_event
 
 class _Entry(NamedTuple):
     thread: threading.Thread
+    task: object
     is_first: threading.Event | None  # None: it did not have to wait
+
+
+def _current_task() -> object:
+    try:
+        return asyncio.current_task()
+    except RuntimeError:  # no loop is running
+        return None
 
 
 class Turnstile:
@@ -26,6 +35,11 @@ class Turnstile:
         """Whether a thread of this process has its turn."""
         return bool(self._queue) and self._process is Process.current
 
+    def is_taken_by_caller(self) -> bool:
+        """Return whether the current thread, and in it the current task, has its turn."""
+        caller = threading.current_thread(), _current_task()
+        return self.is_taken and any((one.thread, one.task) == caller for one in self._queue[:1])
+
     def has_this_thread(self) -> bool:
         """Return whether the current thread has its turn, or waits for it."""
         thread = threading.current_thread()
@@ -38,7 +52,8 @@ class Turnstile:
             with Process.lock:
                 if self._process is not Process.current:
                     self._queue, self._process = [], Process.current
-                entry = _Entry(threading.current_thread(), make_event() if self._queue else None)
+                event = make_event() if self._queue else None
+                entry = _Entry(threading.current_thread(), _current_task(), event)
                 self._queue.append(entry)
             is_first = entry.is_first is None or entry.is_first.wait(left_s())
             return is_first

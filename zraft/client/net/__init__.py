@@ -5,6 +5,7 @@ turns        which of those threads polls
 polling      the blocking client's poller
 sockets      the ZeroMQ sockets that both clients use
 discovery    finding the nodes in the cluster directory
+redirection  lazy clients during a test that has its own cluster
 tracking     polling the membership from other hosts
 descriptors  the check for free descriptors before a connection
 threads      real threads and events, also under gevent and eventlet

@@ -65,6 +65,8 @@ class Driver:
 
     def __init__(self, found: DiscoveredCluster) -> None:
         self.process = Process.current
+        self.identity = object()
+        """By this, a session notices that it is in another process or cluster."""
         self.mutex = original("_thread", "RLock")()  # greenlets never switch while they hold it
         self.local = original("_thread", "_local")()
         """Its attribute `caller` is the current thread's, once `add_caller` has made one."""
@@ -159,8 +161,8 @@ class Driver:
                 try:
                     if at is not None:
                         self.sockets.look_for(at)
-                    if session is not None and session.process is not self.process:
-                        session.move_to(self.process)
+                    if session is not None and session.process is not self.identity:
+                        session.move_to(self.identity)
                     request_id = self.core.submit(
                         body,
                         consistency,
@@ -277,6 +279,13 @@ class Driver:
             self._poll(inbox, poller, until_ms)
         else:
             self._turns.wait(caller, inbox, until_ms, self._poll)
+
+    def interrupt(self, inbox: Inbox[Any]) -> None:
+        """End the wait for an inbox, by an entry that its owner must not take for an outcome."""
+        if self.process.is_current[0] and not self.is_frozen():
+            with self.mutex:
+                _signal(inbox)
+                self._wake_pollers()  # a step that this has interrupted has not set `wake` yet
 
     def _poll(self, inbox: Inbox[Any], poller: Poller, until_ms: int) -> None:
         """Send and receive for all threads; see `wait`."""

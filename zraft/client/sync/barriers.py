@@ -32,8 +32,8 @@ class Barrier:
         """Open the barrier. All waiters continue, even if it is closed again immediately."""
         self._client.once().kv.delete(self._key, timeout=timeout)
 
-    def wait(self, *, timeout: float | None = None, keep_waiting: bool = False) -> None:
-        """Return when the barrier is open; TimedOut after `timeout` seconds, unless it is None.
+    def wait(self, *, timeout: float | None = None, keep_waiting: bool = False) -> bool:
+        """Return True when the barrier is open; TimedOut after `timeout` seconds, if given.
 
         `keep_waiting`: wait through outages instead of raising Unavailable.
         """
@@ -54,6 +54,7 @@ class Barrier:
             return Blocked(error, self._key, found.revision)
 
         wait.repeat(attempt)
+        return True
 
 
 class DoubleBarrier(WaitQueueEntry):

@@ -12,7 +12,7 @@ from __future__ import annotations
 import os
 import threading
 from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from importlib import import_module
 from pathlib import Path
 from types import TracebackType
@@ -28,6 +28,8 @@ from zraft.client.values.results import CallResult, call_result
 from zraft.client.engine.sessions import ClientSession
 from zraft.client.sync.requests import Result
 from zraft.client.sync.factories import Factories
+from zraft.client.sync.stopping import end_if_stopped, wait_for_news
+from zraft.client.net.redirection import Redirection, enrol
 from zraft.client.net.threads import Event, Process, make_event
 from zraft.client.engine.timers import NEVER_MS
 from zraft.errors import ControlError
@@ -60,6 +62,8 @@ class Client(Factories):
         environ: instead of the process's environment.
         lazy: look for the cluster at the first call, so that it need not exist yet. Until it does,
             calls raise Unavailable. A `cache` is loaded at its first read.
+        once: send every write as `once()` does: it is retried until its outcome is certain, and
+            applied once.
         found: internal: the nodes that another client has discovered.
         timeout_s: the deprecated name of `timeout`.
 
@@ -77,6 +81,7 @@ class Client(Factories):
         timeout: float = DEFAULT_TIMEOUT_S,
         environ: Mapping[str, str] | None = None,
         lazy: bool = False,
+        once: bool = False,
         found: DiscoveredCluster | None = None,
         timeout_s: float | None = None,
     ) -> None:
@@ -86,9 +91,13 @@ class Client(Factories):
         self._is_lazy = lazy
         self._driver: Driver | None = None
         self._background: Background | None = None
+        self._is_once = once
         self._closed = False
         if found is not None or not lazy:
             self._open(found or self._find())
+        elif not cluster and endpoints is None and (environ is None or environ is os.environ):
+            self._is_redirectable = True
+            enrol(self)
 
     def __enter__(self) -> Client:
         return self
@@ -141,6 +150,23 @@ class Client(Factories):
                     driver.close()
             return driver
 
+    @contextmanager
+    def _redirected(self, redirection: Redirection) -> Iterator[None]:
+        """Use new connections during a test. Earlier leases are still renewed over the old ones."""
+        opened: tuple[Driver | Background | None, ...] = ()
+        try:
+            with self._as_unused(redirection, _driver=None, _background=None):
+                try:
+                    yield
+                finally:
+                    opened = self._driver, self._background
+        finally:
+            if self._driver is not None:
+                self.core = self._driver.core
+            for part in opened:
+                if part is not None:
+                    part.close()
+
     def _enter(self) -> tuple[Driver, Caller]:
         """Return the driver of this process, and its record of this thread."""
         driver = self._driver
@@ -168,7 +194,8 @@ class Client(Factories):
         if driver is None or not driver.process.is_current[0]:
             return None  # if it is open, it is the parent's
         with driver.mutex:
-            return super()._end_session(session)
+            session.move_to(driver.identity)
+            return session.end()
 
     def cache(self, prefix: Text) -> Cache:
         """Return a local, automatically updated mapping of the keys with a prefix; see `Cache`.
@@ -207,6 +234,8 @@ class Client(Factories):
         driver, caller = self._enter()
         timeout_ms = to_timeout_ms(self.timeout if timeout is None else timeout)
         inbox: Inbox[FinishedRequest] = Inbox()
+        if self._is_once and session is None:
+            session = self._session_for(consistency, flags, idempotent, name)
         request_id = driver.submit(
             inbox,
             body,
@@ -221,7 +250,10 @@ class Client(Factories):
             name,
         )
         try:
-            driver.wait(caller, inbox, NEVER_MS)
+            if wait_ms:
+                wait_for_news(driver, caller, inbox)
+            else:
+                driver.wait(caller, inbox, NEVER_MS)
         except BaseException:
             driver.cancel(request_id)
             raise
@@ -247,7 +279,7 @@ class Client(Factories):
         )
         try:
             while True:
-                driver.wait(caller, inbox, NEVER_MS)
+                wait_for_news(driver, caller, inbox)
                 finished = driver.take_news(subscription, inbox)
                 if finished is None:
                     return
@@ -286,6 +318,8 @@ class Client(Factories):
         if timeout_s is not None:
             timeout = old_timeout(timeout_s)
         driver, caller = self._enter()
+        if self._is_once and session is None:
+            session = self._session_for(consistency, flags, idempotent, name)
         request_id = driver.submit(
             caller.inbox,
             body,
@@ -365,6 +399,7 @@ class Client(Factories):
 
     def sleep(self, seconds: float) -> None:
         """Wait; under gevent and eventlet, other greenlets run meanwhile."""
+        end_if_stopped()
         clock.pause(1000 * seconds)
 
 

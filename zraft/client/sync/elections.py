@@ -12,6 +12,7 @@ from typing import TypeVar
 
 from zraft.client.sync.jobs import LeaderJob
 from zraft.client.sync.locks import Lock
+from zraft.client.sync.stopping import stoppable
 from zraft.client.holding.keepalive import OUTAGES, RETRY_S
 from zraft.client.holding.wait_queue import Participant
 from zraft.errors import ControlError, LockLost
@@ -101,6 +102,7 @@ class Election(Lock):
             self.lost.set()
         return self.lost.is_set()
 
+    @stoppable
     def observe(self) -> Iterator[Participant | None]:
         """Yield the leader, now and after each change; None while there is none.
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Self
 from zraft.client.holding.job_log import JobLog
 from zraft.client.sync.leases import END_TIMEOUT_S
 from zraft.client.sync.prefixes import Blocked, Wait
+from zraft.client.sync.requests import JOB_NAME
 from zraft.client.net.threads import Process, make_event
 from zraft.errors import ControlError, RequestError
 
@@ -36,10 +37,12 @@ class LeaderJob:
         self._stopping = make_event()
         self._is_working = False
         # An ordinary thread, or a greenlet where the program has patched them: it runs its code.
-        name = f"zraft-job-{election.name}"
+        name = f"{JOB_NAME}-{election.name}"
         self._thread = threading.Thread(target=self._run, name=name, daemon=True)
         self._stop_at_exit = partial(self._stop, EXIT_TIMEOUT_S)
         atexit.register(self._stop_at_exit)
+        if self._client._redirection is not None:
+            self._client._redirection.jobs.callback(self._stop_at_exit)
         self._thread.start()
 
     @property
@@ -78,7 +81,7 @@ class LeaderJob:
                 hold.ask_to_stop()
         elif (lease := self._election._lease) is not None and lease.id:
             lease.lost.set()
-            if can_wait:
+            if can_wait and not lease._is_elsewhere:
                 with suppress(RequestError, ControlError):  # then the candidate finds `lost` set
                     self._client.idempotent().kv.revoke(lease.id, timeout=END_TIMEOUT_S)
         if can_wait and self._thread is not threading.current_thread():

@@ -19,6 +19,7 @@ from msgspec.structs import replace
 
 from zraft import clock
 from zraft.client.sync.caller import Caller
+from zraft.client.sync.stopping import stoppable
 from zraft.client.sync.watching import follow_changes
 from zraft.client.values.arguments import (
     DEFAULT_TIMEOUT_S,
@@ -93,6 +94,7 @@ from zraft.machine.kv.results import (
     decode_txn_result,
 )
 from zraft.machine.levels import WITH_BULK
+from zraft.machine.tuples import true_with_warning
 from zraft.protocol.client import Answer, Consistency
 from zraft.protocol.wire import MAX_REQUEST_BYTES
 
@@ -484,6 +486,7 @@ class KvClient:
                 return total
             start = page.rest
 
+    @stoppable
     def watch(
         self,
         prefix: Text = b"",
@@ -502,6 +505,7 @@ class KvClient:
         The watch resumes at another node when one fails. It ends after `within` seconds, when you
         leave the loop, or with an error. All changes of one revision arrive together: the first is
         yielded once the last has been received. Any node serves watches, from its applied state.
+        With the blocking client, any thread may end the loop by `close()` of what this returns.
 
         Args:
             from_revision: begin with the changes of this revision. None: with those after the loop
@@ -529,6 +533,7 @@ class KvClient:
             for event in changes.events:
                 yield event
 
+    @stoppable
     def changes(
         self,
         prefix: Text = b"",
@@ -659,6 +664,10 @@ class Transaction(Conditions):
         self._kv = kv
         self._timeout = timeout
         self._at = at
+
+    def __bool__(self) -> bool:
+        has_failed = hasattr(self, "result") and not self.result.succeeded
+        return not has_failed or true_with_warning("a failed transaction", "t.result.succeeded")
 
     def __enter__(self) -> Transaction:
         return self

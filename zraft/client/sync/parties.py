@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from zraft.client.sync.prefixes import Wait
+from zraft.client.sync.stopping import stoppable
 from zraft.client.sync.waiter import WaitQueueEntry
 from zraft.client.holding.wait_queue import Participant
 
@@ -33,6 +34,7 @@ class Party(WaitQueueEntry):
         for member in self.members():
             yield member
 
+    @stoppable
     def observe(self) -> Iterator[list[str]]:
         """Yield the members, now and after each change. Changes in quick succession come as one."""
         for waiters in self._observe_waiters():

@@ -10,13 +10,13 @@ from __future__ import annotations
 import threading
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Callable
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 from types import TracebackType
 from typing import TYPE_CHECKING, TypeVar, Unpack, cast
 
 from zraft.client.sync.kv import KvClient
 from zraft.client.engine.sessions import ClientSession
-from zraft.client.net.threads import Process
+from zraft.client.net.redirection import Redirection, replaced
 from zraft.client.values.arguments import ProxyOptions, ReadConsistency, read_level
 from zraft.client.values.deprecated import AnswerOrigin, info_of, old_timeout, warn
 from zraft.client.values.pickling import PickleGuard
@@ -34,6 +34,8 @@ if TYPE_CHECKING:
     from zraft.machine.objects.classes import Proxy, Object
 
 CLOSE_TIMEOUT_S = 1.0
+JOB_NAME = "zraft-job"  # of the task or thread of `election.in_background`
+_NO_COMMAND = Flag.BARRIER | Flag.SESSION
 _INSTEAD_OF_INFO = "the attributes of a result, such as kv.entry(key).node"
 Result = TypeVar("Result")
 
@@ -46,6 +48,8 @@ class BaseClient(ABC):
 
     core: ClientCore
     _closed: bool
+    _is_redirectable = False
+    _redirection: Redirection | None = None
     _has_closed_unused = False  # as a fork closes its parent's client: inherited caches go on
 
     def __init__(self) -> None:
@@ -67,6 +71,25 @@ class BaseClient(ABC):
     def _found(self) -> DiscoveredCluster:
         """The nodes as this client knows them, to make another client of the same cluster."""
 
+    def _as_unused(self, redirection: Redirection, **more: object) -> AbstractContextManager[None]:
+        """Set aside what was learnt of a cluster. A `close` lasts only until the block ends."""
+        return replaced(
+            self,
+            _redirection=redirection,
+            _has_store=None,
+            _last=None,
+            _closed=self._closed,
+            _has_closed_unused=self._has_closed_unused,
+            **more,
+        )
+
+    def _session_for(
+        self, consistency: Consistency, flags: Flag, idempotent: bool, name: WriteId
+    ) -> ClientSession | None:
+        """With `once=True`: return the own session for a write that is not repeatable anyway."""
+        is_plain = not (flags & _NO_COMMAND or idempotent or name != NO_WRITE_ID)
+        return self._own_session._state if is_plain and consistency == Consistency.WRITE else None
+
     def _can_deepcopy(self) -> bool:
         return False
 
@@ -76,7 +99,6 @@ class BaseClient(ABC):
 
     def _end_session(self, session: ClientSession) -> WriteId | None:
         """Return the id of the request that closes a session, unless it is to stay open."""
-        session.move_to(Process.current)
         return session.end()
 
     @property
@@ -247,7 +269,9 @@ class BaseClient(ABC):
     def idempotent(self) -> Repeat:
         """Return a sender that retries each write until it is answered, which may apply it twice.
 
-        Use it for idempotent writes, such as lease renewals. They need no session.
+        Use it for idempotent writes, such as lease renewals. They need no session. A copy may be
+        applied even after the call has returned, so use `once` for a write that a later one
+        replaces.
         """
         return Repeat(self, idempotent=True)
 

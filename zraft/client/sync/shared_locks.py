@@ -45,6 +45,9 @@ class Semaphore(Lock):
         )
         self.limit = limit
 
+    def _admits_several(self) -> bool:
+        return self.limit > 1
+
     def _blocked_by(
         self,
         waiters: list[Participant],
@@ -62,6 +65,9 @@ class _WriteLock(Lock):
 class _ReadLock(Lock):
     kind = "rwlock"
     key_suffix = b"-read"
+
+    def _admits_several(self) -> bool:
+        return True
 
     def _blocked_by(
         self,

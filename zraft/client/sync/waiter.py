@@ -9,6 +9,7 @@ answered at all: the key is unique, and it expires with its lease.
 from __future__ import annotations
 
 import threading
+import warnings
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Callable
 from functools import partial
@@ -105,10 +106,11 @@ class WaitQueueEntry(ABC):
             raise self._not_held()
         return self._lease
 
-    def check(self) -> None:
-        """Raise LockLost unless this client is a holder now."""
+    def check(self) -> bool:
+        """Return True if this client is a holder now; otherwise raise LockLost."""
         if not self.lease.left:
             raise self._lost_error()
+        return True
 
     def __enter__(self) -> Self:
         self._enter(keep_waiting=self._keep_waiting)
@@ -160,6 +162,12 @@ class WaitQueueEntry(ABC):
             try_="wait longer, or check the other clients",
         )
 
+    def _is_callers_turn(self) -> bool:
+        return self._turnstile.is_taken_by_caller()
+
+    def _admits_several(self) -> bool:
+        return False
+
     def _hold(self) -> HeldLease | None:
         lease = self._lease
         return None if lease is None else lease._hold
@@ -182,6 +190,13 @@ class WaitQueueEntry(ABC):
     ) -> bool:
         """Wait for other threads that use this object, then for our turn; return if it came."""
         may_wait = self._threads_take_turns and not self._turnstile.has_this_thread()
+        if may_wait and self._admits_several() and self._turnstile.is_taken:
+            warnings.warn(
+                f"threads that share one object of {self._title} hold it one at a time;"
+                f" call client.{self.kind}(…) for each use",
+                RuntimeWarning,
+                stacklevel=4 if has_block else 3,
+            )
         if not self._turnstile.enter(wait.left if may_wait else lambda: 0):
             if may_wait:
                 raise self._timeout_error([Participant(self.key, self.owner, self.token)])

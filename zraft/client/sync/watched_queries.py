@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from zraft import clock
 from zraft.client.sync.proxies import request_for
+from zraft.client.sync.stopping import stoppable
 from zraft.client.sync.watching import GRACE_MS, RETRY_MS
 from zraft.client.engine.nodes import WATCH_MS
 from zraft.client.engine.timers import NEVER_MS
@@ -67,6 +68,7 @@ def check_options(options: WatchOptions) -> None:
 def _watching(
     client: BaseClient, kind: type, method: AnyMethod, options: WatchOptions
 ) -> Callable[..., Iterator[Any]]:
+    @stoppable
     def values(query: bytes) -> Iterator[Any]:
         for result in follow_query(client, query, kind, **options):
             yield decode_result(kind, method, result)

@@ -13,19 +13,23 @@ class Fencing:
 
     An election's object is held again and again. Work that is left over from a lost turn must not
     use the token of the next one, so a proxy that is made during a turn keeps that turn's fence.
+
+    If another thread or task had that turn, the maker may be its worker, or may be about to wait
+    for the lock. So such a proxy also serves a caller that has acquired the lock itself.
     """
 
     def __init__(self, holder: Holder | None) -> None:
         """TypeError unless `holder` is a lock or the like; None means no fence."""
         self._holder = holder
         self._kept: tuple[Fence, HeldLease] | None = None
+        self._is_borrowed = False
         if holder is None:
             return
         if not all(hasattr(holder, name) for name in ("name", "key", "token")):
             raise TypeError(f"a fence is a lock or an election, not {type(holder).__name__}")
         fence, lease = _turn_of(holder)
         if lease is not None and not lease.is_inherited:
-            self._kept = fence, lease
+            self._kept, self._is_borrowed = (fence, lease), not _is_callers_turn(holder)
 
     def current(self) -> Fence:
         """Return the fence for a command. Only the cluster can tell whether it still holds.
@@ -35,7 +39,8 @@ class Fencing:
         """
         if self._holder is None:
             return NO_FENCE
-        fence, lease = self._kept or _turn_of(self._holder)
+        kept = None if self._is_borrowed and _is_callers_turn(self._holder) else self._kept
+        fence, lease = kept or _turn_of(self._holder)
         if not (fence.key and fence.token) or (lease is not None and lease.is_inherited):
             raise NotHeld(
                 f"{self._title} is not held; nothing was sent",
@@ -55,6 +60,11 @@ class Fencing:
     def _title(self) -> str:
         assert self._holder is not None, "only a fence is lost"
         return f'the fence "{printable(self._holder.name)}"'
+
+
+def _is_callers_turn(holder: Holder) -> bool:
+    ask = getattr(holder, "_is_callers_turn", None)  # a program's own holder cannot tell
+    return ask is None or ask()
 
 
 def _turn_of(holder: Holder) -> tuple[Fence, HeldLease | None]:

@@ -14,7 +14,7 @@ from zraft.client.engine.core import ClientCore
 from zraft.client.engine.pending import FinishedRequest
 from zraft.errors import Busy, DecodeError, NotFound, OutcomeUnknown, Unavailable, ZraftError
 from zraft.machine.session_ops import WriteOutcome, decode_resolution
-from zraft.machine.tuples import TupleResult
+from zraft.machine.tuples import TupleResult, true_with_warning
 from zraft.protocol.client import STALENESS_UNKNOWN_MS, Answer, Code, Reply
 from zraft.protocol.request_ids import display_id
 
@@ -57,6 +57,10 @@ class ResolveResult(TupleResult, frozen=True):
     applied_index: int
     code: int
     result: bytes
+
+    def __bool__(self) -> bool:
+        is_applied = self.fate is WriteOutcome.APPLIED and self.code == Code.OK
+        return is_applied or true_with_warning("every outcome", "result.fate and result.code")
 
 
 def call_result(core: ClientCore, finished: FinishedRequest) -> CallResult:

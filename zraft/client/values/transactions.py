@@ -27,6 +27,8 @@ from zraft.machine.kv.commands import (
     Txn,
     prefix_end,
 )
+from zraft.machine.tuples import true_with_warning
+from zraft.protocol.entries import MAX_U64
 
 
 class _NoToken(IntEnum):
@@ -36,6 +38,18 @@ class _NoToken(IntEnum):
 
 NO_TOKEN: int = _NoToken.NONE
 """The token of a client that holds nothing. It is 0, but matches no key, not even a missing one."""
+
+
+class _Condition(Compare):
+    """Only the cluster can evaluate this. `a and b` is just `b`, which would drop a guard."""
+
+    __slots__ = ()
+
+    def __bool__(self) -> bool:
+        return true_with_warning(
+            "in `and`, `or`, `not`, `if` and `a < x < b`, every condition",
+            "t.check(a, b) for both, and t.otherwise.txn() for an alternative",
+        )
 
 
 @dataclass(frozen=True, eq=False)
@@ -59,7 +73,7 @@ class KeyAttribute:
             raise TypeError(f"{name} is compared with {kind}, not {type(operand).__name__}")
         if operand is NO_TOKEN and relation is Relation.EQUAL:
             relation = Relation.LESS  # no revision is below 0
-        return Compare(self.target, relation, self.key, found, self.end)
+        return _Condition(self.target, relation, self.key, found, self.end)
 
     def __eq__(self, operand: object) -> Compare:  # type: ignore[override]
         return self.compare(Relation.EQUAL, operand)
@@ -72,6 +86,26 @@ class KeyAttribute:
 
     def __gt__(self, operand: object) -> Compare:
         return self.compare(Relation.GREATER, operand)
+
+    def __le__(self, operand: object) -> Compare:
+        return self._or_equal(Relation.LESS, operand, 1)
+
+    def __ge__(self, operand: object) -> Compare:
+        return self._or_equal(Relation.GREATER, operand, -1)
+
+    def _or_equal(self, relation: Relation, operand: object, step: int) -> Compare:
+        """Express `<=` or `>=` by the strict relation, which is all that the store has."""
+        bound = self.compare(relation, operand).operand
+        if isinstance(bound, bytes):
+            raise TypeError("the value of a key is compared with ==, !=, < or >, not with <= or >=")
+        if operand is NO_TOKEN:
+            return self == operand
+        if not 0 <= bound + step <= MAX_U64:  # true of every key
+            return replace(self, target=Target.VERSION) != MAX_U64
+        return self.compare(relation, bound + step)
+
+    def __bool__(self) -> bool:
+        return true_with_warning("every attribute of a key", "t.check(t.version(key) > 0)")
 
     __hash__ = None  # type: ignore[assignment]  # equality makes a condition
 

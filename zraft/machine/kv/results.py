@@ -27,6 +27,7 @@ The client returns these classes, after recording which node answered (`Answer`)
 
 from __future__ import annotations
 
+import warnings
 from typing import Any, Literal, NamedTuple
 
 import msgpack
@@ -47,7 +48,7 @@ from zraft.machine.kv.commands import (
     is_number,
 )
 from zraft.machine.kv.history import TXN_OPERATIONS
-from zraft.machine.tuples import EntryResult, TupleResult
+from zraft.machine.tuples import EntryResult, TupleResult, true_with_warning
 from zraft.protocol.client import Answer
 from zraft.protocol.entries import MAX_U64
 
@@ -90,6 +91,9 @@ class DeleteResult(TupleResult, frozen=True):
     revision: int
     deleted: int
 
+    def __bool__(self) -> bool:
+        return self.deleted > 0 or true_with_warning("a delete of no key", "result.deleted")
+
 
 class CasResult(TupleResult, frozen=True):
     """The result of a cas. After a failure, `current` is the key, or None if it is absent."""
@@ -100,12 +104,34 @@ class CasResult(TupleResult, frozen=True):
     succeeded: bool
     current: KeyValue | None
 
+    def __bool__(self) -> bool:
+        return self.succeeded or true_with_warning("a failed compare", "result.succeeded")
+
 
 class IncrResult(Answer, frozen=True):
     """The number that a key holds after an increment."""
 
     revision: int
     value: int
+
+    def __bool__(self) -> bool:
+        return self.value != 0 or true_with_warning("an incr that reached 0", "result.value")
+
+    def __eq__(self, other: object) -> bool:
+        _warn_if_number(other)
+        return Answer.__eq__(self, other)
+
+    def __ne__(self, other: object) -> bool:
+        _warn_if_number(other)
+        return Answer.__ne__(self, other)
+
+    __hash__ = Answer.__hash__
+
+
+def _warn_if_number(other: object) -> None:
+    if isinstance(other, int):  # as in `if incr(key) == 1`, which works with Redis
+        text = "the result of incr equals no number; use result.value"
+        warnings.warn(text, RuntimeWarning, stacklevel=3)
 
 
 class GetResult(EntryResult, frozen=True):
@@ -128,6 +154,9 @@ class RangeResult(TupleResult, frozen=True):
     total: int
     more: bool
     rest: bytes = b""
+
+    def __bool__(self) -> bool:
+        return bool(self.items) or true_with_warning("an empty page", "result.items")
 
 
 class CompactResult(Answer, frozen=True):
@@ -156,6 +185,9 @@ class RenewResult(Answer, frozen=True):
     revision: int
     over: list[int]
 
+    def __bool__(self) -> bool:
+        return not self.over or true_with_warning("a failed renewal", "not result.over")
+
 
 class RevokeResult(Answer, frozen=True):
     """The result of a revocation: the number of deleted keys. Below level 5, `more` may remain."""
@@ -179,6 +211,9 @@ class LeaseFactsResult(Answer, frozen=True):
 
     revision: int
     facts: LeaseFacts | None
+
+    def __bool__(self) -> bool:
+        return self.facts is not None or true_with_warning("an expired lease", "result.facts")
 
 
 class LeaseSummary(NamedTuple):
@@ -227,6 +262,9 @@ class ChangesResult(Answer, frozen=True):
     extra: int = 0
     previous: list[KeyValue | None] = []  # noqa: RUF012  # msgspec copies it
 
+    def __bool__(self) -> bool:
+        return bool(self.events) or true_with_warning("a result without events", "result.events")
+
 
 class LevelResult(Answer, frozen=True):
     """The level in force, and how many operations a branch of a transaction may have."""
@@ -252,6 +290,9 @@ class TxnResult(TupleResult, frozen=True):
     succeeded: bool
     responses: list[Response]
     more: bool = False
+
+    def __bool__(self) -> bool:
+        return self.succeeded or true_with_warning("a failed transaction", "result.succeeded")
 
 
 Response = int | KeyValue | RangeResult | TxnResult | None

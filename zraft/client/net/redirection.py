@@ -1,0 +1,74 @@
+"""Points the lazy clients that name no cluster at the cluster of a test, and back again.
+
+Such a client reads `$ZRAFT_CLUSTER` only when it connects. So for each test, it and its caches set
+aside all that they know of a cluster.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, ExitStack, contextmanager
+from typing import Protocol
+from weakref import WeakValueDictionary
+
+VARIABLE = "ZRAFT_CLUSTER"
+
+
+class Redirection:
+    """The time of one test. At its end, `jobs` is closed first, and then `clients`."""
+
+    def __init__(self) -> None:
+        self.jobs = ExitStack()
+        self.clients = ExitStack()
+
+
+class Redirectable(Protocol):
+    """A client or a cache."""
+
+    def _redirected(self, redirection: Redirection) -> AbstractContextManager[None]:
+        """Be as if unused during the block, and afterwards as before it."""
+
+
+_enrolled: WeakValueDictionary[int, Redirectable] = WeakValueDictionary()  # a cache has no hash
+_active: list[Redirection] = []
+
+
+def enrol(one: Redirectable) -> None:
+    """Have a new client or cache take part in each redirection, including a current one."""
+    _enrolled[id(one)] = one
+    for redirection in _active:
+        redirection.clients.enter_context(one._redirected(redirection))
+
+
+@contextmanager
+def redirect(cluster: str) -> Iterator[None]:
+    """Name a cluster in `$ZRAFT_CLUSTER`, and redirect the clients; nothing if that is set."""
+    if before := os.environ.get(VARIABLE):
+        yield
+        return
+    redirection = Redirection()
+    with redirection.clients:
+        os.environ[VARIABLE] = cluster
+        _active.append(redirection)
+        try:
+            with redirection.jobs:  # which would otherwise go on in a real cluster
+                for one in [*_enrolled.values()]:
+                    redirection.clients.enter_context(one._redirected(redirection))
+                yield
+        finally:
+            _active.remove(redirection)
+            os.environ.pop(VARIABLE, None)
+            if before is not None:
+                os.environ[VARIABLE] = before
+
+
+@contextmanager
+def replaced(owner: object, **attributes: object) -> Iterator[None]:
+    """Give attributes other values during a block. Other threads see all change at once."""
+    before = {name: getattr(owner, name) for name in attributes}
+    vars(owner).update(attributes)
+    try:
+        yield
+    finally:
+        vars(owner).update(before)
