@@ -17,6 +17,7 @@ from zraft import clock
 from zraft.client.aio.prefixes import read_all
 from zraft.client.engine.nodes import WATCH_MS
 from zraft.client.net import alarms
+from zraft.client.net.forks import forks_without_hooks
 from zraft.client.net.redirection import Redirection, enrol, replaced
 from zraft.client.net.threads import NO_PROCESS, Process
 from zraft.errors import Busy, Compacted, ControlError, RequestError, Unavailable
@@ -75,7 +76,13 @@ class Cache(Mapping[str, bytes]):
         asked_ms = clock.now_ms() if asked_ms is None else asked_ms
         self._prepare(prefix, client)
         self._follower = _Follower(self, prefix, _copy_of(prefix, asked_ms, revision, items))
-        self._job = client.run_in_background(self._follower.run)
+        self._job = self._start(self._follower)
+
+    def _start(self, follower: _Follower) -> Job | None:
+        if forks_without_hooks():
+            follower.end()  # until a worker reads
+            return None
+        return self._client.run_in_background(follower.run)
 
     def _prepare(self, prefix: bytes, client: AnyClient) -> None:
         self._prefix = prefix
@@ -166,10 +173,15 @@ class Cache(Mapping[str, bytes]):
         from zraft.client.sync.prefixes import read_all as read_blocking
 
         copy, found, timeout = self._follower.copy, self._client._found, self._client.timeout
+        may_follow = not forks_without_hooks()
+        if not may_follow and clock.now_ms() - copy.replied_ms < WATCH_MS:
+            return
         with Client(found=found, timeout=timeout) as client, suppress(Unavailable, Busy):
             copy = _copy_of(self._prefix, clock.now_ms(), *read_blocking(client.kv, self._prefix))
         with Process.lock:
-            if not self._follower.is_running():  # or another thread was faster
+            if not may_follow:
+                self._follower.copy = copy
+            elif not self._follower.is_running():  # or another thread was faster
                 follower = _Follower(self, self._prefix, copy)
                 self._job = Background(found, timeout).start(follower.run)
                 self._follower = follower
@@ -205,12 +217,13 @@ class LazyCache(Cache):
             raise ControlError("this cache was closed before its first read", try_="make a new one")
         copy = _copy_of(self._prefix, clock.now_ms(), *read_blocking(self._client.kv, self._prefix))
         follower = _Follower(self, self._prefix, copy)
-        job = self._client.run_in_background(follower.run)  # it takes the client's own lock
+        job = self._start(follower)  # it takes the client's own lock
         with Process.lock:
             if not self._is_loaded:
                 self._follower, self._job = follower, job
                 return
-        job.cancel()  # another thread was faster
+        if job is not None:
+            job.cancel()  # another thread was faster
 
 
 class _Follower:

@@ -50,8 +50,8 @@ METHODS = {
     "KvClient": (
         "delete get incr scan watch",
         (
-            "cas changes compact compare_and_set count delete_entry entry grant lease leases pages put"
-            " renew revoke transact txn"
+            "cas changes compact compare_and_set count delete_entry entry grant lease leases pages"
+            " put renew revoke transact txn"
         ),
     ),
 }

@@ -7,6 +7,7 @@ import sys
 import time
 from contextlib import suppress
 from itertools import count
+from types import SimpleNamespace
 
 import pytest
 
@@ -77,6 +78,27 @@ def test_a_fork_from_c_has_its_own_connections_sessions_and_caches(cluster, clie
         runner.run(lock.release())
         runner.run(aio.close())
     assert (client.once().kv.incr("forked/n").value, client.once().session_id) == (7, parents)
+
+
+@pytest.mark.parametrize("lazy", [False, True])
+def test_in_the_master_of_uwsgi_a_cache_starts_no_thread_and_a_lock_warns(
+    cluster, monkeypatch, lazy
+):
+    uwsgi = SimpleNamespace(opt={}, worker_id=lambda: 0, masterpid=os.getpid)
+    monkeypatch.setitem(sys.modules, "uwsgi", uwsgi)
+    with zraft.Client(cluster.name, timeout=PATIENCE_S, lazy=lazy) as client:
+        client.kv.put("uwsgi/in", "master")
+        cache = client.cache("uwsgi/")
+        assert (cache["in"], cache._job) == (b"master", None)
+
+        def worker():
+            uwsgi.worker_id = lambda: 1
+            client.kv.put("uwsgi/in", "worker")
+            assert (cache["in"], cache._follower.is_running()) == (b"worker", True)
+
+        in_child(worker)
+        with pytest.warns(RuntimeWarning, match="py-call-uwsgi-fork-hooks"), client.lock("uwsgi"):
+            pass
 
 
 # Signal handlers

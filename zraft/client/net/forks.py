@@ -38,3 +38,14 @@ def fork_flag() -> ForkFlag:
             page[0] = 1
             return page
     return _PidFlag()
+
+
+def forks_without_hooks() -> bool:
+    """Return whether this is a master of uWSGI, which should have no other thread.
+
+    If one holds or awaits the GIL at a fork, that worker hangs before it runs any Python.
+    """
+    uwsgi = sys.modules.get("uwsgi")
+    if uwsgi is None or not hasattr(uwsgi, "opt") or "py-call-uwsgi-fork-hooks" in uwsgi.opt:
+        return False
+    return uwsgi.worker_id() == 0 and uwsgi.masterpid() in {0, os.getpid()}  # no mule

@@ -21,6 +21,7 @@ import zmq
 
 from zraft import clock
 from zraft.client.net.descriptors import check_descriptors
+from zraft.client.net.forks import forks_without_hooks
 from zraft.client.net.threads import Process, original, start_thread
 from zraft.errors import ControlError, ZraftError
 from zraft.protocol.entries import MAX_FRAME_BYTES
@@ -54,6 +55,13 @@ class Tracker:
 
     def __init__(self, directory: Path, file: ClusterFile) -> None:
         self._members = _Members(directory, file)
+        self._has_thread = False
+        self._start()
+
+    def _start(self) -> None:
+        if self._has_thread or forks_without_hooks():
+            return
+        self._has_thread = True
         needed = original("_thread", "allocate_lock")()
         needed.acquire()
         weakref.finalize(self, needed.release).atexit = False
@@ -63,6 +71,7 @@ class Tracker:
     @property
     def known(self) -> Known | None:
         """The newest answer of a node."""
+        self._start()  # uWSGI's first process may have become a worker
         return self._members.known
 
     def read(self) -> ClusterFile:

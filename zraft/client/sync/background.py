@@ -20,6 +20,7 @@ import asyncio
 import select
 import selectors
 import sys
+import warnings
 import weakref
 from collections.abc import Callable
 from contextlib import suppress
@@ -29,6 +30,7 @@ from zraft import clock
 from zraft.client.aio.client import AsyncClient
 from zraft.client.net.discovery import DiscoveredCluster
 from zraft.client.holding.keepalive import Job, Work
+from zraft.client.net.forks import forks_without_hooks
 from zraft.client.net.threads import Process, original, start_thread
 from zraft.errors import ControlError
 
@@ -40,6 +42,13 @@ class Background:
 
     def __init__(self, found: DiscoveredCluster, timeout: float) -> None:
         """Start the thread; ControlError if that is impossible."""
+        if forks_without_hooks():
+            warnings.warn(
+                "a lock, lease or job starts a thread in uWSGI's master, so its workers may hang;"
+                " start it in a worker, or pass --py-call-uwsgi-fork-hooks or --lazy-apps",
+                RuntimeWarning,
+                stacklevel=1,
+            )
         self._worker = worker = _Worker(AsyncClient(timeout=timeout, found=found))
         try:
             self._join = start_thread("zraft-background", worker.run)

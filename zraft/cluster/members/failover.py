@@ -80,13 +80,13 @@ class WriteProbe:
 
     def first_accepted(self, timeout_ms: int) -> AcceptedWrite | None:
         """Return the first accepted write, or None if none was accepted in time."""
-        end_ms = clock.monotonic_ms() + timeout_ms
-        while self._nodes and (now_ms := clock.monotonic_ms()) < end_ms:
+        end_ms = clock.now_ms() + timeout_ms
+        while self._nodes and (now_ms := clock.now_ms()) < end_ms:
             asked = [self._nodes[i] for i in range(min(MAX_OUTSTANDING, len(self._nodes)))]
             for node in asked:
                 if now_ms >= node.next_ms:
                     self._send(node, now_ms)
-            wait_ms = min(node.next_ms for node in asked) - clock.monotonic_ms()
+            wait_ms = min(node.next_ms for node in asked) - clock.now_ms()
             ready = dict(self._poller.poll(max(0, min(wait_ms, end_ms - now_ms))))
             for node in [node for node in self._nodes if node.socket in ready]:
                 if (accepted := self._receive(node)) is not None:
@@ -135,7 +135,7 @@ class WriteProbe:
                     return AcceptedWrite(mono_ns, reply.term)
                 if reply.request_id == node.waits_for:
                     node.waits_for = 0
-                    node.next_ms = clock.monotonic_ms() + RETRY_MS
+                    node.next_ms = clock.now_ms() + RETRY_MS
 
 
 def failover_timings(
