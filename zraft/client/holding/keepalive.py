@@ -140,7 +140,8 @@ class HeldLease:
         try:
             with suppress(RequestError, TimeoutError):  # it could not be renewed in time
                 while left_ms := self._kept_ms():
-                    await client.sleep(left_ms / 3000)
+                    # A third of the ttl after the last one was sent, however long that one took.
+                    await client.sleep(max(0, left_ms - 2 * self._ttl_ms / 3) / 1000)
                     sent_ms, left_s = clock.now_ms(), self._kept_ms() / 1000
                     if not left_s:
                         break

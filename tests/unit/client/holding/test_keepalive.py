@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
+from itertools import pairwise
 from types import SimpleNamespace
 from typing import Any
 
@@ -70,11 +71,17 @@ def test_lease_is_lost_ttl_after_the_last_acknowledged_renewal_was_sent(cluster:
     assert cluster.now_ms == second + TTL_MS
 
 
-def test_renewals_are_sent_after_a_third_of_what_is_left(cluster: Cluster) -> None:
-    """A slow answer makes the next one earlier."""
+def test_renewals_are_sent_a_third_of_the_ttl_apart(cluster: Cluster) -> None:
+    """After a slower answer, the next one leaves at once."""
     start_ms = cluster.now_ms
     keep(cluster, [(0, False), (6_000, False)])
-    assert [sent - start_ms for sent in cluster.sent_ms] == [3_000, 6_000, 13_000]
+    assert [sent - start_ms for sent in cluster.sent_ms] == [3_000, 6_000, 12_000]
+
+
+def test_a_lease_is_kept_while_renewals_take_less_than_half_its_ttl(cluster: Cluster) -> None:
+    keep(cluster, [(TTL_MS // 2 - 1, False)] * 5)
+    for sent_ms, next_ms in pairwise(cluster.sent_ms):
+        assert next_ms + TTL_MS // 2 - 1 < sent_ms + TTL_MS
 
 
 def test_lease_that_the_store_has_ended_is_lost_at_once(cluster: Cluster) -> None:
