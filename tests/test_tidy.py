@@ -43,6 +43,7 @@ BANNED_BUT_HERE = {
     ("tests/cluster/client/test_shared_client.py", "threading"): "threads that share a client",
     ("tests/bench/compare/threads.py", "threading"): "the same",
     ("zraft/testing/live/loads/thread_load.py", "threading"): "the same",
+    ("zraft/testing/live/loads/progress.py", "threading"): "the same",
     ("zraft/client/sync/background.py", "threading"): "nothing else renews a lease between calls",
     ("zraft/client/sync/leases.py", "threading"): "the event that says that a lease is lost",
     ("zraft/client/sync/waiter.py", "threading"): "the same",

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.sim import test_restores
+from tests.sim import test_client_progress, test_restores
 from tests.support import witness_bench
 from tests.support.frames import lose_the_end_of_a_run
 from tests.support.server_bench import ServerBench
@@ -133,6 +133,9 @@ ANCHORS = {
 }
 """Found by `test_restores.py`, `test_loading.py` and `test_mark.py`."""
 
+RETRIES = {bug for bug, _ in test_client_progress.FOUND_BY}
+"""Found in the worlds that check the progress of clients."""
+
 RECOVERY = {
     "expiry-waits-for-a-lost-entry": "the expiry of all due leases",
     "only-leaders-free-leases": "values, the leader only",
@@ -220,6 +223,7 @@ def first_violation(bug: str) -> str | None:
         if bug
         not in {*RARE, *FRAMES, *WITNESSED, *HINTS, *DROPPED, *STORE, *RECOVERY, *ANCHORS}
         | RESTORED
+        | RETRIES
     ],
 )
 def test_random_search_finds_the_planted_bug(bug: str) -> None:
@@ -484,6 +488,6 @@ def test_zoo_names_a_real_system_for_each_bug() -> None:
     assert [name for name, bug in ZOO.items() if not (bug.what and bug.known_from)] == []
     found = [*DIRECTED, *SCENES, *COMPARED, *SKIPPED, *WORLDS, *DROPPED, *STORE, *RECOVERY]
     found += [*WITNESSED, *FRAMES, *HINTS, *STALLS, *OVERWRITTEN, *ANCHORS]
-    found += RESTORED
+    found += RESTORED | RETRIES
     assert sorted(found) == sorted(ZOO)
     assert {*DIRECTED} >= RARE

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from tests.cluster.harness import wait_until
 from tests.support.processes import with_variable
-from zraft.errors import ControlError
+from zraft.errors import EXIT_CHECK_FAILED, ControlError
 from zraft.testing.checker.history import Operation, read_history
 from zraft.testing.checker.linearizability import check_history
 from zraft.testing.checker.store import check_store
@@ -225,3 +225,21 @@ def test_kinds_of_faults_are_checked_before_anything_starts() -> None:
     with pytest.raises(ControlError) as caught:
         parse_nemeses("kil")
     assert all(kind in caught.value.why for kind in NEMESES)
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("bug", ["", "slow-result-dropped", "short-timeout-strands-others"])
+def test_the_workload_of_threads_notices_a_client_that_stalls(place: Path, bug: str) -> None:
+    words = "--workload threads --nemesis pause --time 2s --nodes 3 --clients 2 --seed 1 --json"
+    arguments, environ = command(place, *words.split())
+    if bug:
+        arguments[2] = (
+            f"from zraft.testing.zoo.catalog import plant; plant({bug!r}); {arguments[2]}"
+        )
+    done = subprocess.run(arguments, env=environ, capture_output=True, text=True, check=False)
+    document = json.loads(done.stdout)
+    assert document["check"]["verdict"] == "linearizable"
+    stalls = "; ".join(document["stalls"])
+    assert bool(stalls) == (done.returncode == EXIT_CHECK_FAILED) == bool(bug), stalls
+    assert not bug or "succeeded within" in stalls
+    assert bug != "slow-result-dropped" or "was lost" in stalls

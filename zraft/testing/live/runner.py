@@ -39,6 +39,7 @@ from zraft.testing.live.faults.schedule import FaultSchedule
 from zraft.testing.live.faults.target import TargetCluster, is_up
 from zraft.testing.live.loads.drivers import Drivers
 from zraft.testing.live.loads.load import Counts, LoadSpec
+from zraft.testing.live.loads.progress import COMMIT_MS, ProgressCheck
 from zraft.testing.live.loads.workloads import WORKLOADS, Verdict
 from zraft.testing.live.resources import Resources, grown
 
@@ -94,6 +95,7 @@ class RunResult:
     leader_changes: int
     shortfalls: list[str] = field(default_factory=list)
     crashes: list[str] = field(default_factory=list)
+    stalls: list[str] = field(default_factory=list)  # violations of the rules of progress
 
 
 def run_check(
@@ -119,8 +121,9 @@ def run_check(
     result = RunResult(
         spec, check, run.counts, run.faults, len(run.terms) - 1, run.shortfalls(), run.crashes
     )
+    result.stalls = run.stalls
     (directory / "run.json").write_bytes(msgspec.json.encode(_summary(result)))
-    if check.verdict in {"linearizable", "consistent"} and not result.crashes:
+    if check.verdict in {"linearizable", "consistent"} and not (result.crashes or result.stalls):
         for trace in (directory / "logs").glob("*/trace.jsonl*"):
             trace.unlink()
     return result
@@ -153,6 +156,7 @@ def _summary(result: RunResult) -> dict[str, Any]:
         "leader_changes": result.leader_changes,
         "shortfalls": result.shortfalls,
         "crashes": result.crashes,
+        "stalls": result.stalls,
     }
 
 
@@ -208,6 +212,7 @@ class _Run:
         self.counts = Counts()
         self.terms: set[int] = set()
         self.crashes: list[str] = []
+        self.stalls: list[str] = []
         self._spec = spec
         self._directory = directory
         self._cluster = cluster
@@ -228,6 +233,12 @@ class _Run:
 
     def work(self) -> None:
         """Run the load and the faults, heal the cluster, and do the final reads."""
+        with self._checking_progress():
+            self._run_load()
+        self._read_last()
+        self._note_crashes()
+
+    def _run_load(self) -> None:
         module = self._workload.etcd_module if self._spec.etcd else self._workload.module
         assert module is not None, "the command refuses such a workload"
         drivers = Drivers(module, self._load_specs(), self._variables)
@@ -243,8 +254,23 @@ class _Run:
             self.counts = drivers.counts
         finally:
             drivers.close()
-        self._read_last()
-        self._note_crashes()
+
+    @contextlib.contextmanager
+    def _checking_progress(self) -> Iterator[None]:
+        """Keep requests going through the block, and judge them after it, if the workload does."""
+        spec = self._spec
+        if not self._workload.checks_progress:
+            yield
+            return
+        client = Client(NAME, environ=self._variables)
+        with contextlib.closing(ProgressCheck(self._cluster, client)) as check:
+            yield
+            self._report(self.progress("checking progress"))
+            check.check_requests("after everything was healed")
+            if "pause" in spec.nemeses and spec.nodes > 2 and (leader := self._target.leader()):
+                check.check_paused(leader)
+            check.check_slow_commits(random.Random(spec.seed).randint(*COMMIT_MS))
+        self.stalls = check.stalls
 
     def _measure(self) -> dict[str, Resources]:
         """Return what the nodes' processes hold now."""

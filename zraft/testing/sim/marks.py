@@ -150,7 +150,14 @@ WITH_RESTORES = {
 }
 """Required of a campaign that has such a world. If it has no others, nothing else is."""
 
-_KNOWN = REQUIRED | WITH_GATEWAYS | WITH_LIMITS | WITH_RESTORES
+WITH_PROGRESS = {
+    "progress_checked": "a world checked the progress of its clients",
+    "earlier_attempt_answered": "a renewal was answered after its next attempt had left",
+    "short_call_timed_out": "a call timed out beside others with longer timeouts",
+}
+"""The same, for worlds that check progress."""
+
+_KNOWN = WITH_PROGRESS | REQUIRED | WITH_GATEWAYS | WITH_LIMITS | WITH_RESTORES
 
 
 class Marks:
@@ -170,11 +177,10 @@ class Marks:
 
 def required(counts: Mapping[str, int]) -> dict[str, str]:
     """Return the situations that a campaign with these counts has to reach, and what they mean."""
-    only_restores = counts.get("restores_began") and not counts.get(
-        "snapshot_taken"
-    )  # not counted there
-    needed = {} if only_restores else dict(REQUIRED)
-    for group in (WITH_GATEWAYS, WITH_LIMITS, WITH_RESTORES):
+    has_special = counts.get("restores_began") or counts.get("progress_checked")
+    has_ordinary = counts.get("snapshot_taken")  # the special worlds count none
+    needed = {} if has_special and not has_ordinary else dict(REQUIRED)
+    for group in (WITH_GATEWAYS, WITH_LIMITS, WITH_RESTORES, WITH_PROGRESS):
         if counts.get(next(iter(group))):  # the first mark of each says that a world had it
             needed |= group
     return needed

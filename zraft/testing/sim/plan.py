@@ -60,6 +60,9 @@ LIMITS_FROM = 210
 RESTORING_SEEDS = range(1_000_000, 2_000_000)
 """In the worlds of these seeds, members on restored disks take part and go on."""
 
+PROGRESS_SEEDS = range(2_000_000, 3_000_000)
+"""The worlds of these seeds check the progress of clients. In the odd ones, commits are slow."""
+
 FAULT_GROUPS = (
     (("backlog", "hand-back"), 0.4, 1.5),
     (("slow-client", "cut-client"), 0.3, 0.7),
@@ -146,14 +149,20 @@ class Plan:
     gateways: bool = False  # each node is the home of a client like that of its etcd gateway
     read_faults: float = 0.0  # share of the reads of entries that fail, or end the process
     restores: bool = False  # a member on an outdated disk goes on, unless it is stopped
+    progress: bool = False  # the rules of `zraft.testing.sim.clients.progress` are checked
 
 
-def draw_plan(seed: int, *, nodes: int | None = None) -> Plan:
-    """Draw the plan of `seed`; `nodes` overrides the number of members."""
+def draw_plan(seed: int, *, nodes: int | None = None, progress: bool = True) -> Plan:
+    """Draw the plan of `seed`; `nodes` overrides the number of members.
+
+    Without `progress`, the `PROGRESS_SEEDS` give ordinary worlds, as a user's machine needs.
+    """
     draws = RandomStream(seed, "plan")
     drawn_nodes = draws.weighted(((3, 46.0), (5, 38.0), (1, 4.0), (2, 4.0), (4, 4.0), (7, 4.0)))
     if seed in RESTORING_SEEDS:
         drawn_nodes = 5 if drawn_nodes > 4 and seed % 2 else 3
+    elif progress and seed in PROGRESS_SEEDS:
+        drawn_nodes = 5 if seed % 5 == 0 else 3
     count = drawn_nodes if nodes is None else nodes
     settings = _draw_settings(draws)
     clean_links = draws.chance(0.4)
@@ -230,6 +239,8 @@ def draw_plan(seed: int, *, nodes: int | None = None) -> Plan:
     plan = _draw_rollbacks(plan, RandomStream(seed, "plan for restored disks"))
     if seed in RESTORING_SEEDS and (nodes is None or nodes >= 3):
         return _with_restores(plan)
+    if progress and seed in PROGRESS_SEEDS:
+        return _draw_progress(plan, RandomStream(seed, "plan of progress"))
     return _draw_limits(plan, RandomStream(seed, "plan of limits"))
 
 
@@ -252,6 +263,51 @@ def _with_restores(plan: Plan) -> Plan:
         clients=0,
         watchers=0,
         lockers=0,
+        gateways=False,
+    )
+
+
+def _draw_progress(plan: Plan, draws: RandomStream) -> Plan:
+    """Draw a world with little load, whose faults and commits outlast a client's timers.
+
+    A slow commit is a round trip of 1 to 3 s. Windows and limits are the defaults, so that a healed
+    cluster needs no longer than that.
+    """
+    commit_ms = draws.between(1000, 3000) if plan.seed % 2 else 1
+    election_ms = max(1500, 3 * commit_ms)
+    kinds = {*FAULTS, "slow-client", "cut-client"}
+    return replace(
+        plan,
+        progress=True,
+        settings=Settings(
+            election_min_ms=election_ms,
+            election_max_ms=2 * election_ms,
+            heartbeat_ms=election_ms // 3,
+        ),
+        limits=Limits(park_ms=4 * election_ms),
+        latency_us=500 * commit_ms,
+        fifo=True,
+        slow_sync=0.0,
+        faults=(*(fault for fault in plan.faults if fault[0] in kinds), ("pause", 1.0)),
+        fault_gap_us=3_000_000,
+        fault_us=3_000_000,
+        clients=1,
+        processes=2,
+        heals_all=draws.chance(0.3),
+        think_us=1_000_000,
+        timeout_ms=draws.pick((2500, 10_000)),
+        sessions=1.0,
+        lease_reads=0.0,
+        mixes_settings=False,
+        spares=0,
+        change_gap_us=0,
+        hosts=(),
+        far_us=0,
+        loss=0.0,
+        upgrade_us=0,
+        watchers=0,
+        lockers=0,
+        guarded=False,
         gateways=False,
     )
 

@@ -9,6 +9,7 @@
 
 Members that are not healed in the second phase stay as they are: cut off, paused, down.
 A world with `Plan.restores` has phases of its own: see `zraft.testing.sim.faults.restores`.
+One with `Plan.progress` checks only its clients' progress and history after the faults.
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ from zraft.protocol.client import Code, Consistency, Flag, Reply, Request
 from zraft.testing.rng import RandomStream
 from zraft.testing.sim.checks.linearizability import check_linearizable, check_store_history
 from zraft.testing.sim.checks.store import StoreChecks
+from zraft.testing.sim.clients import progress
 from zraft.testing.sim.env.node import SimNode
 from zraft.testing.sim.faults.operators import is_settled
 from zraft.testing.sim.faults.restores import Restores
@@ -154,6 +156,9 @@ class Simulation:
             outcome.phase = "progress"
             restores.check_progress()
             return
+        if self.plan.progress:
+            self._progress_phases()
+            return
         if self.plan.read_faults:
             self._scene.reach("limits_drawn")
         calm_us = CALM_US if self.plan.machine else 0
@@ -185,6 +190,54 @@ class Simulation:
         outcome.phase = "store"
         self._check_store(healed)
 
+    def _progress_phases(self) -> None:
+        world, outcome = self.world, self.outcome
+        self._scene.reach("progress_checked")
+        self._scheduler.run_until(self._timeouts_us(1))  # for a first election
+        world.nemesis.start()
+        self._scheduler.run_until(self._scheduler.now_us + int(outcome.time_s * 1_000_000))
+        outcome.phase = "progress"
+        client = world.clients[0]  # the one whose history is checked
+        client.quiesce()
+        healed = self._heal()
+        self._wait("a leader", self._timeouts_us(2 * LEADER_TIMEOUTS), self._steadiness(healed))
+        for _ in range(2):  # the requests that the faults have hit, and then new ones
+            self._await_requests(healed)
+        outcome.phase = "history"
+        self._wait("all clients done", self.plan.timeout_ms * 2000, lambda: not client.outstanding)
+        world.history.finish()
+        outcome.undecided_keys = len(check_linearizable(world.history.operations))
+
+    def _steadiness(self, healed: list[SimNode]) -> Callable[[], bool]:
+        """Return a test of whether all healed nodes have had one leader for an election timeout.
+
+        Until then, the faults may still cost it its role.
+        """
+        since_us: dict[int, int] = {}  # by term
+
+        def is_steady() -> bool:
+            leader, now_us = self._leader(healed), self._scheduler.now_us
+            if leader is None:
+                since_us.clear()
+                return False
+            return now_us >= since_us.setdefault(leader.raft.term, now_us) + self._timeouts_us(1)
+
+        return is_steady
+
+    def _await_requests(self, healed: list[SimNode]) -> None:
+        """Wait for the next success of each kind. A gateway shares the fate of its node."""
+        homes = {None, *(node.member_id for node in healed)}
+        clients = [one for one in self.world.progress_clients if one.home in homes]
+        before = [(one, *count) for one in clients for count in one.succeeded.items()]
+        limit_us = progress.limit_us(2 * self.plan.latency_us, self.plan.nodes - len(healed))
+        end_us = self._scheduler.now_us + limit_us
+        for client, kind, count in before:
+            while client.succeeded[kind] == count:
+                if self._scheduler.now_us >= end_us:
+                    whose = "client" if client.home is None else "gateway"
+                    raise Violation(f"no progress: a {whose}'s {kind} within {limit_us // 1000} ms")
+                self._scheduler.run_until(self._scheduler.now_us + 50_000)
+
     # The second phase
 
     def _heal(self) -> list[SimNode]:
@@ -194,6 +247,8 @@ class Simulation:
         world.operators.end()
         draws = self._scene.draws("heal")
         ids = draws.shuffled(self._scene.ids)
+        if plan.progress:  # the leader has the requests, so it is the one to leave broken
+            ids.sort(key=lambda member_id: world.nodes[member_id] is world.nodes.leader())
         # If the membership changes, the quorum depends on what the logs contain.
         heals_all = plan.heals_all or plan.change_gap_us > 0
         count = len(ids) if heals_all else plan.nodes // 2 + 1
@@ -493,7 +548,7 @@ def run_seed(
 
     `machine` names a class to run instead of the store, `objects` some to run beside it.
     """
-    plan = draw_plan(seed, nodes=nodes)
+    plan = draw_plan(seed, nodes=nodes, progress=not (machine or objects))
     if machine or objects:
         plan = replace(plan, machine=machine or BUILT_IN_MACHINE, objects=objects)
         plan = replace(plan, clients=0, watchers=0, lockers=0, gateways=False, upgrade_us=0)

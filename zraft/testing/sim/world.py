@@ -23,6 +23,7 @@ from zraft.testing.sim.clients.bulk import BulkClient
 from zraft.testing.sim.clients.gateway import GatewayClient
 from zraft.testing.sim.clients.kv import SimClient
 from zraft.testing.sim.clients.lock import LockClient
+from zraft.testing.sim.clients.progress import ProgressClient
 from zraft.testing.sim.clients.shell import ClientShell
 from zraft.testing.sim.clients.store import StoreClient
 from zraft.testing.sim.clients.user_machine import UserMachineClient
@@ -103,6 +104,12 @@ class World:
             self.clients.append(
                 GatewayClient(scene, nodes, members, committed_log, history, number, home_checks)
             )
+        self.progress_clients = [
+            ProgressClient(scene, nodes, members, number, home_id)
+            for number, home_id in enumerate((None, scene.ids[0]), len(self.clients) + 1)
+            if plan.progress
+        ]
+        self.clients += self.progress_clients
         if "bulk-delete" in dict(plan.faults) and not plan.machine:
             self.clients.append(BulkClient(scene, nodes, members, len(self.clients) + 1))
         self.client_faults = ClientFaults(scene, self.clients, history)

@@ -13,7 +13,9 @@ from contextlib import contextmanager
 from itertools import count
 from typing import Any, NamedTuple
 
-from zraft.client.engine import subscriptions
+from zraft.client.engine import subscriptions, timers
+from zraft.client.engine.core import ClientCore
+from zraft.client.engine.pending import Node
 from zraft.client.engine.witnesses import Witnesses
 from zraft.client.holding import wait_queue
 from zraft.cluster.health import failures
@@ -75,6 +77,7 @@ from zraft.testing.sim.env import node as sim_node
 from zraft.testing.zoo import (
     anchor_bugs,
     restore_bugs,
+    retry_bugs,
     store_bugs,
     turn_bugs,
     window_bugs,
@@ -784,6 +787,24 @@ ZOO = {
         "a client whose key sorts first takes a lock that another one holds",
         "ZooKeeper's lock recipe, sorted by whole names",
         (Patch(wait_queue, "in_order", store_bugs.in_order_of_names),),
+    ),
+    "slow-result-dropped": Bug(
+        "a client gives each attempt up after a second, so no slower write ever succeeds",
+        "zraft 0.6.0",
+        (
+            Patch(Node, "set_aside", retry_bugs.forget_attempt),
+            Patch(timers, "reply_due_ms", retry_bugs.due_after_a_second),
+        ),
+    ),
+    "any-reply-restarts-the-timer": Bug(
+        "a request stays at a node that cannot serve it, as long as that answers stale reads",
+        "zraft 0.6.0",
+        (Patch(timers, "reply_due_ms", retry_bugs.due_when_silent),),
+    ),
+    "short-timeout-strands-others": Bug(
+        "after one call has timed out at a node that hangs, the others there never move",
+        "zraft 0.6.0",
+        (Patch(ClientCore, "_expire", retry_bugs.expire_and_strand),),
     ),
     "token-goes-back": Bug(
         "tokens count the waiters, so a later holder can get a smaller one",

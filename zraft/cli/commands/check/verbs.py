@@ -384,7 +384,7 @@ def _exit_code(result: RunResult) -> int:
     from zraft.cli.render.verdict import EXIT_OF
 
     code = EXIT_OF[result.check.verdict]
-    if result.crashes:
+    if result.crashes or result.stalls:
         return EXIT_CHECK_FAILED
     return EXIT_INCONCLUSIVE if result.shortfalls and not code else code
 
@@ -403,6 +403,7 @@ def _run_document(result: RunResult, directory: Path) -> dict[str, Any]:
         "faults": {kind: result.faults[kind] for kind in result.spec.nemeses},
         "leader_changes": result.leader_changes,
         "crashes": result.crashes,
+        "stalls": result.stalls,
         "shortfalls": result.shortfalls,
         "check": verdict_document(result.check),
     }
@@ -418,6 +419,8 @@ def _write_run(out: Output, result: RunResult, directory: Path) -> None:
     )
     for crash in result.crashes:
         out.line(f"crash {out.paint('✗', 'bold red')}  {printable(crash)}")
+    for stall in result.stalls:
+        out.line(f"no progress {out.paint('✗', 'bold red')}  {printable(stall)}")
     write_verdict(out, result.check)
     if result.spec.breaks_clocks and result.spec.workload not in {"register", "threads"}:
         out.line("clock faults end leases early, so locks and jobs were judged by their tokens")

@@ -63,6 +63,7 @@ class Workload(NamedTuple):
     """Required successes per second. Holding a lock or doing a job takes several requests."""
     etcd_module: str | None = None
     """The load program that uses the etcd gateways, if etcd's API can express the workload."""
+    checks_progress: bool = False
 
     def deal(self, clients: int) -> Roles:
         """Assign roles to `clients` clients; those without a special role write."""
@@ -157,7 +158,9 @@ WORKLOADS = {
     "register": Workload(
         load.__name__, [_last_of_registers], _check_registers, etcd_module=ETCD_LOAD
     ),
-    "threads": Workload(thread_load.__name__, [_last_of_registers], _check_registers),
+    "threads": Workload(
+        thread_load.__name__, [_last_of_registers], _check_registers, checks_progress=True
+    ),
     "txn": Workload(
         store_load.__name__, [_last_of_store], _check_store, etcd_module=store_load.__name__
     ),

@@ -6,6 +6,7 @@ session_use   resolving unknown outcomes and closing sessions, for `kv`
 gateway       `kv` through the `HomeCore` of an etcd gateway, mostly reads
 store         transactions, historical reads, leases, compactions and watches
 lock          processes that compete for a lock
+progress      requests and leases that must not stall, beside short calls
 bulk          deletes of hundreds of keys, with reads meanwhile
 user_machine  the client of a user's state machine
 user_calls    random requests for a user's state machine

@@ -83,6 +83,12 @@ class ClientShell(ABC):
     def _finish(self, finished: FinishedRequest) -> None:
         """Handle the end of a request."""
 
+    def _on_sent(self, key: MemberId, requests: list[Request]) -> None:
+        self._checks.on_sent(key, requests)
+
+    def _on_received(self, key: MemberId, replies: list[Reply]) -> None:
+        self._checks.on_replies(key, replies)
+
     def _puts_off(self, begin: Callable[[Any], None], argument: Any) -> bool:
         """During an idle stretch, schedule `begin(argument)` after it, and return True."""
         if self._scheduler.now_us >= self.idle_until_us:
@@ -95,7 +101,7 @@ class ClientShell(ABC):
         scheduler, core = self._scheduler, self._core
         now_ms = scheduler.now_us // 1000
         for key, requests in core.outgoing(now_ms):
-            self._checks.on_sent(key, requests)
+            self._on_sent(key, requests)
             usual_us = scheduler.now_us + SEND_US + self._draws.below(SEND_US)
             frame = key, self._connected.get(key), requests, scheduler.now_us
             scheduler.at(self.to[key].backlog.arrival_us(usual_us), self._arrive, frame)
@@ -182,7 +188,7 @@ class ClientShell(ABC):
         self._scheduler.events += 1
         if self._plan.codec:
             _, replies = decode_replies(encode_replies(CLUSTER, replies))
-        self._checks.on_replies(key, replies)
+        self._on_received(key, replies)
         counters = self._core.counters
         before = counters["reads_witnessed"], counters["reads_unconfirmed"]
         self._core.on_replies(key, CLUSTER, replies, self._scheduler.now_us // 1000)
