@@ -256,6 +256,6 @@ def test_the_record_has_each_call_once_and_no_value(faults, grpc, own, key):
         (True, n) for n in range(4)
     ]
     assert calls[0].client == calls[1].client == f"pid {os.getpid()}"
-    assert calls[2].client == calls[3].client
+    assert calls[2].client == calls[3].client == f"pid {os.getpid()}"
     assert calls[1].effect == f"was applied at revision {revision + 1}, and its reply was lost"
     assert not any(b"secret" in path.read_bytes() for path in directory.iterdir())

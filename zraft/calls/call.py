@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Literal, NamedTuple
 
+from zraft import clock
 from zraft.calls.kinds import KEY_WRITES, WITHOUT_REVISION
 from zraft.protocol.node import FaultRule
 
@@ -41,6 +42,8 @@ class ProgramCall:
     keys: Sequence[bytes] = ()  # first those that it may write
     lease: int = 0
     is_write: bool = False
+    method: str = ""
+    write_id: str = ""
     # From the true answer
     outcome: Outcome = "abandoned"
     error: str = ""
@@ -54,11 +57,21 @@ class ProgramCall:
     began_ns: int = 0
     fault: FaultRule | None = None
     effect: str = ""
+    ended: Holder | None = None
+
+    @property
+    def key(self) -> bytes:
+        """The first of its keys; empty if it has none."""
+        return self.keys[0] if self.keys else b""
 
     @property
     def writes_plain_keys(self) -> bool:
         """Whether it writes data, and not a lease or a key that has one."""
         return self.is_write and self.name in KEY_WRITES and not self.lease
+
+    def stamp(self) -> None:
+        """Note that it begins now."""
+        self.at_ms, self.began_ns = clock.host_wall_time_ns() // 1_000_000, clock.monotonic_ns()
 
     def touch(self, fault: FaultRule, effect: str) -> None:
         """Note what a fault has done, in words that follow the call's name and key."""

@@ -8,7 +8,9 @@ from pathlib import Path
 from zraft import clock
 from zraft.calls.call import ProgramCall
 from zraft.calls.counters import Counters
+from zraft.calls.kinds import call_names
 from zraft.calls.plan import Series, strikes
+from zraft.calls.strikes import RUN_OWNER, Strike, note_strike, read_restriction, subject_of
 from zraft.protocol.node import FaultRule, FaultStatus
 
 
@@ -24,14 +26,19 @@ class CallFault:
         self.seed = rule.calls.seed
         self.counters = Counters(directory, rule)
         self._in_force = in_force
+        self._directory = directory
+        self._is_of_run = rule.by == RUN_OWNER and self.seed is not None
 
     def is_healed(self) -> bool:
         """Return whether the fault has ended, as it may while a call waits."""
         return all(rule.id != self.rule.id for rule in self._in_force())
 
-    def claim(self) -> bool:
+    def claim(self, strike: Strike) -> bool:
         """Count a hit; return False if the fault is healed or used up."""
-        return not self.is_healed() and self.counters.claim()
+        is_claimed = not self.is_healed() and self.counters.claim()
+        if is_claimed and self._is_of_run:
+            note_strike(self._directory, strike)
+        return is_claimed
 
     def status(self) -> FaultStatus:
         """Return the fault as a node reports it."""
@@ -49,21 +56,32 @@ class CallFault:
         if self.calls.key and not self.count_keys(call.keys):
             return False
         if self.calls.call:
-            return call.name == self.calls.call
+            return call.name in call_names(self.calls)
         if self.rule.kind == "outage" and self.seed is None:
             return True
         return call.is_write and call.name != "keepalive"
 
-    def due_at(self, series: Series, count: int = 1) -> int:
-        """Count calls or events; return the number of the last if the fault is due, or else 0."""
+    def due_at(self, series: Series, key: bytes, count: int = 1, call: str = "") -> Strike | None:
+        """Count calls or events, which are about `key`; return the strike that is due."""
+        kind = self.rule.kind
         if not count or self.counters.is_spent or self.is_healed():
-            return 0
+            return None
         if self.seed is None:
             number = self.counters.add("calls", count)
-            return number if number >= self.calls.nth else 0
+            return Strike(kind, number) if number >= self.calls.nth else None
+        subject = nth = 0
+        if self._is_of_run:
+            subject = subject_of(key, call)
+            nth = self.counters.add(f"{series}.{subject}", count)
+            if (only := read_restriction(self._directory)) is not None:
+                place = kind, series, subject
+                here = (one for one in only if (one.kind, one.series, one.subject) == place)
+                return next((one for one in here if nth - count < one.nth <= nth), None)
         number = self.counters.add(series, count)
-        chosen = strikes(self.seed, self.rule.kind, series, is_alone=self.calls.is_alone)
-        return number if chosen.any_between(number - count, number) else 0
+        chosen = strikes(self.seed, kind, series, is_alone=self.calls.is_alone)
+        if not chosen.any_between(number - count, number):
+            return None
+        return Strike(kind, number, series, self.counters.add(f"{series}.turns"), subject, nth)
 
     def strikes_at(self, call: ProgramCall) -> int:
         """Count a call if it matches; return its number if the fault strikes it, or else 0.
@@ -73,7 +91,9 @@ class CallFault:
         if not self.matches(call):
             return 0
         series: Series = "writes" if call.writes_plain_keys else "leases"
-        number = self.due_at("calls" if self.rule.kind == "outage" else series)
+        if self.rule.kind == "outage":
+            series = "calls"
+        strike = self.due_at(series, call.key, call=call.method or call.name)
         if self.seed is not None and call.fault is not None and call.fault.kind == "expire":
             return 0
-        return number if number and self.claim() else 0
+        return strike.number if strike and self.claim(strike) else 0

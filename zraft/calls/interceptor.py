@@ -22,6 +22,7 @@ from zraft.calls.leases import EarlyExpiry
 from zraft.calls.plan import draw_ms
 from zraft.calls.records import RecordWriter
 from zraft.calls.store import Store
+from zraft.calls.strikes import Strike
 from zraft.errors import ZraftError
 from zraft.protocol.node import FaultKind, FaultRule
 
@@ -56,7 +57,7 @@ class Interceptor:
 
     def begin(self, call: ProgramCall) -> None:
         """Note the arrival of a call."""
-        call.at_ms, call.began_ns = clock.host_wall_time_ns() // 1_000_000, clock.monotonic_ns()
+        call.stamp()
         if self._armed.records_calls:
             call.number = self._records.next_number()
 
@@ -121,17 +122,17 @@ class Interceptor:
         await self.wait_out(call, None)
         faults = [fault for fault in self.faults() if has_puts or fault.seed is None]
         due = [
-            fault
+            (fault, strike)
             for fault in _of_kind(faults, "compact-watch") + _of_kind(faults, "cut-watch")
-            if fault.due_at("events", fault.count_keys(call.keys))
+            if (strike := fault.due_at("events", call.key, fault.count_keys(call.keys)))
         ]
         missed = f"before the events from revision {first_revision} on were sent"
-        for fault in due:
+        for fault, strike in due:
             if fault.rule.kind == "compact-watch":
-                if oldest := await self._compact(fault, first_revision):
+                if oldest := await self._compact(fault, strike, first_revision):
                     call.touch(fault.rule, f"was ended by a compaction at {oldest}, {missed}")
                     raise FellBehind(oldest)
-            elif fault.claim():
+            elif fault.claim(strike):
                 call.touch(fault.rule, f"was cut {missed}")
                 raise Lost
 
@@ -165,7 +166,7 @@ class Interceptor:
         finally:  # also if its client leaves meanwhile
             call.touch_reply(rule, f"delayed by {clock.host_now_ms() - began_ms} ms")
 
-    async def _compact(self, fault: CallFault, first_revision: int) -> int:
+    async def _compact(self, fault: CallFault, strike: Strike, first_revision: int) -> int:
         """Compact past a revision; return the oldest one that is left, or 0 if that failed.
 
         A compaction keeps the newest revision. So if no later write has come, the store skips one,
@@ -177,7 +178,7 @@ class Interceptor:
             if revision <= first_revision and not fault.is_healed():
                 revision = first_revision + 1
                 await self._store.skip_to(revision)
-            if fault.claim():
+            if fault.claim(strike):
                 await self._store.compact(revision)
                 return revision
         return 0

@@ -6,7 +6,7 @@ from typing import Final
 
 from zraft.errors import ControlError
 from zraft.inputs.text import printable
-from zraft.protocol.node import CALL_FAULTS, FaultKind, FaultSpec
+from zraft.protocol.node import CALL_FAULTS, CallSelector, FaultKind, FaultSpec
 
 LATE_MS = 2_000
 PLANNED_LATE_MS = 1_000  # at most, in the plan of a run
@@ -41,6 +41,11 @@ def key_text(key: bytes) -> str:
     return key[:800].decode(errors="backslashreplace")[:200]
 
 
+def call_names(calls: CallSelector) -> list[str]:
+    """Return the calls that a fault has chosen by name: `revoke,delete`."""
+    return [name.strip() for name in calls.call.split(",")] if calls.call else []
+
+
 def subject(fault: FaultSpec) -> str:
     """Return what a fault counts: `writes on "balance"`, `events under "jobs/"`."""
     calls = fault.calls
@@ -52,7 +57,7 @@ def subject(fault: FaultSpec) -> str:
     elif fault.kind == "expire":
         noun = "holders"
     elif calls.call:
-        noun = f"{calls.call} calls"
+        noun = f"{' and '.join(call_names(calls))} calls"
     else:
         noun = "calls" if fault.kind == "outage" else "writes"
     if not calls.key:
@@ -93,9 +98,9 @@ def check_call_fault(fault: FaultSpec) -> None:
         raise ControlError(
             f"a fault cannot strike {calls.times} times", try_="1 or more; 0 means until healed"
         )
-    if calls.call and calls.call not in CALLS:
+    if unknown := [name for name in call_names(calls) if name not in CALLS]:
         raise ControlError(
-            f'there is no call "{printable(calls.call)}"', why=f"the calls are {', '.join(CALLS)}"
+            f'there is no call "{printable(unknown[0])}"', why=f"the calls are {', '.join(CALLS)}"
         )
     if fault.kind in TIMED_FAULTS and not 1 <= fault.delay_ms <= MAX_DELAY_MS:
         raise ControlError(f"{fault.delay_ms} ms is impossible", why="the rule is: 1 ms to 1 hour")

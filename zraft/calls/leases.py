@@ -23,11 +23,13 @@ from zraft.calls.fault import CallFault
 from zraft.calls.host import ASK_MS, Host, wait_until
 from zraft.calls.plan import draw_ms
 from zraft.calls.store import Store, lock_prefixes, queue_prefix
+from zraft.calls.strikes import Strike
 from zraft.errors import ZraftError
 
 RIVAL_MS = 1_000  # how long a call waits for the next holder
 POLL_MS = 2  # a block may last only a few milliseconds
 IN_THE_BLOCK_MS = 5, 300
+AT_THE_GRANT = "had its reply delayed"
 
 
 class EarlyExpiry:
@@ -48,12 +50,12 @@ class EarlyExpiry:
     async def before(self, fault: CallFault, call: ProgramCall) -> None:
         """Strike at a write that a holder is likely to have sent."""
         last = _holder_if_protected(fault, call)
-        if last is None or not fault.due_at("writes"):
+        if last is None or not (strike := fault.due_at("writes", last.key)):
             return
         written = fault.counters.value("written")
         with suppress(ZraftError):
             holder = await self._store.current_holder(last)
-            if holder is not None and _claim(fault):
+            if holder is not None and _claim(fault, strike):
                 with _sparing(fault):
                     await self._end(fault, call, holder, "was delayed", ("written", written))
 
@@ -66,13 +68,13 @@ class EarlyExpiry:
                 return
             fault.counters.write_note("holder", b"%d %s" % (holder.lease, holder.key))
             granted = fault.counters.add("granted")
-            if not (number := fault.due_at("holders")):
+            if not (strike := fault.due_at("holders", holder.key)):
                 return
-            if fault.seed is not None and fault.counters.add("chosen") % 3 == 0:
-                delay_ms = draw_ms(fault.seed, number, *IN_THE_BLOCK_MS)
-                self._host.spawn(self._end_later(fault, call, holder, delay_ms))
-            elif _claim(fault):
-                await self._end(fault, call, holder, "had its reply delayed", ("granted", granted))
+            if fault.seed is not None and strike.turn % 3 == 0:
+                delay_ms = draw_ms(fault.seed, strike.number, *IN_THE_BLOCK_MS)
+                self._host.spawn(self._end_later(fault, strike, call, holder, delay_ms))
+            elif _claim(fault, strike):
+                await self._end(fault, call, holder, AT_THE_GRANT, ("granted", granted))
 
     async def _new_holder(self, fault: CallFault, call: ProgramCall) -> Holder | None:
         holder = call.leased
@@ -87,14 +89,14 @@ class EarlyExpiry:
         return holder if await self._store.current_holder(holder) == holder else None
 
     async def _end_later(
-        self, fault: CallFault, call: ProgramCall, holder: Holder, delay_ms: int
+        self, fault: CallFault, strike: Strike, call: ProgramCall, holder: Holder, delay_ms: int
     ) -> None:
         began_ms = clock.host_now_ms()
         await self._host.sleep(delay_ms)
         with suppress(ZraftError):
-            if await self._store.current_holder(holder) == holder and _claim(fault):
+            if await self._store.current_holder(holder) == holder and _claim(fault, strike):
                 revision = await self._store.revoke(holder.lease)
-                strike = ProgramCall(
+                ending = ProgramCall(
                     api=call.api,
                     client=call.client,
                     name="lease",
@@ -102,11 +104,12 @@ class EarlyExpiry:
                     lease=holder.lease,
                     outcome="ok",
                     revision=revision,
+                    ended=holder,
                 )
-                self._begin(strike)
+                self._begin(ending)
                 when = f"{clock.host_now_ms() - began_ms} ms after the key was acquired"
-                strike.touch(fault.rule, f"was ended at revision {revision}, {when}")
-                self._finish(strike)
+                ending.touch(fault.rule, f"was ended at revision {revision}, {when}")
+                self._finish(ending)
 
     async def _end(
         self, fault: CallFault, call: ProgramCall, holder: Holder, held: str, rival: tuple[str, int]
@@ -118,6 +121,7 @@ class EarlyExpiry:
             return fault.counters.value(counter) > value or fault.is_healed()
 
         revision = await self._store.revoke(holder.lease)
+        call.ended = holder
         try:
             await wait_until(self._host, is_over, RIVAL_MS, poll_ms=POLL_MS)
         finally:  # also if its client leaves meanwhile
@@ -135,8 +139,9 @@ def _sparing(fault: CallFault) -> Iterator[None]:
         fault.counters.write_note("spares", b"")
 
 
-def _claim(fault: CallFault) -> bool:
-    return clock.host_now_ms() >= int(fault.counters.read_note("spares") or 0) and fault.claim()
+def _claim(fault: CallFault, strike: Strike) -> bool:
+    is_spared = clock.host_now_ms() < int(fault.counters.read_note("spares") or 0)
+    return not is_spared and fault.claim(strike)
 
 
 def _is_about(fault: CallFault, key: bytes) -> bool:
@@ -155,6 +160,6 @@ def _holder_if_protected(fault: CallFault, call: ProgramCall) -> Holder | None:
     """Return the last holder, if a seeded fault counts this call as a write under its lock."""
     if fault.seed is None or not call.writes_plain_keys or (last := _last_holder(fault)) is None:
         return None
-    prefix, key = queue_prefix(last), call.keys[0] if call.keys else b""
+    prefix, key = queue_prefix(last), call.key
     is_release = key == last.key or (prefix is not None and key.startswith(prefix))
     return None if is_release else last

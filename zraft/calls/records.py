@@ -10,7 +10,7 @@ from pathlib import Path
 import msgspec
 
 from zraft import clock
-from zraft.calls.call import Api, Outcome, ProgramCall
+from zraft.calls.call import Api, Holder, Outcome, ProgramCall
 from zraft.calls.counters import append, length
 from zraft.calls.kinds import key_text
 
@@ -20,6 +20,15 @@ AFTER_FAULT = 3  # calls that are kept with each touched one, because they show 
 
 _TOTAL = "calls.count"
 _TOUCHED = "calls.touched"
+_LEASED = "calls.leased"
+
+
+class EndedLease(msgspec.Struct, frozen=True):
+    """A lease that a fault has ended, and the key and the client that held a lock by it."""
+
+    key: str
+    lease: int
+    client: str = ""  # found afterwards, in the other records
 
 
 class CallRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -31,11 +40,13 @@ class CallRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     took_ms: int = 0
     node: str
     api: Api
-    client: str  # etcd: its process or its address; zraft: the nonce of its request ids
+    client: str  # "pid 7"; failing that, its address (etcd) or the nonce of its request ids
     call: str
     key: str = ""  # the first that it writes, else the first that it reads or compares
     lease: int = 0
     is_write: bool = False
+    method: str = ""  # of a replicated class, whose name is the key
+    write_id: str = ""  # in a session: the same for each attempt
     outcome: Outcome  # for the client. "failed": a compare was false; "abandoned": it left first
     error: str = ""
     revision: int = 0  # in the true answer, even if that was lost
@@ -43,6 +54,7 @@ class CallRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     fault: str = ""  # the kind that touched it
     fault_id: str = ""
     effect: str = ""  # what that did, in words that follow the call and its key; it names no key
+    ended: EndedLease | None = None
 
 
 class RecordWriter:
@@ -60,14 +72,18 @@ class RecordWriter:
         """Return the number of a call that has arrived."""
         return append(self._directory / _TOTAL, b"\0")
 
-    def write(self, call: ProgramCall) -> None:
-        """Record a call that has ended."""
-        line = msgspec.json.encode(_record(call, self._node)) + b"\n"
-        if call.fault is not None:
+    def write(self, call: ProgramCall, fault: str = "") -> None:
+        """Record a call that has ended. `fault` is the kind of one that has no rule."""
+        fault = fault if call.fault is None else call.fault.kind
+        line = msgspec.json.encode(_record(call, self._node, fault)) + b"\n"
+        if call.is_write and call.leased and length(self._directory / _LEASED) < FILE_BYTES:
+            note = msgspec.json.encode((call.leased, call.client))
+            append(self._directory / _LEASED, note + b"\n")
+        if fault:
             append(self._directory / _TOUCHED, b"\0")
         if (touched := length(self._directory / _TOUCHED)) != self._touched:
             self._touched, self._keep_through = touched, call.number + AFTER_FAULT
-        is_notable = call.fault is not None or call.number <= self._keep_through
+        is_notable = bool(fault) or call.number <= self._keep_through
         if length(self._kept) < (KEPT_BYTES if is_notable else FILE_BYTES):
             append(self._kept, line)
         elif append(self._newest, line) >= FILE_BYTES:
@@ -75,7 +91,28 @@ class RecordWriter:
                 self._newest.replace(self._older)
 
 
-def _record(call: ProgramCall, node: str) -> CallRecord:
+class LeasedKeys:
+    """Follows the keys that are put with a lease, for one reader."""
+
+    def __init__(self, directory: Path) -> None:
+        self._file = directory / _LEASED
+        self._position = 0
+
+    def take(self) -> list[tuple[Holder, str]]:
+        """Return the new ones, each with its client."""
+        with suppress(OSError, msgspec.MsgspecError), self._file.open("rb") as file:
+            file.seek(self._position)
+            data = file.read()
+            data = data[: data.rfind(b"\n") + 1]
+            self._position += len(data)
+            if self._position >= FILE_BYTES // 2:  # before the writers stop
+                self._file.unlink()
+                self._position = 0
+            return msgspec.json.Decoder(tuple[Holder, str]).decode_lines(data)
+        return []
+
+
+def _record(call: ProgramCall, node: str, fault: str) -> CallRecord:
     return CallRecord(
         number=call.number,
         at_ms=call.at_ms,
@@ -85,16 +122,19 @@ def _record(call: ProgramCall, node: str) -> CallRecord:
         api=call.api,
         client=call.client,
         call=call.name,
-        key=key_text(call.keys[0]) if call.keys else "",
+        key=key_text(call.key),
         lease=call.lease,
         is_write=call.is_write,
+        method=call.method,
+        write_id=call.write_id,
         outcome=call.outcome,
         error=call.error[:200],
         revision=call.revision,
         applied=call.applied,
-        fault="" if call.fault is None else call.fault.kind,
+        fault=fault,
         fault_id="" if call.fault is None else call.fault.id,
         effect=call.effect,
+        ended=call.ended and EndedLease(key_text(call.ended.key), call.ended.lease),
     )
 
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from typing import Any, NamedTuple
 
-LISTS = frozenset({"KINDS", "OPERATIONS", "TARGETS"})
+LISTS = frozenset({"CALLS", "KINDS", "OPERATIONS", "TARGETS"})
 """The metavars of flags whose value is a list with commas."""
 
 

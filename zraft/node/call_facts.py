@@ -5,12 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import suppress
 
+import msgspec
+
 from zraft.calls.call import Holder, ProgramCall
 from zraft.errors import DecodeError
 from zraft.machine.base import CommandError
 from zraft.machine.kv import commands, results
 from zraft.machine.objects.addressed import Addressed, decode_addressed, is_addressed
+from zraft.machine.objects.calls import decode_call
 from zraft.protocol.client import Code, Consistency, Reply, Request
+from zraft.protocol.request_ids import format_write_id
 from zraft.protocol.wire import decode_part
 
 Operation = commands.Command | commands.Query | Addressed | None
@@ -59,8 +63,12 @@ def describe_request(request: Request, operation: Operation) -> ProgramCall:
     call = ProgramCall(
         api="zraft", client=client_of(request.request_id), name=name, is_write=is_write
     )
+    if is_write and request.session:
+        call.write_id = format_write_id((request.session, request.sequence))
+    if operation is None:
+        call.method = _method_in(request.body)
     if isinstance(operation, Addressed):
-        call.keys = [operation.name.encode()]
+        call.keys, call.method = [operation.name.encode()], _method_in(operation.call)
         return call
     parts: list[object] = [operation]
     if isinstance(operation, commands.Txn):
@@ -95,6 +103,12 @@ def changes_in(reply: Reply) -> list[results.Event]:
             body = decode_part(reply.body).body if reply.code == Code.PART else reply.body
             return results.decode_changes_result(body).events
     return []
+
+
+def _method_in(body: bytes) -> str:
+    with suppress(msgspec.MsgspecError, UnicodeDecodeError, RecursionError):  # it calls no class
+        return decode_call(body).name[:200]
+    return ""
 
 
 def _describe_result(call: ProgramCall, operation: Operation, body: bytes) -> None:

@@ -140,6 +140,8 @@ class ClientSockets:
         self._trust = trust
         self.router: zmq.Socket[bytes] | None = None
         """The client socket, while it is bound."""
+        self.on_sender: Callable[[bytes, str, int], None] | None = None
+        """Gets the routing id, the address and the descriptor of each frame's connection."""
         self._me = me
         self._listener: Listener | None = None
         self._ready: Polled = {}
@@ -190,8 +192,8 @@ class ClientSockets:
         frames = size_bytes = 0
         most_requests = self.requests_received + MAX_REQUESTS
         while has_message(router):
-            if self._is_full:
-                parts, batch = self._receive_at_limit(router)
+            if self._is_full or self.on_sender is not None:
+                parts, batch = self._receive_with_metadata(router)
             elif self._trust is None:
                 parts = receive_routed(router)
                 batch = self._decode(parts, _HOST)
@@ -209,7 +211,7 @@ class ClientSockets:
                 return batches
         return batches
 
-    def _receive_at_limit(
+    def _receive_with_metadata(
         self, router: zmq.Socket[bytes]
     ) -> tuple[list[bytes], RequestBatch | None]:
         """Return a message, and its requests if its connection is admitted. This is slower."""
@@ -225,8 +227,11 @@ class ClientSockets:
             fd = None
         parts = [frame.bytes for frame in frames]
         batch = self._decode(parts, role, key)
-        if batch is not None and fd is not None and not self._admits(fd, batch, role):
-            return parts, None
+        if batch is not None and fd is not None:
+            if self._is_full and not self._admits(fd, batch, role):
+                return parts, None
+            if self.on_sender is not None:
+                self.on_sender(batch.client, str(frames[1].get("Peer-Address")), fd)
         return parts, batch
 
     def _admits(self, fd: int, batch: RequestBatch, role: Role | None) -> bool:

@@ -40,11 +40,13 @@ from zraft.node.server.ports import ForwardBatch, RequestBatch
 from zraft.protocol.client import EXEMPT, Code, Consistency, Flag, Reply, Request
 from zraft.protocol.node import FaultStatus
 from zraft.protocol.request_ids import WITHOUT_SESSION
+from zraft.system.peers import pid_over_ipc
 
 OUTAGE_PATIENCE_MS = 600  # as long as a node without a leader keeps a request, by default
 GRACE_MS = 5_000  # after a request's deadline, until its reply is no longer expected
 SWEEP_MS = 1_000
 MAX_ENDED = 1_000
+MAX_SENDERS = 10_000
 
 _ME = EXEMPT + b"node"
 _NO_CALL = int(Flag.FORWARDED | Flag.BARRIER | Flag.SESSION | Flag.WAIT | Flag.QUERY | Flag.USERS)
@@ -87,11 +89,23 @@ class InterceptedClients:
         self._sweep_ms = 0
         self._deliveries: dict[Key, deque[Reply]] = {}
         self._ended: dict[Key, None] = {}  # watches that a fault has ended, the oldest first
+        self._pids: dict[bytes, int | None] = {}  # by connection
 
     def reread(self) -> None:
         """Follow the faults that the supervisor has recorded."""
         self._is_armed = self._interceptor.reread()
+        self._sockets.on_sender = self._note_sender if self._is_armed else None
         self._switch()
+
+    def _note_sender(self, client: bytes, address: str, descriptor: int) -> None:
+        if client not in self._pids:
+            if len(self._pids) == MAX_SENDERS:
+                self._pids.clear()
+            self._pids[client] = pid_over_ipc(address, descriptor)
+
+    def _name_of(self, client: bytes, request_id: int) -> str:
+        pid = self._pids.get(client)
+        return client_of(request_id) if pid is None else f"pid {pid}"
 
     def statuses(self) -> list[FaultStatus]:
         """Return the faults in force."""
@@ -229,6 +243,7 @@ class InterceptedClients:
         interceptor = self._interceptor
         operation = operation_of(request) if self._is_kv else None
         call = describe_request(request, operation)
+        call.client = self._name_of(client, request.request_id)
         interceptor.begin(call)
         try:
             await interceptor.before(call, min(OUTAGE_PATIENCE_MS, request.deadline_ms // 2))
@@ -254,7 +269,7 @@ class InterceptedClients:
         (client, request_id), queue = key, self._deliveries[key]
         while queue:
             reply = queue.popleft()
-            if not await self._may_deliver(reply):
+            if not await self._may_deliver(client, reply):
                 reply = self._failure(request_id, is_unknown=False)
                 queue.clear()
                 self._ended[key] = None
@@ -263,10 +278,12 @@ class InterceptedClients:
             self._outgoing.append((client, reply))
         del self._deliveries[key]
 
-    async def _may_deliver(self, reply: Reply) -> bool:
+    async def _may_deliver(self, client: bytes, reply: Reply) -> bool:
         if not (events := changes_in(reply)):
             return True
-        call = ProgramCall(api="zraft", client=client_of(reply.request_id), name="watch")
+        call = ProgramCall(
+            api="zraft", client=self._name_of(client, reply.request_id), name="watch"
+        )
         call.keys, call.revision = [event.key for event in events], events[-1].revision
         has_puts = any(event.type == "put" for event in events)
         self._interceptor.begin(call)

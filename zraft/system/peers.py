@@ -1,10 +1,11 @@
-"""Finds the local process at the other end of a TCP connection."""
+"""Finds the local process at the other end of a connection."""
 
 from __future__ import annotations
 
 import os
 import socket
 import struct
+import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
@@ -19,6 +20,7 @@ _REQUEST = 1
 _ALL = 0xFFFFFFFF  # as the states of a socket; as its cookie, it means "none"
 _HEADER = struct.Struct("=IHHII")
 _INODE_OFFSET = _HEADER.size + 68  # in the answer, an `inet_diag_msg`
+_SOL_LOCAL, _LOCAL_PEERPID = 0, 2  # of macOS
 RECENT = 16
 
 Address = tuple[str, int]
@@ -44,6 +46,20 @@ class PeerProcesses:
                 self._recent = [pid, *(one for one in self._recent if one != pid)][:RECENT]
                 return pid
         return None
+
+
+def pid_over_ipc(peer_address: str, descriptor: int) -> int | None:
+    """Return the sender of a ZeroMQ frame, given its "Peer-Address" and its socket; None for tcp.
+
+    libzmq ends that address with ":uid:gid:pid". On macOS it leaves the pid out.
+    """
+    host, *credentials = peer_address.split(":")
+    if host not in {"", "localhost"} or len(credentials) != 3 or not credentials[0]:
+        return None
+    if sys.platform == "darwin":
+        with suppress(OSError), socket.fromfd(descriptor, socket.AF_UNIX, socket.SOCK_STREAM) as it:
+            return it.getsockopt(_SOL_LOCAL, _LOCAL_PEERPID)
+    return int(credentials[2] or 0) or None
 
 
 def _has_connection(pid: int, ends: list[Address]) -> bool:

@@ -100,6 +100,18 @@ def test_faults_at_the_client_are_told_and_a_paused_command_still_gets_sigterm(z
     assert {fault["kind"] for fault in listed} == {"lose-reply", "pause-program"}
 
 
+@pytest.mark.thorough
+@pytest.mark.timeout(600)
+def test_a_leader_without_its_token_is_found_shrunk_and_named(zraft_run):
+    shop = Path(__file__).parents[3] / "examples" / "bugs" / "shop.py"
+    words = "-n1 --nemesis pause-holder,cut-watch --seed 1 --repeat 5 --shrink --json --".split()
+    stdout, stderr = zraft_run(*words, sys.executable, str(shop), "leader").communicate()
+    summary = json.loads(stderr.splitlines()[-1])
+    assert "exists twice" in stdout
+    assert summary["shrunk"]["after"] <= 2
+    assert re.search(r'pid \d+ lost the election "biller" .* pause', str(summary["findings"]))
+
+
 def test_check_run_names_the_command_for_faults_at_the_client(tmp_path, capsys):
     assert main(["check", "run", "--out", str(tmp_path), "--nemesis", "client"]) == 2
     assert "zraft run --nemesis client" in capsys.readouterr().err

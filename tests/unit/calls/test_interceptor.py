@@ -14,6 +14,7 @@ from zraft.calls.interceptor import Interceptor
 from zraft.calls.kinds import TIMED_FAULTS
 from zraft.calls.plan import strikes
 from zraft.calls.store import Store, queue_prefix
+from zraft.calls.strikes import RUN_OWNER, read_strikes, restrict, subject_of
 from zraft.errors import ControlError
 from zraft.machine.kv import commands
 from zraft.machine.kv.results import encode_result
@@ -59,9 +60,11 @@ class Bench:
     def restart_supervisor(self):
         self.registry = FaultRegistry(self.supervisor_dir.parent, None, None, lambda *_, **__: None)
 
-    def put(self, kind, *, delay_ms=0, lease="", id="", **calls):
+    def put(self, kind, *, delay_ms=0, lease="", id="", by="cli", **calls):
         choice = CallSelector(**calls)
-        request = PutFault(kind=kind, links=[], calls=choice, delay_ms=delay_ms, lease=lease, id=id)
+        request = PutFault(
+            kind=kind, links=[], calls=choice, delay_ms=delay_ms, lease=lease, id=id, by=by
+        )
         return self.registry.put(request)
 
     async def serve(self, name="put", key=b"k", *, node="n1", lease=0, applied=True, patience_ms=0):
@@ -318,3 +321,30 @@ def test_a_fault_lasts_up_to_an_hour(bench, kind):
     for delay_ms in (3_600_001, 10**18):
         with pytest.raises(ControlError, match="1 ms to 1 hour"):
             bench.put(kind, delay_ms=delay_ms)
+
+
+def test_a_fault_counts_each_of_several_named_calls(bench):
+    bench.put("lose-request", call="revoke,delete", times=0)
+    outcomes = [asyncio.run(bench.serve(name)).outcome for name in ("revoke", "put", "delete")]
+    assert outcomes == ["error", "ok", "error"]
+
+
+def test_one_strike_of_a_run_is_repeated_whatever_happens_to_other_keys(tmp_path):
+    async def run(name, others, only=None):
+        bench, lost = Bench(tmp_path / name), []
+        bench.put("lose-reply", seed=1, times=0, by=RUN_OWNER)
+        if only is not None:
+            restrict(calls_dir(bench.supervisor_dir), only)
+        for number in range(20):
+            for key in [b"orders/%d" % number, *[b"visits"] * others]:
+                lost += [key] if (await bench.serve(key=key)).fault else []
+        return lost, read_strikes(calls_dir(bench.supervisor_dir))
+
+    lost, struck = asyncio.run(run("first", 0))
+    assert asyncio.run(run("again", 2, struck[1:2])) == ([lost[1]], [struck[1]])
+    assert asyncio.run(run("none", 0, [])) == ([], [])
+
+
+def test_a_subject_is_free_of_ids():
+    assert subject_of(b"test-81/lock/a/00a1") == subject_of(b"test-9f3/lock/a/beef")
+    assert subject_of(b"zraft/lock/a/00a1") != subject_of(b"zraft/lock/b/00a1")

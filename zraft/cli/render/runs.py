@@ -1,20 +1,25 @@
-"""The summary of `zraft run`. It states what happened, and claims no cause."""
+"""The summary of `zraft run`. It states what happened, and names a cause only after shrinking."""
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Literal, NamedTuple
+
+import msgspec
 
 from zraft.cli.output import Output, plural, to_json
 from zraft.inputs.text import printable, quoted
+from zraft.testing.live.run.findings import Narrator, Weight, ranked
 
 if TYPE_CHECKING:
+    from zraft.calls.strikes import Strike
     from zraft.cli.commands.lock.runner import ExitStatus
     from zraft.testing.live.run.calls import KeptCalls, Touched
 
-SHOWN_OF_A_KIND = 3
+SHOWN = 6
+SHOWN_OF_A_KIND = 3  # in the JSON
 
 
 class Result(NamedTuple):
@@ -26,10 +31,30 @@ class Result(NamedTuple):
     faults: Mapping[str, int]
     directory: Path
     calls: KeptCalls
+    struck: Sequence[Strike] = ()
+    in_cluster: Sequence[str] = ()  # the faults of nodes and links
+    is_restricted: bool = False  # to the faults that shrinking has left
+
+
+class Shrunk(msgspec.Struct, kw_only=True):
+    """What `--shrink` has achieved: the faults `before` and `after` its `runs`."""
+
+    before: int
+    after: int = 0
+    runs: int = 0
+    ended: Literal["done", "budget", "interrupted"] = "done"
+    replays: int = 0
+    replays_failed: int = 0
+    first_directory: str
 
 
 def write_summary(
-    out: Output, result: Result, program: Sequence[str], flags: Sequence[str], runs: int
+    out: Output,
+    result: Result,
+    program: Sequence[str],
+    flags: Sequence[str],
+    runs: int,
+    shrunk: Shrunk | None = None,
 ) -> None:
     """Write the summary of the last of `runs` runs. A replay needs `flags` again."""
     code, seed, directory = result.ended.code, result.seed, result.directory
@@ -37,18 +62,43 @@ def write_summary(
         document = {"schema": "zraft.run/1", "ok": code == 0, "exit": code, "seed": seed}
         document |= {"faults": result.faults, "directory": str(directory), "runs": runs}
         document |= _about_calls(result.calls)
+        document |= {"findings": [*_findings(result)], "shrunk": msgspec.to_builtins(shrunk)}
         out.stderr.write(to_json(document) + "\n")
         return
-    if code and result.faults:
-        first, *others = _failure(program, code, result.calls)
-        out.message("\n".join([f"{out.paint_err('✗', 'bold red')} {first}", *others]))
-        words = [_shortened(directory), *flags, "--", *program]
-        out.message(f"again: zraft run --replay {' '.join(map(quoted, words))}")
-    counts = ", ".join(f"{count} {kind}" for kind, count in result.faults.items())
+    struck = sum(result.faults.values())
+    if code and (result.faults or shrunk):
+        out.message(f"{out.paint_err('✗', 'bold red')} {_headline(program, result, shrunk)}")
+        for line in _findings(result):
+            out.message(f"  {printable(line)}")
+        if shrunk and struck:
+            out.message(_about_shrinking(shrunk))
+        repeat = ["--repeat", "10"] if shrunk and shrunk.replays_failed < shrunk.replays else []
+        words = " ".join(map(quoted, [_shortened(directory), *repeat, *flags, "--", *program]))
+        out.message(f"again: zraft run --replay {words}")
+        if struck > 1 and not (shrunk and shrunk.ended == "done"):
+            out.message(f"find the cause: zraft run --shrink --replay {words}")
+    counts = ", ".join(f"{n} {kind}" for kind, n in result.faults.items() if n or not shrunk)
     out.message(f"zraft run: exit code {code}, seed {seed}; faults: {counts or 'none'}")
     if (kept := len(result.calls.calls)) < result.calls.total:
         out.message(f"zraft run: the recording holds {kept} of {result.calls.total} calls")
     out.message(f"recording: zraft dashboard export run.html --from {quoted(directory)}")
+    if not (shrunk or result.is_interrupted) and (caveat := _caveat(result)):
+        out.message(f"zraft run: {caveat}")
+
+
+def _caveat(result: Result) -> str:
+    """Return what a run has not tested."""
+    calls = result.calls.calls
+    if not result.faults:
+        return "no fault struck, because none was chosen; try --nemesis client"
+    if not any(result.faults.values()):
+        made = plural(result.calls.total, "call")
+        return f"no fault struck, so this run says nothing about faults; the command made {made}"
+    if not any(call.outcome in {"ok", "failed"} for call in calls):
+        return "not one call to the cluster succeeded"
+    if result.faults.get("outage") == 0 and not result.ended.code and not result.is_restricted:
+        return "the command ended before the first outage; --nemesis outage alone strikes early"
+    return ""
 
 
 def _about_calls(calls: KeptCalls) -> dict[str, object]:
@@ -60,24 +110,45 @@ def _about_calls(calls: KeptCalls) -> dict[str, object]:
     }
 
 
-def _failure(program: Sequence[str], code: int, calls: KeptCalls) -> Iterator[str]:
-    """Yield the lines about a command that has failed."""
-    ended = f"{_name_of(program)} exited {code}."
-    shown = _newest_of_each_kind(calls.touched())
-    if shown:
-        yield f"{ended} Faults that touched its calls:"
-    elif calls.total:
-        yield f"{ended} No fault at the client touched its {plural(calls.total, 'call')}."
-    else:
-        yield f"{ended} It made no calls to the cluster."
-    yield from (f"  {printable(one.describe())}" for one in shown)
-    if more := calls.total_touched - len(shown):
-        yield f"  and {more} more"
-    if calls.pauses:
-        yield "Pauses of its processes:"
-        yield from (f"  {printable(pause.what)}" for pause in calls.pauses[-SHOWN_OF_A_KIND:])
-        if (more := len(calls.pauses) - SHOWN_OF_A_KIND) > 0:
-            yield f"  and {more} more"
+def _headline(program: Sequence[str], result: Result, shrunk: Shrunk | None) -> str:
+    ended, calls = f"{_name_of(program)} exited {result.ended.code}", result.calls
+    if shrunk and not shrunk.after:
+        return f"{ended} without any fault, so there is nothing to shrink."
+    if shrunk and (shrunk.after < shrunk.before or shrunk.after == 1):
+        enough = "One fault is" if shrunk.after == 1 else f"{shrunk.after} faults are"
+        return f"{ended}. {enough} enough:"
+    if calls.total_touched:
+        return f"{ended}. Faults that touched its calls:"
+    if calls.total:
+        return f"{ended}. No fault at the client touched its {plural(calls.total, 'call')}."
+    return f"{ended}. It made no calls to the cluster."
+
+
+def _findings(result: Result) -> Iterator[str]:
+    """Yield what the faults did. After shrinking, even an absorbed one may be the cause."""
+    found = Narrator(result.calls).findings()
+    is_all = result.is_restricted and len(result.struck) <= SHOWN
+    seen = [one for one in found if is_all or one.weight > Weight.ABSORBED]
+    topics = ranked(seen)
+    for one in topics[:SHOWN]:
+        yield f"{one.text} (and {one.similar} like it)" if one.similar else one.text
+    if rest := topics[SHOWN:]:
+        kinds = ", ".join(dict.fromkeys(one.kind for one in rest))
+        yield f"and {len(rest)} more, which the recording lists: {kinds}"
+    if absorbed := len(found) - len(seen):
+        yield f"zraft's client absorbed {plural(absorbed, 'fault')}, by retries that are safe"
+    if is_all:
+        yield from (f"in the cluster: {what}" for what in result.in_cluster)
+
+
+def _about_shrinking(shrunk: Shrunk) -> str:
+    text = f"Shrunk from {plural(shrunk.before, 'fault')} to {shrunk.after}"
+    text += f" in {plural(shrunk.runs, 'run')}"
+    if shrunk.ended != "done":
+        why = "--shrink-runs was reached" if shrunk.ended == "budget" else "it was interrupted"
+        return f"{text}; then {why}."
+    again = f"; {shrunk.replays_failed} of {plural(shrunk.replays, 'replay')} failed again"
+    return f"{text}{again if shrunk.replays else ''}."
 
 
 def _newest_of_each_kind(touched: Sequence[Touched]) -> list[Touched]:

@@ -92,11 +92,14 @@ class PageRecording(msgspec.Struct, kw_only=True, omit_defaults=True):
         for event in self.events:
             if event["event"] == "run.failed":
                 event["text"] = "…"
+            if event["event"] == "call.touched":
+                event.pop("text", None)
             if event["event"] == "node.failed" and event.get("exit_code") != EXIT_IO:
                 event.pop("why", None)
         for one in (*self.events, *self.calls):
             one.pop("error", None)
             one.pop("key", None)
+            one.pop("subject", None)
             for name in {"effect", "rule"} & one.keys():
                 one[name] = without_keys(str(one[name]))
 
@@ -133,14 +136,14 @@ def of_check(directory: Path, last_ms: int | None) -> PageRecording:
 
 
 def _add_calls(recording: PageRecording, times: _Times, directory: Path) -> None:
-    """Add the calls of a `zraft run`. One that failed is positioned at its last client's fault."""
+    """Add the calls of a `zraft run`. One that failed is positioned at its weightiest fault."""
     if (kept := read_kept_calls(directory)) is None:
         return
     recording.calls, events = page_calls(kept, times.began_ns, times.wanted_ns)
     recording.total_calls = kept.total
     recording.events = [*heapq.merge(recording.events, events, key=lambda event: event["t"])]
-    if kept.exit and events:
-        recording.at = events[-1]["t"]
+    if kept.exit:
+        recording.at = next((event["t"] for event in events if event.get("rank") == 1), None)
     if not kept.values:
         recording.drop_values()
 

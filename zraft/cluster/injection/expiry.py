@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import os
 import secrets
+from collections import deque
 from collections.abc import Coroutine
 from contextlib import suppress
-from itertools import cycle
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import zmq
 
 from zraft import clock
 from zraft.calls.armed import calls_dir
+from zraft.calls.call import Holder
 from zraft.calls.counters import Counters
 from zraft.calls.kinds import key_text
 from zraft.calls.store import Store, lock_prefixes
@@ -70,6 +71,21 @@ def revoke(cluster: Cluster, fault: FaultView) -> None:
     Counters(calls_dir(supervisor_dir(cluster.directory)), rule).claim()
 
 
+class QuickLeases:
+    """Finds holders and ends leases, for a caller that cannot wait: each request is tried once."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._store = Store(_Asker(cluster, RETRY_MS).ask)
+
+    def current_holder(self, earlier: Holder) -> Holder | None:
+        """Return the holder of the lock that this key holds, held or waits for."""
+        return _run(self._store.current_holder(earlier))
+
+    def revoke(self, lease: int) -> int:
+        """End a lease; return the revision."""
+        return _run(self._store.revoke(lease))
+
+
 def _id_of(target: object) -> int:
     """Return the id of a lease. That of etcd has a sign, and a lock has its lease in a field."""
     lease = getattr(target, "lease", target)
@@ -95,22 +111,24 @@ def _run(work: Coroutine[Any, Any, Result]) -> Result:
 class _Asker:
     """Sends requests that may be repeated to one node after another."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: Cluster, timeout_ms: int = 0) -> None:
         self._file = cluster.file
+        self._timeout_ms = timeout_ms or TIMEOUT_MS
+        self._names = deque(cluster.file.names)  # first the one that answered last
         self._keys = read_keys(cluster.directory, cluster.file)
 
     async def ask(self, body: bytes, consistency: Consistency) -> bytes:
-        ends_ms = clock.now_ms() + TIMEOUT_MS
-        names = cycle(self._file.names)
+        ends_ms = clock.now_ms() + self._timeout_ms
         with zmq.Context() as context:
             while clock.now_ms() < ends_ms:
                 request = Request(secrets.randbits(64), 0, 0, 0, ATTEMPT_MS, consistency, 0, body)
-                reply = self._attempt(context, next(names), request)
+                reply = self._attempt(context, self._names[0], request)
                 if reply is not None and reply.code == Code.OK:
                     return reply.body
                 if reply is not None and reply.code == Code.INVALID:
                     why = reply.body.decode(errors="replace")
                     raise InvalidCommand("the state machine refuses requests for leases", why=why)
+                self._names.rotate(-1)
                 clock.pause(RETRY_MS)
         raise Unavailable(
             "the lease may still exist", why="no leader has answered", try_="zraft cluster status"

@@ -29,7 +29,7 @@ Prefix = Annotated[
 ]
 Call = Annotated[
     str | None,
-    typer.Option("--call", metavar="NAME", help="Count only these: put, txn, range, keepalive, …"),
+    typer.Option("--call", metavar="CALLS", help="Count only these: put, txn, range, keepalive, …"),
 ]
 Nth = Annotated[
     int | None, typer.Option("--nth", metavar="N", help="Strike the Nth from now on (default: 1).")

@@ -2,5 +2,6 @@
 
 run        the command
 variables  which variables of the environment are settings of the cluster
+shrinking  the runs of `--shrink`
 child      the wait for the user's command, with signals and faults
 """

@@ -48,7 +48,7 @@ Nemesis = Annotated[
         help="Faults to inject. In the cluster: kill, pause, partition, one-way, drop, delay, "
         "duplicate, reorder, corrupt, disk, power, clock, membership, transfer, snapshot; or all "
         "for these. At the client: lose-reply, lose-request, late-reply, expire, compact-watch, "
-        "cut-watch, outage, pause-program; or client for these. Or none.",
+        "cut-watch, outage, pause-program, pause-holder; or client for these. Or none.",
     ),
 ]
 NoValues = Annotated[
@@ -68,7 +68,19 @@ Repeat = Annotated[
         "--repeat", metavar="N", min=1, help="Try up to N seeds, until the command fails."
     ),
 ]
+Shrink = Annotated[
+    bool,
+    typer.Option(
+        "--shrink", help="After a failure, run again and again to find its fewest faults."
+    ),
+]
+ShrinkRuns = Annotated[
+    int | None,
+    typer.Option("--shrink-runs", metavar="N", min=1, help="Shrink in up to N runs (default: 40)."),
+]
 
+SHRINK_RUNS = 40
+SHRINK_REPLAYS = 3  # until the failure of a recording comes again
 DEFAULT_NODES = 3
 NEEDS_ONE_NODE = frozenset({"kill", "pause", "disk", "power", "clock", "snapshot", "membership"})
 
@@ -80,7 +92,7 @@ NEEDS_ONE_NODE = frozenset({"kill", "pause", "disk", "power", "clock", "snapshot
         "zraft run --etcd --nemesis kill,partition -- go test ./...",
         "zraft run --etcd --nemesis client --repeat 10 -- go test ./...",
         "zraft run -n 5 --nemesis pause --seed 7 -- python worker.py",
-        "zraft run --replay runs/NAME -- go test ./...",
+        "zraft run --shrink --replay runs/NAME -- go test ./...",
     ],
 )
 def run(
@@ -98,6 +110,8 @@ def run(
     replay: ReplayOf = None,
     repeat: Repeat = 1,
     no_values: NoValues = False,
+    shrink: Shrink = False,
+    shrink_runs: ShrinkRuns = None,
 ) -> int:
     """Run a command against a temporary cluster under faults, and exit with its exit code.
 
@@ -110,6 +124,7 @@ def run(
 
     from msgspec.structs import replace
 
+    from zraft.cli.commands.run.shrinking import Shrinking
     from zraft.cli.render.runs import write_summary
     from zraft.cli.shared.child import find_program
     from zraft.testing.live.run.replay import Replay
@@ -134,17 +149,33 @@ def run(
         *(word for name in objects or () for word in ("--object", name)),
         *(["--no-values"] if no_values else []),
     ]
+
+    def run_once(plan: Replay, *, is_quiet: bool = True) -> Result:
+        return _run_once(run, program, plan, settings, out, values=not no_values, is_quiet=is_quiet)
+
+    def tell(text: str) -> None:
+        if run.out.mode != "json":
+            run.out.message(f"zraft run: {text}")
+
+    shrink, shrunk = shrink or shrink_runs is not None, None
+    if shrink and replay is not None:
+        repeat = max(repeat, SHRINK_REPLAYS)
     for number in range(1, repeat + 1):
-        result = _run_once(run, program, plan, settings, out, values=not no_values)
+        result = run_once(plan, is_quiet=run.out.mode == "json")
         if result.ended.code or result.is_interrupted or number == repeat:
             break
         shutil.rmtree(result.directory)
-        if run.out.mode != "json":
-            run.out.message(f"zraft run: run {number} of {repeat} passed")
+        tell(f"run {number} of {repeat} passed")
         if replay is None:
             plan = replace(plan, seed=plan.seed + 1)
+    if shrink and not result.is_interrupted:
+        if result.ended.code:
+            shrinking = Shrinking(plan, result, shrink_runs or SHRINK_RUNS, run_once, tell)
+            shrunk, result = shrinking.run(), shrinking.best
+        else:
+            tell("the command passed, so there is nothing to shrink; --repeat N tries more often")
     with suppress(OSError):  # the exit code has to arrive, even if the text cannot
-        write_summary(run.out, result, program, again, runs=number)
+        write_summary(run.out, result, program, again, runs=number, shrunk=shrunk)
     return result.ended.repeat()
 
 
@@ -173,11 +204,14 @@ def _plan_of(
     from msgspec.structs import replace
 
     from zraft._version import __version__
+    from zraft.testing.live.faults.nemesis import PAUSE_HOLDER
     from zraft.testing.live.run.replay import read_replay
 
     plan = read_replay(directory)
     recorded = ",".join(plan.kinds) or "none"
     kinds, given = _parse_kinds(recorded, plan.nodes), _parse_kinds(nemesis, DEFAULT_NODES)
+    if PAUSE_HOLDER not in kinds and PAUSE_HOLDER not in nemesis:  # "client" in 0.6.0
+        given = [kind for kind in given if kind != PAUSE_HOLDER]
     for flag, value, differs in (
         ("--seed", plan.seed, seed not in {None, plan.seed}),
         ("--nodes", plan.nodes, nodes not in {None, plan.nodes}),
@@ -196,7 +230,14 @@ def _plan_of(
 
 
 def _run_once(
-    run: Run, program: Sequence[str], plan: Replay, settings: _Settings, out: Path, *, values: bool
+    run: Run,
+    program: Sequence[str],
+    plan: Replay,
+    settings: _Settings,
+    out: Path,
+    *,
+    values: bool,
+    is_quiet: bool,
 ) -> Result:
     """Run the command against a new cluster, and keep its recording in a new directory."""
     from msgspec.structs import replace
@@ -222,8 +263,10 @@ def _run_once(
         variables = {"ZRAFT_CLUSTER": cluster.name, **reaper.variables}
         if etcd:
             variables["ETCDCTL_ENDPOINTS"] = ",".join(cluster.etcd_urls)
-        if run.out.mode != "json":
+        if not is_quiet:
             kinds = ", ".join(plan.kinds) or "no faults"
+            if plan.only is not None:
+                kinds = f"shrunk to {plural(len(plan.only), 'fault')}"
             where = f"cluster {cluster.name} of {plural(plan.nodes, 'node')}"
             run.out.message(f"zraft run: {where}, {kinds}, seed {plan.seed}")
             if etcd and etcd_insecure:
@@ -231,7 +274,17 @@ def _run_once(
         ended, is_interrupted = run_under_faults(program, variables, faults, reaper, run.out)
         with interrupt_later():
             calls = faults.keep(ended.code, values=values)
-    return Result(ended, is_interrupted, plan.seed, faults.counts, directory, calls)
+    return Result(
+        ended,
+        is_interrupted,
+        plan.seed,
+        faults.counts,
+        directory,
+        calls,
+        faults.struck,
+        [*faults.in_cluster.values()],
+        plan.only is not None,
+    )
 
 
 def _overrides(machine: str | None, etcd: bool, etcd_insecure: bool) -> dict[str, object]:

@@ -170,7 +170,8 @@ OVERLAPPING = frozenset({"kill", "pause"})
 """The fault kinds that may overlap with themselves."""
 
 PAUSE_PROGRAM = "pause-program"
-CLIENT_KINDS = (*CALL_FAULTS, PAUSE_PROGRAM)
+PAUSE_HOLDER = "pause-holder"
+CLIENT_KINDS = (*CALL_FAULTS, PAUSE_PROGRAM, PAUSE_HOLDER)
 """The faults at the client. Only `zraft run` injects them, and `all` does not include them."""
 
 

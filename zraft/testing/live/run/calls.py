@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import msgspec
+from msgspec.structs import replace
 
 from zraft.calls.records import CallRecord
 from zraft.testing.live.directory import read_document
@@ -20,7 +21,7 @@ FIRST_CALLS = 500
 
 
 class Touched(msgspec.Struct, frozen=True):
-    """A call that a fault touched. `again`: the same client's next such write, after an error."""
+    """A call that a fault touched. `again`: the next attempt at a write, after an error."""
 
     call: CallRecord
     again: CallRecord | None = None
@@ -36,11 +37,15 @@ class Touched(msgspec.Struct, frozen=True):
         """Return what happened to the call, and what its client did next."""
         call, again = self.call, self.again
         text = call.effect
-        if again is not None:
+        if again is not None and call.write_id:
+            text += "; its session repeated it, to be applied once"
+        elif again is not None:
             later_ms = (again.mono_ns - call.mono_ns) // 1_000_000
             text += f"; the same client sent another {later_ms} ms later"
-            if again.applied is not None:
-                text += f" (revision {again.revision})" if again.applied else " (not applied)"
+            if again.applied:
+                text += f" (revision {again.revision})" if again.revision else " (applied)"
+            elif again.applied is not None:
+                text += " (not applied)"
         return text
 
 
@@ -65,7 +70,13 @@ class KeptCalls(msgspec.Struct, kw_only=True, tag_field="schema", tag="zraft.run
         """Leave out the keys, and the texts that may quote them."""
         self.values = False
         self.calls = [
-            msgspec.structs.replace(call, key="", error="", effect=without_keys(call.effect))
+            replace(
+                call,
+                key="",
+                error="",
+                effect=without_keys(call.effect),
+                ended=call.ended and replace(call.ended, key=""),
+            )
             for call in self.calls
         ]
 
@@ -102,21 +113,31 @@ def select_calls(calls: Sequence[CallRecord], total: int) -> KeptCalls:
         if len(numbers) == MAX_CALLS:
             break
         numbers.add(call.number)
+    owners = {call.lease: call.client for call in reversed(calls) if call.is_write and call.key}
     return KeptCalls(
-        calls=[call for call in calls if call.number in numbers],
+        calls=[_with_holder(call, owners) for call in calls if call.number in numbers],
         total=total,
         total_touched=len(touched),
     )
 
 
+def _with_holder(call: CallRecord, owners: dict[int, str]) -> CallRecord:
+    """Name the client whose lease has ended. The call at which that happened may be another's."""
+    if call.ended is None:
+        return call
+    client = owners.get(call.ended.lease, call.client if call.call == "lease" else "")
+    return replace(call, ended=replace(call.ended, client=client))
+
+
 def find_touched(calls: Sequence[CallRecord]) -> list[Touched]:
     """Return the calls that a fault touched, each with its repetition."""
     found = []
-    following: dict[tuple[str, str, str], CallRecord] = {}
+    following: dict[tuple[str, ...], CallRecord] = {}
     for call in reversed(calls):
-        same = call.client, call.call, call.key
+        same = call.client, call.call, call.key, call.method, call.write_id
         if call.fault:
-            is_unanswered = call.is_write and call.key and call.outcome in {"error", "abandoned"}
+            is_named = call.key or call.method or call.write_id
+            is_unanswered = call.is_write and is_named and call.outcome in {"error", "abandoned"}
             found.append(Touched(call, following.get(same) if is_unanswered else None))
         following[same] = call
     return found[::-1]

@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import itertools
 import random
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 
+from zraft.calls.strikes import Strike
 from zraft.testing.live.faults.nemesis import OVERLAPPING
 from zraft.testing.live.faults.schedule import STEP_MS, FaultSchedule
 from zraft.testing.live.faults.target import InjectedFault, TargetCluster
@@ -32,9 +33,17 @@ class PlannedSchedule(FaultSchedule):
     """Injects the faults of a seed in their order."""
 
     def __init__(
-        self, target: TargetCluster, kinds: Sequence[str], directory: Path, seed: int
+        self,
+        target: TargetCluster,
+        kinds: Sequence[str],
+        directory: Path,
+        seed: int,
+        only: Collection[Strike] | None = None,
     ) -> None:
+        """With `only`, other faults are left out, and their time passes."""
         super().__init__(target, kinds, directory)
+        self.struck: dict[Strike, InjectedFault] = {}
+        self._only = only
         self._seed = seed
         self._plan = zip(itertools.count(), planned_kinds(seed, kinds))
         self._number = 0
@@ -50,10 +59,15 @@ class PlannedSchedule(FaultSchedule):
         kind = self._kind
         if kind is None or kind in {fault.kind for fault in self.active} - OVERLAPPING:
             return None
+        strike = Strike(kind, self._number)
+        if self._only is not None and strike not in self._only:
+            self._advance()
+            return None
         self._target.rng = random.Random(f"{self._seed} fault {self._number}")
         fault = self._nemeses[kind].strike(self._target)
         if fault is not None:
             self.active.append(fault)
+            self.struck[strike] = fault
         if fault is not None or kind in OPTIONAL:
             self._advance()
         return fault

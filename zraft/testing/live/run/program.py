@@ -10,19 +10,21 @@ from pathlib import Path
 
 from zraft import clock
 from zraft.calls.records import CallRecord, count_calls, read_calls
+from zraft.calls.strikes import RUN_OWNER, Strike, read_strikes, restrict
 from zraft.cluster.control import Cluster
+from zraft.cluster.injection.expiry import QuickLeases
 from zraft.errors import ZraftError
 from zraft.protocol.node import CALL_FAULTS
 from zraft.system.reaper import Reaper
-from zraft.testing.live.faults.nemesis import NEMESES, PAUSE_PROGRAM
+from zraft.testing.live.faults.nemesis import NEMESES, PAUSE_HOLDER, PAUSE_PROGRAM
 from zraft.testing.live.faults.schedule import list_faults
 from zraft.testing.live.faults.target import InjectedFault, TargetCluster
 from zraft.testing.live.run.calls import KeptCalls, Touched, select_calls
-from zraft.testing.live.run.pauses import ProgramPauses
+from zraft.testing.live.run.holders import HolderPauses
+from zraft.testing.live.run.pauses import Pauser, ProgramPauses
 from zraft.testing.live.run.plan import PlannedSchedule
 from zraft.testing.live.run.replay import Replay
 
-OWNER = "run"
 POLL_MS = 20  # for the number of calls, at which a pause begins
 
 
@@ -32,29 +34,44 @@ class ProgramFaults:
     def __init__(self, cluster: Cluster, plan: Replay, directory: Path, reaper: Reaper) -> None:
         self.counts = dict.fromkeys(plan.kinds, 0)
         """The faults that had an effect, by kind; `keep` fills it in."""
+        self.struck: list[Strike] = []
+        """The same faults, one by one."""
         self._directory = directory
         self._records = cluster.faults.record_calls()
         self._faults = cluster.faults
         of_calls = [kind for kind in CALL_FAULTS if kind in plan.kinds]
-        self._ids = [one.id for one in cluster.faults.plan_calls(of_calls, plan.seed, owner=OWNER)]
-        self._pauses = None
+        if plan.only is not None:
+            restrict(self._records, plan.only)
+        planned = cluster.faults.plan_calls(of_calls, plan.seed, owner=RUN_OWNER)
+        self._ids = [one.id for one in planned]
+        self._pauser = pauser = Pauser(reaper.note_pause)
+        self._pauses: list[HolderPauses | ProgramPauses] = []
+        if PAUSE_HOLDER in plan.kinds:
+            leases = QuickLeases(cluster)
+            self._pauses.append(HolderPauses(plan.seed, self._records, leases, pauser, plan.only))
         if PAUSE_PROGRAM in plan.kinds:
             count = partial(count_calls, self._records)
-            self._pauses = ProgramPauses(plan.seed, count, reaper.note_pause)
+            self._pauses.append(ProgramPauses(plan.seed, count, pauser, plan.only))
         target = TargetCluster(cluster, random.Random(plan.seed))
         in_cluster = [kind for kind in plan.kinds if kind in NEMESES]
-        self._schedule = PlannedSchedule(target, in_cluster, directory, plan.seed)
+        self._schedule = PlannedSchedule(target, in_cluster, directory, plan.seed, plan.only)
         self._due_ms = clock.now_ms() + self._schedule.next_step_ms()
+
+    @property
+    def in_cluster(self) -> dict[Strike, str]:
+        """The faults of nodes and links that had an effect, in words."""
+        return {one: fault.what for one, fault in self._schedule.struck.items() if fault.hits != 0}
 
     def next_step_ms(self) -> int:
         """Return the time until `step` is due."""
         left_ms = max(1, self._due_ms - clock.now_ms())
-        return left_ms if self._pauses is None else min(left_ms, POLL_MS)
+        return min(left_ms, POLL_MS) if self._pauses else left_ms
 
     def step(self, command_pid: int) -> None:
         """Begin and end the faults that are due."""
-        if self._pauses is not None:
-            self._pauses.step(command_pid)
+        self._pauser.resume_due()
+        for pauses in self._pauses:
+            pauses.step(command_pid)
         if (now_ms := clock.now_ms()) >= self._due_ms:
             self._schedule.undo_due(now_ms)
             self._schedule.inject()
@@ -62,8 +79,7 @@ class ProgramFaults:
 
     def stop_pausing(self) -> None:
         """Let a paused process continue, and pause no other."""
-        if self._pauses is not None:
-            self._pauses.close()
+        self._pauser.close()
 
     def undo_all(self) -> None:
         """End all faults. A call that one of them holds up is recorded when it is let go."""
@@ -78,14 +94,16 @@ class ProgramFaults:
         records, total = read_calls(self._records)
         kept = select_calls(records, total)
         kept.exit = exit_code
-        kept.pauses = [] if self._pauses is None else self._pauses.done
+        kept.pauses = self._pauser.done
         if not values:
             kept.drop_values()
         kept.save(self._directory)
         touched = (_as_fault(call) for call in kept.calls if call.fault)
-        list_faults(self._directory, [*touched, *kept.pauses])
-        counts = self._schedule.counts + Counter(record.fault for record in records)
-        counts[PAUSE_PROGRAM] = len(kept.pauses)
+        pauses = (pause for pause in kept.pauses if pause.kind == PAUSE_PROGRAM)
+        list_faults(self._directory, [*touched, *pauses])
+        self.struck = [*read_strikes(self._records), *self.in_cluster]
+        self.struck += [strike for source in self._pauses for strike in source.struck]
+        counts = Counter(strike.kind for strike in self.struck)
         self.counts = {kind: counts[kind] for kind in self.counts}
         return kept
 
@@ -94,7 +112,7 @@ def _as_fault(call: CallRecord) -> InjectedFault:
     suspended_ms = clock.now_ms() - clock.monotonic_ms()  # by which the two clocks differ
     return InjectedFault(
         kind=call.fault,
-        nodes=[call.node],
+        nodes=[call.node] if call.node else [],
         what=Touched(call).describe(),
         began_ns=call.mono_ns,
         until_ms=call.mono_ns // 1_000_000 + call.took_ms + suspended_ms,

@@ -10,6 +10,7 @@ from pathlib import Path
 import msgspec
 
 from zraft._version import __version__
+from zraft.calls.strikes import Strike
 from zraft.errors import ControlError
 from zraft.inputs.text import printable
 from zraft.testing.live.directory import read_document
@@ -18,13 +19,17 @@ REPLAY = "replay.json"
 
 
 class Replay(msgspec.Struct, frozen=True, kw_only=True, tag_field="schema", tag="zraft.replay/1"):
-    """The parameters of a run. `version` is that of the zraft that ran it."""
+    """The parameters of a run. `version` is that of the zraft that ran it.
+
+    After shrinking, `only` has the strikes that are left.
+    """
 
     seed: int
     kinds: list[str]
     nodes: int
     etcd: bool
     version: str = __version__
+    only: list[Strike] | None = None
 
     def save(self, directory: Path) -> None:
         """Write them into a run directory."""

@@ -88,3 +88,11 @@ def test_a_replay_takes_the_file_of_the_plan_too(plans, tmp_path):
     plan.save(tmp_path)
     assert main("run --replay replay.json -- true".split()) == 0
     assert plans == [plan]
+
+
+def test_client_still_names_the_kinds_of_a_recording_without_pause_holder(plans, tmp_path):
+    kinds = "lose-reply lose-request late-reply expire compact-watch cut-watch outage pause-program"
+    old = {"schema": "zraft.replay/1", "seed": 1, "kinds": kinds.split(), "nodes": 3, "etcd": False}
+    (tmp_path / "replay.json").write_text(json.dumps(old | {"version": "0.6.0"}))
+    assert main("run --replay . --nemesis client -- true".split()) == 0
+    assert (plans[0].kinds, plans[0].only) == (kinds.split(), None)

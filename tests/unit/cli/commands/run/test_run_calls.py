@@ -8,7 +8,7 @@ import json
 import pytest
 
 from tests.unit.cli.shared.test_recordings import export, line, write_logs
-from zraft.calls.records import CallRecord
+from zraft.calls.records import CallRecord, EndedLease
 from zraft.cli.commands.lock.runner import ExitStatus
 from zraft.cli.output import Output
 from zraft.cli.render.runs import Result, write_summary
@@ -36,9 +36,9 @@ def deposits():
     return [call(1, 50, **LOST), *others, call(5, 102, revision=42)]
 
 
-def summary(directory, calls, total=None, code=1, mode="table"):
+def summary(directory, calls, total=None, code=1, mode="table", struck=1):
     kept = select_calls(calls, total or len(calls))
-    result = Result(ExitStatus(code), False, 7, {"lose-reply": 1}, directory, kept)
+    result = Result(ExitStatus(code), False, 7, {"lose-reply": struck}, directory, kept)
     out = Output(stdout=io.StringIO(), stderr=io.StringIO(), environ={}, mode=mode)
     write_summary(out, result, ["/usr/bin/go", "test", "./..."], [], runs=1)
     return out.stderr.getvalue().splitlines()
@@ -55,7 +55,7 @@ def test_client_names_the_faults_at_the_client_and_all_does_not():
 
 def test_the_summary_does_not_call_the_key_of_an_event_that_of_its_watch(tmp_path):
     cut = call(1, call="watch", is_write=False, fault="cut-watch", effect="was cut")
-    assert summary(tmp_path, [cut])[1] == '  watch with an event on "balance" was cut'
+    assert summary(tmp_path, [cut])[1] == '  pid 7: watch with an event on "balance" was cut'
 
 
 def test_the_summary_tells_what_a_fault_did_and_what_the_client_did_next(tmp_path, monkeypatch):
@@ -63,7 +63,7 @@ def test_the_summary_tells_what_a_fault_did_and_what_the_client_did_next(tmp_pat
     repeated = "the same client sent another 52 ms later (revision 42)"
     assert summary(tmp_path / "runs" / "NAME", deposits())[:3] == [
         "✗ go test exited 1. Faults that touched its calls:",
-        f'  txn on "balance" {LOST["effect"]}; {repeated}',
+        f'  pid 7: txn on "balance" {LOST["effect"]}; {repeated}',
         "again: zraft run --replay runs/NAME -- /usr/bin/go test ./...",
     ]
     assert summary(tmp_path, deposits(), code=0)[0].startswith("zraft run: exit code 0")
@@ -75,11 +75,56 @@ def test_the_summary_is_short_and_cannot_control_the_terminal(tmp_path):
     calls = [call(1, **LOST | {"fault": "late-reply", "key": "\x1b[2J"})]
     calls += [call(number, **LOST) for number in range(2, 12)]
     lines = summary(tmp_path, calls, total=20)
-    assert lines[1].startswith('  txn on "\\x1b[2J" was')
-    assert lines[5] == "  and 7 more"
+    assert lines[3].startswith('  pid 7: txn on "\\x1b[2J" was')
+    assert lines[1].endswith("(and 8 like it)")
     assert "zraft run: the recording holds 11 of 20 calls" in lines
     document = json.loads(*summary(tmp_path, calls, total=20, mode="json"))
     assert [document[f"calls{name}"] for name in ("", "_left_out", "_touched")] == [20, 9, 11]
+
+
+def lost_ticket(key="zraft/lock/ticket/00000000000000a1"):
+    """Return a lock that ends at another process's write, and then 60 retries in a session."""
+    expired = {"fault": "expire", "effect": "was delayed", "ended": EndedLease(key, 0xA1)}
+    calls = [call(1, 10, client="pid 21147", key=key, lease=0xA1), call(2, 20, **expired)]
+    for number in range(3, 123):
+        attempt = {"api": "zraft", "write_id": f"1f-{(number + 1) // 2}"}
+        calls.append(call(number, 20 + number, **attempt, **(LOST if number % 2 else {})))
+    return calls
+
+
+@pytest.mark.parametrize(
+    ("key", "lost"),
+    [
+        ("zraft/lock/ticket/00000000000000a1", 'the lock "ticket" while inside it'),
+        ("zraft/election/a%2Fb/00000000000000a1", 'the election "a/b" while leading'),
+        ("zraft/queue/mail/claim/7f-2a-5e0c5e0c12", 'job …0c5e0c12 of the queue "mail" while'),
+        ("/locks/build/a1", 'the lock "/locks/build" while inside it'),
+        ("master", '"master" while holding it'),
+    ],
+)
+def test_the_summary_names_who_lost_what_and_folds_safe_retries(tmp_path, key, lost):
+    _, first, folded, again, shrink, *_ = summary(tmp_path, lost_ticket(key), struck=61)
+    assert first.startswith(f"  pid 21147 lost {lost}")
+    assert folded == "  zraft's client absorbed 60 faults, by retries that are safe"
+    assert shrink == again.replace("again: zraft run", "find the cause: zraft run --shrink")
+
+
+def test_the_summary_names_a_method_and_gives_it_no_revision(tmp_path):
+    buy = {"api": "zraft", "call": "command", "key": "Shop", "method": "buy", "revision": 0}
+    told = summary(tmp_path, [call(1, **buy | LOST), call(2, 60, **buy)])[1]
+    assert told.startswith("  pid 7: Shop.buy() was applied")
+    assert told.endswith("sent another 10 ms later (applied)")
+
+
+def test_a_write_that_its_session_gave_up_is_not_folded(tmp_path):
+    calls = [call(1, api="zraft", write_id="1f-1", **LOST), call(2, api="zraft", write_id="1f-2")]
+    assert '"balance" was applied' in summary(tmp_path, calls)[1]
+
+
+def test_the_last_line_says_if_a_run_has_tested_nothing(tmp_path):
+    assert "no fault struck" in summary(tmp_path, [call(1)], code=0, struck=0)[-1]
+    assert "not one call" in summary(tmp_path, [call(1, **LOST)], code=0)[-1]
+    assert summary(tmp_path, deposits(), code=0)[-1].startswith("recording: ")
 
 
 def test_a_long_run_keeps_its_ends_and_what_faults_touched():
@@ -106,7 +151,14 @@ def save_run(directory, *, values=True):
     write_logs(directory / "logs")  # from 1 to 200 ms
     (directory / "entries.json").write_text('{"schema": "zraft.run.entries/1", "entries": []}')
     calls = deposits()
-    calls[0] = call(1, **LOST | {"effect": 'was late; the lease of "a"balance" ended'})
+    calls[0] = call(
+        1,
+        **LOST
+        | {
+            "effect": 'was late; the lease of "a"balance" ended',
+            "ended": EndedLease("zraft/lock/balance/a1", 161),
+        },
+    )
     del calls[2]
     kept = select_calls(calls, total=5)
     kept.exit = 1
@@ -115,7 +167,7 @@ def save_run(directory, *, values=True):
     kept.save(directory)
 
 
-def test_the_page_has_the_calls_and_opens_at_the_last_fault(tmp_path):
+def test_the_page_has_the_calls_and_opens_at_the_fault(tmp_path):
     save_run(tmp_path)
     page = export(tmp_path, "--from", str(tmp_path))
     rows = [(one["number"], one["t"], one["key"], "follows_gap" in one) for one in page["calls"]]

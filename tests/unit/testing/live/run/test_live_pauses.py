@@ -1,4 +1,4 @@
-"""`pause-program`: which process it stops, when, and that the process always continues."""
+"""The faults that pause: which process they stop, when, and that it always continues."""
 
 from __future__ import annotations
 
@@ -12,9 +12,12 @@ import pytest
 
 from tests.cluster.harness import wait_until
 from tests.conftest import processes_left
+from zraft.calls.call import Holder, ProgramCall
+from zraft.calls.records import RecordWriter, read_calls
+from zraft.calls.strikes import Strike
 from zraft.system.processes import read_stat
-from zraft.testing.live.run import pauses
-from zraft.testing.live.run.pauses import FIRST_CALLS, IDLE_MS, ProgramPauses
+from zraft.testing.live.run import holders, pauses
+from zraft.testing.live.run.pauses import FIRST_CALLS, IDLE_MS, Pauser, ProgramPauses
 
 pytestmark = pytest.mark.cluster
 
@@ -43,11 +46,18 @@ def world(monkeypatch):
     world = SimpleNamespace(now_ms=0, calls=0, announced=[])
     fake = SimpleNamespace(now_ms=lambda: world.now_ms, monotonic_ns=lambda: 0)
     monkeypatch.setattr(pauses, "clock", fake)
+    monkeypatch.setattr(holders, "clock", fake)
     return world
 
 
-def pauses_in(world, seed=1):
-    return ProgramPauses(seed, lambda: world.calls, world.announced.append)
+def pauses_in(world, seed=1, only=None):
+    pauser = Pauser(world.announced.append)
+    plan = ProgramPauses(seed, lambda: world.calls, pauser, only)
+
+    def step(pid):
+        pauser.resume_due() if not pauser.is_free else plan.step(pid)
+
+    return SimpleNamespace(step=step, close=pauser.close, done=pauser.done, struck=plan.struck)
 
 
 def wait_for(pid, *, stopped):
@@ -121,3 +131,78 @@ def test_a_paused_process_continues_when_zraft_is_killed(command):
     assert done.returncode == -signal.SIGKILL
     wait_for(child, stopped=False)
     wait_until("the reaper ends", lambda: {*processes_left()} <= before or None, timeout_ms=60_000)
+
+
+def test_a_shrunk_plan_leaves_other_pauses_out(command, world):
+    fault = pauses_in(world, only=[Strike("pause-program", 1)])
+    world.calls = 10**6
+    for _ in range(10):
+        fault.step(command[0])
+        world.now_ms += pauses.LONGEST_MS[-1]
+    assert (fault.struck, len(fault.done)) == ([Strike("pause-program", 1)], 1)
+
+
+class Election:
+    """A store with one election under `pause-holder`. Each leader is the process `pid`."""
+
+    def __init__(self, directory, world, pid, only=None):
+        self.directory, self.world, self.pid, self.lease = directory, world, pid, 0x100
+        self.pauser = Pauser(world.announced.append)
+        self.fault = holders.HolderPauses(1, directory, self, self.pauser, only)
+        self.elect()
+
+    def elect(self):
+        self.lease += 1
+        call = ProgramCall(api="etcd", client=f"pid {self.pid}", name="campaign", is_write=True)
+        call.leased = self.current_holder(None)
+        RecordWriter(self.directory, "n1", "etcd").write(call)
+
+    def current_holder(self, _earlier):
+        return Holder(b"biller/%x" % self.lease, self.lease)
+
+    def revoke(self, _lease):
+        self.world.announced.append("revoked")
+        self.elect()
+        return 9
+
+    def run(self, command_pid, duration_ms):
+        for _ in range(duration_ms // 100):
+            self.world.now_ms += 100
+            self.pauser.resume_due()
+            self.fault.step(command_pid)
+
+
+def test_a_steady_holder_is_paused_before_its_lease_ends(command, world, tmp_path):
+    (shell, child), election = command, Election(tmp_path, world, command[1])
+    election.run(shell, 1_500)
+    wait_for(child, stopped=True)
+    election.pauser.close()
+    election.run(shell, 60_000)
+    assert world.announced == [child, "revoked", 0]
+    record = read_calls(tmp_path)[0][-1]
+    assert (record.fault, record.ended.key) == ("pause-holder", "biller/101")
+
+
+def test_a_holder_outside_the_command_only_loses_its_lease(command, world, tmp_path):
+    shell, child = command
+    Election(tmp_path, world, shell).run(child, 1_500)
+    assert world.announced == ["revoked"]
+
+
+def test_holders_that_take_turns_are_spared(command, world, tmp_path):
+    election = Election(tmp_path, world, command[1])
+    for _ in range(20):
+        election.run(command[0], 500)
+        election.elect()
+    assert world.announced == []
+
+
+def test_strikes_of_a_holder_become_rare_and_can_be_repeated_alone(command, world, tmp_path):
+    def struck(only):
+        election = Election(tmp_path, world, command[1], only)
+        election.run(command[0], 60_000)
+        election.pauser.close()
+        return election.fault.struck
+
+    assert 4 <= len(all_of_them := struck(None)) <= 7
+    assert struck(all_of_them[2:3]) == all_of_them[2:3]

@@ -1,0 +1,91 @@
+"""The runs of `zraft run --shrink`: their order, their budget, and which recording is kept."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Callable
+
+from msgspec.structs import replace
+
+from zraft.calls.strikes import Strike
+from zraft.cli.output import plural
+from zraft.cli.render.runs import Result, Shrunk
+from zraft.system.interrupts import exit_on_signals, interrupt_later
+from zraft.testing.live.run.replay import Replay
+from zraft.testing.live.run.shrink import Shrinker
+
+WITHOUT_FAULTS = 2  # runs at the start
+REPLAYS = 2  # of the result, to see how often it fails
+
+
+class _OutOfRuns(Exception):
+    """The budget is spent."""
+
+
+class Shrinking:
+    """Repeats a run that has failed. `best` is the failed run with the fewest faults so far."""
+
+    def __init__(
+        self,
+        plan: Replay,
+        failed: Result,
+        budget: int,
+        run_once: Callable[[Replay], Result],
+        tell: Callable[[str], None],
+    ) -> None:
+        self.best = self._first = failed
+        self._plan = plan
+        self._budget = budget
+        self._run_once = run_once
+        self._tell = tell
+        self._shrunk = Shrunk(before=len(failed.struck), first_directory=str(failed.directory))
+
+    def run(self) -> Shrunk:
+        """Shrink until that is done, the budget is spent, or a signal comes."""
+        try:
+            with exit_on_signals():
+                self._search()
+        except _OutOfRuns:
+            self._shrunk.ended = "budget"
+        except (KeyboardInterrupt, SystemExit):
+            self._shrunk.ended = "interrupted"
+        self._shrunk.after = len(self.best.struck)
+        return self._shrunk
+
+    def _search(self) -> None:
+        if not self.best.struck or any(self._fails([]) for _ in range(WITHOUT_FAULTS)):
+            return
+        shrinker = Shrinker(self.best.struck)
+        while faults := shrinker.propose():
+            if self._fails(faults):
+                shrinker.on_failed(self.best.struck)
+            else:
+                shrinker.on_passed(faults)
+        for _ in range(min(REPLAYS, self._budget - self._shrunk.runs)):
+            if self.best.struck:
+                self._shrunk.replays_failed += self._fails([*self.best.struck])
+                self._shrunk.replays += 1
+
+    def _fails(self, faults: list[Strike]) -> bool:
+        """Run the command under these faults. Another exit code is another failure."""
+        if self._shrunk.runs == self._budget:
+            raise _OutOfRuns
+        result = self._run_once(replace(self._plan, only=faults))
+        code = result.ended.code
+        fails = code == self._first.ended.code and not result.is_interrupted
+        with interrupt_later():
+            self._shrunk.runs += 1
+            dropped = result
+            if fails:
+                replace(self._plan, only=[*result.struck]).save(result.directory)
+                self.best, dropped = result, self.best
+            if dropped is not self._first:
+                shutil.rmtree(dropped.directory)
+        if result.is_interrupted:
+            raise KeyboardInterrupt
+        verdict = "fails" if fails else f"exits {code} instead" if code else "passes"
+        self._tell(
+            f"shrinking, run {self._shrunk.runs} of at most {self._budget}: it {verdict} with "
+            f"{plural(len(result.struck), 'fault')}; the fewest that fail: {len(self.best.struck)}"
+        )
+        return fails

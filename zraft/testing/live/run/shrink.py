@@ -1,0 +1,55 @@
+"""Finds the fewest faults under which a command still fails.
+
+This is probabilistic delta debugging. Each fault has a probability that the failure needs it, and
+each run leaves out the least likely ones. If the command still fails, they are gone. If it passes,
+Bayes' rule makes them more likely, but not certain: a failure need not come every time.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Sequence
+
+from zraft.calls.strikes import Strike
+
+RECURS = 0.7  # how often a failure is assumed to come, if all that it needs is there
+CERTAIN = 0.95
+LEFT_OUT = 0.7  # how many needed faults a run is expected to leave out
+
+
+class Shrinker:
+    """Proposes sets of faults, and learns from their runs. `best` is the smallest that failed."""
+
+    def __init__(self, struck: Sequence[Strike]) -> None:
+        """The command has failed under these faults, and passed without any."""
+        counts = Counter(strike.kind for strike in struck)  # a rare kind is as likely as any other
+        self._needed = {strike: 1 / counts[strike.kind] / len(counts) for strike in struck}
+
+    @property
+    def best(self) -> list[Strike]:
+        """The fewest faults under which the command has failed."""
+        return [*self._needed]
+
+    def propose(self) -> list[Strike] | None:
+        """Return the faults of the next run; None if each of `best` seems needed."""
+        left_out, expected = set[Strike](), 0.0
+        latest_first = self.best[::-1]  # an early fault is the easiest to repeat
+        for strike in sorted(latest_first, key=self._needed.__getitem__)[:-1]:
+            expected += self._needed[strike]
+            if expected > (LEFT_OUT if left_out else CERTAIN):
+                break
+            left_out.add(strike)
+        return [strike for strike in self._needed if strike not in left_out] if left_out else None
+
+    def on_failed(self, struck: Sequence[Strike]) -> None:
+        """Learn that these faults were enough."""
+        total = min(1.0, sum(self._needed[strike] for strike in struck))  # at least one is needed
+        self._needed = {strike: self._needed[strike] / total for strike in struck}
+
+    def on_passed(self, tried: Sequence[Strike]) -> None:
+        """Learn that these faults were not enough, this time."""
+        left_out = self._needed.keys() - tried
+        fails = RECURS * math.prod(sorted(1 - self._needed[strike] for strike in left_out))
+        for strike in left_out:
+            self._needed[strike] /= 1 - fails
