@@ -2,10 +2,12 @@
 
     .venv/bin/python scripts/bug_rates.py                 # the programs of examples/bugs
     .venv/bin/python scripts/bug_rates.py --replayed-bug 'python mine.py' --runs 3
+    .venv/bin/python scripts/bug_rates.py --flags=-n1 --shrinks 3 --bug 'python shop.py lock'
 
 Each command is split as a shell would split it, and runs in the current directory. A bug counts as
 found if its command fails without a Python traceback. It exits with 1 if fewer than 9 in 10 runs
-of a bug or of its replays fail, or if a repair fails once. Recordings stay in --out.
+of a bug or of its replays fail, if a repair fails once, or if fewer than 2 in 3 failures shrink
+to two faults. Recordings stay in --out.
 """
 
 from __future__ import annotations
@@ -28,6 +30,7 @@ class Outcome(NamedTuple):
 
     verdict: str
     directory: str
+    fewest: int = 0  # faults, after shrinking
 
 
 def run(command: str, out: str, *flags: str) -> Outcome:
@@ -40,9 +43,12 @@ def run(command: str, out: str, *flags: str) -> Outcome:
     if '"zraft.run/1"' not in summary:
         sys.exit(f"zraft run has failed:\n{done.stderr}")
     failure = "crashed" if "Traceback (most recent call last)" in done.stderr else "failed"
-    directory = json.loads(summary[summary.index('{"schema"') :])["directory"]
-    outcome = Outcome(failure if done.returncode else "passed", directory)
+    document = json.loads(summary[summary.index('{"schema"') :])
+    directory, shrunk = document["directory"], document["shrunk"] or {}
+    outcome = Outcome(failure if done.returncode else "passed", directory, shrunk.get("after", 0))
     said = done.stdout.rstrip().rpartition("\n")[2]
+    if shrunk:
+        said = f"{shrunk} {document['findings']}"
     print(f"  {outcome.verdict}  {Path(directory).name}  {said}", file=sys.stderr, flush=True)
     return outcome
 
@@ -72,6 +78,8 @@ def parse() -> argparse.Namespace:
         parser.add_argument(flag, action="append", default=[], metavar="COMMAND", help=text)
     parser.add_argument("--runs", type=int, default=10, help="runs of each bug")
     parser.add_argument("--repair-runs", type=int, default=20, help="runs of each repair")
+    parser.add_argument("--shrinks", type=int, default=0, help="failures of each bug to shrink")
+    parser.add_argument("--flags", default="--etcd", help="for zraft run")
     parser.add_argument("--nemesis", default="client")
     parser.add_argument("--seed", type=int, default=secrets.randbits(31), help="the first seed")
     parser.add_argument("--out", default="runs")
@@ -88,14 +96,18 @@ def main() -> bool:
     given, results = parse(), []
 
     def runs(command: str, count: int) -> list[Outcome]:
-        flags = ["--etcd", "--nemesis", given.nemesis, "--seed"]
+        flags = [*shlex.split(given.flags), "--nemesis", given.nemesis, "--seed"]
         return [run(command, given.out, *flags, str(given.seed + n)) for n in range(count)]
 
     for command in [*given.replayed_bug, *given.bug]:
         outcomes = runs(command, given.runs)
         results.append(report(command, "found", outcomes, "failed", ENOUGH))
+        failed = [one.directory for one in outcomes if one.verdict == "failed"]
+        if chosen := failed[: given.shrinks]:
+            tries = (run(command, given.out, "--shrink", "--replay", one) for one in chosen)
+            judged = [one._replace(verdict="few") if 0 < one.fewest <= 2 else one for one in tries]
+            results.append(report(command, "shrunk", judged, "few", 2 / 3))
         if command in given.replayed_bug:
-            failed = [one.directory for one in outcomes if one.verdict == "failed"]
             replays = [run(command, given.out, "--replay", directory) for directory in failed]
             results.append(report(command, "replayed", replays, "failed", ENOUGH))
     for command in given.repair:
