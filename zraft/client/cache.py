@@ -17,7 +17,7 @@ from zraft import clock
 from zraft.client.aio.prefixes import read_all
 from zraft.client.engine.nodes import WATCH_MS
 from zraft.client.net import alarms
-from zraft.client.net.forks import forks_without_hooks
+from zraft.client.net.forks import is_uwsgi_master
 from zraft.client.net.redirection import Redirection, enrol, replaced
 from zraft.client.net.threads import NO_PROCESS, Process
 from zraft.errors import Busy, Compacted, ControlError, RequestError, Unavailable
@@ -79,7 +79,7 @@ class Cache(Mapping[str, bytes]):
         self._job = self._start(self._follower)
 
     def _start(self, follower: _Follower) -> Job | None:
-        if forks_without_hooks():
+        if is_uwsgi_master():
             follower.end()  # until a worker reads
             return None
         return self._client.run_in_background(follower.run)
@@ -173,7 +173,7 @@ class Cache(Mapping[str, bytes]):
         from zraft.client.sync.prefixes import read_all as read_blocking
 
         copy, found, timeout = self._follower.copy, self._client._found, self._client.timeout
-        may_follow = not forks_without_hooks()
+        may_follow = not is_uwsgi_master()
         if not may_follow and clock.now_ms() - copy.replied_ms < WATCH_MS:
             return
         with Client(found=found, timeout=timeout) as client, suppress(Unavailable, Busy):

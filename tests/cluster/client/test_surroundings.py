@@ -84,7 +84,7 @@ def test_a_fork_from_c_has_its_own_connections_sessions_and_caches(cluster, clie
 def test_in_the_master_of_uwsgi_a_cache_starts_no_thread_and_a_lock_warns(
     cluster, monkeypatch, lazy
 ):
-    uwsgi = SimpleNamespace(opt={}, worker_id=lambda: 0, masterpid=os.getpid)
+    uwsgi = SimpleNamespace(worker_id=lambda: 0, masterpid=os.getpid)
     monkeypatch.setitem(sys.modules, "uwsgi", uwsgi)
     with zraft.Client(cluster.name, timeout=PATIENCE_S, lazy=lazy) as client:
         client.kv.put("uwsgi/in", "master")
@@ -97,7 +97,7 @@ def test_in_the_master_of_uwsgi_a_cache_starts_no_thread_and_a_lock_warns(
             assert (cache["in"], cache._follower.is_running()) == (b"worker", True)
 
         in_child(worker)
-        with pytest.warns(RuntimeWarning, match="py-call-uwsgi-fork-hooks"), client.lock("uwsgi"):
+        with pytest.warns(RuntimeWarning, match="lazy-apps"), client.lock("uwsgi"):
             pass
 
 

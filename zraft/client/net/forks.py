@@ -40,12 +40,13 @@ def fork_flag() -> ForkFlag:
     return _PidFlag()
 
 
-def forks_without_hooks() -> bool:
+def is_uwsgi_master() -> bool:
     """Return whether this is a master of uWSGI, which should have no other thread.
 
-    If one holds or awaits the GIL at a fork, that worker hangs before it runs any Python.
+    If one holds or awaits the GIL at a fork, that worker hangs before it runs any Python. And a
+    reload closes all descriptors, at which a thread that uses libzmq aborts the master.
     """
     uwsgi = sys.modules.get("uwsgi")
-    if uwsgi is None or not hasattr(uwsgi, "opt") or "py-call-uwsgi-fork-hooks" in uwsgi.opt:
+    if uwsgi is None or not hasattr(uwsgi, "masterpid"):
         return False
     return uwsgi.worker_id() == 0 and uwsgi.masterpid() in {0, os.getpid()}  # no mule

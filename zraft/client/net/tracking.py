@@ -21,7 +21,7 @@ import zmq
 
 from zraft import clock
 from zraft.client.net.descriptors import check_descriptors
-from zraft.client.net.forks import forks_without_hooks
+from zraft.client.net.forks import is_uwsgi_master
 from zraft.client.net.threads import Process, original, start_thread
 from zraft.errors import ControlError, ZraftError
 from zraft.protocol.entries import MAX_FRAME_BYTES
@@ -59,7 +59,7 @@ class Tracker:
         self._start()
 
     def _start(self) -> None:
-        if self._has_thread or forks_without_hooks():
+        if self._has_thread or is_uwsgi_master():
             return
         self._has_thread = True
         needed = original("_thread", "allocate_lock")()

@@ -30,7 +30,7 @@ from zraft import clock
 from zraft.client.aio.client import AsyncClient
 from zraft.client.net.discovery import DiscoveredCluster
 from zraft.client.holding.keepalive import Job, Work
-from zraft.client.net.forks import forks_without_hooks
+from zraft.client.net.forks import is_uwsgi_master
 from zraft.client.net.threads import Process, original, start_thread
 from zraft.errors import ControlError
 
@@ -42,10 +42,10 @@ class Background:
 
     def __init__(self, found: DiscoveredCluster, timeout: float) -> None:
         """Start the thread; ControlError if that is impossible."""
-        if forks_without_hooks():
+        if is_uwsgi_master():
             warnings.warn(
-                "a lock, lease or job starts a thread in uWSGI's master, so its workers may hang;"
-                " start it in a worker, or pass --py-call-uwsgi-fork-hooks or --lazy-apps",
+                "a lock, lease or job starts a thread in uWSGI's master, which can hang workers"
+                " and crash a reload; start it in a worker, or pass --lazy-apps",
                 RuntimeWarning,
                 stacklevel=1,
             )
